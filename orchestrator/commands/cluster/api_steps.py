@@ -1,6 +1,7 @@
 """The steps that use the API: taint nodes, delete pods, and wait for nodes and applications.
 
 Applications stop and start in groups called stages. The taint `STOPPED` keeps their pods pending in between.
+The screen completes each `progress_label` with the word "cluster", as in "deleting pods of the cluster".
 """
 
 from __future__ import annotations
@@ -8,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import math
 from collections.abc import Collection, Sequence
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
@@ -55,9 +57,9 @@ def skip_node_flags(hosts: Sequence[str]) -> list[str]:
     return flags
 
 
-def start_command(without: Sequence[str] = ()) -> suggest.Suggestion:
+def start_command(skipped_hosts: Sequence[str] = ()) -> suggest.Suggestion:
     """Suggest starting the cluster without exactly these hosts. The user's other options are kept."""
-    flags = skip_node_flags(without)
+    flags = skip_node_flags(skipped_hosts)
     return suggest.orchestrator("cluster start", *flags).keeping_options(without=("--skip-node",))
 
 
@@ -93,7 +95,7 @@ class TaintNodes(Converge):
 
     name = "power.taint"
     label = "taint all nodes"
-    progress_label = "tainting the nodes of the"  # the screen appends the step's target, "cluster" in this module
+    progress_label = "tainting the nodes of the"
     quick = True
 
     class Params(StepParams, frozen=True):
@@ -148,8 +150,10 @@ class DeletePods(Converge):
                 return False
             if not pod.finished:
                 return True
-            only_finalizers_remain = pod.held_by_finalizers_s(self.clock.wall()) is not None
-            return pod.deleting_since is not None and not only_finalizers_remain
+            # Its containers have exited, but the kubelet may still be releasing its resources, such as volumes.
+            is_terminating = pod.deleting_since is not None
+            kubelet_is_done = pod.held_by_finalizers_s(self.clock.wall()) is not None
+            return is_terminating and not kubelet_is_done
 
         groups = order.group_pods(filter(is_still_on_node, reader.pods()), reader.workloads())
         return {each: groups[each.key] for each in params.applications if each.key in groups}
@@ -177,8 +181,11 @@ class DeletePods(Converge):
         def delete(pod: Pod) -> None:
             answer = writer.delete(pod, grace_s=None, timeout_s=REQUEST_S)
             if isinstance(answer, Denied):
-                keep = f"or stop its pods in place: repeat the command with --stage {pod.namespace}={order.SYSTEM}"
-                raise Refused(f"cannot delete pod {pod.key}: {answer.why}", remedy=f"{answer.remedy}\n{keep}")
+                raise Refused(
+                    f"cannot delete pod {pod.key}: {answer.why}",
+                    remedy=f"{answer.remedy}\n"
+                    f"or stop its pods in place: repeat the command with --stage {pod.namespace}={order.SYSTEM}",
+                )
 
         def delete_next() -> str:
             """Delete the pods that are due. Return what is left to wait for; "" if nothing is."""
@@ -251,7 +258,7 @@ class AwaitNodes(Wait):
         ON_NODE = False
 
         nodes: dict[str, tuple[str, ...]]  # name -> the units that were started there
-        absent: tuple[str, ...] = ()  # the hosts that were left out
+        skipped_hosts: tuple[str, ...] = msgspec.field(default=(), name="absent")
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         problems: list[str]
@@ -286,7 +293,10 @@ class AwaitNodes(Wait):
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if not facts.problems:
             return Done("all are Ready")
-        return Needed(_NO_API if facts.api_down and not history.has_started else names(facts.problems, 2))
+        is_preview = not history.has_started
+        if is_preview and facts.api_down:
+            return Needed(_NO_API)
+        return Needed(names(facts.problems, 2))
 
     def watch(self, reader: ClusterReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
         latest = facts
@@ -297,14 +307,15 @@ class AwaitNodes(Wait):
             return names(latest.problems, 2)
 
         problem = problem_after_polling(run, probe_again, step.timeout_s or math.inf)
-        # The runner reports other timeouts. This one gets its own error, because the user can skip these nodes.
-        only_some_are_unready = 0 < len(latest.unready_nodes) < len(step.params.nodes)
-        if only_some_are_unready:
-            without_them = start_command([*step.params.absent, *latest.unready_nodes])
-            raise GoalNotReached(
-                f"some nodes are not Ready after {elapsed(step.timeout_s or 0)}: {problem}",
-                remedy=f"fix these nodes, then resume\nor start the applications on the other nodes: {without_them}",
-            )
+        if not problem:
+            return
+        if latest.api_down or len(latest.unready_nodes) == len(step.params.nodes):
+            return  # skipping nodes would not help, so the runner reports a plain timeout
+        without_them = start_command([*step.params.skipped_hosts, *latest.unready_nodes])
+        raise GoalNotReached(
+            f"some nodes are not Ready after {elapsed(step.timeout_s or 0)}: {problem}",
+            remedy=f"fix these nodes, then resume\nor start the applications on the other nodes: {without_them}",
+        )
 
 
 def read_application_states(reader: ClusterReader, params: AwaitApplications.Params) -> tuple[ApplicationState, ...]:
@@ -331,10 +342,16 @@ def _first_cause(reader: ClusterReader, degraded: Sequence[ApplicationState]) ->
     return f"{subject}: {shorten(message, MAX_CAUSE_LENGTH)}"
 
 
-def _with_cause(problem: str, cause: str) -> str:
-    """Add a cause to a problem such as `shop/web 1/3`, after a semicolon. It replaces an earlier cause."""
-    symptom, _, _earlier_cause = problem.partition("; ")
-    return f"{symptom}; {cause}"
+@dataclass(frozen=True, slots=True)
+class _StartProblem:
+    """Why applications are not ready yet."""
+
+    symptom: str  # such as `shop/web 1/3`
+    cause: str = ""
+    api_down: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.symptom}; {self.cause}" if self.cause else self.symptom
 
 
 class AwaitApplications(Wait):
@@ -356,26 +373,31 @@ class AwaitApplications(Wait):
         problem: str
         api_down: bool = msgspec.field(name="silent")
 
-    def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
+    def find_problem(self, reader: ClusterReader, params: Params) -> _StartProblem:
+        """Return why the applications are not ready. The symptom is empty if they are."""
         if why := self.tools.shared(ApiProbe).why_down(reader, self.clock):
-            return self.Facts(problem=why, api_down=True)
-        degraded = [each for each in read_application_states(reader, step.params) if not each.is_ready]
-        problem = names([str(state) for state in degraded])
-        if cause := _first_cause(reader, degraded):
-            problem = _with_cause(problem, cause)
-        return self.Facts(problem=problem, api_down=False)
+            return _StartProblem(why, api_down=True)
+        degraded = [each for each in read_application_states(reader, params) if not each.is_ready]
+        return _StartProblem(names([str(state) for state in degraded]), _first_cause(reader, degraded))
+
+    def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
+        problem = self.find_problem(reader, step.params)
+        return self.Facts(problem=str(problem), api_down=problem.api_down)
 
     def decide(self, facts: Facts, step: Step[Any], history: History) -> Decision:
         if not facts.problem:
             return Done("all are ready")
-        return Needed(_NO_API if facts.api_down and not history.has_started else facts.problem)
+        is_preview = not history.has_started
+        if is_preview and facts.api_down:
+            return Needed(_NO_API)
+        return Needed(facts.problem)
 
     def watch(self, reader: ClusterReader, step: Step[Any], facts: Facts, run: StepContext) -> None:
         problem_after_polling(run, lambda: self.probe(reader, step).problem, step.timeout_s or math.inf)
 
 
 class StartStage(RunOnce):
-    """Let the scheduler place the pods of one stage on any node, and wait for them.
+    """Give the pending pods of one stage a toleration of `STOPPED`, so that they are scheduled. Then wait for them.
 
     The wait is limited, because the order may be wrong: a database may need an operator of a later stage.
     Source: core/v1, `ValidatePodUpdate`: tolerations may be added to a pod.
@@ -406,10 +428,10 @@ class StartStage(RunOnce):
 
         def start_next() -> str:
             patch_error = self._add_tolerations(writer, applications, run, in_order=True)
-            problem = self.probe(writer, step).problem
-            if problem and patch_error:  # a better explanation than the cause that the probe found
-                return _with_cause(problem, patch_error)
-            return problem
+            problem = AwaitApplications(self.tools).find_problem(writer, step.params)
+            if problem.symptom and patch_error:
+                problem = replace(problem, cause=patch_error)  # it explains why the pod is pending
+            return str(problem)
 
         if problem := problem_after_polling(run, start_next, step.params.wait_limit_s):
             self._add_tolerations(writer, applications, run, in_order=False)  # time is up: start all the rest
@@ -437,28 +459,33 @@ class StartStage(RunOnce):
         *,
         in_order: bool,
     ) -> str:
-        """Add the toleration to the pods that are due. If a pod does not get it, return why; it then starts last."""
+        """Add the toleration to the pods that are due. Return the first error, or "".
 
-        def tolerate(pod: Pod) -> None:
-            objects = writer.objects()
-            path = pod_path(pod)
-            if manifest := objects.get_or_none(path):
-                added = {"key": STOPPED.key, "operator": "Equal", "value": STOPPED.value, "effect": STOPPED.effect}
-                spec = {"tolerations": [*manifest["spec"].get("tolerations", ()), added]}
-                objects.write(path, {"metadata": {}, "spec": spec}, manager="orchestrator", skip_create=True)
-
+        A pod that does not get it stays pending until the taint is removed.
+        """
         groups = order.group_pods(writer.pods(), writer.workloads())
         due: list[Pod] = []
         for application in applications:
             pods = groups.get(application.key, ())
             due += order.next_to_admit(pods, ordered=in_order and application.ordered)
         run.raise_if_stopping()
-        outcomes = attempt_all(due, tolerate)
+        outcomes = attempt_all(due, partial(_add_toleration, writer))
         return next((str(outcome.error) for outcome in outcomes if outcome.error), "")
 
 
+def _add_toleration(writer: ClusterWriter, pod: Pod) -> None:
+    """Patch a pod so that it tolerates `STOPPED`, unless it is gone."""
+    objects = writer.objects()
+    path = pod_path(pod)
+    if manifest := objects.get_or_none(path):
+        existing = manifest["spec"].get("tolerations", ())
+        added = {"key": STOPPED.key, "operator": "Equal", "value": STOPPED.value, "effect": STOPPED.effect}
+        spec = {"tolerations": [*existing, added]}  # a patch replaces the whole list
+        objects.write(path, {"metadata": {}, "spec": spec}, manager="orchestrator", skip_create=True)
+
+
 class UntaintNodes(Converge):
-    """Remove the taint, so that any pod can be scheduled again."""
+    """Delete the lock that the stop left behind. Then remove the taint, so that any pod can be scheduled again."""
 
     name = "power.untaint"
     label = "remove the taint"
@@ -469,7 +496,8 @@ class UntaintNodes(Converge):
 
         ON_NODE = False
 
-        absent: tuple[str, ...] = ()  # these keep their taint, which shows that they are still stopped
+        #: These keep their taint, which shows that they are still stopped.
+        skipped_hosts: tuple[str, ...] = msgspec.field(default=(), name="absent")
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         tainted: list[str] | None  # None while the API is down
@@ -478,7 +506,9 @@ class UntaintNodes(Converge):
         if self.tools.shared(ApiProbe).why_down(reader, self.clock):
             return self.Facts(tainted=None)
         return self.Facts(
-            tainted=[node.name for node in reader.nodes() if _is_tainted(node) and node.name not in step.params.absent]
+            tainted=[
+                node.name for node in reader.nodes() if _is_tainted(node) and node.name not in step.params.skipped_hosts
+            ]
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:

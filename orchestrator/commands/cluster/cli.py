@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import replace
 from typing import Annotated, Any, NamedTuple
 
 import typer
@@ -16,7 +15,13 @@ from orchestrator.cli.output import say, warn, write_stderr
 from orchestrator.commands.cluster import order, output
 from orchestrator.commands.cluster import plan as planner
 from orchestrator.commands.cluster.api_steps import AwaitApplications, UntaintNodes, read_application_states
-from orchestrator.commands.cluster.command import StopOptions, check_not_superseded, prepare_start, prepare_stop
+from orchestrator.commands.cluster.command import (
+    StartOptions,
+    StopOptions,
+    check_not_superseded,
+    prepare_start,
+    prepare_stop,
+)
 from orchestrator.engine import runs
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import Refused
@@ -25,6 +30,8 @@ from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.operations import WORK_NEEDED, App, RunOutcome
 
 _APPLICATIONS = "Applications"
+#: The JSON `outcome` of an undone stop.
+_UNDONE_IN_JSON = "as it was found"
 
 SkipNodes = Annotated[
     list[str] | None,
@@ -146,9 +153,15 @@ def start(
     stage_timeout_s = duration(stage_timeout, "--stage-timeout")
     dry_run = common.dry_run is not DryRunChoice.NONE
     app = create_app(common)
-    wait_for_hosts_s = 0.0 if dry_run else timeout_s
-    request = prepare_start(app, via, split_commas(skip_nodes), timeout_s, wait_for_hosts_s, warn)
-    plan = planner.start(replace(request, stage_timeout_s=stage_timeout_s))
+    options = StartOptions(
+        via=via,
+        skipped_hosts=split_commas(skip_nodes),
+        timeout_s=timeout_s,
+        stage_timeout_s=stage_timeout_s,
+        wait_for_hosts_s=0.0 if dry_run else timeout_s,
+    )
+    request = prepare_start(app, options, warn)
+    plan = planner.start(request)
     # With a blocker, such as expired certificates, the API stays down. The services start anyway: a repair needs them.
     if not request.api_blocker:
         plan = perform.with_health_checks(app, plan)
@@ -159,7 +172,7 @@ def start(
     elif blocker := request.api_blocker:
         raise Refused(f"the services were started, but the API cannot work: {blocker.why}", remedy=blocker.remedy)
     else:
-        started = result(app, outcome)
+        started = start_result(app, outcome)
         perform.finish(
             app, outcome, common.output, "started", json_fields=started.json_fields, result_text=started.text
         )
@@ -178,13 +191,13 @@ class StartResult(NamedTuple):
     exit_code: int = 0
 
 
-def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> StartResult:
-    """Count the ready pods after a start, if its result will be `shown`."""
+def start_result(app: App, outcome: RunOutcome, *, shown: bool = True) -> StartResult:
+    """Count the ready pods after a start. `orchestrator resume` also calls this, and may not show the result."""
     wait_step = next(outcome.plan.steps_of(AwaitApplications.Params), None)  # a plan with an API blocker has none
     if wait_step is None or not shown:
         return StartResult(json_fields={}, text="")
     states = read_application_states(app.reader, wait_step.params)
-    skipped_hosts = next(outcome.plan.steps_of(UntaintNodes.Params)).params.absent
+    skipped_hosts = next(outcome.plan.steps_of(UntaintNodes.Params)).params.skipped_hosts
     text = output.started_text(states, skipped_hosts, outcome.took_s if outcome.run else None)
     return StartResult(output.start_document(states), text)
 
@@ -192,8 +205,8 @@ def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> StartResult:
 def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
     """Return the result of undoing a stop: its JSON outcome, and its text."""
     is_preview = outcome.exit_code == WORK_NEEDED
-    text = "" if is_preview else result(app, outcome).text
-    return "as it was found", text
+    text = "" if is_preview else start_result(app, outcome).text
+    return _UNDONE_IN_JSON, text
 
 
 def resume(app: App, run: str, resume_run: Callable[[str], RunOutcome]) -> RunOutcome:

@@ -19,14 +19,14 @@ from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.commands.cluster import checks, order
 from orchestrator.commands.cluster.api_steps import START, STOP, UntaintNodes, skip_node_flags, start_command
 from orchestrator.commands.cluster.facts import ClusterHost, StopRecord
-from orchestrator.commands.cluster.host_steps import ForgetRecord, WriteRecord, read_notes
+from orchestrator.commands.cluster.host_steps import ForgetRecord, WriteRecord, read_power_facts
 from orchestrator.commands.cluster.order import RunningCluster
 from orchestrator.commands.cluster.plan import TIMEOUT_S, StartRequest, StopRequest
 from orchestrator.commands.cluster.survey import MAX_CLOCK_SKEW_S, PowerSurvey, survey_hosts
 from orchestrator.engine import journal, runs
 from orchestrator.engine.journal import Contents
 from orchestrator.engine.parallel import run_all
-from orchestrator.engine.plan import Blocked, Plan
+from orchestrator.engine.plan import Blocked, Plan, Step
 from orchestrator.errors import ApiError, OrchestratorError, Refused
 from orchestrator.kube.infrastructure import find_webhook_services
 from orchestrator.kube.model import Node
@@ -119,10 +119,12 @@ def _new_record(
 ) -> StopRecord:
     applications = order.stage_applications(running, options.stages, delete_emptydir_data=options.delete_emptydir_data)
     applications = order.with_earlier_ready_pods(applications, survey.record.applications if survey.record else ())
+    # The start rejects a clock that shows a time before the stop. One that was slow all along must pass.
+    slowest_clock = min(facts.clock for facts in survey.facts_by_host.values())
     return StopRecord(
         plan=plan_name,
         owner=app.owner,
-        at=min(notes.clock for notes in survey.notes.values()),
+        at=slowest_clock,
         ca_sha256=app.session.ca_sha256,
         hosts=survey.hosts,
         applications=applications,
@@ -171,7 +173,7 @@ def _node_warnings(app: Connection, nodes: Sequence[Node], skipped_hosts: Sequen
 
 
 def _boot_warnings(app: Connection, nodes: Sequence[Node]) -> Iterator[str]:
-    """Yield what would keep a node from running after a reboot. The stop continues, because the outage won't wait."""
+    """Yield what would keep a node from running after a reboot. Only warn: a power cut cannot be postponed."""
     answers = run_all([node.name for node in nodes], lambda name: app.reader.ask(name, READINESS))
     for node in nodes:
         for finding in host_findings(node, answers[node.name], reboots=True):
@@ -188,8 +190,8 @@ class _Expiry:
 def _first_expiry(survey: PowerSurvey) -> _Expiry | None:
     """Return when the first certificate expires, and which one that is."""
     expiries = []
-    for host, notes in survey.notes.items():
-        expiries += [_Expiry(at, f"{file} on {host}") for file, at in notes.certificates.items()]
+    for host, facts in survey.facts_by_host.items():
+        expiries += [_Expiry(at, f"{file} on {host}") for file, at in facts.certificates.items()]
     return min(expiries, default=None)
 
 
@@ -203,16 +205,21 @@ def _certificate_warnings(survey: PowerSurvey, now: float) -> Iterator[str]:
         yield f"{expiry.certificate} {when}, and the cluster cannot start with it expired. To renew it first: {renew}"
 
 
-def prepare_start(
-    app: Connection,
-    via: str,
-    skipped_hosts: Sequence[str],
-    timeout_s: float | None,
-    wait_for_hosts_s: float | None,
-    warn: Say,
-) -> StartRequest:
+@dataclass(frozen=True, slots=True)
+class StartOptions:
+    """The flags of `cluster start`. A time of None means no limit."""
+
+    via: str
+    skipped_hosts: tuple[str, ...]
+    timeout_s: float | None
+    stage_timeout_s: float
+    wait_for_hosts_s: float | None
+
+
+def prepare_start(app: Connection, options: StartOptions, warn: Say) -> StartRequest:
     """Wait for the hosts, and read the record of the stop. Without one, ask the hosts what they run."""
-    survey = survey_hosts(app, via, skipped_hosts, wait_for_hosts_s)
+    skipped_hosts = options.skipped_hosts
+    survey = survey_hosts(app, options.via, skipped_hosts, options.wait_for_hosts_s)
     record = survey.record
     refuse_unfinished(app.reader, "cluster start", [host.name for host in survey.hosts])
     _warn_all(warn, _data_warnings(record, skipped_hosts))
@@ -225,10 +232,11 @@ def prepare_start(
         name=runs.plan_name(START, now),
         hosts=survey.hosts,
         record=record,
-        skipped_hosts=tuple(skipped_hosts),
+        skipped_hosts=skipped_hosts,
         api_answers=not survey.api_error,
         api_blocker=api_blocker,
-        timeout_s=timeout_s,
+        timeout_s=options.timeout_s,
+        stage_timeout_s=options.stage_timeout_s,
     )
 
 
@@ -267,7 +275,7 @@ def _data_warnings(record: StopRecord | None, skipped_hosts: Sequence[str]) -> I
 
 def _read_clocks(app: Connection, survey: PowerSurvey) -> dict[str, float]:
     """Read the clocks again, because the first host may have responded long before the last."""
-    return run_all(tuple(survey.notes), lambda name: read_notes(app.reader, name).clock)
+    return run_all(tuple(survey.facts_by_host), lambda name: read_power_facts(app.reader, name).clock)
 
 
 def _lack_of_quorum(hosts: Sequence[ClusterHost], skipped_hosts: Sequence[str]) -> Blocked | None:
@@ -287,26 +295,37 @@ def _lack_of_quorum(hosts: Sequence[ClusterHost], skipped_hosts: Sequence[str]) 
 
 
 def check_not_superseded(app: Connection, run: str) -> None:
-    """Refuse to resume a stop after a start, or a start after a stop: its finished steps have been undone."""
+    """Refuse to resume a stop after a start, or a start after a stop: its finished steps have been undone.
+
+    Each run writes its plan's name into the record. So a missing record or a different name means a later run.
+    """
     run_journal = journal.read(runs.directory(run))
-    finished_writes = [step for step in run_journal.plan.steps_of(WriteRecord.Params) if step.id in run_journal.done]
-    removal_has_started = any(step.id in run_journal.history for step in run_journal.plan.steps_of(ForgetRecord.Params))
-    expects_own_record = bool(finished_writes) and not removal_has_started
-    if run_journal.ended or not expects_own_record:
+    written = _write_still_in_effect(run_journal)
+    if run_journal.ended or written is None:
         return
-    # Only a later run would have removed or replaced this run's record.
     app.use_cluster_of_run(run_journal)
-    step = min(finished_writes, key=lambda each: each.node)
-    record = read_notes(app.reader, step.node).record
-    if record is None or record.plan != step.params.plan:
-        is_stop = run_journal.plan.kind == STOP
-        again = suggest.orchestrator("cluster stop" if is_stop else "cluster start").keeping_options()
-        later = "started" if record is None else "stopped or started"
-        raise Refused(
-            f"there is nothing to resume: the cluster was {later} again after run {run}",
-            remedy=f"to check the cluster: {suggest.orchestrator('status')}\n"
-            f"only if you want to {'stop' if is_stop else 'start'} it again: {again}",
-        )
+    record = read_power_facts(app.reader, written.node).record
+    if record and record.plan == written.params.plan:
+        return
+    if run_journal.plan.kind == STOP:
+        verb, repeat_command = "stop", suggest.orchestrator("cluster stop")
+    else:
+        verb, repeat_command = "start", suggest.orchestrator("cluster start")
+    what_happened = "started" if record is None else "stopped or started"
+    raise Refused(
+        f"there is nothing to resume: the cluster was {what_happened} again after run {run}",
+        remedy=f"to check the cluster: {suggest.orchestrator('status')}\n"
+        f"only if you want to {verb} it again: {repeat_command.keeping_options()}",
+    )
+
+
+def _write_still_in_effect(run_journal: Contents) -> Step[WriteRecord.Params] | None:
+    """Return a step that has written the record, unless the run itself has begun to remove the record again."""
+    plan = run_journal.plan
+    if any(step.id in run_journal.history for step in plan.steps_of(ForgetRecord.Params)):
+        return None
+    finished = [step for step in plan.steps_of(WriteRecord.Params) if step.id in run_journal.done]
+    return min(finished, key=lambda step: step.node, default=None)
 
 
 def find_matching_stop(start: Plan, server: str) -> Contents | None:
@@ -314,7 +333,7 @@ def find_matching_stop(start: Plan, server: str) -> Contents | None:
 
     A start writes the stop's record again and keeps its time, so that time identifies the stop.
     """
-    skips_nodes = any(step.params.absent for step in start.steps_of(UntaintNodes.Params))
+    skips_nodes = any(step.params.skipped_hosts for step in start.steps_of(UntaintNodes.Params))
     if skips_nodes:
         return None
 

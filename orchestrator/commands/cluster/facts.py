@@ -95,7 +95,7 @@ class StopRecord(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 @dataclass(frozen=True, slots=True)
-class HostNotes:
+class HostPowerFacts:
     """The answer to `HOST_NOTES`."""
 
     record: StopRecord | None
@@ -104,7 +104,7 @@ class HostNotes:
     powers_off: bool  # the host is about to power off
 
 
-def parse_notes(host: str, answer: str) -> HostNotes:
+def parse_power_facts(host: str, answer: str) -> HostPowerFacts:
     """Parse the answer to `HOST_NOTES`."""
     parts = sections(answer)
     try:
@@ -116,7 +116,9 @@ def parse_notes(host: str, answer: str) -> HostNotes:
         ) from err
     parsed = {section.fields[0]: of_bundle(section.text.encode()) for section in parts.get("certificate", ())}
     expiries = {file: expires for file, expires in parsed.items() if expires}
-    return HostNotes(record, clock=float(parts.text("clock")), certificates=expiries, powers_off="powers-off" in parts)
+    return HostPowerFacts(
+        record, clock=float(parts.text("clock")), certificates=expiries, powers_off="powers-off" in parts
+    )
 
 
 @dataclass(frozen=True, slots=True)

@@ -50,7 +50,7 @@ FEATURE = Feature(
             find_baseline_run="commands.cluster.command:find_matching_stop",
             undo="",  # cannot be undone
             resume_wrapper="commands.cluster.cli:resume",
-            result="commands.cluster.cli:result",
+            result="commands.cluster.cli:start_result",
         ),
     },
 )

@@ -21,10 +21,10 @@ from orchestrator.commands.cluster.facts import (
     HOST_NOTES,
     RECORD_FILE,
     HostActivity,
-    HostNotes,
+    HostPowerFacts,
     StopRecord,
     parse_activity,
-    parse_notes,
+    parse_power_facts,
 )
 from orchestrator.engine.actions import Converge, RunOnce, StepContext, Wait
 from orchestrator.engine.plan import (
@@ -53,9 +53,9 @@ MAX_CAUSE_LENGTH = 120
 _STOPPED_STATES = ("inactive", "failed")
 
 
-def read_notes(reader: ClusterReader, host: str) -> HostNotes:
+def read_power_facts(reader: ClusterReader, host: str) -> HostPowerFacts:
     """Read the record, the clock and the certificates of a host."""
-    return parse_notes(host, reader.ask(host, HOST_NOTES, RECORD_FILE))
+    return parse_power_facts(host, reader.ask(host, HOST_NOTES, RECORD_FILE))
 
 
 def read_activity(
@@ -98,7 +98,7 @@ class WriteRecord(Converge):
         stored: bool
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        return self.Facts(stored=read_notes(reader, step.node).record == step.params.record)
+        return self.Facts(stored=read_power_facts(reader, step.node).record == step.params.record)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         return Done("stored") if facts.stored else Needed(RECORD_FILE)
@@ -127,7 +127,7 @@ class ForgetRecord(Converge):
         stored: bool
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        return self.Facts(stored=read_notes(reader, step.node).record is not None)
+        return self.Facts(stored=read_power_facts(reader, step.node).record is not None)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         return Needed(RECORD_FILE) if facts.stored else Done("there is none")
@@ -158,8 +158,8 @@ class Halt(Converge):
         wait_limit_s: int = msgspec.field(default=GRACE_S, name="patience_s")  # for units, and for the other pods
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        units: list[str]  # those that run, or could start
-        pods: list[str]  # those that run
+        units_to_stop: list[str] = msgspec.field(name="units")  # those that run, or could start
+        running_pods: list[str] = msgspec.field(name="pods")
         grace_s_by_container: dict[str, int] = msgspec.field(name="containers")  # those that run, by ID
         runtime_reachable: bool = msgspec.field(name="runtime")
 
@@ -169,8 +169,8 @@ class Halt(Converge):
         # The spared pods are queried too, so that their containers can be told from those of the other pods.
         activity = read_activity(reader, step.node, params.units, [*grace_s_by_pod, *params.spared])
         return self.Facts(
-            units=[unit for unit in params.units if not _is_held_stopped(unit, activity)],
-            pods=[pod for pod, _ in params.pods if activity.pods[pod]],
+            units_to_stop=[unit for unit in params.units if not _is_held_stopped(unit, activity)],
+            running_pods=[pod for pod, _ in params.pods if activity.pods[pod]],
             grace_s_by_container=self._containers_to_stop(params, activity),
             runtime_reachable=bool(activity.client),
         )
@@ -178,8 +178,8 @@ class Halt(Converge):
     def _containers_to_stop(self, params: Params, activity: HostActivity) -> dict[str, int]:
         grace_s_by_container: dict[str, int] = {}
         if params.stop_other_pods:
-            of_listed_and_spared_pods = activity.pods.values()
-            other_containers = activity.containers.difference(*of_listed_and_spared_pods)
+            listed_or_spared = {container for containers in activity.pods.values() for container in containers}
+            other_containers = activity.containers - listed_or_spared
             grace_s_by_container = dict.fromkeys(other_containers, params.wait_limit_s)
         for pod, grace_s in params.pods:
             grace_s_by_container |= dict.fromkeys(activity.pods[pod], grace_s)
@@ -192,14 +192,14 @@ class Halt(Converge):
                 f"{step.node}: neither crictl nor ctr can reach a container runtime",
                 f"on {step.node}: start the runtime, or install crictl (package cri-tools) and set /etc/crictl.yaml",
             )
-        if not facts.units and not facts.grace_s_by_container:
+        if not facts.units_to_stop and not facts.grace_s_by_container:
             return Done("stopped")
-        return Needed(names([*facts.units, *facts.pods], 3) or "other pods", again=True)
+        return Needed(names([*facts.units_to_stop, *facts.running_pods], 3) or "other pods", again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         # At least 1 s: the script uses timeout(1), to which 0 means no limit.
         containers = (f"{container}={max(1, grace_s)}" for container, grace_s in facts.grace_s_by_container.items())
-        units = " ".join(facts.units)
+        units = " ".join(facts.units_to_stop)
         wait_limit_s = str(step.params.wait_limit_s)
         halt = script(__file__, "halt.sh")
         _run(writer, step, run, invocation(halt, units=units, wait_limit_s=wait_limit_s, containers=containers))
@@ -247,20 +247,21 @@ class Flush(RunOnce):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         """Check whether the host is about to power off. After an interruption, it may already be off."""
         try:
-            is_scheduled = step.params.poweroff and read_notes(reader, step.node).powers_off
+            is_scheduled = step.params.poweroff and read_power_facts(reader, step.node).powers_off
         except HostUnreachable as err:
             return self.Facts(poweroff_scheduled=False, connection_error=str(err))
         return self.Facts(poweroff_scheduled=is_scheduled, connection_error="")
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        if step.params.poweroff:
-            was_attempted = step.id in history
-            if facts.connection_error and not was_attempted:
-                return Blocked(facts.connection_error, str(suggest.orchestrator("hosts check", step.node)))
-            if facts.poweroff_scheduled or facts.connection_error:
-                return Done("powering off")
-            return Needed(f"then power off after {POWEROFF_S}s")
-        return Needed("so that the power can be cut")
+        if not step.params.poweroff:
+            return Needed("so that the power can be cut")
+        was_attempted = step.id in history
+        is_already_off = was_attempted and bool(facts.connection_error)
+        if facts.poweroff_scheduled or is_already_off:
+            return Done("powering off")
+        if facts.connection_error:
+            return Blocked(facts.connection_error, str(suggest.orchestrator("hosts check", step.node)))
+        return Needed(f"then power off after {POWEROFF_S}s")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         poweroff_argv = invocation(script(__file__, "power_off.sh"), delay_s=str(POWEROFF_S))

@@ -1,12 +1,16 @@
 """Decide in which stage each application stops, whether its pods are deleted, and when it is back. Pure.
 
-A pod is deleted only if the forecast expects it back with its data: its controller creates another one, which waits
-for a node. The kubelet then stops the pod as in a drain, and its volumes are detached. All other pods stay in the API
-and on their nodes, and only their containers are stopped. Those need neither the scheduler nor admission to restart.
+A pod stops in one of two ways:
+
+- It is deleted, as in a drain, and its volumes are detached. The taint `STOPPED` keeps its replacement pending until
+  the start. This requires that the `ReplacementForecast` predicts a replacement with the same data.
+- It stays in the API and on its node, and only its containers are stopped. It then needs neither the scheduler nor
+  admission to restart.
 """
 
 from __future__ import annotations
 
+import heapq
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
@@ -15,17 +19,17 @@ import msgspec
 from orchestrator import suggest
 from orchestrator.errors import BadUsage
 from orchestrator.kube.infrastructure import csi_namespaces, is_system, is_webhook
-from orchestrator.kube.model import CLUSTER_STOPPED, Node, Pod, Service, Taint, Workload
+from orchestrator.kube.model import CLUSTER_STOPPED, Node, Pod, Service, Taint, Toleration, Workload
 from orchestrator.kube.workloads import KNOWN_CONTROLLER_KINDS as BUILT_IN_CONTROLLERS
 from orchestrator.kube.workloads import SYSTEM_NAMESPACE, ApplicationKey, Owners, of_daemon_set
 from orchestrator.maintenance.forecast.replacements import ReplacementForecast, Risk, RiskKind
 from orchestrator.text import names
 
-CLIENTS = "clients"
-STATEFUL = "stateful"
-DATABASES = "databases"
-STORAGE = "storage"
-SYSTEM = "system"
+CLIENTS = "clients"  # everything that fits no other stage
+STATEFUL = "stateful"  # Deployments and the like that have a PVC
+DATABASES = "databases"  # StatefulSets, and operators' own kinds that have a PVC
+STORAGE = "storage"  # everything in the namespace of a CSI driver, except in kube-system
+SYSTEM = "system"  # admission webhooks, and system pods and DaemonSets without a PVC
 #: In the order in which they stop.
 STAGES = (CLIENTS, STATEFUL, DATABASES, STORAGE, SYSTEM)
 #: On all nodes from the stop until the start has finished. A taint, so that existing cordons are not affected.
@@ -35,7 +39,7 @@ LEFT_OUT = Taint(CLUSTER_STOPPED, "left-out", "NoSchedule")
 #: The `stay_reason` of all applications in the stages `STORAGE` and `SYSTEM`.
 NEEDED_BY_OTHERS = "needed by others"
 _LOCAL_DATA = frozenset({RiskKind.HOST_PATH, RiskKind.EPHEMERAL, RiskKind.EMPTY_DIR})
-#: Any other kind with a PVC, such as a StatefulSet or an operator's own kind, counts as a database.
+#: With a PVC, these kinds are in the stage `STATEFUL`, and all others in `DATABASES`.
 _NON_DATABASE_KINDS = ("Deployment", "ReplicaSet", "DaemonSet", "Job", "Pod")
 _ANY_NODE = ""
 _NO_STAGE = ""
@@ -135,8 +139,12 @@ def stage_applications(
         override = overrides.get(f"{key.namespace}/{key.name}") or overrides.get(key.namespace)
         stage = override or classifier.default_stage(key, pods)
         applications.append(classifier.describe(key, pods, stage))
-    applications.sort(key=lambda application: STAGES.index(application.stage))
+    applications.sort(key=_stage_index)
     return _keep_later_stages_in_place(applications)
+
+
+def _stage_index(application: StagedApplication) -> int:
+    return STAGES.index(application.stage)
 
 
 def _check_overrides(overrides: Mapping[str, str], applications: Iterable[ApplicationKey]) -> None:
@@ -151,7 +159,7 @@ def _check_overrides(overrides: Mapping[str, str], applications: Iterable[Applic
 
 @dataclass(frozen=True, slots=True)
 class _StayReason:
-    summary: str  # "" if the pods do not have to stay
+    summary: str
     risk: str = ""  # the forecast's explanation
 
 
@@ -186,25 +194,24 @@ class _Classifier:
             key.name,
             stage,
             ready_on=tuple(pod.node for pod in pods if _is_serving(pod)),
-            stay_reason=reason.summary,
+            stay_reason=reason.summary if reason else "",
             ordered=key in self._ordered,
-            risk=reason.risk,
+            risk=reason.risk if reason else "",
             node_bound=all(pod.key in self._node_bound_pods for pod in pods),
             data_on=tuple(sorted({pod.node for pod in pods if pod.key in self._pods_with_local_data})),
         )
 
-    def _stay_reason(self, pods: Sequence[Pod], stage: str) -> _StayReason:
-        """Return the main reason not to delete an application's pods."""
+    def _stay_reason(self, pods: Sequence[Pod], stage: str) -> _StayReason | None:
+        """Return the main reason not to delete an application's pods; None if they can be deleted."""
         if stage in (STORAGE, SYSTEM):
             return _StayReason(NEEDED_BY_OTHERS)
         risk = self._main_risk(pods)
-        if risk and risk.kind is not RiskKind.EMPTY_DIR:
-            return _StayReason(risk.summary, risk.why)
-        for pod in pods:
-            if problem := _why_not_reschedulable(pod, self._nodes.get(pod.node)):
-                return _StayReason(problem)
-        # An emptyDir comes last: it suggests `--delete-emptydir-data`, which only helps if there is no other reason.
-        return _StayReason(risk.summary, risk.why) if risk else _StayReason("")
+        # Any other reason outranks an emptyDir, whose hint `--delete-emptydir-data` would not help then.
+        if risk is None or risk.kind is RiskKind.EMPTY_DIR:
+            for pod in pods:
+                if problem := _why_not_reschedulable(pod, self._nodes.get(pod.node)):
+                    return _StayReason(problem)
+        return _StayReason(risk.summary, risk.why) if risk else None
 
     def _main_risk(self, pods: Sequence[Pod]) -> Risk | None:
         """Return the risk whose kind is declared first in `RiskKind`, where `EMPTY_DIR` is the last."""
@@ -219,13 +226,18 @@ def _why_not_reschedulable(pod: Pod, node: Node | None) -> str:
     # Ignore the toleration from an earlier `cluster start`: a replacement pod will not have it.
     tolerations = [toleration for toleration in pod.tolerations if toleration.key != STOPPED.key]
     bypasses_scheduler = pod.pinned
-    if bypasses_scheduler or any(toleration.covers(STOPPED) for toleration in tolerations):
+    if bypasses_scheduler or _tolerates(tolerations, STOPPED):
         return "ignores taints"
     if node is None:
         return ""
     other_taints = [taint for taint in node.taints if taint.effect == "NoSchedule" and taint.key != STOPPED.key]
-    tolerated = all(any(toleration.covers(taint) for toleration in tolerations) for taint in other_taints)
-    return "" if tolerated and node.ready and not node.unschedulable else f"{node.name} takes no new pods"
+    tolerates_node = all(_tolerates(tolerations, taint) for taint in other_taints)
+    accepts_pod = tolerates_node and node.ready and not node.unschedulable
+    return "" if accepts_pod else f"{node.name} takes no new pods"
+
+
+def _tolerates(tolerations: Iterable[Toleration], taint: Taint) -> bool:
+    return any(toleration.covers(taint) for toleration in tolerations)
 
 
 def _keep_later_stages_in_place(applications: Iterable[StagedApplication]) -> tuple[StagedApplication, ...]:
@@ -236,14 +248,13 @@ def _keep_later_stages_in_place(applications: Iterable[StagedApplication]) -> tu
     first_staying: dict[str, StagedApplication] = {}  # by namespace
     adjusted = []
     for application in applications:
-        earlier = first_staying.get(application.namespace)
-        if application.stay_reason:
+        stay_reason = application.stay_reason
+        staying = first_staying.get(application.namespace)
+        if stay_reason:
             first_staying.setdefault(application.namespace, application)
-            adjusted.append(application)
-        elif earlier and earlier.stage != application.stage:
-            adjusted.append(msgspec.structs.replace(application, stay_reason=f"after {earlier.name}"))
-        else:
-            adjusted.append(application)
+        elif staying and _stage_index(staying) < _stage_index(application):
+            stay_reason = f"after {staying.name}"
+        adjusted.append(msgspec.structs.replace(application, stay_reason=stay_reason))
     return tuple(adjusted)
 
 
@@ -266,12 +277,13 @@ def with_earlier_ready_pods(
 
 
 def next_to_delete(application: StagedApplication, pods: Iterable[Pod]) -> list[Pod]:
-    """Return which of the remaining pods to delete next."""
-    due = sorted(pods, key=_ordinal)[-1:] if application.ordered else pods
-    return [pod for pod in due if pod.deleting_since is None]
+    """Return the pods to delete now. An ordered application has none while its highest ordinal is terminating."""
+    if application.ordered:
+        pods = heapq.nlargest(1, pods, key=_ordinal_sort_key)
+    return [pod for pod in pods if pod.deleting_since is None]
 
 
-def _ordinal(pod: Pod) -> tuple[int, str]:
+def _ordinal_sort_key(pod: Pod) -> tuple[int, str]:
     """Sort the pods of a StatefulSet. Their names differ only in a number at the end."""
     return len(pod.name), pod.name
 
@@ -281,10 +293,10 @@ def _ordinal(pod: Pod) -> tuple[int, str]:
 
 def next_to_admit(pods: Iterable[Pod], *, ordered: bool) -> list[Pod]:
     """Return the pods that get a toleration of the taint now, so that the scheduler places them."""
-    unready = sorted((pod for pod in pods if not pod.ready and not pod.finished), key=_ordinal)
+    unready = sorted((pod for pod in pods if not pod.ready and not pod.finished), key=_ordinal_sort_key)
     candidates = unready[:1] if ordered else unready
     due = [pod for pod in candidates if not pod.node and pod.deleting_since is None]
-    return [pod for pod in due if not any(toleration.covers(STOPPED) for toleration in pod.tolerations)]
+    return [pod for pod in due if not _tolerates(pod.tolerations, STOPPED)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -336,13 +348,16 @@ def _expected_ready_pods(
     application: StagedApplication, workload: Workload | None, existing_pods: int, started_nodes: Collection[str]
 ) -> int:
     """Return how many of the pods that were ready before the stop should be ready again."""
-    can_change_node = not application.stay_reason and not application.node_bound
-    returning_pods = len([node for node in application.ready_on if can_change_node or node in started_nodes])
-    if workload is None or workload.wanted is None:  # it may have been deleted, and a Job or a pod may have finished
+    if application.stay_reason or application.node_bound:  # each pod needs its old node
+        returning_pods = len([node for node in application.ready_on if node in started_nodes])
+    else:
+        returning_pods = application.ready_before
+    if workload is None or workload.wanted is None:
+        # The workload may have been deleted, and a Job or a bare pod may have finished.
         return min(returning_pods, existing_pods)
     if application.kind == "DaemonSet":  # the taint reduces its desired number of pods to 0
         return returning_pods
-    return min(returning_pods, workload.wanted)  # it may have been scaled down
+    return min(returning_pods, workload.wanted)  # the workload may have been scaled down
 
 
 def desired_applications(

@@ -6,7 +6,7 @@ their containers are halted on the hosts.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -76,40 +76,49 @@ class _PowerBuilder(PlanBuilder):
         lock_node = min(host.name for host in self.control_plane_hosts)
         super().__init__(plan=name, without_api=True, lock_node=lock_node, **common)
 
-    def on_hosts(
-        self,
-        hosts: Iterable[ClusterHost],
-        params: StepParams | Callable[[ClusterHost], StepParams | None],
-        id_suffix: str = "",
-    ) -> None:
-        """Add a wave with a step for each host. If `params` is a function, it returns None to leave a host out."""
-        lanes = []
-        for host in hosts:
-            host_params = params(host) if callable(params) else params
-            if host_params is not None:
-                lanes.append(self._lane(host.name, host_params, id_suffix, _longest_grace(host_params)))
+    def on_hosts(self, hosts: Iterable[ClusterHost], params: StepParams) -> None:
+        """Add a wave with the same step for each host."""
+        self.per_host({host.name: params for host in hosts})
+
+    def per_host(self, params_by_host: Mapping[str, StepParams], id_suffix: str = "") -> None:
+        """Add a wave in which each host has its own parameters."""
+        lanes = [self._lane(name, params, id_suffix, _longest_grace(params)) for name, params in params_by_host.items()]
         if lanes:
             self.wave(*lanes)
 
     def halt_pods(self, pods: Sequence[Pod], stage: str) -> None:
         """Add a wave that stops the containers of these pods."""
-        hosts = [host for host in self.nodes if _grace_periods(host, pods)]
-        self.on_hosts(hosts, lambda host: Halt.Params(pods=_grace_periods(host, pods)), id_suffix=stage)
+        params_by_host = {}
+        for host in self.nodes:
+            if grace_periods := _grace_periods(host, pods):
+                params_by_host[host.name] = Halt.Params(pods=grace_periods)
+        self.per_host(params_by_host, id_suffix=stage)
 
     def halt_components(
         self, hosts: Iterable[ClusterHost], components: Sequence[str], id_suffix: str, wait_limit_s: int = GRACE_S
     ) -> None:
         """Add a wave that stops these components, whether they are static pods or systemd units."""
-        self.on_hosts(hosts, lambda host: _params_for_components(host, components, wait_limit_s), id_suffix)
+        params_by_host = {}
+        for host in hosts:
+            if any(host.has(component) for component in components):
+                params_by_host[host.name] = _params_for_components(host, components, wait_limit_s)
+        self.per_host(params_by_host, id_suffix)
 
     def halt_remaining_pods(self, hosts: Iterable[ClusterHost], system_pods: Sequence[Pod]) -> None:
         """Add a wave that leaves only the API server and etcd running."""
-        self.on_hosts(hosts, lambda host: _params_for_remaining_pods(host, system_pods), id_suffix=SYSTEM)
+        params_by_host = {}
+        for host in hosts:
+            if host.is_node or host.units_of(PROXY):
+                params_by_host[host.name] = _params_for_remaining_pods(host, system_pods)
+        self.per_host(params_by_host, id_suffix=SYSTEM)
 
     def start_units(self, hosts: Iterable[ClusterHost], components: Sequence[str], id_suffix: str) -> None:
         """Add a wave that starts the systemd units of these components."""
-        with_units = [host for host in hosts if host.units_of(*components)]
-        self.on_hosts(with_units, lambda host: StartUnits.Params(units=host.units_of(*components)), id_suffix)
+        params_by_host = {}
+        for host in hosts:
+            if units := host.units_of(*components):
+                params_by_host[host.name] = StartUnits.Params(units=units)
+        self.per_host(params_by_host, id_suffix)
 
     def on_cluster(self, params: StepParams, id_suffix: str = "", *, extra_s: float = 0.0) -> None:
         """Add a step that concerns all nodes."""
@@ -159,11 +168,12 @@ def stop(request: StopRequest) -> Plan:
     )
     build.halt_components(build.control_plane_hosts, [ETCD], id_suffix=ETCD)
 
-    # The run needs this machine, and the control plane node with its lock, until the end.
-    first = [host for host in build.workers if host.name != request.local_host]
-    last = [host for host in request.hosts if host not in first]
-    for hosts in (first, last):
-        build.on_hosts(hosts, host_steps.Flush.Params(poweroff=request.poweroff))
+    # This machine and the control plane nodes, one of which has the run's lock, power off last.
+    remote_workers = [host for host in build.workers if host.name != request.local_host]
+    needed_until_the_end = [host for host in request.hosts if host not in remote_workers]
+    sync_and_power_off = host_steps.Flush.Params(poweroff=request.poweroff)
+    build.on_hosts(remote_workers, sync_and_power_off)
+    build.on_hosts(needed_until_the_end, sync_and_power_off)
     return build.plan(STOP, f"stop the cluster {request.cluster_name}")
 
 
@@ -199,23 +209,22 @@ def _static_pod(host: ClusterHost, component: str) -> str:
     return f"kube-system/{component}-{host.name}"
 
 
-def _params_for_components(host: ClusterHost, components: Sequence[str], wait_limit_s: int) -> Halt.Params | None:
+def _params_for_components(host: ClusterHost, components: Sequence[str], wait_limit_s: int) -> Halt.Params:
     pods = tuple((_static_pod(host, name), wait_limit_s) for name in components if name in host.static_pods)
     units = host.units_of(*components)
-    return Halt.Params(units=units, pods=pods, wait_limit_s=wait_limit_s) if units or pods else None
+    return Halt.Params(units=units, pods=pods, wait_limit_s=wait_limit_s)
 
 
 def _grace_periods(host: ClusterHost, pods: Iterable[Pod]) -> tuple[tuple[str, int], ...]:
     return tuple((pod.key, int(pod.grace_s)) for pod in pods if pod.node == host.name)
 
 
-def _params_for_remaining_pods(host: ClusterHost, system_pods: Iterable[Pod]) -> Halt.Params | None:
+def _params_for_remaining_pods(host: ClusterHost, system_pods: Iterable[Pod]) -> Halt.Params:
     """Stop kube-proxy, the `system_pods` with their own grace periods, and any other pods with the default one."""
     proxy_units = host.units_of(PROXY)
     spared = tuple(_static_pod(host, name) for name in (API_SERVER, ETCD) if name in host.static_pods)
     pods = _grace_periods(host, system_pods)
-    params = Halt.Params(units=proxy_units, pods=pods, stop_other_pods=host.is_node, spared=spared)
-    return params if host.is_node or proxy_units else None
+    return Halt.Params(units=proxy_units, pods=pods, stop_other_pods=host.is_node, spared=spared)
 
 
 def start(request: StartRequest) -> Plan:
@@ -235,26 +244,22 @@ def start(request: StartRequest) -> Plan:
         id_suffix="control plane",
     )
     if not request.api_blocker:
-        build.on_hosts(servers, lambda host: host_steps.AwaitServer.Params(units=host.all_units))
+        build.per_host({host.name: host_steps.AwaitServer.Params(units=host.all_units) for host in servers})
+    # Any host without an API server or etcd counts as a worker, even if it runs a controller manager or a scheduler.
     build.start_units(build.workers, [CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY], id_suffix="worker")
     if request.api_blocker:
         return build.plan(START, "start the services of the cluster")
 
     units = {host.name: host.all_units for host in build.nodes}
-    build.on_cluster(api_steps.AwaitNodes.Params(nodes=units, absent=request.skipped_hosts))
+    build.on_cluster(api_steps.AwaitNodes.Params(nodes=units, skipped_hosts=request.skipped_hosts))
     was_down = record is not None or not request.api_answers
     if was_down:
         # Without a controller manager, Services keep the addresses of old pods.
         build.on_cluster(_wait_for_leaders(servers))
-    applications = record.applications if record else None
-    for stage in reversed(STAGES):
-        in_stage = tuple(each for each in applications or () if each.stage == stage)
-        if in_stage:
-            params = api_steps.StartStage.Params(
-                applications=in_stage, nodes=build.node_names, wait_limit_s=request.stage_timeout_s
-            )
-            build.on_cluster(params, id_suffix=stage, extra_s=request.stage_timeout_s)
-    build.on_cluster(api_steps.UntaintNodes.Params(absent=request.skipped_hosts))
+    if record:
+        _add_stage_starts(build, record.applications, request.stage_timeout_s)
+    build.on_cluster(api_steps.UntaintNodes.Params(skipped_hosts=request.skipped_hosts))
+    applications = record.applications if record else None  # None: wait for the desired replicas of all workloads
     build.on_cluster(api_steps.AwaitApplications.Params(applications=applications, nodes=build.node_names))
     if record:
         build.on_hosts(build.control_plane_hosts, host_steps.ForgetRecord.Params())
@@ -263,11 +268,24 @@ def start(request: StartRequest) -> Plan:
     return build.plan(START, "start the cluster")
 
 
+def _add_stage_starts(build: _PowerBuilder, applications: Sequence[StagedApplication], wait_limit_s: float) -> None:
+    for stage in reversed(STAGES):
+        if in_stage := tuple(each for each in applications if each.stage == stage):
+            params = api_steps.StartStage.Params(
+                applications=in_stage, nodes=build.node_names, wait_limit_s=wait_limit_s
+            )
+            build.on_cluster(params, id_suffix=stage, extra_s=wait_limit_s)
+
+
 def _wait_for_leaders(servers: Iterable[ClusterHost]) -> HealthGate.Params:
     """Wait until leaders are elected, whatever their version. The check looks for crashes on `servers`."""
     control_planes = tuple(host.name for host in servers)
     return HealthGate.Params(
-        checks=("leaders",), version="", lasts_s=0.0, baseline_step_id="", control_planes=control_planes
+        checks=("leaders",),
+        version="",
+        lasts_s=0.0,  # passing once is enough
+        baseline_step_id="",  # no comparison with an earlier state
+        control_planes=control_planes,
     )
 
 

@@ -15,8 +15,8 @@ from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.cluster.topology import Topology, discover, validate_via_hosts
 from orchestrator.commands.cluster.api_steps import start_command
 from orchestrator.commands.cluster.checks import check_not_managed
-from orchestrator.commands.cluster.facts import ClusterHost, HostNotes, StopRecord
-from orchestrator.commands.cluster.host_steps import read_notes
+from orchestrator.commands.cluster.facts import ClusterHost, HostPowerFacts, StopRecord
+from orchestrator.commands.cluster.host_steps import read_power_facts
 from orchestrator.engine.events import Event
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import ApiError, ApiForbidden, BadUsage, HostUnreachable, Refused
@@ -38,7 +38,7 @@ class PowerSurvey:
     nodes: tuple[Node, ...]  # from the API; empty if it is down
     api_error: ApiError | None  # why the API is unreachable
     hosts: tuple[ClusterHost, ...]  # without the skipped ones
-    notes: Mapping[str, HostNotes]  # each host's copy of the record, its clock, and when its certificates expire
+    facts_by_host: Mapping[str, HostPowerFacts]  # its copy of the record, its clock and its certificates
     record: StopRecord | None
 
 
@@ -47,26 +47,44 @@ def survey_hosts(app: Connection, via: str, skipped: Sequence[str], wait_s: floa
     topology = _discover_topology(app, via)
     api_error = topology.api_error
     nodes = topology.nodes if topology.api_answers else ()
-    notes = _wait_for_hosts(app, _hosts_to_ask(topology, skipped), skipped, wait_s, api_is_down=bool(api_error))
-    record = _newest_record(app, notes)
+    facts_by_host = _wait_for_hosts(app, _hosts_to_ask(topology, skipped), skipped, wait_s, api_is_down=bool(api_error))
+    record = _newest_record(app, facts_by_host)
     if api_error and record:
         hosts = tuple(host for host in record.hosts if host.name not in skipped)
-    elif api_error and via:
+        _require_api_server(hosts)
+        return PowerSurvey(nodes, api_error, hosts, facts_by_host, record)
+    if api_error and via:
         raise Refused(
             f"{via} has no record of a stop, and the API is unreachable: {api_error}",
             remedy="pass a control plane node of this cluster with --via; after a power outage, wait for the API",
         )
-    else:  # the nodes are known from the API or, if that is down, from what this machine has saved
-        hosts = _read_host_services(topology, skipped)
-        notes |= {host.name: read_notes(app.reader, host.name) for host in hosts if host.name not in notes}
+    return _survey_services(app, topology, nodes, facts_by_host, skipped)
+
+
+def _survey_services(
+    app: Connection,
+    topology: Topology,
+    nodes: tuple[Node, ...],
+    known_facts: Mapping[str, HostPowerFacts],
+    skipped: Sequence[str],
+) -> PowerSurvey:
+    """Ask the hosts what they run, starting from the nodes that the API lists or that this machine has saved."""
+    hosts = _read_host_services(topology, skipped)
+    facts_by_host = dict(known_facts)
+    for host in hosts:
+        if host.name not in facts_by_host:  # a newly found host that is not a node; it may have a record too
+            facts_by_host[host.name] = read_power_facts(app.reader, host.name)
+    _require_api_server(hosts)
+    return PowerSurvey(nodes, topology.api_error, hosts, facts_by_host, _newest_record(app, facts_by_host))
+
+
+def _require_api_server(hosts: Sequence[ClusterHost]) -> None:
     if not any(host.has(API_SERVER) for host in hosts):
         raise Refused(
             f"none of these hosts has an API server: {names([host.name for host in hosts]) or 'all are skipped'}",
             remedy="skip fewer hosts, or list hosts that are not nodes in services.hosts; "
             f"see `{suggest.orchestrator('help settings')}`",
         )
-    record = _newest_record(app, notes)  # again, because hosts that are not nodes may have been added to `notes`
-    return PowerSurvey(nodes, api_error, hosts, notes, record)
 
 
 def _hosts_to_ask(topology: Topology, skipped: Sequence[str]) -> Mapping[str, Node]:
@@ -84,8 +102,8 @@ def _hosts_to_ask(topology: Topology, skipped: Sequence[str]) -> Mapping[str, No
 
 def _wait_for_hosts(
     app: Connection, hosts: Mapping[str, Node], skipped: Sequence[str], wait_s: float | None, *, api_is_down: bool
-) -> dict[str, HostNotes]:
-    """Return the notes of all hosts. If the API is down, switch to the hosts in the first record that is found."""
+) -> dict[str, HostPowerFacts]:
+    """Return the facts of all hosts. If the API is down, switch to the hosts in the first record that is found."""
     poll = _HostPoll(app, hosts, skipped, wait_s)
     poll.ask_remaining_hosts()
     if api_is_down:
@@ -96,11 +114,11 @@ def _wait_for_hosts(
             poll.ask_remaining_hosts()
     while poll.problems:
         poll.wait_and_ask_again()
-    return poll.notes
+    return poll.facts_by_host
 
 
 class _HostPoll:
-    """Collects the notes of hosts as they come up."""
+    """Collects the facts of hosts as they come up."""
 
     def __init__(
         self, app: Connection, hosts: Mapping[str, Node], skipped: Sequence[str], wait_s: float | None
@@ -110,19 +128,21 @@ class _HostPoll:
         self._skipped = skipped
         self._deadline = app.clock.now() + (math.inf if wait_s is None else wait_s)
         self._unreachable: dict[str, str] = {}
-        self.notes: dict[str, HostNotes] = {}
-        self.record: StopRecord | None = None  # the newest one in `notes`
+        self.facts_by_host: dict[str, HostPowerFacts] = {}
+        self.record: StopRecord | None = None  # the newest one in `facts_by_host`
 
     @property
     def problems(self) -> dict[str, str]:
         """The hosts to wait for, with the reason."""
-        return self._unreachable | _not_ready_to_start(self.notes, self.record)
+        return self._unreachable | _not_ready_to_start(self.facts_by_host, self.record)
 
     def ask_remaining_hosts(self) -> None:
-        remaining = [host for name, host in self._hosts.items() if name not in self._skipped and name not in self.notes]
-        new_notes, self._unreachable = _ask_hosts(self._app, remaining)
-        self.notes |= new_notes
-        self.record = _newest_record(self._app, self.notes)
+        remaining = [
+            host for name, host in self._hosts.items() if name not in self._skipped and name not in self.facts_by_host
+        ]
+        new_facts, self._unreachable = _ask_hosts(self._app, remaining)
+        self.facts_by_host |= new_facts
+        self.record = _newest_record(self._app, self.facts_by_host)
 
     def switch_to_hosts_of(self, record: StopRecord) -> None:
         """Forget the hosts that the record does not list, and add those that it does."""
@@ -130,14 +150,15 @@ class _HostPoll:
         new_names = [name for name in recorded if name not in self._hosts]
         _check_skipped_hosts(self._skipped, known=[*self._hosts, *new_names])
         self._hosts = recorded
-        self.notes = {name: self.notes[name] for name in recorded if name in self.notes}
+        self.facts_by_host = {name: self.facts_by_host[name] for name in recorded if name in self.facts_by_host}
 
     def wait_and_ask_again(self) -> None:
         """Pause, and ask the hosts with problems again. Raise HostUnreachable if the time is up."""
         problems = self.problems
-        self.notes = {name: notes for name, notes in self.notes.items() if name not in problems}
+        # Only hosts without facts are asked, so forget the facts of those with problems.
+        self.facts_by_host = {name: facts for name, facts in self.facts_by_host.items() if name not in problems}
         if self._app.clock.now() >= self._deadline:
-            raise _unavailable_error(problems, all_hosts=not self.notes)
+            raise _unavailable_error(problems, all_unavailable=not self.facts_by_host)
         self._app.sink.emit(Event("status.waiting", {"why": _waiting_text(problems, self._unreachable)}))
         self._app.clock.sleep(PAUSE_S)
         self.ask_remaining_hosts()
@@ -152,7 +173,7 @@ def _discover_topology(app: Connection, via: str) -> Topology:
     if isinstance(topology.api_error, ApiForbidden):
         raise topology.api_error
     if topology.api_error:
-        # Requests give up early on a server that has never answered. This one is expected back, so lift that limit.
+        # The API may come up during this run, so later requests must keep retrying.
         app.session.expects_api = True
     else:
         check_not_managed(topology.nodes)
@@ -163,31 +184,31 @@ def _require_kubeconfig(app: Connection) -> None:
     _ = app.reader  # created on first use, which raises without a kubeconfig
 
 
-def _ask_hosts(app: Connection, hosts: Sequence[Node]) -> tuple[dict[str, HostNotes], dict[str, str]]:
-    """Return the notes of the hosts that respond, and the errors of those that are unreachable."""
+def _ask_hosts(app: Connection, hosts: Sequence[Node]) -> tuple[dict[str, HostPowerFacts], dict[str, str]]:
+    """Return the facts of the hosts that respond, and the errors of those that are unreachable."""
 
-    def ask(name: str) -> HostNotes:
-        answer = app.reader.ask_whether_up(name)  # a query would try for half a minute
+    def ask(name: str) -> HostPowerFacts:
+        answer = app.reader.ask_whether_up(name)  # fails fast, whereas `read_power_facts` would retry for 30 s
         if not answer.alive:
             raise HostUnreachable(answer.text, remedy="")
-        return read_notes(app.reader, name)
+        return read_power_facts(app.reader, name)
 
     app.machines.add_nodes(hosts)
-    notes = {}
+    facts_by_host = {}
     unreachable = {}
     for outcome in attempt_all([host.name for host in hosts], ask):
         if outcome.value:
-            notes[outcome.item] = outcome.value
+            facts_by_host[outcome.item] = outcome.value
         elif isinstance(outcome.error, HostUnreachable):
             unreachable[outcome.item] = str(outcome.error)
         elif outcome.error:
             raise outcome.error
-    return notes, unreachable
+    return facts_by_host, unreachable
 
 
-def _newest_record(app: Connection, notes: Mapping[str, HostNotes]) -> StopRecord | None:
+def _newest_record(app: Connection, facts_by_host: Mapping[str, HostPowerFacts]) -> StopRecord | None:
     """Return the record of the latest stop. Refuse a host whose record is from a different cluster."""
-    records = {name: each.record for name, each in notes.items() if each.record}
+    records = {name: each.record for name, each in facts_by_host.items() if each.record}
     context_ca = app.session.ca_sha256
     for name, record in records.items():
         if context_ca and record.ca_sha256 not in ("", context_ca):
@@ -210,10 +231,10 @@ def _looks_like_address(name: str) -> bool:
     return "." in name or ":" in name
 
 
-def _not_ready_to_start(notes: Mapping[str, HostNotes], record: StopRecord | None) -> dict[str, str]:
+def _not_ready_to_start(facts_by_host: Mapping[str, HostPowerFacts], record: StopRecord | None) -> dict[str, str]:
     """Return the reachable hosts on which nothing may start yet, with the reason."""
-    problems = {name: f"{name} is about to power off" for name, each in notes.items() if each.powers_off}
-    for name, each in notes.items():
+    problems = {name: f"{name} is about to power off" for name, each in facts_by_host.items() if each.powers_off}
+    for name, each in facts_by_host.items():
         if record and each.clock < record.at - MAX_CLOCK_SKEW_S:  # certificates would not be valid yet
             problems[name] = f"the clock on {name} shows {utc(each.clock)}, which is before the stop; correct it"
     return problems
@@ -225,9 +246,9 @@ def _waiting_text(problems: Mapping[str, str], unreachable: Mapping[str, str]) -
     return "; ".join(reasons[:3])
 
 
-def _unavailable_error(problems: Mapping[str, str], *, all_hosts: bool) -> HostUnreachable:
+def _unavailable_error(problems: Mapping[str, str], *, all_unavailable: bool) -> HostUnreachable:
     message = "\n".join(problems[name] for name in sorted(problems))
-    if all_hosts:
+    if all_unavailable:
         return HostUnreachable(message, remedy=f"power on the hosts, then: {start_command()}")
     flags = [f"--skip-node {name}" for name in sorted(problems)]
     return HostUnreachable(message, remedy="fix that, or continue without these hosts", with_flags=flags)
@@ -237,11 +258,14 @@ def _read_host_services(topology: Topology, skipped: Sequence[str]) -> tuple[Clu
     """Ask the hosts what they run. This also finds API server and etcd hosts that are not nodes."""
     services = topology.services()
     # A host that is not a node may be listed by its SSH destination instead of its name.
-    left_out = {*skipped, *(destination_of(host) for host in topology.other_hosts if host.name in skipped)}
+    skipped_destinations = {destination_of(host) for host in topology.other_hosts if host.name in skipped}
     for name, (why, remedy) in services.unreached.items():
-        if name not in left_out:
+        if name not in skipped and name not in skipped_destinations:
             raise HostUnreachable(
                 why, remedy=f"{remedy}\nor continue without this host", with_flags=[f"--skip-node {name}"]
             )
-    hosts = (ClusterHost.of(services.nodes_by_host[name], host) for name, host in sorted(services.hosts.items()))
+    hosts = [
+        ClusterHost.of(services.nodes_by_host[name], host_services)
+        for name, host_services in sorted(services.hosts.items())
+    ]
     return tuple(host for host in hosts if host.name not in skipped)

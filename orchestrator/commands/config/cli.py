@@ -20,6 +20,9 @@ from orchestrator.maintenance.custom_checks.settings import RollSettings
 from orchestrator.output.text import columns, count
 from orchestrator.text import elapsed, without_passwords
 
+#: The key under which `read_settings` returns all settings for rolling maintenance, as one `RollSettings`.
+_ROLL_SETTINGS_KEY = rolling_settings.CHECKS
+
 File = Annotated[
     Path | None,
     typer.Argument(
@@ -107,18 +110,22 @@ def _variable_rows(file_values: Mapping[str, Any], path: Path) -> Iterator[_Sett
 
 
 def _rolling_rows(file_values: Mapping[str, Any], path: Path) -> Iterator[_SettingRow]:
-    """Yield the settings for rolling maintenance. They have no variables, and share one entry of `file_values`."""
-    from_file: RollSettings = file_values.get(rolling_settings.CHECKS, RollSettings())
+    """Yield the settings for rolling maintenance. They have no environment variables."""
+    from_file: RollSettings = file_values.get(_ROLL_SETTINGS_KEY, RollSettings())
     effective = rolling_settings.defaults().overridden_by(from_file)
 
-    def row(setting: str, value: str, *, in_file: object | None) -> _SettingRow:
-        return _SettingRow(setting, "default" if in_file is None else str(path), value)
+    def row(setting: str, value: str, *, in_file: bool) -> _SettingRow:
+        return _SettingRow(setting, str(path) if in_file else "default", value)
 
-    yield row(rolling_settings.CHECKS, check_names(effective.enabled_checks), in_file=from_file.checks or None)
-    yield row("health-timeout", elapsed(effective.timeout_s or 0), in_file=from_file.timeout_s)
-    yield row("load-balancer-delay", elapsed(effective.balancer_delay_s or 0), in_file=from_file.balancer_delay_s)
-    yield row("recovery-timeout", elapsed(effective.recovery_timeout_s or 0), in_file=from_file.recovery_timeout_s)
-    yield row("probe-pods", str(effective.probe_pods).lower(), in_file=from_file.probe_pods)
+    yield row(rolling_settings.CHECKS, check_names(effective.enabled_checks), in_file=bool(from_file.checks))
+    yield row("health-timeout", elapsed(effective.timeout_s or 0), in_file=from_file.timeout_s is not None)
+    yield row(
+        "load-balancer-delay", elapsed(effective.balancer_delay_s or 0), in_file=from_file.balancer_delay_s is not None
+    )
+    yield row(
+        "recovery-timeout", elapsed(effective.recovery_timeout_s or 0), in_file=from_file.recovery_timeout_s is not None
+    )
+    yield row("probe-pods", str(effective.probe_pods).lower(), in_file=from_file.probe_pods is not None)
 
 
 def _on_one_line(value: int | str | list[str]) -> str:

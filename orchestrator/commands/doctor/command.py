@@ -110,15 +110,17 @@ def _failure(check: str, err: OrchestratorError) -> Finding:
 def _check_state() -> Iterator[Finding]:
     """Check the state directory, and look for unfinished runs."""
     root = runs.root()
-    existing = next(path for path in (root, *root.parents) if path.exists())
-    if not existing.is_dir():
-        remedy = f"move {existing} away, or set XDG_STATE_HOME to a directory"
-        yield checks.failed("state directory", f"{existing} is not a directory", remedy)
+    nearest_existing = next(path for path in (root, *root.parents) if path.exists())
+    if not nearest_existing.is_dir():
+        remedy = f"move {nearest_existing} away, or set XDG_STATE_HOME to a directory"
+        yield checks.failed("state directory", f"{nearest_existing} is not a directory", remedy)
         return
-    if not os.access(existing, os.W_OK | os.X_OK):
-        yield checks.failed("state directory", f"{existing} is not writable", f"chown or chmod {existing}")
+    if not os.access(nearest_existing, os.W_OK | os.X_OK):
+        yield checks.failed(
+            "state directory", f"{nearest_existing} is not writable", f"chown or chmod {nearest_existing}"
+        )
         return
-    if existing != root:
+    if nearest_existing != root:
         yield checks.passed("state directory", f"{root} will be created by the first run")
         return
     yield checks.file_mode("state directory", str(root), stat.S_IMODE(root.stat().st_mode), directory=True)
@@ -164,13 +166,11 @@ def _check_expiry(app: Connection, version: str) -> Iterator[Finding]:
     server_expires = info.serving_certificate_expiry()
     server_expired = server_expires is not None and server_expires <= now
     is_k3s_or_rke2 = rancher.of_version(version) is not None
-    renewal_also_fixes_credentials = is_k3s_or_rke2 or server_expired
     renewal = _renewal_remedy(version)
     encrypted = app.session.server.startswith("https://")
-    if renewal_also_fixes_credentials:
-        yield checks.credentials(credentials, now, encrypted=encrypted, remedy=renewal)
-    else:
-        yield checks.credentials(credentials, now, encrypted=encrypted)
+    # Renewing the server's certificates also renews the admin's, so in these cases one remedy covers both.
+    credentials_remedy = renewal if is_k3s_or_rke2 or server_expired else ""  # "" selects the default hint
+    yield checks.credentials(credentials, now, encrypted=encrypted, remedy=credentials_remedy)
     yield checks.expiry("server certificate", "certificate", server_expires, now, renewal)
 
 

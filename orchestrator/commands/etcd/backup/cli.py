@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import sys
-from typing import Annotated, Any
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Annotated
 
 import typer
 
@@ -136,10 +138,10 @@ def backup(
         drill=drill,
     )
     is_dry_run = common.dry_run is not DryRunChoice.NONE
-    attempt: monitoring.Attempt | None = None
+    metrics_attempt: monitoring.Attempt | None = None
     if metrics_file and not is_dry_run:
-        attempt = monitoring.Attempt(metrics_file.absolute(), urls, app.clock.wall())
-    outcome = _run_backup(app, request, attempt, lock_wait_s=None if is_dry_run else wait, quiet=quiet)
+        metrics_attempt = monitoring.Attempt(metrics_file.absolute(), urls, app.clock.wall())
+    outcome = _run_backup(app, request, metrics_attempt, lock_wait_s=None if is_dry_run else wait, quiet=quiet)
     snapshot_node = outcome.plan.nodes()[0]
     if outcome.exit_code == WORK_NEEDED:  # only after a dry run
         summary = f"Would back up etcd from {snapshot_node} to {', '.join(urls)}{perform.result_suffix(app)}."
@@ -149,31 +151,39 @@ def backup(
         perform.finish(app, outcome, common.output, "backed up")
         return
     result = backups.result_of_run(app, urls, outcome.run, snapshot_node)
-    if attempt:
-        monitoring.write_metrics(app, attempt, outcome.run)
-    if not quiet or not common.output.for_people:
-        document = report.list_document(result.catalogues, failed=(), now=app.clock.wall())
-        show(common.output, document, report.format_backup(result.record, result.copies, elapsed(outcome.took_s)))
+    if metrics_attempt:
+        monitoring.write_metrics(app, metrics_attempt, outcome.run)
+    if quiet and common.output.for_people:
+        return
+    document = report.list_document(result.catalogues, failed=(), now=app.clock.wall())
+    show(common.output, document, report.format_backup(result.record, result.copies, elapsed(outcome.took_s)))
 
 
 def _run_backup(
-    app: App, request: BackupRequest, attempt: monitoring.Attempt | None, *, lock_wait_s: float | None, quiet: bool
+    app: App,
+    request: BackupRequest,
+    metrics_attempt: monitoring.Attempt | None,
+    *,
+    lock_wait_s: float | None,
+    quiet: bool,
 ) -> RunOutcome:
-    """Plan and run the backup. With an `attempt`, record a failure in its metrics file."""
+    """Plan and run the backup. With a `metrics_attempt`, record a failure in its metrics file."""
 
     def plan_and_run() -> RunOutcome:
         began = app.clock.wall()
         plan = backups.prepare(app, request, discard if quiet else say)
-        if attempt:
-            attempt.record_start(plan.nodes()[0], began)
-        return perform.run_plan(app, plan, metadata={runs.METRICS: str(attempt.path)} if attempt else {})
+        if metrics_attempt:
+            metrics_attempt.record_start(plan.nodes()[0], began)
+        return perform.run_plan(
+            app, plan, metadata={runs.METRICS: str(metrics_attempt.path)} if metrics_attempt else {}
+        )
 
     try:
         with interrupted_by_sigterm():  # so that the metrics record the failure
             return when_unlocked(app, lock_wait_s, plan_and_run, needs_api=False)
     except (OrchestratorError, KeyboardInterrupt) as err:
-        if attempt:
-            monitoring.write_failure(app, attempt, err)
+        if metrics_attempt:
+            monitoring.write_failure(app, metrics_attempt, err)
         raise
 
 
@@ -197,14 +207,14 @@ def listing(
     common: Common,
 ) -> None:
     """List the snapshots at all destinations, newest first, and report missing or truncated files."""
-    age_s = duration(max_age, "--max-age") if max_age else None
+    max_age_s = duration(max_age, "--max-age") if max_age else None
     repository = _repository(source, common)
     catalogues, failed = repository.catalogues(cluster)
     now = repository.now()
     errors = tuple((url, str(err)) for url, err in failed)
     document = report.list_document(catalogues, errors, now)
     show(common.output, document, report.format_list(catalogues, errors, now, wide=common.wide))
-    if age_s is not None and (why := monitoring.age_problem(catalogues, age_s, now)):
+    if max_age_s is not None and (why := monitoring.age_problem(catalogues, max_age_s, now)):
         raise BackupError(
             why,
             remedy=f"take a snapshot: {suggest.orchestrator('etcd backup', *_to_flags(source))}\n"
@@ -241,7 +251,7 @@ def verify(
 
     The command checks the copy and the recovery set at every destination. It also accepts snapshots from other tools.
     """
-    repository = _repository(source, common, identities=identity or (), trailer=check_hash)
+    repository = _repository(source, common, identities=identity or (), check_hash=check_hash)
     result = verify_copies(repository, snapshot)
     for url, err in result.failed_updates:
         say(f"{url}: the copy is intact, but its record could not be updated: {err}")
@@ -330,5 +340,8 @@ def pin(
         sys.stdout.write(f"{name} is {'pinned' if reason else 'no longer pinned'} at {url}\n")
 
 
-def _repository(source: list[str] | None, common: Common, **options: Any) -> Repository:
-    return Repository(create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S), source or (), **options)
+def _repository(
+    source: list[str] | None, common: Common, *, identities: Sequence[Path] = (), check_hash: bool = True
+) -> Repository:
+    app = create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S)
+    return Repository(app, source or (), identities=identities, trailer=check_hash)

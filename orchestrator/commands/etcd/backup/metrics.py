@@ -66,24 +66,31 @@ class Metrics(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def redacted_destination(destination: str) -> str:
-    """Remove possible secrets from a destination: a URL's user, password, query and fragment, or an scp-style user.
+    """Remove possible secrets from a destination: a URL's user, password, query and fragment, or an scp-style user."""
+    if "://" not in destination:
+        return _without_scp_user(destination)
+    prefix, location = destination.split("://", maxsplit=1)
+    scheme_or_host = _after_last_at(prefix)  # the scp-style me@nas://dir looks like a URL too
+    without_query = re.split(r"[?#]", _without_url_credentials(location), maxsplit=1)[0]
+    return f"{scheme_or_host}://{without_query}"
+
+
+def _without_scp_user(destination: str) -> str:
+    """Turn `me@nas:/a@b` into `nas:/a@b`."""
+    user_and_host, slash, path = destination.partition("/")
+    return _after_last_at(user_and_host) + slash + path
+
+
+def _without_url_credentials(location: str) -> str:
+    """Remove the user and the password from the part of a URL after `://`.
 
     A password may contain `/`, `?` or `@`. Then everything before the last `@` is removed, even a part of the path.
     """
-    scheme, separator, rest = destination.partition("://")
-    if not separator:  # me@nas:/a@b -> nas:/a@b
-        head, slash, tail = destination.partition("/")
-        return _after_last_at(head) + slash + tail
-    authority = re.split(r"[/?#]", rest, maxsplit=1)[0]
+    authority = re.split(r"[/?#]", location, maxsplit=1)[0]
     may_have_password = ":" in authority
-    if may_have_password:  # key:sec/ret@backups/prod -> backups/prod
-        location = _after_last_at(rest)
-    else:  # me@nas/a@b -> nas/a@b
-        path = rest.removeprefix(authority)
-        location = _after_last_at(authority) + path
-    without_query = re.split(r"[?#]", location, maxsplit=1)[0]
-    bare_scheme = _after_last_at(scheme)  # in the scp-style me@nas://dir, the user comes before the separator
-    return bare_scheme + separator + without_query
+    if may_have_password:
+        return _after_last_at(location)  # key:sec/ret@backups/prod -> backups/prod
+    return _after_last_at(authority) + location.removeprefix(authority)  # me@nas/a@b -> nas/a@b
 
 
 def _after_last_at(text: str) -> str:
@@ -96,11 +103,15 @@ def render(backups: Metrics) -> str:
     Destinations with the same label are written as one, with the worst result: node_exporter refuses a file with
     duplicate series.
     """
-    cluster = {"cluster": backups.cluster}
-    copies = [(cluster | {"destination": copy.destination}, copy) for copy in _merge_by_label(backups.copies)]
-    gauges = [gauge(PREFIX + name, text, [(cluster, getattr(backups, field))]) for name, field, text in CLUSTER_GAUGES]
-    for name, field, text in DESTINATION_GAUGES:
-        gauges.append(gauge(PREFIX + name, text, [(labels, getattr(copy, field)) for labels, copy in copies]))
+    cluster_labels = {"cluster": backups.cluster}
+    copies = list(_merge_by_label(backups.copies))
+    gauges = []
+    for name, field, help_text in CLUSTER_GAUGES:
+        sample = (cluster_labels, getattr(backups, field))
+        gauges.append(gauge(PREFIX + name, help_text, [sample]))
+    for name, field, help_text in DESTINATION_GAUGES:
+        samples = [(cluster_labels | {"destination": copy.destination}, getattr(copy, field)) for copy in copies]
+        gauges.append(gauge(PREFIX + name, help_text, samples))
     return "".join(gauges)
 
 
@@ -111,7 +122,8 @@ def _merge_by_label(copies: Iterable[CopyMetrics]) -> Iterator[CopyMetrics]:
     for name, group in sorted(by_label.items()):
         results = [copy.ok for copy in group if copy.ok is not None]
         times = [copy.success_at for copy in group if copy.success_at is not None]
-        success_at = min(times) if len(times) == len(group) else None
+        all_have_succeeded_once = len(times) == len(group)
+        success_at = min(times) if all_have_succeeded_once else None
         yield CopyMetrics(destination=name, ok=all(results) if results else None, success_at=success_at)
 
 

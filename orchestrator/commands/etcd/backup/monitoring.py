@@ -6,7 +6,9 @@ import contextlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar
+
+from msgspec.structs import replace
 
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.etcd.backup import metrics
@@ -74,42 +76,49 @@ def write_failure(app: Connection, attempt: Attempt, err: BaseException) -> None
 
 def write_metrics(app: Connection, attempt: Attempt, run: str, *, failed: bool = False) -> None:
     """Write the result of a backup into its metrics file, based on what the destinations contain."""
-    stored: dict[str, Record] = {}
-    if run:  # empty if the backup failed before it started a run
-        for url in attempt.destinations:
-            with contextlib.suppress(*DESTINATION_ERRORS):
-                stored[url] = backups.result_of_run(app, [url], run, attempt.node).record
+    stored = _records_by_destination(app, attempt, run) if run else {}  # a backup may fail before it starts a run
     stored_everywhere = bool(stored) and len(stored) == len(attempt.destinations)
     now = app.clock.wall()
     record = next(iter(stored.values()), None)
-    snapshot: dict[str, Any] = {}
-    if record and stored_everywhere:
-        snapshot = {
-            "success_at": record.at,
-            "size_bytes": record.size_bytes,
-            "stored_size_bytes": record.data.size_bytes,
-            "duration_s": now - attempt.began,
-            "revision": record.revision,
-            "verified": True,
-            "keys": record.keys,
-        }
-    if record and record.drill:
-        snapshot |= {"drill_at": record.drill.at, "drill_ok": record.drill.ok}
     new = metrics.Metrics(
         cluster=record.cluster if record else _cluster_of(attempt.path, app),
         attempt_at=now,
         attempt_ok=stored_everywhere and not failed,
-        copies=tuple(
-            metrics.CopyMetrics(destination=url, ok=url in stored, success_at=stored[url].at if url in stored else None)
-            for url in attempt.destinations
-        ),
-        **snapshot,
+        copies=tuple(_copy_metrics(url, stored.get(url)) for url in attempt.destinations),
     )
+    if record and stored_everywhere:
+        new = replace(
+            new,
+            success_at=record.at,
+            size_bytes=record.size_bytes,
+            stored_size_bytes=record.data.size_bytes,
+            duration_s=now - attempt.began,
+            revision=record.revision,
+            verified=True,
+            keys=record.keys,
+        )
+    if record and record.drill:
+        new = replace(new, drill_at=record.drill.at, drill_ok=record.drill.ok)
     metrics.update(attempt.path, new, placeholder=_placeholder(app))
 
 
+def _records_by_destination(app: Connection, attempt: Attempt, run: str) -> dict[str, Record]:
+    """Return the record of the run's snapshot from each readable destination that has it."""
+    records = {}
+    for url in attempt.destinations:
+        with contextlib.suppress(*DESTINATION_ERRORS):
+            records[url] = backups.result_of_run(app, [url], run, attempt.node).record
+    return records
+
+
+def _copy_metrics(url: str, record: Record | None) -> metrics.CopyMetrics:
+    if record is None:
+        return metrics.CopyMetrics(destination=url, ok=False)
+    return metrics.CopyMetrics(destination=url, ok=True, success_at=record.at)
+
+
 def _cluster_of(path: Path, app: Connection) -> str:
-    """Return the name of a cluster whose backup failed: the only one in the file with a success, or the context."""
+    """Guess the cluster's name, which a failed backup does not know: reuse the file's, if it has exactly one."""
     try:
         succeeded = metrics.clusters_with_success(path.read_text(errors="replace"))
     except OSError:
@@ -122,13 +131,13 @@ def _placeholder(app: Connection) -> str:
     return app.settings.context or "unknown"
 
 
-def age_problem(catalogues: Sequence[Catalogue], age_s: float, now: float) -> str:
-    """Return "" if a complete snapshot is newer than `age_s`, or else the problem."""
+def age_problem(catalogues: Sequence[Catalogue], max_age_s: float, now: float) -> str:
+    """Return "" if a complete snapshot is newer than `max_age_s`, or else the problem."""
     # A time in the future comes from a wrong clock, and says nothing about the age.
     times = (copy.record.at for copy in all_copies(catalogues) if copy.is_complete)
     newest = max((at for at in times if at <= now), default=None)
     if newest is None:
         return "no complete snapshot found"
-    if now - newest <= age_s:
+    if now - newest <= max_age_s:
         return ""
-    return f"the newest snapshot is {elapsed(now - newest)} old, but --max-age is {format_age(age_s)}"
+    return f"the newest snapshot is {elapsed(now - newest)} old, but --max-age is {format_age(max_age_s)}"

@@ -135,11 +135,11 @@ def test_a_record_of_a_later_version_is_read_and_a_damaged_one_is_listed():
     later = msgspec.json.encode({**msgspec.to_builtins(record), "new": 1}).decode()
     broken = "@@certificate ca.crt\n -----BEGIN CERTIFICATE-----\n A\n -----END CERTIFICATE-----\n"
 
-    assert facts.parse_notes("cp", f"@@record\n {later}\n@@clock\n 5\n{broken}") == facts.HostNotes(
+    assert facts.parse_power_facts("cp", f"@@record\n {later}\n@@clock\n 5\n{broken}") == facts.HostPowerFacts(
         record, 5, {}, powers_off=False
     )
     with pytest.raises(FactUnreadable, match="cp: "):
-        facts.parse_notes("cp", "@@record\n {\n@@clock\n 5\n")
+        facts.parse_power_facts("cp", "@@record\n {\n@@clock\n 5\n")
 
 
 def test_an_answer_that_was_cut_off_does_not_count_as_a_host_on_which_nothing_runs():
