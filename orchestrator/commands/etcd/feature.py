@@ -37,14 +37,14 @@ FEATURE = Feature(
         "restore": RunKind(
             verification=Verification.AFTER_A_REPAIR,
             undo="commands.etcd.restore.plan:undo",
-            resume_wrapper="commands.etcd.recovery.cli:resume",
-            result="commands.etcd.recovery.cli:result",
+            resume_wrapper="commands.etcd.recovery.cli:resume_restore",
+            result="commands.etcd.recovery.cli:resumed_restore_result",
         ),
         "rebuild": RunKind(verification=Verification.AFTER_A_REPAIR, undo="commands.etcd.rebuild.plan:undo"),
         "replace-member": RunKind(
             verification=Verification.AFTER_A_REPAIR,
             undo="commands.etcd.replace_member.plan:undo",
-            result="commands.etcd.recovery.cli:replacement_result",
+            result="commands.etcd.recovery.cli:resumed_replacement_result",
         ),
     },
 )

@@ -55,12 +55,12 @@ def _is_alarm(problem: str) -> bool:
 
 def _problems(etcd: Etcd) -> list[str]:
     """Return the problems. A stray on a known node comes first, with the command that repairs it."""
-    with_repair_hint = [describe_stray(etcd, node) for node in stray_nodes(etcd)]
-    some_stray_has_unknown_node = not all(etcd.node_of(member) for member in etcd.facts.strays)
-    if not with_repair_hint or some_stray_has_unknown_node:
-        return [*with_repair_hint, *etcd.problems]
-    # Each stray has been described, so drop the shorter messages about them.
-    return [*with_repair_hint, *(problem for problem in etcd.problems if not problem.endswith(STRAY_MESSAGE))]
+    stray_messages = [describe_stray(etcd, node) for node in stray_nodes(etcd)]
+    all_strays_described = all(etcd.node_of(member) for member in etcd.facts.strays)
+    problems = list(etcd.problems)
+    if stray_messages and all_strays_described:  # drop the shorter messages about the same strays
+        problems = [problem for problem in problems if not problem.endswith(STRAY_MESSAGE)]
+    return [*stray_messages, *problems]
 
 
 def _unreached(etcd: Etcd) -> list[str]:

@@ -152,7 +152,8 @@ def extract(
             log(f"note: {note}")
         return extracted
 
-    target = _export_path(kind) if namespace and not name else None
+    wants_whole_namespace = bool(namespace) and not name
+    target = _export_path(kind_or_path=kind) if wants_whole_namespace else None  # the argument is KIND|DIR
     if target is None:
         extracted = read(parse_selection(kind, name, namespace), keep_server_fields=not clean)
         serialize = manifests.all_as_json if output is OutputFormat.JSON else manifests.all_as_yaml
@@ -173,7 +174,7 @@ def extract(
             extracted.resources,
             namespace=namespace,
             raw=not clean,
-            why_incomplete=extracted.unread,
+            why_incomplete=extracted.why_incomplete,
         )
     log(f"wrote {count} objects to {target}, including Secret values")
 

@@ -51,26 +51,26 @@ def drill(
     say("reading the snapshot")
     with ExitStack() as stack:
         try:
-            copy = stack.enter_context(open_verified(repository, name))
+            verified = stack.enter_context(open_verified(repository, name))
         except SnapshotInvalid:
             if metrics_file:
                 _write_metrics(metrics_file, _find_record(repository, name), repository.now(), ok=False)
             raise
-        location = server.resolve_location(app, location, copy, say)
+        location = server.resolve_location(app, location, verified, say)
         what = ", with a temporary API server" if api_server else ""
         say(f"restoring it into a temporary etcd on {location.where}{what}")
         test_restore = _drill_with_api_server if api_server else compare_keys
-        result = test_restore(location.connect(app), copy, location)
+        result = test_restore(location.connect(app), verified, location)
     finished_at = repository.now()
-    if copy.stored:  # only the records of copies at destinations are updated
-        name = copy.stored.record.name
+    if verified.stored:  # a snapshot that was passed as a file has no stored record to update
         outcome = Drill(at=finished_at, ok=result.ok, where=result.where, text=summary(result))
-        _, failures = repository.rewrite(copy.stored.record, drill=outcome)
+        _, failures = repository.rewrite(verified.stored.record, drill=outcome)
         for url, err in failures:
             say(f"cannot save the result in the record at {url}: {err}")
     if metrics_file:
-        _write_metrics(metrics_file, copy.record, finished_at, ok=result.ok)
-    return replace(result, snapshot=name)
+        _write_metrics(metrics_file, verified.record, finished_at, ok=result.ok)
+    full_name = verified.stored.record.name if verified.stored else name  # `name` may be `last`, or a prefix
+    return replace(result, snapshot=full_name)
 
 
 def _find_record(repository: Repository, name: str) -> Record | None:
@@ -96,27 +96,27 @@ def try_restore(app: Connection, path: Path, expected: Snapshot, node: str, *, t
 
     With `trailer`, the file ends with a checksum.
     """
-    copy = VerifiedSnapshot(path, str(path), expected, record=None, trailer=trailer)
-    raise_if_failed(compare_keys(app.host(node), copy, server.ServerLocation(node)))
+    verified = VerifiedSnapshot(path, str(path), expected, record=None, trailer=trailer)
+    raise_if_failed(compare_keys(app.host(node), verified, server.ServerLocation(node)))
 
 
-def _drill_with_api_server(host: Host, copy: VerifiedSnapshot, location: server.ServerLocation) -> DrillResult:
-    kinds = contents.count_objects(copy.path, trailer=copy.trailer).kinds
+def _drill_with_api_server(host: Host, verified: VerifiedSnapshot, location: server.ServerLocation) -> DrillResult:
+    kinds = contents.count_objects(verified.path, trailer=verified.trailer).kinds
     # The script counts each resource that a line `kind NAME` in its standard input asks for.
     count_requests = [f"kind {name}" for name in results.objects_by_resource(kinds)]
-    script_input = [*count_requests, *server.server_input(copy)]
+    script_input = [*count_requests, *server.server_input(verified)]
     output = server.run_on_temporary_server(
-        host, copy, location, _READ_OBJECTS, count_keys_arguments(copy.snapshot), script_input
+        host, verified, location, _READ_OBJECTS, count_keys_arguments(verified.snapshot), script_input
     )
-    result = results.compare(copy.path.name, location.node, output, copy.snapshot, copy.record)
-    if not result.wrong:  # a bad snapshot is reported as such, even if the encryption keys were unreadable too
+    result = results.compare(verified.path.name, location.node, output, verified.snapshot, verified.record)
+    if result.ok:  # a bad snapshot is reported as such, even if the encryption keys were unreadable too
         results.check_decryption(sections(output), location.where)
     return results.add_api_server(result, output, kinds)
 
 
 def raise_if_failed(result: DrillResult) -> None:
     """Raise BackupError if the drill failed."""
-    if result.wrong:
+    if not result.ok:
         hint = "this snapshot may not be restorable: take a new one, and run the drill again"
         if results.only_decryption_failed(result):
             hint = f"some objects are encrypted at rest: {results.ENCRYPTION_HINT}"

@@ -75,7 +75,7 @@ class Extracted:
 
     manifests: tuple[Mapping[str, Any], ...]
     notes: tuple[str, ...] = ()
-    unread: str = ""  # kubectl's errors about objects of a namespace that it could not read
+    why_incomplete: str = ""  # kubectl's errors about objects of a namespace that it could not read
     resources: Mapping[tuple[str, str], str] = field(default_factory=dict)  # apiVersion and kind -> `deployments`
 
 
@@ -94,44 +94,48 @@ def extract(
     With `keep_server_fields`, the fields that the server wrote are kept.
     """
     say("reading the snapshot")
-    with open_verified(repository, snapshot_name) as copy:
+    with open_verified(repository, snapshot_name) as verified:
         # Check the keys first, so that no server starts for something that cannot exist.
         if wanted.name:
-            _check_name(copy, wanted)
-            stored = _get_object(app, copy, wanted, _choose_location(app, location, copy, say))
+            _check_name(verified, wanted)
+            stored = _get_object(app, verified, wanted, _choose_location(app, location, verified, say))
             return Extracted((stored,)) if keep_server_fields else _clean_object(stored)
-        _check_namespace(copy, wanted.namespace)
-        extracted = _get_namespace(app, copy, wanted, _choose_location(app, location, copy, say))
+        _check_namespace(verified, wanted.namespace)
+        extracted = _get_namespace(app, verified, wanted, _choose_location(app, location, verified, say))
         return extracted if keep_server_fields else _clean_namespace(extracted)
 
 
 def _choose_location(
-    app: Connection, requested: server.ServerLocation, copy: VerifiedSnapshot, say: Callable[[str], None]
+    app: Connection, requested: server.ServerLocation, verified: VerifiedSnapshot, say: Callable[[str], None]
 ) -> server.ServerLocation:
-    location = server.resolve_location(app, requested, copy, say)
+    location = server.resolve_location(app, requested, verified, say)
     say(f"starting a temporary API server on {location.where}")
     return location
 
 
 def _get_object(
-    app: Connection, copy: VerifiedSnapshot, wanted: Selection, location: server.ServerLocation
+    app: Connection, verified: VerifiedSnapshot, wanted: Selection, location: server.ServerLocation
 ) -> dict[str, Any]:
     arguments = [wanted.kind, wanted.namespace or NO_NAMESPACE, wanted.name]
     host = location.connect(app)
-    output = server.run_on_temporary_server(host, copy, location, _GET_OBJECT, arguments, server.server_input(copy))
+    output = server.run_on_temporary_server(
+        host, verified, location, _GET_OBJECT, arguments, server.server_input(verified)
+    )
     stored = parse_object(output, wanted, location.where)
     if isinstance(stored, NotFound):
         missing = replace(wanted, kind=stored.kind)
-        raise _not_found_error(copy, missing, _search_snapshot(copy, missing))
+        raise _not_found_error(verified, missing, _search_snapshot(verified, missing))
     return stored
 
 
 def _get_namespace(
-    app: Connection, copy: VerifiedSnapshot, wanted: Selection, location: server.ServerLocation
+    app: Connection, verified: VerifiedSnapshot, wanted: Selection, location: server.ServerLocation
 ) -> Extracted:
     arguments = [wanted.kind, wanted.namespace]
     host = location.connect(app)
-    output = server.run_on_temporary_server(host, copy, location, _GET_NAMESPACE, arguments, server.server_input(copy))
+    output = server.run_on_temporary_server(
+        host, verified, location, _GET_NAMESPACE, arguments, server.server_input(verified)
+    )
     return parse_namespace(output, wanted, location.where)
 
 
@@ -153,28 +157,28 @@ def _clean_namespace(extracted: Extracted) -> Extracted:
     return Extracted(tuple(manifests), (*notes, *extracted.notes))
 
 
-def _check_namespace(copy: VerifiedSnapshot, namespace: str) -> None:
-    known = {key.name for key in object_keys(copy.path, "namespaces/", trailer=copy.trailer)}
+def _check_namespace(verified: VerifiedSnapshot, namespace: str) -> None:
+    known = {key.name for key in object_keys(verified.path, "namespaces/", trailer=verified.trailer)}
     if namespace not in known:
         hint = did_you_mean(namespace, known, otherwise=f"its namespaces are {names(sorted(known), 20)}")
-        raise BadUsage(f"{copy.where} has no namespace {namespace!r}", remedy=hint)
+        raise BadUsage(f"{verified.where} has no namespace {namespace!r}", remedy=hint)
 
 
-def _check_name(copy: VerifiedSnapshot, wanted: Selection) -> None:
+def _check_name(verified: VerifiedSnapshot, wanted: Selection) -> None:
     """Refuse a name that no object has. The kind is left to the API server, which knows short names."""
-    search = _search_snapshot(copy, wanted)
+    search = _search_snapshot(verified, wanted)
     if not search.name_found:
-        raise _not_found_error(copy, wanted, search)
+        raise _not_found_error(verified, wanted, search)
 
 
-def _search_snapshot(copy: VerifiedSnapshot, wanted: Selection) -> NameSearch:
-    return find_similar(object_keys(copy.path, trailer=copy.trailer), wanted)
+def _search_snapshot(verified: VerifiedSnapshot, wanted: Selection) -> NameSearch:
+    return find_similar(object_keys(verified.path, trailer=verified.trailer), wanted)
 
 
-def _not_found_error(copy: VerifiedSnapshot, wanted: Selection, search: NameSearch) -> BadUsage:
-    snapshot = copy.stored.record.name if copy.stored else copy.location
+def _not_found_error(verified: VerifiedSnapshot, wanted: Selection, search: NameSearch) -> BadUsage:
+    snapshot = verified.stored.record.name if verified.stored else verified.location
     return BadUsage(
-        f"{copy.where} has no {wanted.text}; {search.text}",
+        f"{verified.where} has no {wanted.text}; {search.text}",
         remedy=f"to count its objects by kind: {suggest.orchestrator('etcd verify', snapshot, '--deep')}",
     )
 
@@ -223,13 +227,13 @@ class NameSearch:
 
 
 @dataclass(slots=True)
-class _Suggestions:
-    """Objects that the user may have meant, as `Selection.text`."""
+class _CandidateCollector:
+    """Collects the objects that the user may have meant, while the snapshot's keys are read."""
 
     wanted: Selection
     name_found: bool = False  # one has the wanted namespace and name
-    same_name: list[str] = field(default_factory=list)
-    same_namespace: dict[str, str] = field(default_factory=dict)  # by name
+    same_name: list[str] = field(default_factory=list)  # descriptions such as `Deployment shop/web`
+    description_by_name: dict[str, str] = field(default_factory=dict)  # the other objects in the wanted namespace
 
     def consider(self, key: Key) -> None:
         in_namespace = key.namespace == self.wanted.namespace
@@ -238,15 +242,15 @@ class _Suggestions:
                 self.name_found = True
             if len(self.same_name) < _MAX_SUGGESTIONS:
                 self.same_name.append(_describe(key))
-        elif in_namespace and len(self.same_namespace) < _MAX_COMPARED_NAMES:
-            self.same_namespace.setdefault(key.name, _describe(key))
+        elif in_namespace and len(self.description_by_name) < _MAX_COMPARED_NAMES:
+            self.description_by_name.setdefault(key.name, _describe(key))
 
     def is_empty(self) -> bool:
-        return not self.same_name and not self.same_namespace
+        return not self.same_name and not self.description_by_name
 
-    def with_close_names(self) -> tuple[str, ...]:
-        close_names = difflib.get_close_matches(self.wanted.name, self.same_namespace, _MAX_SUGGESTIONS)
-        return tuple(self.same_namespace[name] for name in close_names)
+    def close_matches(self) -> tuple[str, ...]:
+        close_names = difflib.get_close_matches(self.wanted.name, self.description_by_name, _MAX_SUGGESTIONS)
+        return tuple(self.description_by_name[name] for name in close_names)
 
 
 def _describe(key: Key) -> str:
@@ -255,16 +259,17 @@ def _describe(key: Key) -> str:
 
 def find_similar(keys: Iterable[Key], wanted: Selection) -> NameSearch:
     """Find the objects that the user may have meant, preferably of the wanted kind."""
-    same_kind = _Suggestions(wanted)
-    other_kinds = _Suggestions(wanted)
+    same_kind = _CandidateCollector(wanted)
+    other_kinds = _CandidateCollector(wanted)
     for key in keys:
         candidates = same_kind if has_kind(key, wanted.kind) else other_kinds
         candidates.consider(key)
+    # A short name such as `deploy` matches no key, so fall back to all other kinds.
+    best_candidates = other_kinds if same_kind.is_empty() else same_kind
     return NameSearch(
         name_found=same_kind.name_found or other_kinds.name_found,
         same_name=tuple(same_kind.same_name or other_kinds.same_name),
-        # A kind without any candidate may be a short name, which matches no key.
-        similar_name=other_kinds.with_close_names() if same_kind.is_empty() else same_kind.with_close_names(),
+        similar_name=best_candidates.close_matches(),
     )
 
 
@@ -301,8 +306,11 @@ def parse_object(output: str, wanted: Selection, where: str) -> dict[str, Any] |
     parts = sections(output)
     _check_binaries_and_decryption(parts, where)
     if "object" in parts:
-        return _decode(parts["object"][0].text, wanted)
-    return _not_found_or_raise(parts, wanted, where)
+        return _decode_and_check_scope(parts["object"][0].text, wanted)
+    _check_script_finished(parts, where)
+    if not_found := _parse_not_found(parts, wanted):
+        return not_found
+    raise _kubectl_failure(parts, wanted, where)
 
 
 def _check_binaries_and_decryption(parts: Sections, where: str) -> None:
@@ -314,8 +322,7 @@ def _kubectl_error(parts: Sections) -> str:
     return " ".join(parts["said"][0].text.split())
 
 
-def _not_found_or_raise(parts: Sections, wanted: Selection, where: str) -> NotFound:
-    """Find out why a script printed no objects. Return kubectl's NotFound, and raise any other reason."""
+def _check_script_finished(parts: Sections, where: str) -> None:
     if "failed" in parts:
         raise BackupError(
             f"on {where}: {describe_failure(parts['failed'][0])}",
@@ -323,31 +330,42 @@ def _not_found_or_raise(parts: Sections, wanted: Selection, where: str) -> NotFo
         )
     if "said" not in parts:
         raise BackupError(f"on {where}: the API server did not finish", remedy="try again")
+
+
+def _parse_not_found(parts: Sections, wanted: Selection) -> NotFound | None:
+    match = _NOT_FOUND.search(_kubectl_error(parts))
+    if match is None:
+        return None
+    resource, name = match.groups()
+    # If the object's whole namespace is missing, the error names that namespace instead of the object.
+    namespace_is_missing = resource == "namespaces" and name != wanted.name
+    return NotFound(wanted.kind if namespace_is_missing else resource)
+
+
+def _kubectl_failure(parts: Sections, wanted: Selection, where: str) -> BadUsage | BackupError:
+    """Return the exception for any error of kubectl other than NotFound."""
     error = _kubectl_error(parts)
-    if not_found := _NOT_FOUND.search(error):
-        resource, name = not_found.groups()
-        # If the object's whole namespace is missing, the error names that namespace instead of the object.
-        namespace_is_missing = resource == "namespaces" and name != wanted.name
-        return NotFound(wanted.kind if namespace_is_missing else resource)
     if _NO_KIND.search(error):
-        raise _unknown_kind_error(wanted.kind, parts["served"][0].text)
-    raise BackupError(
+        return _unknown_kind_error(wanted.kind, parts["served"][0].text)
+    return BackupError(
         f"cannot read {wanted.text} on {where}: {error[-_MAX_ERROR_LENGTH:]}",
         remedy=f"if the object is encrypted at rest with keys that this host lacks, {ENCRYPTION_HINT}",
     )
 
 
 def parse_namespace(output: str, wanted: Selection, where: str) -> Extracted:
-    """Parse the output of `get_namespace.sh`."""
+    """Parse the output of `get_namespace.sh`. A list that is malformed or NotFound raises FactUnreadable."""
     parts = sections(output)
     if "objects" not in parts or not parts["objects"][0].text.strip():
         _check_binaries_and_decryption(parts, where)
-        _not_found_or_raise(parts, wanted, where)  # after a NotFound, the missing list is reported as unreadable below
+        _check_script_finished(parts, where)
+        if not _parse_not_found(parts, wanted):
+            raise _kubectl_failure(parts, wanted, where)
     error = _kubectl_error(parts)[:_MAX_ERROR_LENGTH]
     return Extracted(
         manifests=_decode_namespace(parts, wanted),
         notes=(f"some objects could not be read: {error}",) if error else (),
-        unread=error,
+        why_incomplete=error,
         resources=_parse_api_resources(parts["served"][0].text),
     )
 
@@ -373,13 +391,14 @@ def _parse_api_resources(text: str) -> dict[tuple[str, str], str]:
     return resources
 
 
-def _decode(text: str, wanted: Selection) -> dict[str, Any]:
+def _decode_and_check_scope(text: str, wanted: Selection) -> dict[str, Any]:
+    """Return the manifest. Refuse it if the user gave a namespace for a cluster-scoped kind, which kubectl ignores."""
     try:
         stored = json.loads(text)
         namespace = stored["metadata"].get("namespace", "")
         name = stored["metadata"]["name"]
     except (ValueError, KeyError, TypeError, AttributeError) as err:
         raise FactUnreadable(f"cannot read {wanted.text}: {err}", remedy="try again") from err
-    if namespace != wanted.namespace:  # kubectl ignores --namespace for cluster-scoped kinds
+    if namespace != wanted.namespace:
         raise BadUsage(f"{stored['kind']} {name} is cluster-scoped", remedy=f"omit the namespace: {wanted.kind} {name}")
     return dict(stored)

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from orchestrator import suggest
 from orchestrator.accepting import shown_name
 from orchestrator.cluster.facts.sections import Sections, define, sections
-from orchestrator.kube.expiry import of_certificate
+from orchestrator.kube import expiry
 from orchestrator.maintenance.etcd.hosts import EtcdHost
 from orchestrator.maintenance.findings import Finding, Severity
 from orchestrator.shell import script
@@ -43,10 +43,13 @@ def _obstacle(node: str, reason: str, text: str, remedy: str) -> Finding:
     return Finding(shown_name(ACCEPT), Severity.ERROR, node, f"{reason}: {text}", remedy)
 
 
-def host_obstacles(host: EtcdHost, output: str, *, member_count: int, now: float) -> Iterator[Finding]:
-    """Yield what prevents a run from restarting this host's components. `member_count` is the final one."""
+def host_obstacles(host: EtcdHost, prerequisites_output: str, *, member_count: int, now: float) -> Iterator[Finding]:
+    """Yield what prevents a run from restarting this host's components.
+
+    `member_count` is the number of etcd members after the run.
+    """
     node = host.node
-    parts = sections(output)
+    parts = sections(prerequisites_output)
     if missing := [name for name in _REQUIRED_BINARIES if name in _missing_binaries(parts)]:
         yield _obstacle(
             node, "MissingBinary", f"{node} has no {', '.join(missing)}", f"on {node}, install {' '.join(missing)}"
@@ -77,11 +80,13 @@ def _static_pod_obstacles(node: str, parts: Sections) -> Iterator[Finding]:
         yield _obstacle(node, "RuntimeDown", text, f"on {node}: systemctl start containerd    # or crio, or docker")
 
 
-def api_check_obstacles(node: str, output: str, error: str, *, now: float) -> Iterator[Finding]:
-    """Yield why the health check of this host's API server can never pass. `error` is its result now, or ""."""
-    if not error:
+def api_check_obstacles(
+    node: str, prerequisites_output: str, current_health_error: str, *, now: float
+) -> Iterator[Finding]:
+    """Yield why the health check of this host's API server can never pass."""
+    if not current_health_error:
         return
-    parts = sections(output)
+    parts = sections(prerequisites_output)
     expired = [section.fields[0] for section in parts.get("certificate", ()) if _has_expired(section.text, now)]
     cannot_check = f"the API server of {node} cannot be checked"
     if set(_API_CLIENTS) <= _missing_binaries(parts):
@@ -99,11 +104,11 @@ def api_check_obstacles(node: str, output: str, error: str, *, now: float) -> It
             f"certificates on {node} have expired: {', '.join(expired)}",
             str(suggest.orchestrator("certificates renew")),
         )
-    elif _CLIENT_ERROR.search(error):
+    elif _CLIENT_ERROR.search(current_health_error):
         yield _obstacle(
             node,
             "ApiCheck",
-            f"{cannot_check}: {shorten(error, _ERROR_CHARACTERS)}",
+            f"{cannot_check}: {shorten(current_health_error, _ERROR_CHARACTERS)}",
             str(suggest.orchestrator("certificates")),
         )
 
@@ -113,5 +118,5 @@ def _missing_binaries(parts: Sections) -> set[str]:
 
 
 def _has_expired(pem: str, now: float) -> bool:
-    expires_at = of_certificate(pem.encode())
+    expires_at = expiry.of_certificate(pem.encode())
     return expires_at is not None and expires_at <= now

@@ -79,19 +79,19 @@ class _LocalFile:
 
 @dataclass(frozen=True, slots=True)
 class _LocalSnapshot:
-    """A verified snapshot on this machine, as it is stored."""
+    """A verified snapshot on this machine, possibly still compressed and encrypted."""
 
     file: _LocalFile
     display_name: str
     record: Record | None
-    snapshot: Snapshot
+    metadata: Snapshot  # read from the file: its revision, members, size and so on
 
 
 @dataclass(frozen=True, slots=True)
 class _Backup:
     """What the control plane is rebuilt from."""
 
-    source: _LocalSnapshot
+    snapshot: _LocalSnapshot
     recovery_file: _LocalFile
     recovery: RecoverySet
     identities: tuple[Path, ...]  # the keys that decrypt both files
@@ -118,30 +118,30 @@ def prepare(
         _refuse_if_api_is_up(app, say)
         say("Verifying the snapshot and the recovery set")
         backup = _read_backup(repository, snapshot_name, recovery_set, plan_name)
-        source = backup.source
-        members = _members(source, onto)
+        snapshot = backup.snapshot
+        members = _members(snapshot, onto)
         control_planes = [_control_plane(member, backup.recovery) for member in members]
         warnings = _check_backup(app, backup, members, accept)
 
         app.machines.add_nodes([Node.at(p.name, p.address, p.provider_id) for p in control_planes])
         say(f"Checking {count(len(members), 'machine')}")
-        _check_machines(app, backup.recovery, source, members, plan_name)
+        _check_machines(app, backup.recovery, snapshot, members, plan_name)
 
         plan = _build_plan(plan_name, backup, control_planes)
-        summary = rebuild_summary(plan, source.display_name, source.record, accepted=accept, now=app.clock.wall())
+        summary = rebuild_summary(plan, snapshot.display_name, snapshot.record, accepted=accept, now=app.clock.wall())
         return PreparedPlan(plan_name, plan, warnings, summary)
 
 
 def _build_plan(plan_name: str, backup: _Backup, control_planes: Sequence[ControlPlane]) -> Plan:
-    source = backup.source
+    snapshot = backup.snapshot
     upload_params = UploadFiles.Params(
         plan=plan_name,
-        cluster_name=source.record.cluster if source.record else cluster_name(backup.recovery.info.configuration),
+        cluster_name=snapshot.record.cluster if snapshot.record else cluster_name(backup.recovery.info.configuration),
         recovery_set_file=backup.recovery_file.name_in_plan,
-        snapshot=source.file.name_in_plan,
+        snapshot=snapshot.file.name_in_plan,
         identities=tuple(str(path) for path in backup.identities),
         members=tuple((host.member, host.peer_url, host.address) for host in control_planes),
-        size_bytes=source.snapshot.size_bytes,
+        size_bytes=snapshot.metadata.size_bytes,
     )
     restore_params = RestoreMemberData.Params(
         initial_cluster=initial_cluster(control_planes),
@@ -149,9 +149,9 @@ def _build_plan(plan_name: str, backup: _Backup, control_planes: Sequence[Contro
         bump=LARGE_REVISION_BUMP,  # to exceed any revision that clients have seen
         trailer=backup.has_checksum,
     )
-    revision = source.snapshot.revision + LARGE_REVISION_BUMP
+    revision = snapshot.metadata.revision + LARGE_REVISION_BUMP
     return planner.rebuild(
-        control_planes, upload_params, restore_params, snapshot=source.display_name, revision=revision
+        control_planes, upload_params, restore_params, snapshot=snapshot.display_name, revision=revision
     )
 
 
@@ -178,15 +178,15 @@ def _refuse_if_api_is_up(app: Connection, say: Callable[[str], None]) -> None:
 
 def _read_backup(repository: Repository, snapshot_name: str, recovery_set: Path | None, plan_name: str) -> _Backup:
     identities = tuple(path.expanduser().absolute() for path in repository.identities)
-    source = _read_snapshot(repository, snapshot_name, plan_name, identities)
-    _require_kubeadm_etcd(source)
-    recovery_file = _locate_recovery_set(repository, recovery_set, source, plan_name)
+    snapshot = _read_snapshot(repository, snapshot_name, plan_name, identities)
+    _require_kubeadm_etcd(snapshot)
+    recovery_file = _locate_recovery_set(repository, recovery_set, snapshot, plan_name)
     recovery = _read_recovery_set(recovery_file.path, identities)
-    return _Backup(source, recovery_file, recovery, identities, has_checksum=repository.trailer)
+    return _Backup(snapshot, recovery_file, recovery, identities, has_checksum=repository.trailer)
 
 
 def _read_snapshot(repository: Repository, wanted: str, plan_name: str, identities: Sequence[Path]) -> _LocalSnapshot:
-    """Verify the snapshot. Download it first if it is at a destination."""
+    """Verify the snapshot. Download it first, unless `wanted` is a local file."""
     given = Path(wanted)
     if given.is_file():
         record = read_record(given)
@@ -202,10 +202,10 @@ def _read_snapshot(repository: Repository, wanted: str, plan_name: str, identiti
         display_name = copy.record.name
         file = _download_snapshot(repository, copy, plan_name)
     with _decrypted(file.path, record, identities) as plain:
-        snapshot = examine(plain, trailer=repository.trailer)
-    if record and record.sha256 != snapshot.sha256:
+        metadata = examine(plain, trailer=repository.trailer)
+    if record and record.sha256 != metadata.sha256:
         raise SnapshotInvalid(f"{wanted} differs from its record", remedy="use another snapshot")
-    return _LocalSnapshot(file, display_name, record, snapshot)
+    return _LocalSnapshot(file, display_name, record, metadata)
 
 
 def _download_snapshot(repository: Repository, copy: StoredSnapshot, plan_name: str) -> _LocalFile:
@@ -231,29 +231,29 @@ def _decrypted(stored: Path, record: Record | None, identities: Sequence[Path]) 
         yield Path(f"/dev/fd/{memory.fileno()}")
 
 
-def _require_kubeadm_etcd(source: _LocalSnapshot) -> None:
-    is_service_or_external = bool(source.record and source.record.hosts)
+def _require_kubeadm_etcd(snapshot: _LocalSnapshot) -> None:
+    is_service_or_external = bool(snapshot.record and snapshot.record.hosts)
     if is_service_or_external:
         raise Refused(
-            f"--onto only rebuilds kubeadm's etcd, but {source.display_name} is from a service or an external etcd",
+            f"--onto only rebuilds kubeadm's etcd, but {snapshot.display_name} is from a service or an external etcd",
             remedy="set up the hosts with their old addresses, certificates and units; then restore without --onto",
         )
 
 
 def _locate_recovery_set(
-    repository: Repository, given: Path | None, source: _LocalSnapshot, plan_name: str
+    repository: Repository, given: Path | None, snapshot: _LocalSnapshot, plan_name: str
 ) -> _LocalFile:
     """Return the file of --recovery-set, or else the one next to the snapshot. Download that one if necessary."""
     if given is not None:
         return _LocalFile(given.expanduser().absolute(), downloaded=False)
-    record = source.record
+    record = snapshot.record
     if record is None or record.recovery is None:
         raise BadUsage(
-            f"there is no recovery set next to {source.display_name}",
+            f"there is no recovery set next to {snapshot.display_name}",
             remedy="pass one with --recovery-set FILE. `etcd backup` only stores one if you give it a --recipient",
         )
-    if not source.file.downloaded:
-        return _LocalFile(source.file.path.with_name(record.recovery.file), downloaded=False)
+    if not snapshot.file.downloaded:
+        return _LocalFile(snapshot.file.path.with_name(record.recovery.file), downloaded=False)
     file = _LocalFile.in_staging(f"{plan_name}{records.RECOVERY_SUFFIX}.zst.age")
     repository.fetch(repository.find(record.name).url, record.recovery, file.path)
     return file
@@ -266,9 +266,9 @@ def _read_recovery_set(path: Path, identities: Sequence[Path]) -> RecoverySet:
         return recovery_archive.read(memory, path.name)
 
 
-def _members(source: _LocalSnapshot, onto: Sequence[str]) -> tuple[NewMember, ...]:
+def _members(snapshot: _LocalSnapshot, onto: Sequence[str]) -> tuple[NewMember, ...]:
     """Return the members to rebuild, with their names and addresses in the snapshot."""
-    known = {member.name: member for member in source.snapshot.members if member.peer_urls}
+    known = {member.name: member for member in snapshot.metadata.members if member.peer_urls}
     for name in onto:
         if name not in known:
             raise BadUsage(
@@ -297,15 +297,15 @@ def _check_backup(
     app: Connection, backup: _Backup, members: Sequence[NewMember], accept: Collection[str]
 ) -> tuple[str, ...]:
     """Refuse a recovery set that does not fit the snapshot or the new members. Return the warnings."""
-    source = backup.source
+    snapshot = backup.snapshot
     recovery = backup.recovery
-    _refuse_different_cas(recovery, source.record)
-    warnings = list(_warnings(source, recovery, members))
+    _refuse_different_cas(recovery, snapshot.record)
+    warnings = list(_warnings(snapshot, recovery, members))
     kubeconfig_ca = app.session.ca_sha256
     if kubeconfig_ca and kubeconfig_ca != _ca_digest(recovery):
         warnings.append(_OTHER_CA)
     if decryption.ACCEPT not in accept:
-        with _decrypted(source.file.path, source.record, backup.identities) as path:
+        with _decrypted(snapshot.file.path, snapshot.record, backup.identities) as path:
             kms_warnings = require_keys_in_set(recovery, path, trailer=backup.has_checksum)
         warnings += kms_warnings
     _check_files_can_be_rewritten(recovery, members)
@@ -333,7 +333,7 @@ def _check_files_can_be_rewritten(recovery: RecoverySet, members: Sequence[NewMe
 
 
 def _check_machines(
-    app: Connection, recovery: RecoverySet, source: _LocalSnapshot, members: Sequence[NewMember], plan_name: str
+    app: Connection, recovery: RecoverySet, snapshot: _LocalSnapshot, members: Sequence[NewMember], plan_name: str
 ) -> None:
     """Refuse if a machine is in use, or does not match the recovery set."""
     data_dir = recovery.info.etcd_data_dir
@@ -344,7 +344,7 @@ def _check_machines(
     )
     problems = []
     for member in members:
-        found = machine_problems(machines[member.name], recovery.info, member, source.snapshot.storage)
+        found = machine_problems(machines[member.name], recovery.info, member, snapshot.metadata.storage)
         problems += [f"{member.name}: {problem}" for problem in found]
     if problems:
         raise Refused(
@@ -358,21 +358,21 @@ def _check_machines(
         run_all(list(machines), lambda node: restore_tool.require_for_image(reader, node, image))
 
 
-def _warnings(source: _LocalSnapshot, recovery: RecoverySet, members: Sequence[NewMember]) -> tuple[str, ...]:
+def _warnings(snapshot: _LocalSnapshot, recovery: RecoverySet, members: Sequence[NewMember]) -> tuple[str, ...]:
     names = {member.name for member in members}
     warnings = [f"all control plane nodes get the manifests and settings of {recovery.info.node}"]
     warnings += [
         f"{member.name} is not rebuilt, but has a Node object: join it later, or run "
         f"`{suggest.kubectl('delete node', member.name)}`"
-        for member in source.snapshot.members
+        for member in snapshot.metadata.members
         if member.name not in names
     ]
     default_kubelet_config = KUBELET_FILES[0]
     if recovery.info.kubelet_config != default_kubelet_config:
         warnings.append(kubelet_unit_warning(recovery.info))
-    if source.record is None:
+    if snapshot.record is None:
         warnings.append("the snapshot has no record (.json) next to it, so it may not match the recovery set")
-    warnings += [f"the snapshot contains an alarm, which the rebuild clears: {a}" for a in source.snapshot.alarms]
+    warnings += [f"the snapshot contains an alarm, which the rebuild clears: {a}" for a in snapshot.metadata.alarms]
     return tuple(warnings)
 
 

@@ -30,12 +30,12 @@ KUBELETS = define("kubelets", script(__file__, "list_kubelets.sh"), 30.0)
 
 
 class MachineState(StepFacts, frozen=True):
-    name: str
+    hostname: str = msgspec.field(name="name")
     addresses: tuple[str, ...]
-    kubeadm: str  # the version; "" if it is not installed
-    kubelet: str
-    runtime: bool  # containerd or CRI-O is running
-    kubectl: bool  # it is installed
+    kubeadm_version: str = msgspec.field(name="kubeadm")  # "" if it is not installed
+    kubelet_version: str = msgspec.field(name="kubelet")
+    runtime_is_running: bool = msgspec.field(name="runtime")  # containerd or CRI-O
+    has_kubectl: bool = msgspec.field(name="kubectl")
     occupied: tuple[str, ...]  # files and ports that show that the machine is in use
     processes: tuple[str, ...]  # running control plane components
     manifests: tuple[str, ...]  # static pods in the kubelet's directory
@@ -58,12 +58,12 @@ def parse_machine(node: str, output: str) -> MachineState:
     text = parts.text
 
     return MachineState(
-        name=text("name").lower(),
+        hostname=text("name").lower(),
         addresses=tuple(text("addresses").split()),
-        kubeadm=text("kubeadm"),
-        kubelet=text("kubelet").removeprefix("Kubernetes "),
-        runtime="active" in text("runtime").split(),
-        kubectl=bool(text("kubectl")),
+        kubeadm_version=text("kubeadm"),
+        kubelet_version=text("kubelet").removeprefix("Kubernetes "),
+        runtime_is_running="active" in text("runtime").split(),
+        has_kubectl=bool(text("kubectl")),
         occupied=tuple(" ".join(section.fields) for section in parts.get("occupied", ())),
         processes=tuple(sorted({section.fields[0] for section in parts.get("process", ())})),
         manifests=tuple(manifest_names(text("manifests"))),
@@ -79,40 +79,57 @@ def parse_machine(node: str, output: str) -> MachineState:
     )
 
 
-def machine_problems(host: MachineState, info: RecoverySetInfo, node: NewMember, storage: str) -> tuple[str, ...]:
-    problems = [f"the machine is in use: found {item}" for item in host.occupied]
-    problems += [f"{program} is running" for program in host.processes]
-    if host.unfinished_rebuilds:
-        problems.append(f"{', '.join(host.unfinished_rebuilds)} did not finish there: resume or undo it")
-    if node.address not in host.addresses:
-        known = ", ".join(host.addresses) or "none"
-        problems.append(f"it needs {node.name}'s address {node.address}, but has {known}")
-    short_names_differ = host.name.partition(".")[0] != node.name.partition(".")[0]
-    if short_names_differ and not info.hostname_override:
-        problems.append(f"its hostname is {host.name or 'unknown'}, not {node.name}")
-    return (*problems, *_software_problems(host, info, storage))
+def machine_problems(
+    machine: MachineState, recovery_set: RecoverySetInfo, member: NewMember, snapshot_storage_version: str
+) -> tuple[str, ...]:
+    """Return why this machine cannot become the control plane node of `member`."""
+    problems = [f"the machine is in use: found {item}" for item in machine.occupied]
+    problems += [f"{program} is running" for program in machine.processes]
+    if machine.unfinished_rebuilds:
+        problems.append(f"{', '.join(machine.unfinished_rebuilds)} did not finish there: resume or undo it")
+    if member.address not in machine.addresses:
+        known = ", ".join(machine.addresses) or "none"
+        problems.append(f"it needs {member.name}'s address {member.address}, but has {known}")
+    short_names_differ = machine.hostname.partition(".")[0] != member.name.partition(".")[0]
+    if short_names_differ and not recovery_set.hostname_override:
+        problems.append(f"its hostname is {machine.hostname or 'unknown'}, not {member.name}")
+    return (*problems, *_software_problems(machine, recovery_set, snapshot_storage_version))
 
 
-def _software_problems(host: MachineState, info: RecoverySetInfo, storage: str) -> Iterable[str]:
+def _software_problems(
+    machine: MachineState, recovery_set: RecoverySetInfo, snapshot_storage_version: str
+) -> Iterable[str]:
     """Compare the machine's software with the recovery set."""
-    server = info.manifests["kube-apiserver"]
+    server = recovery_set.manifests["kube-apiserver"]
     kubernetes_version = server.version
     if kubernetes_version is None:
         yield f"cannot determine the version of the recovery set's API server, {server.image}"
         return
-    kubeadm_version = parse(host.kubeadm)
+    kubeadm_version = parse(machine.kubeadm_version)
     if kubeadm_version is None or kubeadm_version.major_minor != kubernetes_version.major_minor:
-        yield f"kubeadm is {host.kubeadm or 'not installed'}, but the recovery set is from {kubernetes_version}"
-    if parse(host.kubelet) is None or kubelet_skew(host.kubelet, str(kubernetes_version)) is not Skew.WITHIN:
-        yield f"the kubelet is {host.kubelet or 'not installed'}, but the recovery set is from {kubernetes_version}"
-    if not host.kubectl:
+        yield (
+            f"kubeadm is {machine.kubeadm_version or 'not installed'}, "
+            f"but the recovery set is from {kubernetes_version}"
+        )
+    if (
+        parse(machine.kubelet_version) is None
+        or kubelet_skew(machine.kubelet_version, str(kubernetes_version)) is not Skew.WITHIN
+    ):
+        yield (
+            f"the kubelet is {machine.kubelet_version or 'not installed'}, "
+            f"but the recovery set is from {kubernetes_version}"
+        )
+    if not machine.has_kubectl:
         yield "kubectl is not installed"
-    if not host.runtime:
+    if not machine.runtime_is_running:
         yield "neither containerd nor CRI-O is running"
-    etcd_version = info.manifests["etcd"].version
-    storage_version = parse(storage or _DEFAULT_STORAGE_VERSION)
+    etcd_version = recovery_set.manifests["etcd"].version
+    storage_version = parse(snapshot_storage_version or _DEFAULT_STORAGE_VERSION)
     if etcd_version and storage_version and etcd_version.major_minor < storage_version.major_minor:
-        yield f"the recovery set's etcd {etcd_version} cannot read a snapshot with storage version {storage}"
+        yield (
+            f"the recovery set's etcd {etcd_version} cannot read a snapshot "
+            f"with storage version {snapshot_storage_version}"
+        )
 
 
 # ---- kubelets ---------------------------------------------------------------------------------------------------

@@ -82,15 +82,15 @@ class UploadFiles(MachineStep):
     class Params(MachineParams, frozen=True, kw_only=True):
         NEEDS_CONFIRMATION = True  # the operator must confirm the plan, even for a single node
 
-        recovery_set_file: str = msgspec.field(
-            name="set"
-        )  # the recovery set as it is stored: a file on the operator's machine
-        snapshot: str  # the snapshot as it is stored: a file on the operator's machine
+        # Two files on the operator's machine, possibly still compressed and encrypted.
+        recovery_set_file: str = msgspec.field(name="set")
+        snapshot: str
         identities: tuple[str, ...]  # files that decrypt both
         members: tuple[tuple[str, str, str], ...]  # name, peer URL and address of each member
         size_bytes: int  # the size of the decrypted snapshot
-        name: str = ""  # this node's member; the plan builder fills it in, and its peer URL
-        peer: str = ""
+        # The plan builder fills in these two for each node.
+        name: str = ""  # of its etcd member
+        peer: str = ""  # that member's peer URL
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
@@ -177,7 +177,9 @@ class InstallFiles(MachineStep):
         """No parameters."""
 
     def decide(self, facts: MachineState, step: Step[Params], history: History) -> Decision:
-        return Done("installed") if facts.files_installed else Needed("also creates new certificates and kubeconfigs")
+        if facts.files_installed:
+            return Done("installed")
+        return Needed("also creates new certificates and kubeconfigs")  # shown after `label`
 
     def arguments(self, step: Step[Params], facts: MachineState) -> Arguments:
         return {"signed": PER_NODE_CERTIFICATES}  # the per-node certificates and keys, which kubeadm creates again
@@ -283,14 +285,14 @@ class WaitForNodes(Wait):
         problems: list[str] = msgspec.field(name="wrong")  # what is wrong with the control plane nodes
         unresponsive_workers: list[str] = msgspec.field(name="silent")  # those without a heartbeat
         running_kubelets: int = msgspec.field(name="heard")  # the number of kubelets with a heartbeat
-        gave_up: bool = False  # the workers have been waited for long enough
+        waited_for_workers: bool = msgspec.field(default=False, name="gave_up")
 
     def describe(self, step: Step[Any]) -> str:
-        return "including those of surviving workers"
+        return "including those of surviving workers"  # shown after `label`
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
-        self._steps_that_gave_up: set[str] = set()  # `watch` adds their IDs, and `probe` passes that on to `decide`
+        self._steps_done_waiting: set[str] = set()  # `watch` adds their IDs, and `probe` passes that on to `decide`
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         heartbeats = parse_heartbeats(reader.ask(step.node, KUBELETS))
@@ -305,7 +307,7 @@ class WaitForNodes(Wait):
                 each.name for each in heartbeats if each.name not in expected_nodes and not _is_alive(each)
             ],
             running_kubelets=len([each for each in heartbeats if _is_alive(each)]),
-            gave_up=step.id in self._steps_that_gave_up,
+            waited_for_workers=step.id in self._steps_done_waiting,
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -314,9 +316,11 @@ class WaitForNodes(Wait):
             return Needed(self.describe(step))
         if facts.problems:
             return Needed("; ".join(facts.problems), again=True)
-        if facts.unresponsive_workers and not facts.gave_up:
+        if facts.unresponsive_workers and not facts.waited_for_workers:
             return Needed(f"no heartbeat from {', '.join(facts.unresponsive_workers)} yet", again=True)
-        return Done(_without_heartbeat(facts.unresponsive_workers) or f"{facts.running_kubelets} kubelets are running")
+        if facts.unresponsive_workers:
+            return Done(_missing_heartbeat_message(facts.unresponsive_workers))
+        return Done(f"{facts.running_kubelets} kubelets are running")
 
     def watch(self, reader: ClusterReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Give the workers `WORKERS_S` to reconnect, then warn about the missing ones."""
@@ -330,13 +334,11 @@ class WaitForNodes(Wait):
             run.guard()
             self.clock.sleep(PAUSE_S)  # long enough for the host's cached answer to expire
             unresponsive = self.probe(reader, step).unresponsive_workers
-        self._steps_that_gave_up.add(step.id)
+        self._steps_done_waiting.add(step.id)
         if unresponsive:
-            run.emit("rebuild.silent", level="warning", why=_without_heartbeat(unresponsive))
+            run.emit("rebuild.silent", level="warning", why=_missing_heartbeat_message(unresponsive))
 
 
-def _without_heartbeat(unresponsive: Sequence[str]) -> str:
-    if not unresponsive:
-        return ""
+def _missing_heartbeat_message(unresponsive: Sequence[str]) -> str:
     delete = suggest.kubectl("delete node", *unresponsive)
     return f"no heartbeat from {', '.join(unresponsive)}; if permanently gone, run: {delete}"

@@ -174,13 +174,15 @@ def restore(
         prepared = rebuilds.prepare(app, repository, snapshot, onto, recovery_set, say, accept=accept or ())
         _rebuild(app, prepared, common.output)
     else:
+        new_data_dir = data_dir or DEFAULT_NEW_DATA_DIR
+        is_dry_run = common.dry_run is not DryRunChoice.NONE
         options = RestoreOptions(
             snapshot=snapshot,
             skipped_nodes=tuple(skip_nodes or ()),
             accept=tuple(accept or ()),
-            target=(data_dir or DEFAULT_NEW_DATA_DIR) if mode is DataDirMode.NEW_PATH else "",
+            target=new_data_dir if mode is DataDirMode.NEW_PATH else "",
         )
-        prepared = restores.prepare(app, repository, options, say, drill=common.dry_run is DryRunChoice.NONE)
+        prepared = restores.prepare(app, repository, options, say, drill=not is_dry_run)
         _restore_in_place(app, prepared, common.output)
 
 
@@ -215,7 +217,7 @@ def _restore_in_place(app: App, prepared: restores.PreparedPlan, output: Output)
         on_not_started=partial(staging.clear, prepared.name),
         on_failure=partial(undo_failed_restore, app),
     )
-    details = _report(app, outcome, took_s=outcome.took_s)
+    details = _inspect_restored_cluster(app, outcome, took_s=outcome.took_s)
     perform.finish(
         app, outcome, output, json_outcome="restored", json_fields=details.json_fields, result_text=details.text
     )
@@ -281,25 +283,11 @@ def _delete_old_data(app: App, run: str, output: Output, *, kinds: Collection[st
     perform.finish(app, outcome, output, json_outcome=_CLEANED_UP_IN_JSON, text_outcome="cleaned up", result_text=text)
 
 
-def result(app: App, outcome: RunOutcome, *, shown: bool = True) -> ResultDetails:
-    """Inspect the cluster after a resumed restore, if its result will be `shown`."""
-    return _report(app, outcome) if shown else ResultDetails(json_fields={}, text="")
-
-
-def _report(app: App, outcome: RunOutcome, *, took_s: float | None = None) -> ResultDetails:
+def _inspect_restored_cluster(app: App, outcome: RunOutcome, *, took_s: float | None = None) -> ResultDetails:
     if not outcome.run:  # none was started, as in a dry run
         return ResultDetails(json_fields={}, text="")
     cluster = verify.inspect_cluster(app, outcome.run, outcome.plan, discard if app.settings.quiet else say)
     return ResultDetails({"restore": bodies.body(cluster)}, report.text(cluster, took_s=took_s))
-
-
-def resume(app: App, run: str, continue_run: Callable[[str], RunOutcome]) -> RunOutcome:
-    """Resume a restore with `continue_run`. If it fails early, undo it."""
-    try:
-        return continue_run(run)
-    except OrchestratorError as err:
-        undo_failed_restore(app, err)
-        raise
 
 
 def undo_failed_restore(app: App, err: OrchestratorError) -> None:
@@ -382,14 +370,6 @@ def replace_member(
         raise typer.Exit(exit_code)
 
 
-def replacement_result(app: App, outcome: RunOutcome, *, shown: bool) -> ResultDetails:
-    """Wait for the node's pods after a resumed replacement, even if its result will not be `shown`."""
-    has_resumed_work = app.started_journal is not None
-    text = result_text(outcome.plan, outcome.run, outcome.took_s) if shown and has_resumed_work else ""
-    exit_code = _wait_for_pods(app, outcome)
-    return ResultDetails(json_fields={}, text=text, exit_code=exit_code)
-
-
 def _wait_for_pods(app: App, outcome: RunOutcome) -> int:
     """Wait for the pods on the node of a replaced member, and return the exit code."""
     problem = replacements.wait_for_node_pods(app, outcome.plan, discard if app.settings.quiet else say)
@@ -399,3 +379,28 @@ def _wait_for_pods(app: App, outcome: RunOutcome) -> int:
     warn(f"hint: to see why: {suggest.orchestrator('status')}")
     warn(f"hint: to wait again: {suggest.orchestrator('resume', outcome.run)}")
     return GoalNotReached.exit_code
+
+
+# ---- hooks for `orchestrator resume`, registered in feature.py ---------------------------------------------------
+
+
+def resume_restore(app: App, run: str, continue_run: Callable[[str], RunOutcome]) -> RunOutcome:
+    """Resume a restore with `continue_run`. If it fails early, undo it."""
+    try:
+        return continue_run(run)
+    except OrchestratorError as err:
+        undo_failed_restore(app, err)
+        raise
+
+
+def resumed_restore_result(app: App, outcome: RunOutcome, *, shown: bool = True) -> ResultDetails:
+    """Inspect the cluster after a resumed restore, if its result will be `shown`."""
+    return _inspect_restored_cluster(app, outcome) if shown else ResultDetails(json_fields={}, text="")
+
+
+def resumed_replacement_result(app: App, outcome: RunOutcome, *, shown: bool) -> ResultDetails:
+    """Wait for the node's pods after a resumed replacement, even if its result will not be `shown`."""
+    has_resumed_work = app.started_journal is not None
+    text = result_text(outcome.plan, outcome.run, outcome.took_s) if shown and has_resumed_work else ""
+    exit_code = _wait_for_pods(app, outcome)
+    return ResultDetails(json_fields={}, text=text, exit_code=exit_code)

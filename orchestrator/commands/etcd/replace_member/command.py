@@ -53,18 +53,20 @@ from orchestrator.text import size
 #: etcd only records a storage version since 3.6.
 _DEFAULT_STORAGE_VERSION = "3.5.0"
 #: Values of --accept.
-HEALTHY = "healthy-member"
-NO_SPARE = "no-spare"
-ACCEPTABLE = (HEALTHY, NO_SPARE, preflight.ACCEPT)
+ACCEPT_HEALTHY_MEMBER = "healthy-member"
+ACCEPT_NO_SPARE = "no-spare"
+ACCEPTABLE = (ACCEPT_HEALTHY_MEMBER, ACCEPT_NO_SPARE, preflight.ACCEPT)
+#: The free space that a new member must have, as a multiple of the database's size.
+_FREE_SPACE_FACTOR = 2
 #: The size of etcd's empty write-ahead log: two files of 64 MB.
 _LOG_BYTES = 134_217_728
 #: Source: kubeadm's documentation, `kubeadm init phase certs`: it keeps files that exist.
-_CERTIFICATES = (
+_MISSING_CERTIFICATES_HINT = (
     "on {node}: copy {pki}/etcd/ca.crt and ca.key from another control plane node if they are missing. Then run "
     "`kubeadm init phase certs etcd-server`, and the same for etcd-peer and apiserver-etcd-client (with --config if "
     "the certificates need extra names)"
 )
-_SET_UP_AGAIN = (
+_REINSTALL_HINT = (
     "fix the machine or the connection. If it is permanently gone, set up a new machine with the same address and "
     "etcd's binaries, certificates and unit; then run this command again"
 )
@@ -80,18 +82,22 @@ class ClusterState:
 
     node: str  # the node whose member is lost
     host: EtcdHost
-    other_hosts: Mapping[str, EtcdHost]  # those of the other members, by node
+    other_member_hosts: Mapping[str, EtcdHost]  # by node
     facts: EtcdFacts  # the members, as one of the others lists them
-    own_members: tuple[Member, ...]  # members that are listed as the node's
+    #: The members to replace: normally one. Empty if it was already removed, and several if the node's name and its
+    #: peer URL match different members.
+    target_members: tuple[Member, ...]
 
     @property
-    def own_ids(self) -> tuple[str, ...]:
-        return tuple(_hex_id(m) for m in self.own_members)
+    def target_ids(self) -> tuple[str, ...]:
+        return tuple(_hex_id(m) for m in self.target_members)
 
     @property
     def responding_nodes(self) -> tuple[str, ...]:
         """The nodes of the other members that respond."""
-        return tuple(name for name, host in self.other_hosts.items() if host.status and host.problem != STRAY_MESSAGE)
+        return tuple(
+            name for name, host in self.other_member_hosts.items() if host.status and host.problem != STRAY_MESSAGE
+        )
 
     @property
     def is_stray(self) -> bool:
@@ -100,7 +106,7 @@ class ClusterState:
 
     @property
     def other_members(self) -> tuple[Member, ...]:
-        return tuple(member for member in self.facts.members if member not in self.own_members)
+        return tuple(member for member in self.facts.members if member not in self.target_members)
 
     @property
     def other_lost_ids(self) -> tuple[str, ...]:
@@ -109,7 +115,7 @@ class ClusterState:
 
     @property
     def other_statuses(self) -> tuple[MemberStatus, ...]:
-        return tuple(s for s in self.facts.statuses if _hex_id(s) not in self.own_ids)
+        return tuple(s for s in self.facts.statuses if _hex_id(s) not in self.target_ids)
 
 
 def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[str], None]) -> PreparedPlan:
@@ -135,7 +141,7 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
         _check_host(state)
 
     plan_name = runs.new_id(planner.KIND, app.clock.wall())
-    member = _member_params(plan_name, state, old_ids=() if only_needs_promotion else state.own_ids)
+    member = _member_params(plan_name, state, old_ids=() if only_needs_promotion else state.target_ids)
     _refuse_missing_files(reader, node, member, components_to_stop)
     if member.without_api:
         _refuse_if_lease_is_held(app)
@@ -156,8 +162,8 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
         recorded_hosts=recorded_hosts(app, hosts, unreachable),
     )
     warnings = _warnings(state)
-    exposed = exposed_workloads(reader, node) if components_to_stop and etcd_is_stacked else ()
-    return PreparedPlan(plan_name, plan, warnings, summary(plan, accept, exposed))
+    with_downtime = exposed_workloads(reader, node) if components_to_stop and etcd_is_stacked else ()
+    return PreparedPlan(plan_name, plan, warnings, summary(plan, accept, with_downtime))
 
 
 def _member_params(plan_name: str, state: ClusterState, old_ids: tuple[str, ...]) -> MemberParams:
@@ -177,13 +183,13 @@ def _member_params(plan_name: str, state: ClusterState, old_ids: tuple[str, ...]
 
 
 def _refuse_if_lease_is_held(app: Connection) -> None:
-    """Check for another run, which a run that does not take the Lease would not notice otherwise."""
+    """Check explicitly that no other run holds the Lease, because this run will not take it."""
     with contextlib.suppress(ApiError):  # no other run can continue without the API either
         app.check_not_locked()
 
 
 def _run_preflight(app: Connection, state: ClusterState, hosts: Mapping[str, EtcdHost]) -> None:
-    member_count = len(state.other_hosts) + 1
+    member_count = len(state.other_member_hosts) + 1
     obstacles = preflight.find_obstacles(
         app.reader, hosts, restarted=[state.node], members=member_count, now=app.clock.wall()
     )
@@ -215,17 +221,22 @@ def _as_node(state: ClusterState, nodes: Sequence[Node]) -> Node:
 
 
 def _is_started_learner(state: ClusterState) -> bool:
-    status = _own_status(state)
-    if status is None or len(state.own_members) != 1:
+    status = _target_status(state)
+    if status is None or len(state.target_members) != 1:
         return False
-    return status.learner and state.own_members[0].started
+    return status.learner and state.target_members[0].started
 
 
 def _usable_api_hosts(state: ClusterState, hosts: Mapping[str, EtcdHost]) -> tuple[str, ...]:
     """Return the API server hosts, except those whose only member is lost as well."""
     with_working_member = {state.node, *state.responding_nodes}  # after the replacement
-    cut_off = {name for name, host in hosts.items() if _uses_only_own_member(host)} - with_working_member
-    return tuple(name for name, host in hosts.items() if host.api_server_etcd_urls and name not in cut_off)
+    usable = []
+    for name, host in hosts.items():
+        has_api_server = bool(host.api_server_etcd_urls)
+        depends_on_lost_member = _uses_only_own_member(host) and name not in with_working_member
+        if has_api_server and not depends_on_lost_member:
+            usable.append(name)
+    return tuple(usable)
 
 
 def _uses_only_own_member(host: EtcdHost) -> bool:
@@ -236,11 +247,11 @@ def _uses_only_own_member(host: EtcdHost) -> bool:
 
 def _dependent_components(host: EtcdHost) -> tuple[str, ...]:
     """Return the components that have to stop with the host's member. An API server that uses others keeps running."""
-    # An API server's service that is down may have stopped with etcd. Then the run has to start it again.
+    # If the API server's unit is down, systemd may have stopped it with etcd. Then the run has to start it again.
     # Source: systemd.unit(5): with `Requires=`, a unit stops with etcd, and does not start with it.
-    api_server_is_service = API_SERVER in host.units
-    api_service_is_down = api_server_is_service and host.api_server_version is None
-    must_restart_api_server = _uses_only_own_member(host) or api_service_is_down
+    runs_as_unit = API_SERVER in host.units
+    unit_is_down = runs_as_unit and host.api_server_version is None
+    must_restart_api_server = _uses_only_own_member(host) or unit_is_down
     if not must_restart_api_server:
         return ()
     if unmanaged := host.unmanaged_components:
@@ -248,7 +259,7 @@ def _dependent_components(host: EtcdHost) -> tuple[str, ...]:
             f"{host.node}: {unmanaged[0]} is neither a static pod nor a systemd service",
             remedy="replace the member by hand",
         )
-    if api_server_is_service:
+    if runs_as_unit:
         return tuple(name for name in KUBE_COMPONENTS if name in host.units)
     return KUBE_COMPONENTS
 
@@ -292,18 +303,33 @@ def _status_or_restore_hint() -> str:
 
 
 def _read_and_check_state(
-    reader: ClusterReader, node: str, found: Mapping[str, EtcdHost], unreachable: Mapping[str, str]
+    reader: ClusterReader, node: str, hosts: Mapping[str, EtcdHost], unreachable: Mapping[str, str]
 ) -> ClusterState:
-    etcd_is_service = any(host.service for host in found.values())
+    etcd_is_service = any(host.service for host in hosts.values())
     if node in unreachable:
-        remedy = _SET_UP_AGAIN if etcd_is_service else _replace_machine_hint(node)
+        remedy = _REINSTALL_HINT if etcd_is_service else _replace_machine_hint(node)
         raise Refused(f"{node} is unreachable: {unreachable[node]}", remedy=remedy)
-    hosts = etcds.mark_strays(found)
+    hosts = etcds.mark_strays(hosts)
     host = hosts[node]
     other_hosts = {name: other for name, other in hosts.items() if name != node}
     _check_member_setup(node, host, other_hosts, etcd_is_service=etcd_is_service)
 
     others_with_etcd = {name: other for name, other in other_hosts.items() if other.has_etcd}
+    facts = _read_member_list(reader, host, others_with_etcd, unreachable, etcd_is_service=etcd_is_service)
+    # A control plane node whose member was removed, and not yet replaced, does not count.
+    other_member_hosts = {name: other for name, other in others_with_etcd.items() if _members_on(other, facts)}
+    return ClusterState(node, host, other_member_hosts, facts, target_members=_members_on(host, facts))
+
+
+def _read_member_list(
+    reader: ClusterReader,
+    host: EtcdHost,
+    others_with_etcd: Mapping[str, EtcdHost],
+    unreachable: Mapping[str, str],
+    *,
+    etcd_is_service: bool,
+) -> EtcdFacts:
+    """Ask the other hosts for the members. Refuse if none can list them, or a working member is out of reach."""
     reachable = (host, *others_with_etcd.values())
     _require_etcdctl(reachable)
     _, facts = first_responding_member_list(
@@ -315,9 +341,7 @@ def _read_and_check_state(
             "cannot list the etcd members: no other member responds, or quorum is lost",
             remedy=_status_or_restore_hint(),
         )
-    # A control plane node whose member was removed, and not yet replaced, does not count.
-    others_with_member = {name: other for name, other in others_with_etcd.items() if _members_on(other, facts)}
-    return ClusterState(node, host, other_hosts=others_with_member, facts=facts, own_members=_members_on(host, facts))
+    return facts
 
 
 def _members_on(host: EtcdHost, facts: EtcdFacts) -> tuple[Member, ...]:
@@ -328,7 +352,7 @@ def _check_member_setup(
     node: str, host: EtcdHost, other_hosts: Mapping[str, EtcdHost], *, etcd_is_service: bool
 ) -> None:
     """Refuse unless the node's member is a static pod or a systemd service, with known settings."""
-    require_restartable_services(host)  # only those that cannot be stopped, or would not start with new data
+    require_restartable_services(host)
     refuse_foreign_data(host)
     if etcd_is_service and not host.is_static_pod_or_service:
         others = ", ".join(name for name, other in other_hosts.items() if other.is_static_pod_or_service)
@@ -386,14 +410,14 @@ def _check_other_members(reader: ClusterReader, state: ClusterState, accept: Seq
     _refuse_duplicate_identity(state)
     _refuse_unhealthy_others(state)
     _refuse_unrelated_alarms(state)
-    if NO_SPARE not in accept:
+    if ACCEPT_NO_SPARE not in accept:
         _require_spare_member(state)
     _refuse_different_keys(reader, state)
 
 
 def _refuse_duplicate_identity(state: ClusterState) -> None:
-    for name, host in state.other_hosts.items():
-        for member in state.own_members:
+    for name, host in state.other_member_hosts.items():
+        for member in state.target_members:
             if member.name == host.member_name or set(member.peer_urls) & set(host.peer_urls):
                 raise Refused(
                     f"member {member.id:x} has the same name or address as {name}",
@@ -403,7 +427,7 @@ def _refuse_duplicate_identity(state: ClusterState) -> None:
 
 
 def _refuse_unhealthy_others(state: ClusterState) -> None:
-    unhealthy = membership.obstacles_to_new_member(state.facts, state.own_ids)
+    unhealthy = _member_problems(state.facts, ignoring=state.target_members)
     if unhealthy:
         raise Refused(
             f"the replacement needs all other members, but not all are healthy: {'; '.join(unhealthy)}",
@@ -418,7 +442,7 @@ def _refuse_unrelated_alarms(state: ClusterState) -> None:
             raise Refused(f"etcd has an active alarm: {alarm}", remedy=suggest.orchestrator("etcd disarm"))
         # Source: etcd, `corrupt.go`: if no majority has equal hashes, the alarm is on member 0.
         member_id = alarm.rpartition(" ")[2]
-        if member_id not in ("0", *state.own_ids):
+        if member_id not in ("0", *state.target_ids):
             raise Refused(f"another member has an active alarm: {alarm}", remedy="replace that member first")
 
 
@@ -429,7 +453,7 @@ def _require_spare_member(state: ClusterState) -> None:
         raise Refused(
             f"only {voters} other member is left: once the new one votes, the API goes down if either of them fails",
             remedy=f"take a backup, and add a third member soon: {suggest.orchestrator('etcd backup')}\nthen run:",
-            with_flags=[accept_flag(NO_SPARE)],
+            with_flags=[accept_flag(ACCEPT_NO_SPARE)],
         )
 
 
@@ -451,10 +475,10 @@ def _refuse_different_keys(reader: ClusterReader, state: ClusterState) -> None:
         )
 
 
-def _own_status(state: ClusterState) -> MemberStatus | None:
+def _target_status(state: ClusterState) -> MemberStatus | None:
     """Return the status of the node's member if it is in this cluster: a wiped member may have formed its own."""
     status = state.host.status
-    if status is None or _hex_id(status) not in state.own_ids:
+    if status is None or _hex_id(status) not in state.target_ids:
         return None
     in_same_cluster = any(other.cluster == status.cluster for other in state.other_statuses)
     return status if in_same_cluster else None
@@ -462,8 +486,8 @@ def _own_status(state: ClusterState) -> MemberStatus | None:
 
 def _refuse_healthy_member(reader: ClusterReader, state: ClusterState, accept: Sequence[str]) -> None:
     """Refuse to replace a member that shows no sign of damage."""
-    status = _own_status(state)
-    if HEALTHY in accept or status is None or _shows_damage(state):
+    status = _target_status(state)
+    if ACCEPT_HEALTHY_MEMBER in accept or status is None or _shows_damage(state):
         return
     revision = min(s.revision for s in (*state.other_statuses, status))
     hash_by_node = hashes(reader, (state.node, *state.responding_nodes), revision)
@@ -473,7 +497,7 @@ def _refuse_healthy_member(reader: ClusterReader, state: ClusterState, accept: S
     raise Refused(
         f"the member on {state.node} is healthy: it responds, votes, and {keys}",
         remedy=f"to find the broken member: {suggest.orchestrator('etcd status')}\nto replace this one anyway, run:",
-        with_flags=[accept_flag(HEALTHY)],
+        with_flags=[accept_flag(ACCEPT_HEALTHY_MEMBER)],
     )
 
 
@@ -482,9 +506,12 @@ def _shows_damage(state: ClusterState) -> bool:
     serves_reads = serves_reads_despite(state.host.problem)
     if state.facts.alarms or not serves_reads:
         return True
-    # With all other members left out, the obstacles that remain are this member's own problems.
-    other_ids = [_hex_id(member) for member in state.other_members]
-    return bool(membership.obstacles_to_new_member(state.facts, other_ids))
+    return bool(_member_problems(state.facts, ignoring=state.other_members))
+
+
+def _member_problems(facts: EtcdFacts, *, ignoring: Sequence[Member]) -> tuple[str, ...]:
+    """Return the problems of members that are serious enough to block a change of the member list."""
+    return membership.obstacles_to_new_member(facts, [_hex_id(member) for member in ignoring])
 
 
 def _check_host(state: ClusterState) -> None:
@@ -521,7 +548,7 @@ def _check_etcd_version(state: ClusterState) -> None:
             where = "its manifest"
             remedy = f"in etcd.yaml on {node}, use the same image as the other members"
             if host.service:
-                where = host.service.home
+                where = host.service.home  # the directory of the etcd binary
                 remedy = f"install the version of the other members on {node}"
             raise Refused(
                 f"{node}: etcd {version} in {where} cannot read the other members' data ({storage})", remedy=remedy
@@ -530,7 +557,8 @@ def _check_etcd_version(state: ClusterState) -> None:
 
 def _check_free_space(state: ClusterState) -> None:
     directory = state.host.data_directory
-    needed_bytes = 2 * max(s.db_size_bytes for s in state.other_statuses) + _LOG_BYTES
+    largest_database_bytes = max(status.db_size_bytes for status in state.other_statuses)
+    needed_bytes = _FREE_SPACE_FACTOR * largest_database_bytes + _LOG_BYTES
     if directory and directory.disk.free_bytes < needed_bytes:
         raise Refused(
             f"{state.node}: {directory.path} has {size(directory.disk.free_bytes)} free, "
@@ -567,7 +595,7 @@ def _refuse_missing_files(
     if missing:
         raise Refused(
             f"missing on {node}: {', '.join(missing)}",
-            remedy=_CERTIFICATES.format(node=node, pki=reader.layout(node).pki),
+            remedy=_MISSING_CERTIFICATES_HINT.format(node=node, pki=reader.layout(node).pki),
         )
 
 
@@ -577,7 +605,7 @@ def _snapshot_source(state: ClusterState) -> str:
     leader_ids = {status.leader for status in state.other_statuses if status.leader in responding_ids}
     followers = []
     for node in state.responding_nodes:
-        members = _members_on(state.other_hosts[node], state.facts)
+        members = _members_on(state.other_member_hosts[node], state.facts)
         if not any(member.id in leader_ids for member in members):
             followers.append(node)
     return min(followers or state.responding_nodes)
@@ -599,7 +627,7 @@ def _warnings(state: ClusterState) -> tuple[str, ...]:
         warnings.append(f"until the new member votes, none of {', '.join(voters)} may fail")
     if state.is_stray:
         warnings.append(f"{node} serves a different etcd cluster: what was written there stays only in its old data")
-    if not state.own_members:
+    if not state.target_members:
         warnings.append(f"{node} is not in the member list: a new member is added")
     warnings += [f"an alarm is cleared once the old member is removed: {alarm}" for alarm in state.facts.alarms]
     return tuple(warnings)

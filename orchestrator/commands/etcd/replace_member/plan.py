@@ -39,7 +39,6 @@ SYNC_S = 3600.0
 #: Seconds to take the snapshot, and to move or delete a data directory. A restore has the same limits.
 _BACKUP_S = STAGE_S
 _DATA_DIR_S = SWAP_S
-_MEMBER_FIELDS = ("data", "member", "peers", "others", "old_ids", "without_api", "units")
 
 
 def replace(  # noqa: PLR0913  keyword arguments with defaults
@@ -55,24 +54,30 @@ def replace(  # noqa: PLR0913  keyword arguments with defaults
     separate_api_hosts: tuple[str, ...] | None = None,  # the API server hosts, if they differ from the etcd hosts
     recorded_hosts: tuple[RecordedHost, ...] = (),  # for the snapshot's record
 ) -> Plan:
-    """Replace the member. Members change only after etcd has stopped on the node, so no two have the same address."""
+    """Replace the member. Stop etcd before changing the member list, so old and new never share an address."""
     build = _MemberPlanBuilder(member)
     etcd_hosts = (*member.others, node)
     api_hosts = etcd_hosts if separate_api_hosts is None else separate_api_hosts
+    # The backup step looks for keys under an API server's --etcd-prefix. Its own host may only run etcd.
+    fallback_api_hosts = () if snapshot_node in api_hosts else api_hosts
     backup = TakeSnapshot.Params(
         file=f"{member.plan}-before.db",
         reason="pre-replace",
         hosts=recorded_hosts,
-        # The snapshot is checked against an API server host. Others are only needed if `snapshot_node` is not one.
-        control_planes=() if snapshot_node in api_hosts else api_hosts,
+        control_planes=fallback_api_hosts,
     )
-    if not is_stray:
-        build.add(snapshot_node, backup, _BACKUP_S)
-    if not only_needs_promotion:
-        stop_step_id = _add_stop_steps(build, node, components_to_stop)
-        if is_stray:  # it stops before the backup, because every write that it accepts is lost
+    disarm_on = snapshot_node if has_alarms else None
+    if only_needs_promotion:
+        if not is_stray:
             build.add(snapshot_node, backup, _BACKUP_S)
-        _add_member_swap(build, node, member, stop_step_id, disarm_on=snapshot_node if has_alarms else None)
+    elif is_stray:  # it stops before the backup, because every write that it accepts is lost
+        stop_step_id = _add_stop_steps(build, node, components_to_stop)
+        build.add(snapshot_node, backup, _BACKUP_S)
+        _add_member_swap(build, node, member, stop_step_id, disarm_on=disarm_on)
+    else:
+        build.add(snapshot_node, backup, _BACKUP_S)
+        stop_step_id = _add_stop_steps(build, node, components_to_stop)
+        _add_member_swap(build, node, member, stop_step_id, disarm_on=disarm_on)
 
     build.add(node, steps.PromoteLearner.Params(), SYNC_S)
     if steps.etcd_unit(member):
@@ -173,11 +178,14 @@ def _node_and_member(plan: Plan) -> tuple[str, MemberParams]:
 class _MemberPlanBuilder(PlanBuilder):
     """Fills in the parameters that describe the member."""
 
+    _MEMBER_FIELDS = ("data", "member", "peers", "others", "old_ids", "without_api", "units")
+
     def __init__(self, member: MemberParams, *, of_run: str = "") -> None:
         super().__init__(plan=member.plan, of_run=of_run)
         self._member = member
 
     def step(self, node: str, params: P, timeout_s: float | None, id_suffix: str = "") -> Step[P]:
         if isinstance(params, MemberParams):
-            params = msgspec.structs.replace(params, **{name: getattr(self._member, name) for name in _MEMBER_FIELDS})
+            member_values = {name: getattr(self._member, name) for name in self._MEMBER_FIELDS}
+            params = msgspec.structs.replace(params, **member_values)
         return super().step(node, params, timeout_s, id_suffix)

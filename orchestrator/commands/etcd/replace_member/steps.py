@@ -106,6 +106,8 @@ class WaitForMemberQuorum(WaitForQuorum):
 
 
 class StopMember(MemberHostStep, static_pods.StopStaticPods):
+    """Stop components on the member's host: etcd, or the API server and its clients."""
+
     name = "member.stop"
     label = "stop components"
     undo_hint = static_pods.HostStep.undo_hint  # the old member is not removed yet, so an undo still works
@@ -149,15 +151,18 @@ class RemoveMember(MemberListStep):
         stop_step_id: str = msgspec.field(name="stopped")
 
     class Facts(MemberListFacts, frozen=True, kw_only=True):
-        runs: bool = False  # etcd is running on the node, or may start
+        etcd_may_run: bool = msgspec.field(default=False, name="runs")  # it is running on the node, or may start
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         host = read_member_host(reader, step)
-        runs = "etcd" in host.processes or "etcd" in host.enabled_components
-        return self.Facts(**msgspec.structs.asdict(read_member_list(reader, step)), runs=runs)
+        etcd_may_run = "etcd" in host.processes or "etcd" in host.enabled_components
+        return self.Facts(**msgspec.structs.asdict(read_member_list(reader, step)), etcd_may_run=etcd_may_run)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        """Blocked while another member is unhealthy, or the old one may run: it would continue as its own cluster."""
+        """Require healthy other members, and a stopped old one.
+
+        If the old member ran after its removal, it would continue as a cluster of its own.
+        """
         if blocked := blocked_if_no_quorum(facts):
             return blocked
         if not facts.old_ids:
@@ -165,7 +170,7 @@ class RemoveMember(MemberListStep):
         if facts.obstacles:
             return Blocked("; ".join(facts.obstacles), str(suggest.orchestrator("etcd status")))
         planned_action = f"remove member {', '.join(facts.old_ids)}"
-        if facts.runs:
+        if facts.etcd_may_run:
             return Blocked(
                 f"{step.node}: etcd is running",
                 "resume the run",
@@ -309,9 +314,11 @@ class RemoveJoinFiles(MemberHostStep):
 
 
 class StartMember(MemberHostStep, static_pods.StartStaticPods):
+    """Start components on the member's host: etcd, or the API server and its clients."""
+
     name = "member.start"
     label = "start components"
-    releases_leases = False  # the other control plane nodes have taken them over
+    releases_leases = False  # the other control plane nodes already hold the leader election Leases
 
     class Params(MemberParams, frozen=True):
         names: tuple[str, ...]  # static pods
@@ -382,7 +389,8 @@ class RequireListedMember(MemberListStep):
     def decide(self, facts: MemberListFacts, step: Step[Params], history: History) -> Decision:
         if blocked := blocked_if_no_quorum(facts):
             return blocked
-        removed = [member for member in step.params.old_ids if member not in facts.old_ids]
+        still_listed = facts.old_ids
+        removed = [member for member in step.params.old_ids if member not in still_listed]
         if removed or facts.new_id:
             change = f"member {', '.join(removed)} was removed" if removed else f"member {facts.new_id} was added"
             return Blocked(
@@ -410,7 +418,7 @@ class PutMemberDataBack(MemberHostStep):
 
 
 class ReturnStaticPods(MemberHostStep):
-    """Move manifests back into the kubelet's directory. Static pods that did not run before need not run now."""
+    """Give the manifests back to the kubelet. Do not wait for the pods: they may have been broken before."""
 
     name = "member.return"
     label = "start components"

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.clock import Clock
 from orchestrator.errors import ApiError
+from orchestrator.kube.model import Pod
 from orchestrator.kube.workloads import applications, of_daemon_set
 from orchestrator.maintenance.packages.steps import host_facts
 from orchestrator.text import names
@@ -21,7 +22,7 @@ PAUSE_S = 1.0
 
 
 def exposed_workloads(reader: ClusterReader, node: str) -> tuple[str, ...]:
-    """Return the workloads, as `namespace/name`, that are down while the node's API server is."""
+    """Return the workloads, as `namespace/name`, that have downtime while the node's API server is stopped."""
     if not host_facts(reader, node).uses_own_api_server:
         return ()
     try:
@@ -29,12 +30,12 @@ def exposed_workloads(reader: ClusterReader, node: str) -> tuple[str, ...]:
         found = applications(pods, reader.workloads())
     except ApiError:
         return (f"those that only run on {node}",)
-    exposed = []
+    only_on_node = []
     for application in found:
         nodes = [name for name, _ in application.nodes]
         if nodes == [node]:
-            exposed.append(f"{application.identity.namespace}/{application.identity.name}")
-    return tuple(exposed)
+            only_on_node.append(f"{application.identity.namespace}/{application.identity.name}")
+    return tuple(only_on_node)
 
 
 def wait_for_pods(reader: ClusterReader, node: str, clock: Clock, say: Callable[[str], None]) -> str | None:
@@ -54,8 +55,14 @@ def _why_not_ready(reader: ClusterReader, node: str) -> str | None:
         if not reader.node(node).ready:
             return "the node is not Ready"
         pods = reader.pods_on(node).pods
-    except ApiError as err:  # a host with an API server need not be a node
-        return str(err) if err.retryable else None
-    # A pod that the kubelet itself finds unready has a reason.
-    stale = [pod.key for pod in pods if pod.phase == "Running" and not (pod.ready or pod.waiting_reason or pod.mirror)]
+    except ApiError as err:
+        if err.retryable:
+            return str(err)
+        return None  # such as NotFound: the host is not a Node, so there is nothing to wait for
+    stale = [pod.key for pod in pods if not pod.mirror and _marked_unready_by_node_controller(pod)]
     return f"pods are not ready: {names(stale)}" if stale else None
+
+
+def _marked_unready_by_node_controller(pod: Pod) -> bool:
+    has_own_problem = bool(pod.waiting_reason)  # reported by the kubelet, such as CrashLoopBackOff
+    return pod.phase == "Running" and not pod.ready and not has_own_problem

@@ -226,7 +226,7 @@ def whole(*objects, said="", namespace=True):
 def test_a_namespace_comes_with_all_its_objects_itself_first():
     found = parse_namespace(whole(WEB, said="error: a webhook"), Selection("", "shop", ""), "cp-1")
 
-    assert ([each["kind"] for each in found.manifests], found.unread) == (
+    assert ([each["kind"] for each in found.manifests], found.why_incomplete) == (
         ["Namespace", WEB["kind"]],
         "error: a webhook",
     )
