@@ -108,7 +108,7 @@ def _only_from(what: str, namespaces: set[str]) -> str:
 
 
 def _from_one_namespace(saved: SavedObjects, kind: SavedKind) -> bool:
-    """Return whether a kind may have been saved without -A, although the pods were not."""
+    """Return whether this kind seems to be saved from one namespace, while the pods come from several."""
     if kind in saved.cluster_wide or kind in saved.typed_lists:  # a typed list comes from `kubectl get --raw`
         return False
     return len(saved.namespaces_with(kind)) == 1 and len(saved.namespaces_with(POD)) > 1
@@ -132,11 +132,13 @@ def _names_of(saved: SavedObjects, kind: SavedKind) -> set[str]:
 
 
 def _pods_of_some_namespaces_only(saved: SavedObjects) -> Iterator[str]:
-    namespaces = _names_of(saved, NAMESPACE)
-    namespaces_are_unknown = not namespaces
-    # Where controllers were saved, `_missing_pods` checks their pods.
-    empty_namespaces = namespaces - saved.namespaces_with(POD, *CONTROLLERS) - _NAMESPACES_WITHOUT_PODS
-    if POD not in saved.cluster_wide and (namespaces_are_unknown or empty_namespaces):
+    """Report pods that seem to be saved without -A."""
+    all_namespaces = _names_of(saved, NAMESPACE)
+    should_have_pods = all_namespaces - _NAMESPACES_WITHOUT_PODS
+    # A saved controller is enough: if its pods are missing, they get their own note.
+    with_pods_or_controllers = saved.namespaces_with(POD, *CONTROLLERS)
+    covers_all_namespaces = bool(all_namespaces) and should_have_pods <= with_pods_or_controllers
+    if POD not in saved.cluster_wide and not covers_all_namespaces:
         only_from = _only_from("pods", saved.namespaces_with(POD))
         yield f"{only_from} Pods in other namespaces are not in the forecast. {_save_pods_hint()}"
 
@@ -235,7 +237,10 @@ def _missing_autoscaler(saved: SavedObjects, pods: Sequence[Pod]) -> Iterator[st
 
 
 def _missing_managed_fields(saved: SavedObjects, pods: Sequence[Pod]) -> Iterator[str]:
-    """Report operators' pods without managedFields. For built-in controllers, the template has the same information."""
+    """Report operators' pods without managedFields, which show whether the operator set `nodeName`.
+
+    For a built-in controller, its pod template shows that.
+    """
     if any("managedFields" in manifest["metadata"] for manifest in saved.manifests(POD)):
         return
     unknown = []

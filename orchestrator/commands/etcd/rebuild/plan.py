@@ -48,7 +48,7 @@ def rebuild(
     build.wave(*(prepare(control_plane.name) for control_plane in control_planes))
     build.start_all(revision)
     build.on_members(steps.FinishRebuild.Params(), KUBELET_S)
-    build.on_first(steps.WaitForNodes.Params(expected_nodes=build.members), NODES_S)
+    build.on_first_member(steps.WaitForNodes.Params(expected_nodes=build.etcd_nodes), NODES_S)
     build.clean_up()
     return build.plan(KIND, f"rebuild {upload.cluster_name} from {snapshot} on new machines")
 
@@ -70,7 +70,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
         )
         for step in uploads
     ]
-    build = ControlPlaneBuilder(first.plan, control_planes, of_run=run)
+    build = ControlPlaneBuilder(first.plan, control_planes, undone_run=run)
     started = any(step.id in history for step in plan.steps_of(StartStaticPods.Params))
     removal = steps.UndoRebuild.Params(keep=started, cluster_name=first.cluster_name)
 
@@ -79,5 +79,5 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
         yield build.step(node, TidyHost.Params(), FILE_S)
 
     build.wave(*(remove(control_plane.name) for control_plane in control_planes))
-    build.on_first(UnstageFiles.Params(), FILE_S)
+    build.on_first_member(UnstageFiles.Params(), FILE_S)
     return build.plan("release", f"release {run}")

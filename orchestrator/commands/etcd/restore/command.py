@@ -78,17 +78,17 @@ def prepare(
         # The snapshot comes first: while the API is down, its record lists the control plane nodes.
         say("Verifying the snapshot")
         verified = stage_snapshot(repository, options.snapshot, plan_name)
-        hosts, is_api_up = read_hosts(app, verified, options.skipped_nodes, say)
+        found = read_hosts(app, verified, options.skipped_nodes, say)
         # A stray responds at a member's address, but serves a different cluster. An undo must never use its data.
-        hosts = etcds.mark_strays(hosts)
+        hosts = etcds.mark_strays(found.hosts)
         refuse_unfinished(app.reader, "etcd restore", hosts)
         situation = RestoreSituation(
-            plan_name=plan_name, options=options, verified=verified, hosts=hosts, is_api_up=is_api_up
+            plan_name=plan_name, options=options, verified=verified, hosts=hosts, is_api_up=found.is_api_up
         )
 
         warnings = _check(app, situation, say, drill=drill)
         plan, version_warnings = _build_plan(app, situation, repository)
-        workload_downtime = downtime.workload_downtime(app.reader, verified) if is_api_up else downtime.UNKNOWN
+        workload_downtime = downtime.workload_downtime(app.reader, verified) if found.is_api_up else downtime.UNKNOWN
         summary = restore_summary(plan, verified, workload_downtime, accepted=options.accept, now=app.clock.wall())
         return PreparedPlan(plan_name, plan, (*warnings, *version_warnings), summary)
 
@@ -97,15 +97,16 @@ def _check(app: Connection, situation: RestoreSituation, say: Callable[[str], No
     """Raise Refused with all findings. If there are none, run the slow tests of a `drill`, and return the warnings."""
     verified = situation.verified
     findings = list(find_blockers(app, situation))
-    keys = None
+    encryption_check = None
     if decryption.ACCEPT not in situation.options.accept:
-        keys = KeyCheck(app, verified, situation.hosts)
-        findings += keys.missing_keys()
+        encryption_check = KeyCheck(app, verified, situation.hosts)
+        findings += encryption_check.missing_keys()
+    # The checks that --accept overrides were skipped above, so every finding counts.
     refuse_unaccepted(worst_first(findings), accepted=(), what="the restore")
 
     warnings = list(restore_warnings(situation))
-    if keys:
-        warnings += keys.require_decryption(say, drill=drill)
+    if encryption_check:
+        warnings += encryption_check.require_decryption(say, drill=drill)
     if drill:
         node = next(iter(situation.member_hosts))
         say(f"Testing the snapshot on {node}")
@@ -172,25 +173,29 @@ def _read_control_planes(app: Connection, situation: RestoreSituation) -> list[C
 
 
 def _diff_arguments(verified: VerifiedSnapshot, repository: Repository) -> tuple[str, ...]:
-    """Return the arguments that `etcd diff` needs to find the snapshot."""
+    """Return the arguments that `etcd diff` needs to find the restored snapshot and the pre-restore backup."""
     if not verified.trailer:
         return ()  # `etcd diff` cannot read a snapshot without a checksum
-    # The pre-restore backup is in the local directory. `etcd diff` only looks there if it has no other sources.
-    local = str(default_directory())
-    sources = []
-    has_other_sources = repository.urls != (local,)
-    if has_other_sources:
-        sources.append(local)
     stored = verified.stored  # None if the snapshot was passed as a file
-    if stored and stored.url != local:
-        sources.append(stored.url)
     arguments = [stored.record.name if stored else verified.location]
-    for url in sources:
+    for url in _diff_sources(verified, repository):
         arguments += ["--from", url]
     if stored is None or stored.record.encrypted:
         for path in repository.identities:
             arguments += ["-i", str(path.absolute())]
     return tuple(arguments)
+
+
+def _diff_sources(verified: VerifiedSnapshot, repository: Repository) -> list[str]:
+    """Return the values of --from; none if only the default directory is in use."""
+    default = str(default_directory())
+    sources = []
+    if repository.urls != (default,):
+        # Other sources replace the default directory, so pass it explicitly: the pre-restore backup is there.
+        sources.append(default)
+    if verified.stored and verified.stored.url != default:
+        sources.append(verified.stored.url)
+    return sources
 
 
 def _cluster_name(app: Connection, record: Record | None, snapshot_configuration: str, *, is_api_up: bool) -> str:

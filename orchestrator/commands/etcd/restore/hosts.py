@@ -38,6 +38,14 @@ _INCLUDE_MOVED = "moved"
 
 
 @dataclass(frozen=True, slots=True)
+class RestoreHosts:
+    """The API server and etcd hosts that take part in a restore."""
+
+    hosts: Mapping[str, EtcdHost]
+    is_api_up: bool
+
+
+@dataclass(frozen=True, slots=True)
 class _FoundHosts:
     hosts: Mapping[str, EtcdHost]  # without the skipped ones
     skippable: Sequence[str]  # the names of hosts and members that --skip-node accepts
@@ -45,23 +53,41 @@ class _FoundHosts:
 
 def read_hosts(
     app: Connection, verified: VerifiedSnapshot, skipped: Sequence[str], say: Callable[[str], None]
-) -> tuple[Mapping[str, EtcdHost], bool]:
+) -> RestoreHosts:
     """Return the API server and etcd hosts except those of --skip-node, and whether the API responds."""
     cluster = _discover(app, verified, say)
     etcds.refuse_embedded(cluster.nodes)  # k3s and RKE2 manage their own datastore
     if cluster.api_answers:
-        with contextlib.suppress(ApiError):  # no other run can continue without the API either
-            app.check_not_locked()
-        # Only the nodes: `_add_service_hosts` looks up the other hosts again.
-        control_planes = [node for node in cluster.nodes if node.control_plane]
-        found = _read_remaining(cluster, control_planes, verified.record, skipped, say)
-        _check_skipped_names(skipped, found.skippable)
-        _require_a_host(found)
+        return _read_hosts_with_api(cluster, verified, skipped, say)
+    return _read_hosts_without_api(cluster, verified, skipped, say)
+
+
+def _read_hosts_with_api(
+    cluster: Topology, verified: VerifiedSnapshot, skipped: Sequence[str], say: Callable[[str], None]
+) -> RestoreHosts:
+    with contextlib.suppress(ApiError):  # no other run can continue without the API either
+        cluster.app.check_not_locked()
+    # `cluster.control_planes` would include hosts that are not Nodes. `_add_service_hosts` finds those.
+    labeled_nodes = [node for node in cluster.nodes if node.control_plane]
+    found = _read_unskipped_hosts(cluster, labeled_nodes, verified.record, skipped, say)
+    _check_skipped_names(skipped, found.skippable)
+    _require_a_host(found)
+    return RestoreHosts(found.hosts, is_api_up=True)
+
+
+def _read_hosts_without_api(
+    cluster: Topology, verified: VerifiedSnapshot, skipped: Sequence[str], say: Callable[[str], None]
+) -> RestoreHosts:
+    """Read the known hosts. There may be more, so each member must be on one of them, or be skipped."""
+    found = _read_unskipped_hosts(cluster, cluster.control_planes, verified.record, skipped, say)
+    _require_a_host(found)
+    if verified.record:
+        missing = _members_that_joined_later(found.hosts, verified.record)
     else:
-        found = _read_remaining(cluster, cluster.control_planes, verified.record, skipped, say)
-        _require_a_host(found)
-        _check_all_members_accounted_for(app.reader, found, verified, skipped)
-    return found.hosts, cluster.api_answers
+        missing = _members_on_unknown_hosts(cluster.app.reader, found.hosts, verified.snapshot)
+    _check_skipped_names(skipped, [*found.skippable, *(member.name for member in missing)])
+    _refuse_unless_skipped(missing, skipped)
+    return RestoreHosts(found.hosts, is_api_up=False)
 
 
 def _discover(app: Connection, verified: VerifiedSnapshot, say: Callable[[str], None]) -> Topology:
@@ -87,7 +113,7 @@ def _discover_offline(app: Connection, verified: VerifiedSnapshot, err: ApiError
     raise err
 
 
-def _read_remaining(
+def _read_unskipped_hosts(
     cluster: Topology,
     control_planes: Sequence[Node],
     record: Record | None,
@@ -97,18 +123,16 @@ def _read_remaining(
     """Read the control plane nodes that are not skipped. Unless etcd is stacked on them, look for further hosts."""
     app = cluster.app
     control_plane_names = [node.name for node in control_planes]
-    remaining = [name for name in control_plane_names if name not in skipped]
-    app.machines.add_nodes([node for node in control_planes if node.name in remaining])
-    say(f"Checking {', '.join(remaining) or 'the API server and etcd hosts'}")
-    hosts = run_all(remaining, lambda node: _read_host(app.reader, node))
+    unskipped = [name for name in control_plane_names if name not in skipped]
+    app.machines.add_nodes([node for node in control_planes if node.name in unskipped])
+    say(f"Checking {', '.join(unskipped) or 'the API server and etcd hosts'}")
+    hosts = run_all(unskipped, lambda node: _read_host(app.reader, node))
 
-    all_skipped = bool(control_planes) and not remaining
+    all_skipped = bool(control_planes) and not unskipped
     etcd_is_stacked = any(host.stacked for host in hosts.values())
     if all_skipped or etcd_is_stacked:
         return _FoundHosts(hosts, skippable=control_plane_names)
-    found = _add_service_hosts(cluster, hosts, skipped)
-    skippable = [*control_plane_names, *found.skippable, *_recorded_members_without_host(record, found.hosts)]
-    return _FoundHosts(found.hosts, skippable=list(dict.fromkeys(skippable)))
+    return _add_service_hosts(cluster, hosts, control_plane_names, record, skipped)
 
 
 def _require_a_host(found: _FoundHosts) -> None:
@@ -131,9 +155,15 @@ def _recorded_members_without_host(record: Record | None, hosts: Mapping[str, Et
     return sorted(recorded - _member_names(hosts))
 
 
-def _add_service_hosts(cluster: Topology, labelled: dict[str, EtcdHost], skipped: Sequence[str]) -> _FoundHosts:
-    """Add the hosts without a control plane label."""
-    hosts, unreachable = etcds.add_service_hosts(cluster, labelled, unreached={})
+def _add_service_hosts(
+    cluster: Topology,
+    control_plane_hosts: dict[str, EtcdHost],
+    control_plane_names: Sequence[str],
+    record: Record | None,
+    skipped: Sequence[str],
+) -> _FoundHosts:
+    """Add the hosts with etcd or an API server as a systemd service. Raise if one is unreachable and not skipped."""
+    hosts, unreachable = etcds.add_service_hosts(cluster, control_plane_hosts, unreached={})
     if not hosts:
         raise etcds.no_control_plane_error(unreachable)
     for name in unreachable:
@@ -141,10 +171,13 @@ def _add_service_hosts(cluster: Topology, labelled: dict[str, EtcdHost], skipped
             continue
         remedy = f"test the connection: {suggest.orchestrator('hosts check', name)}\n{skip_hint(name)}"
         raise HostUnreachable(f"{name} is unreachable: {unreachable[name]}", remedy=remedy)
-    remaining = {name: host for name, host in hosts.items() if name not in skipped}
-    return _FoundHosts(
-        remaining, skippable=(*hosts, *unreachable, *members_without_host(cluster.app.reader, remaining))
-    )
+    unskipped = {name: host for name, host in hosts.items() if name not in skipped}
+    host_names = [*control_plane_names, *hosts, *unreachable]
+    member_names = [
+        *members_without_host(cluster.app.reader, unskipped),
+        *_recorded_members_without_host(record, unskipped),
+    ]
+    return _FoundHosts(unskipped, skippable=list(dict.fromkeys(host_names + member_names)))
 
 
 def skip_hint(name: str) -> str:
@@ -154,11 +187,16 @@ def skip_hint(name: str) -> str:
 
 def members_without_host(reader: ClusterReader, hosts: Mapping[str, EtcdHost]) -> dict[str, str]:
     """Return name -> peer URL of the members on none of these hosts. Without quorum, use --initial-cluster."""
-    serving = [name for name, host in hosts.items() if host.status and serves_reads_despite(host.problem)]
+    serving = [name for name, host in hosts.items() if _can_list_members(host)]
     members = {member.label: member.peer_urls for member in read_members(reader, serving).members}
     if not members:
         members = {name: (url,) for host in hosts.values() for name, url in host.initial_cluster}
     return {name: peers[0] for name, peers in members.items() if not _has_host(name, peers, hosts)}
+
+
+def _can_list_members(host: EtcdHost) -> bool:
+    """Return whether the host's member responds, and is healthy or only has an alarm."""
+    return host.status is not None and serves_reads_despite(host.problem)
 
 
 def _read_host(reader: ClusterReader, node: str) -> EtcdHost:
@@ -172,20 +210,21 @@ def _read_host(reader: ClusterReader, node: str) -> EtcdHost:
 
 
 def describe_control_plane(
-    host: EtcdHost, location: tuple[str, str], *, api_server_up: bool, is_stacked: bool
+    host: EtcdHost, address_and_provider: tuple[str, str], *, api_server_up: bool, is_stacked: bool
 ) -> ControlPlane:
     """Return what the plan needs to know about a host."""
     kube_components = _kube_components(host, is_stacked=is_stacked)
     configured_data_dir = host.manifest.data_dir if host.manifest else host.data_path
-    address, provider = location
-    destination = destination_of(Node.at(host.node, address, provider))
+    address, provider = address_and_provider
+    if not address:  # the host may be known only by an SSH destination, which its provider ID contains
+        address = destination_of(Node.at(host.node, "", provider))
     is_symlink = configured_data_dir != host.data_path
     return ControlPlane(
         name=host.node,
         member=host.member_name,
         peer_url=next(iter(host.peer_urls), ""),
         data_dir=host.data_path,
-        address=address or destination,  # `resume` finds hosts by the addresses in the steps
+        address=address,  # `resume` finds hosts by the addresses in the steps
         provider_id=provider,
         api_server_up=api_server_up,
         components=("etcd", *kube_components) if host.has_etcd else kube_components,
@@ -220,15 +259,7 @@ class _MissingMember:
     remedy: str
 
 
-def _check_all_members_accounted_for(
-    reader: ClusterReader, found: _FoundHosts, verified: VerifiedSnapshot, skipped: Sequence[str]
-) -> None:
-    """Without the API, the list of hosts may be incomplete. Refuse unless --skip-node covers the missing members."""
-    if verified.record:
-        missing = _members_that_joined_later(found.hosts, verified.record)
-    else:
-        missing = _members_on_unknown_hosts(reader, found.hosts, verified.snapshot)
-    _check_skipped_names(skipped, [*found.skippable, *(member.name for member in missing)])
+def _refuse_unless_skipped(missing: Iterable[_MissingMember], skipped: Sequence[str]) -> None:
     for member in missing:
         if member.name not in skipped:
             raise Refused(
@@ -254,10 +285,12 @@ def _members_on_unknown_hosts(
     reader: ClusterReader, hosts: Mapping[str, EtcdHost], snapshot: Snapshot
 ) -> list[_MissingMember]:
     """Return the members that the snapshot or etcd lists, but that are on none of the hosts."""
-    from_snapshot = [m.name or m.id for m in snapshot.members if not _has_host(m.name, m.peer_urls, hosts)]
-    from_etcd = list(members_without_host(reader, hosts))
-    is_other_cluster = len(from_snapshot) == len(snapshot.members)  # `origin_findings` reports that
-    names = from_etcd if is_other_cluster else from_snapshot + from_etcd
+    snapshot_members_without_host = [m for m in snapshot.members if not _has_host(m.name, m.peer_urls, hosts)]
+    some_member_has_host = len(snapshot_members_without_host) < len(snapshot.members)
+    names: list[str] = []
+    if some_member_has_host:  # otherwise the snapshot is from another cluster, which `origin_findings` reports
+        names += [member.name or member.id for member in snapshot_members_without_host]
+    names += members_without_host(reader, hosts).keys()
     remedy = f"use a snapshot with a record: {suggest.orchestrator('etcd list')}"
     return [
         _MissingMember(name, f"the host of etcd member {name} is unknown while the API is down", remedy)

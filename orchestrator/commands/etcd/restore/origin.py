@@ -1,6 +1,6 @@
 """Check that a snapshot belongs to this cluster, and to its current CA.
 
-A snapshot's record is the .json file next to it, which describes its cluster. `dead` are the names from --skip-node.
+A snapshot's record is the .json file next to it, which describes its cluster.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 #: The value of --accept that skips these checks.
 OTHER_CLUSTER = "other-cluster"
 #: Source: kubeadm's `cluster-info`; `cluster_authentication_trust_controller.go` adds CAs and removes none.
-_OLD_CA = (
+_OLD_CA_CONSEQUENCES = (
     "the restored cluster would publish the old CA: nodes could not join, extension API servers would trust it again, "
     "and tokens in Secrets may be invalid"
 )
@@ -31,33 +31,48 @@ def other_cluster(where: str, text: str, remedy: str, detail: str = "") -> Findi
 
 
 def origin_findings(
-    hosts: Mapping[str, EtcdHost], verified: VerifiedSnapshot, dead: Collection[str]
+    hosts: Mapping[str, EtcdHost], verified: VerifiedSnapshot, skipped_nodes: Collection[str]
 ) -> Iterator[Finding]:
     """Check the snapshot's members and its record for signs of another cluster or another CA."""
-    snapshot = verified.snapshot
+    yield from _ca_findings(hosts, verified)
+    yield from _member_findings(hosts, verified.snapshot, skipped_nodes)
+
+
+def _ca_findings(hosts: Mapping[str, EtcdHost], verified: VerifiedSnapshot) -> Iterator[Finding]:
     record = verified.record
-    different = "the snapshot belongs to a different cluster"
-    remedy = f"to see the cluster of each snapshot: {suggest.orchestrator('etcd list')}"
     for name, host in hosts.items():
         if record and host.ca_sha256 and record.ca_sha256 and host.ca_sha256 != record.ca_sha256:
             both_cas = f"its CA is {record.ca_sha256[:16]}…, but the host's CA is {host.ca_sha256[:16]}…"
-            if _shares_an_address(snapshot, hosts):
+            if _shares_an_address(verified.snapshot, hosts):
                 yield _replaced_ca(name, both_cas)
             else:
-                yield other_cluster(name, different, remedy, both_cas)
+                yield _foreign_snapshot(name, both_cas)
+
+
+def _member_findings(
+    hosts: Mapping[str, EtcdHost], snapshot: Snapshot, skipped_nodes: Collection[str]
+) -> Iterator[Finding]:
     # Control plane nodes may have been replaced since the snapshot: one common name or peer URL is enough.
     # etcd's cluster ID does not help, because each restore creates a new one.
-    members = [host for host in hosts.values() if host.has_etcd]
-    names = {host.member_name for host in members} | set(dead)
+    etcd_hosts = [host for host in hosts.values() if host.has_etcd]
+    names = {host.member_name for host in etcd_hosts} | set(skipped_nodes)
     shares_a_name = any(member.name in names for member in snapshot.members)
     if snapshot.members and not shares_a_name and not _shares_an_address(snapshot, hosts):
         theirs = ", ".join(f"{m.name or m.id} ({', '.join(m.peer_urls)})" for m in snapshot.members)
-        ours = ", ".join(f"{host.member_name} ({', '.join(host.peer_urls)})" for host in members)
-        yield other_cluster(CLUSTER, different, remedy, f"its members: {theirs}\nthis cluster: {ours}")
+        ours = ", ".join(f"{host.member_name} ({', '.join(host.peer_urls)})" for host in etcd_hosts)
+        yield _foreign_snapshot(CLUSTER, f"its members: {theirs}\nthis cluster: {ours}")
+
+
+def _foreign_snapshot(where: str, detail: str) -> Finding:
+    remedy = f"to see the cluster of each snapshot: {suggest.orchestrator('etcd list')}"
+    return other_cluster(where, "the snapshot belongs to a different cluster", remedy, detail)
 
 
 def _replaced_ca(node: str, detail: str) -> Finding:
-    text = f"the snapshot is from before a CA replacement, or from another cluster at the same addresses: {_OLD_CA}"
+    text = (
+        "the snapshot is from before a CA replacement, or from another cluster at the same addresses: "
+        f"{_OLD_CA_CONSEQUENCES}"
+    )
     remedy = (
         f"use a snapshot from after the replacement: {suggest.orchestrator('etcd list')}\n"
         f"or restore it anyway, and then run `{suggest.orchestrator('certificates replace-ca')}`"
@@ -79,7 +94,7 @@ def origin_warnings(hosts: Mapping[str, EtcdHost], verified: VerifiedSnapshot, a
     recorded = verified.record.ca_sha256 if verified.record else _published_ca(verified)
     if current and recorded and recorded not in current:
         warnings.append(
-            f"the snapshot has a different CA than the hosts. If it predates a CA replacement, {_OLD_CA}. "
+            f"the snapshot has a different CA than the hosts. If it predates a CA replacement, {_OLD_CA_CONSEQUENCES}. "
             f"To fix that, run afterwards: {suggest.orchestrator('certificates replace-ca')}"
         )
     return warnings

@@ -53,20 +53,22 @@ def restore(
     revision: int,  # what the members must reach afterwards
     backup_node: str | None = None,  # a node with a healthy member, whose state is backed up first
     recorded_hosts: tuple[RecordedHost, ...] = (),  # for the record of that backup
-    moved_manifests: Mapping[str, Sequence[MovedManifest]]
-    | None = None,  # by node, the manifests that were moved away by hand
+    moved_manifests: Mapping[str, Sequence[MovedManifest]] | None = None,  # those moved away by hand, by node
     keep_version_params: KeepKubeadmVersion.Params | None = None,  # only if the snapshot has a different version
 ) -> Plan:
     """Build the plan of a restore. All control plane nodes finish a step before the next one begins."""
     # Source: etcd's documentation, "Disaster recovery": every member is restored from the same file, and all start as a
     # new cluster. Kubernetes' documentation, "Restoring an etcd cluster": API servers stop before, and start
     # afterwards.
-    build = ControlPlaneBuilder(stage_params.plan, control_planes, target=stage_params.target)
+    build = ControlPlaneBuilder(stage_params.plan, control_planes, new_data_dir=stage_params.target)
     if backup_node:
-        # The snapshot is checked against an API server host. Others are only needed if `backup_node` is not one.
-        api_hosts = () if backup_node in build.servers else build.servers
+        # The backup step looks for keys under an API server's --etcd-prefix. Its own host may only run etcd.
+        fallback_api_hosts = () if backup_node in build.api_server_nodes else build.api_server_nodes
         backup = TakeSnapshot.Params(
-            file=compare_params.backup_file, reason="pre-restore", hosts=recorded_hosts, control_planes=api_hosts
+            file=compare_params.backup_file,
+            reason="pre-restore",
+            hosts=recorded_hosts,
+            control_planes=fallback_api_hosts,
         )
         build.add(backup_node, backup, STAGE_S)
     # Before every other change: an undo starts all components, and needs their manifests.
@@ -79,10 +81,10 @@ def restore(
     )
     build.start_all(revision)  # etcd, API servers, their clients
     if data_dir := _data_dir_for_kubeadm_config(control_planes, new_dir=stage_params.target):
-        build.on_first(steps.UpdateKubeadmDataDir.Params(path=data_dir), FILE_S)
+        build.on_first_member(steps.UpdateKubeadmDataDir.Params(path=data_dir), FILE_S)
     if keep_version_params:
-        build.add(build.servers[0], keep_version_params, FILE_S)
-    build.on_first(compare_params, STAGE_S)
+        build.add(build.api_server_nodes[0], keep_version_params, FILE_S)
+    build.on_first_member(compare_params, STAGE_S)
     build.clean_up()
     return build.plan(KIND, f"restore {compare_params.snapshot_name} on {stage_params.cluster_name}")
 
@@ -104,12 +106,17 @@ class ControlPlaneBuilder(PlanBuilder):
     """Builds waves in which every control plane node performs the same step."""
 
     def __init__(
-        self, plan: str, control_planes: Sequence[ControlPlane], *, target: str = "", of_run: str = ""
+        self,
+        plan_name: str,
+        control_planes: Sequence[ControlPlane],
+        *,
+        new_data_dir: str = "",  # empty if the restored data takes the place of the old data
+        undone_run: str = "",
     ) -> None:
-        super().__init__(plan=plan, target=target, of_run=of_run)
+        super().__init__(plan=plan_name, target=new_data_dir, of_run=undone_run)
         self._control_planes = {host.name: host for host in control_planes}
-        self.members = tuple(host.name for host in control_planes if "etcd" in host.components)
-        self.servers = tuple(host.name for host in control_planes if API_SERVER in host.components)
+        self.etcd_nodes = tuple(host.name for host in control_planes if "etcd" in host.components)
+        self.api_server_nodes = tuple(host.name for host in control_planes if API_SERVER in host.components)
 
     def collect_manifests(self, moved: Mapping[str, Sequence[MovedManifest]]) -> None:
         lanes = []
@@ -122,51 +129,54 @@ class ControlPlaneBuilder(PlanBuilder):
 
     def stop_all(self, *, for_undo: bool = False) -> None:
         """Stop etcd's clients, then etcd. An undo spares the etcd hosts that have no old data to put back."""
-
-        def stop_clients(host: ControlPlane, names: tuple[str, ...]) -> StepParams:
-            has_member = host.name in self.members  # the other hosts always stop their components
-            return StopStaticPods.Params(names=names, only_if_old_data_saved=for_undo and has_member)
-
-        self._on_hosts_of(KUBE_COMPONENTS, stop_clients, STOP_S)
+        lanes = []
+        for node, names in self._components_by_node(KUBE_COMPONENTS).items():
+            has_member = node in self.etcd_nodes  # the other hosts always stop their components
+            params = StopStaticPods.Params(names=names, only_if_old_data_saved=for_undo and has_member)
+            lanes.append([self.step(node, params, STOP_S)])
+        if lanes:
+            self.wave(*lanes)
         self.on_members(StopStaticPods.Params(names=("etcd",), only_if_old_data_saved=for_undo), STOP_S)
 
     def start_all(self, revision: int) -> None:
         """Start etcd, then the API servers, then their clients. Each of them needs the one before."""
         self.on_members(StartStaticPods.Params(names=("etcd",)), START_S)
-        self.on_first(steps.WaitForQuorum.Params(members=self.members, revision=revision), QUORUM_S)
-        self._on_hosts_of((API_SERVER,), lambda _, names: StartStaticPods.Params(names=names), START_S)
-        self.add(self.servers[0], gate(self.servers, "api"), GATE_S)
-        api_clients = (CONTROLLER_MANAGER, SCHEDULER)
-        self._on_hosts_of(api_clients, lambda _, names: StartStaticPods.Params(names=names), START_S)
-        for params in last_gates(self.servers, self.members):
+        self.on_first_member(steps.WaitForQuorum.Params(members=self.etcd_nodes, revision=revision), QUORUM_S)
+        self._start([API_SERVER])
+        self.add(self.api_server_nodes[0], gate(self.api_server_nodes, "api"), GATE_S)
+        self._start([CONTROLLER_MANAGER, SCHEDULER])
+        for params in last_gates(self.api_server_nodes, self.etcd_nodes):
             self.add(params.control_planes[0], params, GATE_S)
 
     def clean_up(self) -> None:
         self.on_members(TidyHost.Params(), FILE_S)
-        self.on_first(UnstageFiles.Params(), FILE_S)
+        self.on_first_member(UnstageFiles.Params(), FILE_S)
 
     def on_members(self, params: StepParams | Callable[[ControlPlane], StepParams], timeout_s: float) -> None:
         """Add a wave of all etcd hosts. `params` may be a function of the host."""
         lanes = []
-        for node in self.members:
+        for node in self.etcd_nodes:
             of_host = params(self._control_planes[node]) if callable(params) else params
             lanes.append([self.step(node, of_host, timeout_s)])
         self.wave(*lanes)
 
-    def _on_hosts_of(
-        self, components: Sequence[str], params: Callable[[ControlPlane, tuple[str, ...]], StepParams], timeout_s: float
-    ) -> None:
-        """Add a wave of the hosts that have some of these components. `params` gets each host with those it has."""
+    def _start(self, components: Sequence[str]) -> None:
         lanes = []
-        for host in self._control_planes.values():
-            if names := tuple(name for name in components if name in host.components):
-                step = self.step(host.name, params(host, names), timeout_s)
-                lanes.append([step])
+        for node, names in self._components_by_node(components).items():
+            lanes.append([self.step(node, StartStaticPods.Params(names=names), START_S)])
         if lanes:
             self.wave(*lanes)
 
-    def on_first(self, params: StepParams, timeout_s: float) -> None:
-        self.add(self.members[0], params, timeout_s)
+    def _components_by_node(self, components: Sequence[str]) -> dict[str, tuple[str, ...]]:
+        """Return which of these components each node has. Nodes that have none are left out."""
+        by_node = {}
+        for node, host in self._control_planes.items():
+            if names := tuple(name for name in components if name in host.components):
+                by_node[node] = names
+        return by_node
+
+    def on_first_member(self, params: StepParams, timeout_s: float) -> None:
+        self.add(self.etcd_nodes[0], params, timeout_s)
 
     def step(self, node: str, params: P, timeout_s: float | None, id_suffix: str = "") -> Step[P]:
         """Create a step, and fill in the parameters that describe its control plane node."""
@@ -221,12 +231,13 @@ def has_started_etcd(plan: Plan, history: History) -> bool:
 
 def undo(run: str, plan: Plan, history: History) -> Plan:
     """Put the old data back, and start the control plane on it."""
-    if not any(step.id in history for step in plan.steps() if step.action.startswith("restore.")):
+    has_changed_hosts = any(step.id in history for step in plan.steps() if step.action.startswith("restore."))
+    if not has_changed_hosts:
         return Plan("release", f"release {run}", waves=())
     control_planes, stage_params = _read_restore_plan(plan)
-    build = ControlPlaneBuilder(stage_params.plan, control_planes, target=stage_params.target, of_run=run)
+    build = ControlPlaneBuilder(stage_params.plan, control_planes, new_data_dir=stage_params.target, undone_run=run)
     backup_node = next((step.node for step in plan.steps_of(TakeSnapshot.Params)), "")
-    had_healthy_member = any(host.name == backup_node for host in control_planes)
+    had_healthy_member = bool(backup_node)  # a backup is only planned if a member is healthy
     etcd_was_started = has_started_etcd(plan, history)
     # Once clients have seen the restored data, the old data needs a higher revision. But if no member was healthy, the
     # old data may be damaged, so it is put back as it is.
@@ -234,7 +245,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
 
     if etcd_was_started:
         # The operator may have deleted the old data since then.
-        build.on_members(steps.RequireKeptData.Params(has_backup=bool(backup_node)), FILE_S)
+        build.on_members(steps.RequireKeptData.Params(has_backup=had_healthy_member), FILE_S)
         if use_bumped_copy:
             _copy_old_data(build, stage_params, backup_node)  # while the restored cluster is still up
         build.stop_all(for_undo=True)
@@ -247,8 +258,10 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
         SWAP_S,
     )
     build.start_all(ANY_REVISION)
-    if stage_params.target:  # kubeadm-config in the old data has the old path, unless the path was changed later
-        build.on_first(steps.UpdateKubeadmDataDir.Params(path=stage_params.link or stage_params.data), FILE_S)
+    if stage_params.target:
+        # Make sure that kubeadm-config has the original directory. The step does nothing if it already does.
+        original_data_dir = stage_params.link or stage_params.data
+        build.on_first_member(steps.UpdateKubeadmDataDir.Params(path=original_data_dir), FILE_S)
     build.clean_up()
     return build.plan("release", f"release {run}")
 
@@ -277,7 +290,7 @@ def _copy_old_data(build: ControlPlaneBuilder, stage_params: steps.StageData.Par
 def cleanup(run: str, plan: Plan) -> Plan:
     """Delete the old data, once the operator is satisfied with the restore."""
     control_planes, stage_params = _read_restore_plan(plan)
-    build = ControlPlaneBuilder(stage_params.plan, control_planes, target=stage_params.target)
+    build = ControlPlaneBuilder(stage_params.plan, control_planes, new_data_dir=stage_params.target)
     build.on_members(steps.DeleteOldData.Params(), SWAP_S)
     return build.plan("confirm", f"delete the old data of {run}")
 

@@ -54,6 +54,8 @@ from orchestrator.shell import invocation, script
 from orchestrator.text import size
 
 SEND_S = 1800.0
+#: A step that replaces the data is Blocked while one of these runs.
+_MUST_BE_STOPPED = ("etcd", "kube-apiserver")
 
 
 class CollectManifests(HostStep):
@@ -82,8 +84,9 @@ class RestoredMemberParams(HostParams, frozen=True, kw_only=True):
     token: str  # the new etcd cluster's token
     bump: int  # what is added to the snapshot's revision
     trailer: bool  # the snapshot ends with its checksum
-    name: str = ""  # the member; plan builders fill it in, and its peer URL
-    peer: str = ""
+    # The plan builder fills in these two for each node.
+    name: str = ""  # of its etcd member
+    peer: str = ""  # that member's peer URL
 
     @property
     def arguments(self) -> Arguments:
@@ -118,31 +121,6 @@ class StageData(HostStep):
         if step.params.target:  # if the manifest cannot be changed, fail while etcd is still up
             manifest_for_target(writer, step)
         _restore_data(self, writer, step, run, purpose="restore")
-
-
-class RaiseRevision(HostStep):
-    """Copy the old data, with a revision above any that a client has seen."""
-
-    # A client that watches from a future revision gets no events until etcd reaches it. With the old revision, kubelets
-    # and controllers would start and stop nothing. Seen with kubelet 1.36 after an undo.
-
-    name = "restore.raise"
-    label = "raise the old data's revision"
-
-    class Params(StageData.Params, frozen=True):
-        """Like `StageData.Params`, for the old database."""
-
-        NEEDS_CONFIRMATION = False  # a copy loses no data, so it needs no confirmation
-
-    def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
-        if facts.has_bumped_copy:
-            return Done("the copy exists")
-        if not facts.old_data_saved:
-            return Done("there is no old data")
-        return Needed(f"copy the old data with a higher revision, next to {step.params.data}")
-
-    def apply(self, writer: ClusterWriter, step: Step[Params], facts: StaticPodFacts, run: StepContext) -> None:
-        _restore_data(self, writer, step, run, purpose="raise")
 
 
 def _restore_data(
@@ -180,7 +158,7 @@ class SwapData(HostStep):
         if _is_swapped_in(facts) and facts.manifest_matches:
             return Done(f"swapped; the old data ({size(facts.old_data_bytes)}) is kept")
         why = "replace the old data with the restored data"
-        return needed_unless_running(facts, step, why, "etcd", "kube-apiserver", stop_step_id=step.params.stop_step_id)
+        return needed_unless_running(facts, step, why, *_MUST_BE_STOPPED, stop_step_id=step.params.stop_step_id)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StaticPodFacts, run: StepContext) -> None:
         if step.params.target:
@@ -265,12 +243,16 @@ class WaitForQuorum(Converge):
 
 def _health_problems(reader: ClusterReader, nodes: Sequence[str], facts: EtcdFacts) -> list[str]:
     """Return why not all members serve. Alarms do not count, because they come with the snapshot."""
-    problems = [problem for problem in find_problems(facts) if not serves_reads_despite(problem)]
+    problems = [problem for problem in find_problems(facts) if _blocks_reads(problem)]
     if len(facts.statuses) < len(nodes):
         problems.append(f"{len(facts.statuses)} of {len(nodes)} members respond")
     if not problems:
         return []
     return [*_crashes_of_etcd(reader, nodes), *problems]
+
+
+def _blocks_reads(problem: str) -> bool:
+    return not serves_reads_despite(problem)
 
 
 def _data_problems(reader: ClusterReader, params: WaitForQuorum.Params, facts: EtcdFacts) -> list[str]:
@@ -444,6 +426,31 @@ class FetchOldData(HostStep):
         writer.download(step.node, f"{facts.old_data_path}/member/snap/db", step.params.file, timeout_s=SEND_S)
 
 
+class RaiseRevision(HostStep):
+    """For an undo, make the bumped copy: the old data, with a revision above any that a client has seen."""
+
+    # A client that watches from a future revision gets no events until etcd reaches it. With the old revision, kubelets
+    # and controllers would start and stop nothing. Seen with kubelet 1.36 after an undo.
+
+    name = "restore.raise"
+    label = "raise the old data's revision"
+
+    class Params(StageData.Params, frozen=True):
+        """Like `StageData.Params`, for the old database."""
+
+        NEEDS_CONFIRMATION = False  # a copy loses no data, so it needs no confirmation
+
+    def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
+        if facts.has_bumped_copy:
+            return Done("the copy exists")
+        if not facts.old_data_saved:
+            return Done("there is no old data")
+        return Needed(f"copy the old data with a higher revision, next to {step.params.data}")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: StaticPodFacts, run: StepContext) -> None:
+        _restore_data(self, writer, step, run, purpose="raise")
+
+
 class PutOldDataBack(HostStep):
     """Put the old data back. Restored data that etcd ran on is kept next to it."""
 
@@ -462,7 +469,7 @@ class PutOldDataBack(HostStep):
         if not facts.old_data_saved:
             return Needed("remove the restored copy")
         why = "put the old data back"
-        return needed_unless_running(facts, step, why, "etcd", "kube-apiserver", stop_step_id=step.params.stop_step_id)
+        return needed_unless_running(facts, step, why, *_MUST_BE_STOPPED, stop_step_id=step.params.stop_step_id)
 
     def arguments(self, step: Step[Params], facts: StaticPodFacts) -> Arguments:
         return {
