@@ -24,19 +24,39 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 #: The duration of each background watch. Only a watch that ends on time proves that the server was up throughout.
-#: This is shorter than a restore of etcd takes, so that none goes unnoticed.
+#: An etcd restore takes longer than this, so it always breaks at least one watch.
 BACKGROUND_S = 10
 #: The shortest watch that gets a bookmark. Source: k8s.io/apiserver, `pkg/storage/cacher/cache_watcher.go`,
 #: nextBookmarkTime: one is due 2 s before the timeout, unless that moment has passed.
 BOOKMARK_S = 3
 #: A watch that ends this much earlier or later than requested counts as broken.
-EARLY_S, LATE_S = 0.5, 5.0
+MAX_EARLY_END_S = 0.5
+MAX_LATE_END_S = 5.0
+#: How long past a watch's timeout to wait for a silent server. By then, the watch counts as broken anyway.
+_SILENCE_S = MAX_LATE_END_S
 #: The errors that count as a gap. ValueError means that a resource version is not a number.
 _GAP_ERRORS = (OrchestratorError, Expired, ValueError)
 
 
+class _WatchTimer:
+    """Measures the time since its creation."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._started_at = clock.now()
+        self._started_at_wall = clock.wall()
+
+    def elapsed_s(self) -> float:
+        # The monotonic clock stops while this machine is suspended, and the wall clock can be set back.
+        return max(self._clock.now() - self._started_at, self._clock.wall() - self._started_at_wall)
+
+
 class ChangeFeed(Generic[T]):
-    """Collects changes in the background until the first gap, after which it stays closed. Thread-safe."""
+    """Collects changes in the background until the first gap, after which it stays closed. Thread-safe.
+
+    Two watches may run at once. A background thread runs one `BACKGROUND_S` watch after another, and `catch_up` adds a
+    `BOOKMARK_S` watch to get a bookmark sooner. Both go through `_record_one_watch`, which skips duplicate events.
+    """
 
     def __init__(self, session: Session, clock: Clock, resource: Resource[T], version: int) -> None:
         self.version = version  # all changes up to this resource version have arrived
@@ -48,6 +68,7 @@ class ChangeFeed(Generic[T]):
         self._changes: dict[str, T | None] = {}
         self._lock = threading.Lock()
         self._background = contextlib.ExitStack()  # keeps the background watch open until `close`
+        self._watch_timer = _WatchTimer(clock)  # times the current background watch
         self._start_background_watch()
 
     def close(self) -> None:
@@ -92,25 +113,19 @@ class ChangeFeed(Generic[T]):
             if self._clock.now() >= deadline:
                 return
 
-    def _note_watch_start(self) -> None:
-        self._watch_started_at = self._clock.now()
-        self._watch_started_at_wall = self._clock.wall()
-
     def _close_if_watch_overdue(self) -> None:
-        # The monotonic clock stops while this machine is suspended, and the wall clock can be set back.
-        age_s = max(self._clock.now() - self._watch_started_at, self._clock.wall() - self._watch_started_at_wall)
-        if age_s > BACKGROUND_S + LATE_S:
+        if self._watch_timer.elapsed_s() > BACKGROUND_S + MAX_LATE_END_S:
             self.close()
 
     def _watch_briefly_for(self, target: int) -> None:
         """Open a second, short watch: the background watch gets its bookmark later, and may be half-open."""
-        with Watch(lambda watch: self._receive(watch, BOOKMARK_S), self._session) as versions:
+        with Watch(lambda watch: self._record_one_watch(watch, BOOKMARK_S), self._session) as versions:
             for version in versions:
                 if version >= target:
                     return
 
     def _start_background_watch(self) -> None:
-        self._note_watch_start()
+        # Entering `Watch(follow)` returns the generator `follow(watch)`. Leaving it closes the connection.
         versions = self._background.enter_context(Watch(self._watch_repeatedly, self._session))
         name = f"view-{self._resource.plural}"
         threading.Thread(target=self._drive_background_watch, args=(versions,), name=name, daemon=True).start()
@@ -118,7 +133,7 @@ class ChangeFeed(Generic[T]):
     def _drive_background_watch(self, versions: Iterator[int]) -> None:
         try:
             for _ in versions:
-                pass  # iterating runs `_receive`, which records the changes
+                pass  # the generator records each change before it yields
         except _GAP_ERRORS as err:
             self._close_after_error(err)
         finally:
@@ -129,15 +144,15 @@ class ChangeFeed(Generic[T]):
             self._close_if_watch_overdue()
             if self.closed:
                 return
-            self._note_watch_start()
-            yield from self._receive(watch, BACKGROUND_S)
+            self._watch_timer = _WatchTimer(self._clock)
+            yield from self._record_one_watch(watch, BACKGROUND_S)
 
-    def _receive(self, watch: Watch[int], timeout_s: int) -> Iterator[int]:
+    def _record_one_watch(self, watch: Watch[int], timeout_s: int) -> Iterator[int]:
         """Record the events of one request, and yield the version after each."""
         resource = self._resource
         began = self._clock.now()
         query = {"resourceVersion": str(self.version)}
-        for event in watch.events(resource.path, query, timeout_s=timeout_s, silence_s=LATE_S):
+        for event in watch.events(resource.path, query, timeout_s=timeout_s, silence_s=_SILENCE_S):
             is_bookmark = event.type == "BOOKMARK"
             obj = watch.decode(decoder(NamedObject if is_bookmark else resource.wire_type), event.object)
             version = int(obj.metadata.resource_version)
@@ -148,7 +163,7 @@ class ChangeFeed(Generic[T]):
                         self._changes[resource.name_of(obj.metadata)] = fact
                     self.version = version
             yield self.version
-        if self._clock.now() - began < timeout_s - EARLY_S:  # as when the server shuts down
+        if self._clock.now() - began < timeout_s - MAX_EARLY_END_S:  # as when the server shuts down
             self.close()
 
     def _close_after_error(self, err: Exception) -> None:

@@ -19,7 +19,8 @@ CONFIG_PATH = "/api/v1/namespaces/kube-system/configmaps/cilium-config"
 POLICIES = ("ciliumnetworkpolicies", "ciliumclusterwidenetworkpolicies")
 #: Settings with which some TCP connections to a ClusterIP are still balanced per packet, or closed with their backend.
 _BREAK_CONNECTIONS = ("bpf-lb-sock-hostns-only", "bpf-lb-external-clusterip", "lb-sock-terminate-all-protos")
-#: Rules that depend on labels without listing them: on a Service's selector, and on the whole identity.
+#: Rules that depend on labels without listing them: `toServices` depends on a Service's selector, and
+#: `authentication` on the pod's whole identity.
 _OPAQUE_RULES = frozenset({"toServices", "authentication"})
 
 
@@ -31,12 +32,12 @@ class ConfigObject(Wire):
     @property
     def allows_relabeling(self) -> bool:
         """Whether TCP connections to a ClusterIP outlive their endpoint, and all policies are in this cluster."""
-        # Source: Cilium, `bpf/lib/lb.h`: balancing per packet, the default, sends an open connection to another backend
-        # once its own has left the Service, which resets it. Socket load balancing picks a backend only in connect().
-        # "Cluster Mesh", "Network Policy": policies of other clusters can select this one's pods.
         settings = self.data or {}
         enabled = {key for key, value in settings.items() if value.lower() in ("true", "strict", "1")}
+        # Source: Cilium, `bpf/lib/lb.h`: with per-packet balancing, the default, removing a backend resets its open
+        # connections. Socket load balancing picks a backend only in connect().
         balances_sockets = "kube-proxy-replacement" in enabled or "bpf-lb-sock" in enabled
+        # Source: Cilium docs, "Cluster Mesh", "Network Policy": other clusters' policies can select this one's pods.
         may_be_in_mesh = settings.get("cluster-id", "") not in ("", "0")
         return balances_sockets and enabled.isdisjoint(_BREAK_CONNECTIONS) and not may_be_in_mesh
 
@@ -58,7 +59,7 @@ def selectors(policies: Iterable[CiliumPolicy]) -> tuple[PolicySelector, ...] | 
             if any(rule in part for rule in _OPAQUE_RULES):
                 return None
             # A mapping that is not a selector has neither key, and so adds no conditions.
-            selector = SelectorObject(part.get("matchLabels"), part.get("matchExpressions")).fact()
+            selector: Selector = SelectorObject(part.get("matchLabels"), part.get("matchExpressions")).fact()
             conditions += (
                 PolicySelector(name, namespace="", selector=each, kind="Cilium's policy")
                 for each in _conditions(selector)

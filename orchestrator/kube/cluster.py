@@ -90,6 +90,8 @@ _REFUSED = (400, 403, INVALID)
 CHECK_TIMEOUT_S = 3.0
 
 _ALL_NAMESPACES = ""
+#: With these, it depends on the pod whether relabeling is safe. Every other engine rules it out for all pods.
+_ENGINES_THAT_ALLOW_RELABELING = frozenset({ISTIO, CILIUM_SOCKET_LB})
 
 _NODE = decoder(wire.NodeObject)
 _POD = decoder(PodObject)
@@ -100,15 +102,73 @@ class _CacheEntry(NamedTuple, Generic[T]):
     value: T
 
 
+class _ReadCache:
+    """The results that a reader reuses, and the rules for dropping them when this process changes the cluster."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._entries: dict[str, _CacheEntry[Any]] = {}  # single nodes and most lists, for `FRESH_S`
+        self._budgets: _CacheEntry[tuple[Budget, ...]] | None = None  # for `FRESH_BUDGETS_S`, regardless of writes
+        self._recent_reads = RecentReads(clock.now)  # cluster-wide results that callers store and share
+        self._recent_reads_lock = threading.Lock()
+
+    def get(self, key: str, expected_type: type[T]) -> T | None:
+        entry = self._entries.get(key)
+        if entry and isinstance(entry.value, expected_type) and self._clock.now() - entry.read_at < FRESH_S:
+            return entry.value
+        return None
+
+    def put(self, key: str, value: T) -> T:
+        self._entries[key] = _CacheEntry(self._clock.now(), value)
+        return value
+
+    def drop_entries(self) -> None:
+        self._entries.clear()
+
+    def get_budgets(self) -> tuple[Budget, ...] | None:
+        entry = self._budgets
+        return entry.value if entry and self._clock.now() - entry.read_at < FRESH_BUDGETS_S else None
+
+    def put_budgets(self, budgets: tuple[Budget, ...]) -> tuple[Budget, ...]:
+        self._budgets = _CacheEntry(self._clock.now(), budgets)
+        return budgets
+
+    def drop_budgets(self) -> None:
+        self._budgets = None
+
+    def recent_reads(self) -> RecentReads:
+        self.drop_expired_recent_reads()
+        return self._recent_reads
+
+    def drop_expired_recent_reads(self) -> None:
+        with self._recent_reads_lock:
+            if self._recent_reads.expired:
+                self._drop_recent_reads()
+
+    def _drop_recent_reads(self) -> None:
+        self._recent_reads = RecentReads(self._clock.now)
+
+    def on_pod_change(self) -> None:
+        self.drop_entries()
+        self._drop_recent_reads()
+
+    def on_node_change(self, node: Node) -> None:
+        self._entries.pop(f"node/{node.name}", None)
+
+    def on_cordon_change(self, node: Node) -> None:
+        """Drop the results that the cordon or uncordon of `node` changes. Lists of pods stay valid."""
+        self._entries = {key: entry for key, entry in tuple(self._entries.items()) if key.startswith("pods/")}
+        if node.unschedulable:
+            self._recent_reads.forget(NODES)
+        else:  # pending pods may now be scheduled
+            self._drop_recent_reads()
+
+
 class ApiReader(ApiRequester):
     """Reads a cluster. It has no way to change anything.
 
-    It avoids repeated requests in four ways:
-
-    - `_cache` keeps single nodes and most lists for `FRESH_S`. A write drops the entries that it may affect.
-    - `_cached_budgets` keeps the PDBs for `FRESH_BUDGETS_S`, regardless of writes.
-    - `_recent_reads` keeps cluster-wide results that callers share, until they expire or pods or cordons change.
-    - `_view` serves a large cluster's lists from watches during a run. It is never stale, so writes leave it alone.
+    It reuses results for a short time. During a run, it also reads a large cluster's lists from a `ClusterView`, which
+    watches keep up to date.
     """
 
     def __init__(
@@ -121,21 +181,18 @@ class ApiReader(ApiRequester):
         chunk_size: int = CHUNK_SIZE,  # objects in a page of a list; 0 for all at once
     ) -> None:
         super().__init__(session, clock, sink, retry_timeout_s=retry_timeout_s, chunk_size=chunk_size)
-        self._cache: dict[str, _CacheEntry[Any]] = {}
-        self._cached_budgets: _CacheEntry[tuple[Budget, ...]] | None = None
-        self._recent_reads = RecentReads(clock.now)
-        self._recent_reads_lock = threading.Lock()
+        self._cache = _ReadCache(clock)
         self._run_view: ClusterView | None = None
         self._largest_list_size = 0
-        #: Only on a reader from `as_of_now`: the view's logical time at that call. Such a reader must see every
-        #: earlier change, so it skips cached cluster-wide lists.
+        #: When `as_of_now` created this reader, on the counter with which the view orders reads; otherwise None.
+        #: Such a reader must see every earlier change, so it skips cached cluster-wide lists.
         self._as_of_tick: int | None = None
 
     @contextlib.contextmanager
-    def viewing(self, limits: WatchThresholds) -> Iterator[None]:
+    def viewing(self, thresholds: WatchThresholds) -> Iterator[None]:
         """Keep a view of the cluster in this block, so that repeated reads of a large one transfer only changes."""
-        view = self._run_view = ClusterView(self._session, self._clock, self, limits)
-        self._drop_expired_recent_reads()  # frees the preview's copy of the cluster
+        view = self._run_view = ClusterView(self._session, self._clock, self, thresholds)
+        self._cache.drop_expired_recent_reads()  # frees the preview's copy of the cluster
         try:
             yield
         finally:
@@ -143,20 +200,23 @@ class ApiReader(ApiRequester):
             view.close()
 
     @property
-    def _view(self) -> ClusterView | None:
+    def _view_if_large(self) -> ClusterView | None:
         """The run's view, once a list has shown that the cluster is large."""
         view = self._run_view
-        return view if view and view.limits.is_large_cluster(self._largest_list_size) else None
+        return view if view and view.thresholds.is_large_cluster(self._largest_list_size) else None
 
     def as_of_now(self) -> Self:
-        view = self._view
+        """Return a reader for one batch of reads. In a large cluster, sync the view once for the whole batch."""
+        view = self._view_if_large
         if view is None:
-            self._cached_budgets = None  # PDBs may be seconds old, while `_cache` expires after `FRESH_S`
+            self._cache.drop_budgets()  # they may be seconds old, while other lists expire after `FRESH_S`
             return self
-        # Only this batch of reads may use the tick. The shallow copy shares the session and the view.
-        reader = copy.copy(self)
-        reader._as_of_tick = view.catch_up()  # noqa: SLF001  of this class
-        return reader
+        # Return a copy, because later reads through `self` have to sync again. It shares the session and the view.
+        batch_reader = copy.copy(self)
+        # The PDBs that the batch reads are only as fresh as its tick, so keep them out of this reader's cache.
+        batch_reader._cache = copy.copy(self._cache)  # noqa: SLF001  of this class
+        batch_reader._as_of_tick = view.catch_up()  # noqa: SLF001  of this class
+        return batch_reader
 
     def list_resource(self, resource: Resource[Any], convert: Callable[[Any], T]) -> tuple[list[T], str]:
         """Return all objects, converted, and the list's resource version."""
@@ -176,7 +236,7 @@ class ApiReader(ApiRequester):
 
     def _read_all_with_version(self, *wanted: Resource[T]) -> tuple[tuple[T, ...], str]:
         """Like `_read_all`, but also return the resource version of the last list."""
-        if view := self._view:
+        if view := self._view_if_large:
             return view.read(wanted, self._as_of_tick)
         objects: list[T] = []
         last_version = ""
@@ -190,18 +250,18 @@ class ApiReader(ApiRequester):
         """Like `_read_all`, but reuse a result for `FRESH_S`."""
         if self._as_of_tick is not None:
             return self._read_all(resource)
-        fresh = self._cached(resource.plural, tuple)
-        return self._remember(resource.plural, self._read_all(resource)) if fresh is None else fresh
+        fresh = self._cache.get(resource.plural, tuple)
+        return self._cache.put(resource.plural, self._read_all(resource)) if fresh is None else fresh
 
     def node(self, name: str) -> Node:
-        if fresh := self._cached(f"node/{name}", Node):
+        if fresh := self._cache.get(f"node/{name}", Node):
             return fresh
         what = f"read node {name}"
         answer = self._get(f"/api/v1/nodes/{quote(name)}", {}, what)
-        return self._remember(f"node/{name}", self._parse(_NODE, answer, what).fact())
+        return self._cache.put(f"node/{name}", self._parse(_NODE, answer, what).fact())
 
     def nodes(self, selector: str = "") -> tuple[Node, ...]:
-        if self._view and not selector:
+        if self._view_if_large and not selector:
             return self._read_all(resources.NODES)
         query = _label_query(selector)
         nodes, _ = self._list_converted(wire.NodeObject.fact, "/api/v1/nodes", wire.NodeObject, query, "list nodes")
@@ -217,21 +277,18 @@ class ApiReader(ApiRequester):
     def pods_on(self, node: str, selector: str = "") -> PodList:
         # Source: the API server has an index for `spec.nodeName`: 10 ms with 30,000 pods.
         key = f"pods/{node}/{selector}"
-        if fresh := self._cached(key, PodList):
+        if fresh := self._cache.get(key, PodList):
             return fresh
         items, version = self._list("/api/v1/pods", PodObject, _node_query(node, selector), f"list the pods of {node}")
-        return self._remember(key, PodList(tuple(p.fact() for p in items), version))
+        return self._cache.put(key, PodList(tuple(p.fact() for p in items), version))
 
     def pods(self) -> tuple[Pod, ...]:
         return self._read_all(resources.PODS)
 
     def budgets(self) -> tuple[Budget, ...]:
-        cached = self._cached_budgets
-        if cached and self._as_of_tick is None and self._clock.now() - cached.read_at < FRESH_BUDGETS_S:
-            return cached.value
-        budgets = self._read_all(resources.BUDGETS)
-        self._cached_budgets = _CacheEntry(self._clock.now(), budgets)
-        return budgets
+        if self._as_of_tick is None and (fresh := self._cache.get_budgets()) is not None:
+            return fresh
+        return self._cache.put_budgets(self._read_all(resources.BUDGETS))
 
     def workloads(self) -> tuple[Workload, ...]:
         return self._read_all(*resources.WORKLOADS)
@@ -256,7 +313,7 @@ class ApiReader(ApiRequester):
         return standard + (self._cilium_selectors() or ())
 
     def _cilium_selectors(self) -> tuple[PolicySelector, ...] | None:
-        """Return the selectors of Cilium's policies; None unless a change of other labels is known to be safe."""
+        """Return the selectors of Cilium's policies; None if relabeling may be unsafe even when none matches."""
         try:
             config = self.document(cilium.CONFIG_PATH, decoder(cilium.ConfigObject), accept="application/json")
             if not config.allows_relabeling:
@@ -274,17 +331,16 @@ class ApiReader(ApiRequester):
         """List what may make relabeling a pod unsafe: meshes and network plugins, then kinds of policies in use."""
         served = discovery.discover(self, roots=("/apis",)).types
         engines = self._identity_engines(served)
-        # Any other engine already rules out relabeling every pod, so policies would make no difference.
-        may_relabel_some_pods = set(engines) <= {ISTIO, CILIUM_SOCKET_LB}
-        policy_kinds = self._unevaluated_policy_kinds(served) if may_relabel_some_pods else []
-        return (*engines, *policy_kinds)
+        if not _ENGINES_THAT_ALLOW_RELABELING.issuperset(engines):
+            return tuple(engines)  # policies would make no difference
+        return (*engines, *self._unevaluated_policy_kinds(served))
 
     def _identity_engines(self, served: Iterable[discovery.ResourceType]) -> list[str]:
         """Return the installed meshes and network plugins that derive a pod's identity from its labels."""
         engines = sorted({identity_engine(resource.group) for resource in served} - {""})
         cilium_allows_relabeling = CILIUM in engines and self._cilium_selectors() is not None
         if cilium_allows_relabeling:
-            engines[engines.index(CILIUM)] = CILIUM_SOCKET_LB
+            return [CILIUM_SOCKET_LB if engine == CILIUM else engine for engine in engines]
         return engines
 
     def _unevaluated_policy_kinds(self, served: Iterable[discovery.ResourceType]) -> list[str]:
@@ -388,16 +444,7 @@ class ApiReader(ApiRequester):
         return _refusal_in(answer) if answer.status >= 400 else None
 
     def recent_reads(self) -> RecentReads:
-        self._drop_expired_recent_reads()
-        return self._recent_reads
-
-    def _drop_expired_recent_reads(self) -> None:
-        with self._recent_reads_lock:
-            if self._recent_reads.expired:
-                self._forget_recent_reads()
-
-    def _forget_recent_reads(self) -> None:
-        self._recent_reads = RecentReads(self._clock.now)
+        return self._cache.recent_reads()
 
     def document(self, path: str, body_decoder: msgspec.json.Decoder[T], *, accept: str) -> T:
         """Read a document that is not an API object, such as the list of API groups."""
@@ -407,11 +454,11 @@ class ApiReader(ApiRequester):
     def _list_cached(self, namespace: str, api: str, plural: str, wire_type: type[T]) -> list[T]:
         """List the objects of a namespace; "" for all."""
         path = f"{api}/namespaces/{quote(namespace)}/{plural}" if namespace else f"{api}/{plural}"
-        if (fresh := self._cached(path, list)) is not None:
+        if (fresh := self._cache.get(path, list)) is not None:
             return fresh
         what = f"list {plural} in {namespace}" if namespace else f"list {plural}"
         items, _ = self._list(path, wire_type, {}, what)
-        return self._remember(path, items)
+        return self._cache.put(path, items)
 
     def warning(self, namespace: str, uid: str) -> str:
         # Source: `pkg/registry/core/event/strategy.go`: the field selector `involvedObject.uid`.
@@ -442,11 +489,11 @@ class ApiReader(ApiRequester):
 
     def _covers_many_watched_pods(self, budget: Budget) -> bool:
         """Return whether the PDB has so many pods that the view is faster than a list."""
-        view = self._view
+        view = self._view_if_large
         if view is None or not view.is_watched(resources.PODS):
             return False
         covered = _pods_covered_by(budget, view.last_read((resources.PODS,)))
-        return view.limits.is_large_pod_list(len(covered))
+        return view.thresholds.is_large_pod_list(len(covered))
 
     def eviction_requests(self, node: str) -> tuple[EvictionRequest, ...] | None:
         api = wireevictions.API
@@ -475,35 +522,17 @@ class ApiReader(ApiRequester):
         what = f"list {path.rpartition('/')[2]}"
         return watch.objects(self._session, path, query, wire_type, lambda: self._list(path, wire_type, query, what))
 
-    def _cached(self, key: str, expected_type: type[T]) -> T | None:
-        entry = self._cache.get(key)
-        if entry and isinstance(entry.value, expected_type) and self._clock.now() - entry.read_at < FRESH_S:
-            return entry.value
-        return None
-
-    def _remember(self, key: str, value: T) -> T:
-        self._cache[key] = _CacheEntry(self._clock.now(), value)
-        return value
-
 
 class _ChangeRequests(ApiReader):
     """The requests of `ApiWriter` and `ApiDryRun`."""
 
-    def _forget_pods(self) -> None:
-        """Drop the cached results that a change to a pod may affect."""
-        self._cache.clear()
-        self._forget_recent_reads()
-
-    def _forget_node(self, node: Node) -> None:
-        self._cache.pop(f"node/{node.name}", None)
-
     def _remove_pod(
         self, pod: Pod, *, grace_s: int | None, timeout_s: float, evict: bool, dry_run: bool
     ) -> EvictionAnswer:
-        if dry_run:
-            self._cache.clear()
+        if dry_run:  # no pod changes, so the expensive recent reads stay valid
+            self._cache.drop_entries()
         else:
-            self._forget_pods()
+            self._cache.on_pod_change()
         method, path, body = evictions.request(pod, grace_s=grace_s, evict=evict, dry_run=dry_run)
         try:
             answer = self._session.send(method, path, body=body, timeout_s=min(timeout_s, REQUEST_TIMEOUT_S))
@@ -566,7 +595,7 @@ class ApiWriter(_ChangeRequests):
             with contextlib.suppress(ApiNotFound, ApiConflict):
                 self._attempt("DELETE", path, f"delete node {node.name}", body=body)
 
-        self._cache.clear()
+        self._cache.drop_entries()
         self._retried(retry.API_WRITE, attempt)
 
     def exclude_from_balancers(self, node: Node, exclusion: BalancerExclusion | None) -> None:
@@ -579,30 +608,32 @@ class ApiWriter(_ChangeRequests):
         what = f"change the labels of node {node.name}"
         body = {"metadata": metadata}
         self._retried(retry.API_WRITE, lambda: self._attempt("PATCH", path, what, body=body, content_type=MERGE_PATCH))
-        self._forget_node(node)
+        self._cache.on_node_change(node)
 
     def add_taint(self, node: Node, taint: Taint) -> None:
-        self._replace_taints(node, old=taint, new=[taint])
+        self._replace_taints(node, remove_matching=taint, add=[taint])
 
     def remove_taint(self, node: Node, taint: Taint) -> None:
-        self._replace_taints(node, old=taint, new=[])
+        self._replace_taints(node, remove_matching=taint, add=[])
 
-    def _replace_taints(self, node: Node, old: Taint, new: list[Taint]) -> None:
-        """Replace the taints with the key and the effect of `old`."""
+    def _replace_taints(self, node: Node, *, remove_matching: Taint, add: list[Taint]) -> None:
+        """Remove the taints with the key and the effect of `remove_matching`, then append `add`."""
         # Source: core/v1 NodeSpec: a patch replaces the whole list, so it has to carry the node's resource version.
         # The node lifecycle controller changes taints, too: after a conflict, read the node and patch it again.
         path = f"/api/v1/nodes/{quote(node.name)}"
 
         def attempt() -> None:
-            self._cache.clear()
+            self._cache.drop_entries()
             latest = self.node(node.name)
-            other_taints = [t for t in latest.taints if (t.key, t.effect) != (old.key, old.effect)]
+            other_taints = [
+                t for t in latest.taints if (t.key, t.effect) != (remove_matching.key, remove_matching.effect)
+            ]
             metadata = {"resourceVersion": latest.resource_version, "uid": node.uid}
-            body = {"metadata": metadata, "spec": {"taints": [wire.write_taint(t) for t in (*other_taints, *new)]}}
+            body = {"metadata": metadata, "spec": {"taints": [wire.write_taint(t) for t in (*other_taints, *add)]}}
             self._attempt("PATCH", path, f"change the taints of node {node.name}", body=body, content_type=MERGE_PATCH)
 
         self._retried(retry.API_WRITE, attempt)
-        self._cache.clear()
+        self._cache.drop_entries()
 
     def set_conditions(self, node: Node, conditions: Mapping[str, NodeCondition]) -> None:
         # Source: core/v1 NodeStatus: a strategic merge patch merges the list by type.
@@ -613,7 +644,7 @@ class ApiWriter(_ChangeRequests):
             retry.API_WRITE,
             lambda: self._attempt("PATCH", path, what, body=body, content_type=STRATEGIC_MERGE_PATCH),
         )
-        self._forget_node(node)
+        self._cache.on_node_change(node)
 
     def relabel(self, pod: Pod, labels: Mapping[str, str | None], record: MoveRecord | None) -> Pod | None:
         return self._patch_pod(pod, _relabel_patch(pod, labels, record))
@@ -643,7 +674,7 @@ class ApiWriter(_ChangeRequests):
                     return None
                 raise
 
-        self._forget_pods()
+        self._cache.on_pod_change()
         answer = self._retried(retry.API_WRITE, attempt)
         return self._parse(_POD, answer, what).fact() if answer else None
 
@@ -653,34 +684,30 @@ class ApiWriter(_ChangeRequests):
         Other conflicts are retried, because kubelets update their node every few minutes.
         """
         desired = _CordonState(node.uid, cordon, wire.read_cordon(record))
-        latest = node
+        original = _CordonState.of(node)
+        latest = node  # read again after each conflict
 
-        def patch_latest() -> Node:
+        def attempt() -> Node | ApiConflict:
+            """Raise a conflict to have it retried. Return one that is final."""
             nonlocal latest
             try:
                 answer = self._patch_cordon(latest, cordon=cordon, record=record, dry_run=False)
-            except ApiConflict:
-                self._cache.clear()
+            except ApiConflict as conflict:
+                self._cache.drop_entries()
                 latest = self.node(node.name)
-                if _CordonState.of(latest) == desired:  # an earlier patch succeeded, but its response was lost
+                current = _CordonState.of(latest)
+                if current == desired:  # an earlier patch succeeded, but its response was lost
                     return latest
+                if current != original:  # someone else has cordoned, uncordoned or replaced the node
+                    return conflict
                 raise
             return self._parse(_NODE, answer, f"patch node {node.name}").fact()
 
-        def changed_by_someone_else(_: ApiError) -> bool:
-            return _CordonState.of(latest) != _CordonState.of(node)
-
-        after = self._retried_unless(changed_by_someone_else, retry.API_WRITE, patch_latest)
-        self._forget_scheduling(after)
-        return self._remember(f"node/{node.name}", after)
-
-    def _forget_scheduling(self, node: Node) -> None:
-        """Drop cached results that the cordon or uncordon of `node` changes. Lists of pods stay valid."""
-        self._cache = {key: reading for key, reading in tuple(self._cache.items()) if key.startswith("pods/")}
-        if node.unschedulable:
-            self._recent_reads.forget(NODES)
-        else:  # pending pods may now be scheduled
-            self._forget_recent_reads()
+        outcome = self._retried(retry.API_WRITE, attempt)
+        if isinstance(outcome, ApiConflict):
+            raise outcome
+        self._cache.on_cordon_change(outcome)
+        return self._cache.put(f"node/{node.name}", outcome)
 
     def evict(self, pod: Pod, *, grace_s: int | None, timeout_s: float) -> EvictionAnswer:
         return self._remove_pod(pod, grace_s=grace_s, timeout_s=timeout_s, evict=True, dry_run=False)
@@ -692,13 +719,13 @@ class ApiWriter(_ChangeRequests):
         path = wireevictions.path(pod.namespace)
         body = wireevictions.body(pod)
         what = f"request the eviction of pod {pod.key}"
-        self._forget_pods()
+        self._cache.on_pod_change()
         self._retried(retry.API_WRITE, lambda: self._attempt("POST", path, what, body=body, allow_status=409))
 
     def withdraw(self, request: EvictionRequest) -> None:
         path = wireevictions.path(request.namespace, request.name)
         what = f"withdraw eviction request {request.namespace}/{request.name}"
-        self._cache.clear()
+        self._cache.drop_entries()
         self._retried(retry.API_WRITE, lambda: self._attempt("DELETE", path, what, allow_status=404))
 
 
@@ -728,7 +755,7 @@ def _refusal_in(failure: Response) -> Refusal | None:
 
 
 def _relabel_patch(pod: Pod, labels: Mapping[str, str | None], record: MoveRecord | None) -> dict[str, Any]:
-    """Return the metadata of a patch that sets or removes labels of `pod`, and records the move.
+    """Return the metadata of a patch that sets or removes labels of `pod`, and its `MoveRecord` annotation.
 
     A pod that leaves its ReplicaSet keeps it as a non-controlling owner. Otherwise other tools treat it as an orphan
     and delete it. Source: Argo CD, `gitops-engine/pkg/cache/cluster.go`, GetManagedLiveObjs; Kyverno's policy

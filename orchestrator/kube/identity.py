@@ -80,6 +80,7 @@ class Identities:
                 self._plugin_identity = self._run_plugin(self.user.plugin)
             elif not self._plugin_identity:
                 self._reload_user()
+            # Otherwise, another thread has already run the plugin again.
         return self.current() != rejected
 
     def reload_ca(self) -> bool:
@@ -87,13 +88,15 @@ class Identities:
 
         They must include a known CA, as they do during `certificates replace-ca`. Otherwise it is a different cluster.
         """
-        with self._lock, contextlib.suppress(BadUsage):  # another program is writing the file
-            cluster = kubeconfig.reload(self._choice).cluster_entry if self._choice.files else None
-            known = self.cluster.certificate_authority_data
-            listed = cluster.certificate_authority_data if cluster else b""
-            shared_cas = set(_CERTIFICATE.findall(known)) & set(_CERTIFICATE.findall(listed))
-            if known != listed and shared_cas:
-                self.cluster = msgspec.structs.replace(self.cluster, certificate_authority_data=listed)
+        if not self._choice.files:
+            return False
+        with self._lock, contextlib.suppress(BadUsage):  # another program may be writing the file
+            reloaded = kubeconfig.reload(self._choice).cluster_entry or Cluster()
+            old_ca_pem = self.cluster.certificate_authority_data
+            new_ca_pem = reloaded.certificate_authority_data
+            shared_cas = set(_CERTIFICATE.findall(old_ca_pem)) & set(_CERTIFICATE.findall(new_ca_pem))
+            if new_ca_pem != old_ca_pem and shared_cas:
+                self.cluster = msgspec.structs.replace(self.cluster, certificate_authority_data=new_ca_pem)
                 return True
         return False
 
@@ -187,7 +190,7 @@ class Identities:
         """Read the kubeconfig again: the user may have logged in since."""
         try:
             choice = kubeconfig.reload(self._choice) if self._choice.files else self._choice
-        except BadUsage:  # another program is writing it
+        except BadUsage:  # another program may be writing it
             return
         if choice.user_entry and choice.cluster_entry and choice.cluster_entry.server == self.cluster.server:
             self.user = choice.user_entry

@@ -19,32 +19,40 @@ class _Index(Generic[K, T]):
 
     def __init__(self, key: Callable[[T], K | None]) -> None:
         self._key = key
-        self._members: dict[K, dict[str, T]] = {}  # group -> object name -> object
+        self._members: dict[K, dict[str, T]] = {}  # key -> object name -> object
         self.groups: dict[K, tuple[T, ...]] = {}  # the same objects as tuples, for callers
 
     def updated(self, before: Mapping[str, T], changes: Mapping[str, T | None]) -> _Index[K, T]:
         """Return the next index. Both mappings are by object name; None stands for a deleted object."""
-        copied_groups: dict[K, dict[str, T]] = {}
+        next_index = _Index(self._key)
+        next_index._members = self._members.copy()
+        next_index.groups = self.groups.copy()
+        for group_key, members in self._changed_groups(before, changes).items():
+            next_index._set_group(group_key, members)
+        return next_index
 
-        def editable_members(group: K) -> dict[str, T]:
-            if group not in copied_groups:
-                copied_groups[group] = self._members.get(group, {}).copy()
-            return copied_groups[group]
+    def _changed_groups(self, before: Mapping[str, T], changes: Mapping[str, T | None]) -> dict[K, dict[str, T]]:
+        """Return the new members of each group that changes. This index is not modified."""
+        changed: dict[K, dict[str, T]] = {}
+
+        def copy_of_group(group_key: K) -> dict[str, T]:
+            if group_key not in changed:
+                changed[group_key] = self._members.get(group_key, {}).copy()
+            return changed[group_key]
 
         for name, new in changes.items():
-            if name in before and (old_group := self._key(before[name])) is not None:
-                del editable_members(old_group)[name]
-            if new is not None and (new_group := self._key(new)) is not None:
-                editable_members(new_group)[name] = new
-        index = _Index(self._key)
-        index._members = self._members | copied_groups
-        index.groups = self.groups.copy()
-        for group, members in copied_groups.items():
-            if members:
-                index.groups[group] = tuple(members.values())
-            else:
-                del index._members[group], index.groups[group]
-        return index
+            if name in before and (old_key := self._key(before[name])) is not None:
+                del copy_of_group(old_key)[name]
+            if new is not None and (new_key := self._key(new)) is not None:
+                copy_of_group(new_key)[name] = new
+        return changed
+
+    def _set_group(self, group_key: K, members: dict[str, T]) -> None:
+        if members:
+            self._members[group_key] = members
+            self.groups[group_key] = tuple(members.values())
+        else:
+            del self._members[group_key], self.groups[group_key]
 
 
 class IndexedObjects(tuple[T, ...]):  # noqa: SLOT001  a tuple cannot have slots

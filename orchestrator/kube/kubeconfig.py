@@ -19,7 +19,8 @@ if TYPE_CHECKING:
 
 #: The credentials of a pod. Source: client-go `rest/config.go`, InClusterConfig.
 SERVICE_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
-#: The name of the temporary file that selects a run's context for the user's commands.
+#: The name of a temporary kubeconfig that only sets `current-context`. Hooks get `KUBECONFIG=THIS_FILE:USERS_FILES`, so
+#: that their commands use the run's context. One of those commands may be orchestrator itself.
 CONTEXT_FILE = "orchestrator-context"
 
 
@@ -68,7 +69,9 @@ def choose(kubeconfig: str | None, context: str | None) -> Choice:
     if kubeconfig and not files_by_path:
         raise BadUsage(f"kubeconfig {search_paths[0]} does not exist", remedy="pass an existing file to --kubeconfig")
     if not any(file.current_context or _has_entries(file) for file in files_by_path.values()):
-        in_cluster = _in_cluster_choice(search_paths, existing_paths=list(files_by_path))
+        in_cluster = _in_cluster_choice()
+        if in_cluster is None:
+            raise _no_kubeconfig_error(search_paths, existing_paths=list(files_by_path))
         if context and context != in_cluster.cluster:
             raise BadUsage(
                 f"context {context!r} not found: this pod has no kubeconfig",
@@ -89,9 +92,7 @@ def choose(kubeconfig: str | None, context: str | None) -> Choice:
             f"context {name!r} not found in {searched}",
             remedy=f"{hint}pass --context, one of: {_format_names(contexts_by_name)}",
         )
-    # Journals, schedules and hints must not name the temporary file, unless a script has added entries to it.
-    permanent = {path: file for path, file in files_by_path.items() if path.name != CONTEXT_FILE or _has_entries(file)}
-    choice = _resolve_context(permanent, name, contexts_by_name[name])
+    choice = _resolve_context(_without_context_override(files_by_path), name, contexts_by_name[name])
     _refuse_shadowed_cluster(files_by_path, choice)
     return choice
 
@@ -136,6 +137,11 @@ def _has_entries(file: KubeconfigFile) -> bool:
     return bool(file.clusters or file.users or file.contexts)
 
 
+def _without_context_override(files_by_path: dict[Path, KubeconfigFile]) -> dict[Path, KubeconfigFile]:
+    """Drop `CONTEXT_FILE`, unless a script has added entries to it: journals, schedules and hints outlive the file."""
+    return {path: file for path, file in files_by_path.items() if path.name != CONTEXT_FILE or _has_entries(file)}
+
+
 def _resolve_context(files_by_path: dict[Path, KubeconfigFile], name: str, context: Context) -> Choice:
     clusters = (entry for file in files_by_path.values() for entry in file.clusters)
     users = (entry for file in files_by_path.values() for entry in file.users)
@@ -158,21 +164,30 @@ def _refuse_shadowed_cluster(files_by_path: dict[Path, KubeconfigFile], choice: 
     """Raise BadUsage if an earlier file shadows the context's cluster with a different cluster of the same name."""
     # Source: kubeadm, `kubeconfig.go`: each cluster is called `kubernetes`, each context `kubernetes-admin@kubernetes`.
     # kubectl silently uses the first file's cluster for all of them.
-    defining_files = [
-        path for path, file in files_by_path.items() if any(c.name == choice.context for c in file.contexts)
-    ]
+    defining_files = [path for path, file in files_by_path.items() if choice.context in _contexts([file])]
     for path in defining_files:
-        only_this_file = {path: files_by_path[path]}
-        context = _contexts(only_this_file.values())[choice.context]
-        intended = _resolve_context(only_this_file, choice.context, context).cluster_entry
+        intended = _cluster_of_context(files_by_path[path], choice.context)
         if intended and choice.cluster_entry and not _same_cluster(intended, choice.cluster_entry):
-            first = next(p for p, file in files_by_path.items() if any(c.name == choice.cluster for c in file.clusters))
+            first = _first_file_with_cluster(files_by_path, choice.cluster)
             raise BadUsage(
                 f"context {choice.context} is ambiguous: its cluster is {intended.server} in {path}, but {first} comes "
                 f"first in KUBECONFIG and defines cluster {choice.cluster} as {choice.cluster_entry.server}",
                 remedy="use one file: "
                 + " or ".join(f"--kubeconfig {p} --context {choice.context}" for p in defining_files),
             )
+
+
+def _cluster_of_context(file: KubeconfigFile, context_name: str) -> Cluster | None:
+    """Return the cluster that the context would have if this were the only file."""
+    return _find_cluster(file, _contexts([file])[context_name].cluster)
+
+
+def _first_file_with_cluster(files_by_path: dict[Path, KubeconfigFile], name: str) -> Path:
+    return next(path for path, file in files_by_path.items() if _find_cluster(file, name))
+
+
+def _find_cluster(file: KubeconfigFile, name: str) -> Cluster | None:
+    return next((entry.cluster for entry in file.clusters if entry.name == name), None)
 
 
 def _same_cluster(one: Cluster, other: Cluster) -> bool:
@@ -189,8 +204,8 @@ def _read_ca(cluster: Cluster) -> bytes:
     return b""
 
 
-def _in_cluster_choice(search_paths: Iterable[Path], existing_paths: Sequence[Path]) -> Choice:
-    """Return the cluster of this pod, if there is no kubeconfig."""
+def _in_cluster_choice() -> Choice | None:
+    """Return the cluster of this pod; None outside a pod."""
     from orchestrator.kube.kubeconfig_file import Cluster, User  # noqa: PLC0415  YAML is slow to import
 
     if host := os.environ.get("KUBERNETES_SERVICE_HOST"):
@@ -206,10 +221,14 @@ def _in_cluster_choice(search_paths: Iterable[Path], existing_paths: Sequence[Pa
             cluster_entry=cluster,
             user_entry=user_entry,
         )
+    return None
+
+
+def _no_kubeconfig_error(search_paths: Sequence[Path], existing_paths: Sequence[Path]) -> ApiUnreachable:
     empty = f"the kubeconfig {', '.join(map(str, existing_paths))} is empty"
     missing = f"no kubeconfig found ({', '.join(map(str, search_paths)) or 'KUBECONFIG lists no file'})"
     hint = "; use $HOME instead of ~ in KUBECONFIG" if any(str(path).startswith("~") for path in search_paths) else ""
-    raise ApiUnreachable(
+    return ApiUnreachable(
         f"no cluster: {empty if existing_paths else missing}",
         remedy=f"set KUBECONFIG or pass --kubeconfig{hint}",
     )

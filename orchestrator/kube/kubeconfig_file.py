@@ -136,6 +136,7 @@ def _parse(path: Path, directory: Path, content: bytes) -> KubeconfigFile:
         names = [entry.name for entry in entries]
         if duplicate := next((name for name in names if names.count(name) > 1), ""):
             raise _unreadable(path, f'two entries of the same kind are named "{duplicate}"')
+    _add_default_scheme(file)
     _resolve_paths(file, directory)
     return file
 
@@ -168,36 +169,50 @@ def _normalize(value: Any) -> Any:
         return [_normalize(item) for item in value]
     if not isinstance(value, dict):
         return value
-    return {
-        key: "".join(item.split()) if str(key).endswith("-data") and isinstance(item, str) else _normalize(item)
-        for key, item in value.items()
-        if item is not None
-    }
+    normalized = {}
+    for key, item in value.items():
+        if item is None:
+            continue
+        is_base64 = str(key).endswith("-data") and isinstance(item, str)
+        normalized[key] = "".join(item.split()) if is_base64 else _normalize(item)
+    return normalized
 
 
 def _wrong_case(raw: dict[str, Any]) -> Iterator[str]:
     """Yield fields such as `Token`, which differ from known ones only in case and would be ignored."""
-    kinds = (("cluster", Cluster), ("user", User), ("context", Context))
-    parts = [(entry.get(name, {}), kind) for name, kind in kinds for entry in raw.get(f"{name}s", [])]
-    for part, kind in [(raw, KubeconfigFile), *parts]:
-        known = _fields(kind)
-        for key in part:
-            correct_key = known.get(str(key).lower())
-            if correct_key and correct_key != key:
-                yield f"found {key} instead of {correct_key}"
+    yield from _miscased_keys(raw, KubeconfigFile)
+    for entry in raw.get("clusters", []):
+        yield from _miscased_keys(entry.get("cluster", {}), Cluster)
+    for entry in raw.get("users", []):
+        yield from _miscased_keys(entry.get("user", {}), User)
+    for entry in raw.get("contexts", []):
+        yield from _miscased_keys(entry.get("context", {}), Context)
+
+
+def _miscased_keys(mapping: dict[str, Any], struct_type: type[msgspec.Struct]) -> Iterator[str]:
+    known = _fields(struct_type)
+    for key in mapping:
+        correct_key = known.get(str(key).lower())
+        if correct_key and correct_key != key:
+            yield f"found {key} instead of {correct_key}"
 
 
 @functools.cache
-def _fields(kind: type[msgspec.Struct]) -> dict[str, str]:
+def _fields(struct_type: type[msgspec.Struct]) -> dict[str, str]:
     """Return the names of the fields by their names in lower case."""
-    return {field.encode_name.lower(): field.encode_name for field in msgspec.structs.fields(kind)}
+    return {field.encode_name.lower(): field.encode_name for field in msgspec.structs.fields(struct_type)}
+
+
+def _add_default_scheme(file: KubeconfigFile) -> None:
+    # Source: client-go `rest/url_utils.go`.
+    for cluster in (entry.cluster for entry in file.clusters):
+        if cluster.server and "://" not in cluster.server:
+            cluster.server = f"http://{cluster.server}"
 
 
 def _resolve_paths(file: KubeconfigFile, base: Path) -> None:
     """Make paths absolute. Source: `GetAuthInfoFileReferences`: only a command with a slash is a path; `~` stays."""
     for cluster in (entry.cluster for entry in file.clusters):
-        if cluster.server and "://" not in cluster.server:  # Source: client-go `rest/url_utils.go`
-            cluster.server = f"http://{cluster.server}"
         cluster.certificate_authority = _absolute(base, cluster.certificate_authority)
     for user in (entry.user for entry in file.users if entry.user):
         user.client_certificate = _absolute(base, user.client_certificate)

@@ -90,38 +90,55 @@ def shortfalls(
 ) -> Iterator[str]:
     """Describe each volume that would lose a replica with the `removed` nodes, and has no node to rebuild it on."""
     # Source: longhorn-manager, `scheduler/replica_scheduler.go`: replicas only share a node with soft anti-affinity.
-    may_share_by_default = any(
-        each.metadata.name == "replica-soft-anti-affinity" and each.value == "true" for each in settings
-    )
-    staying = [node for node in nodes if node.metadata.name not in removed]
-    nodes_of: dict[str, list[str]] = defaultdict(list)
+    may_share_by_default = _setting(settings, "replica-soft-anti-affinity") == "true"
+    remaining_nodes = [node for node in nodes if node.metadata.name not in removed]
+    node_names_by_volume: dict[str, list[str]] = defaultdict(list)
     for replica in replicas:
         if replica.spec.node and not replica.spec.failed_at:
-            nodes_of[replica.spec.volume_name].append(replica.spec.node)
+            node_names_by_volume[replica.spec.volume_name].append(replica.spec.node)
     for volume in volumes:
-        name, spec = volume.metadata.name, volume.spec
-        surviving = [node for node in nodes_of[name] if node not in removed]
-        if surviving == nodes_of[name]:
+        name = volume.metadata.name
+        loses_replica = any(node_name in removed for node_name in node_names_by_volume[name])
+        if not loses_replica:
             continue
-        candidates = {node.metadata.name for node in staying if node.accepts(spec)}
-        may_share = {"enabled": True, "disabled": False}.get(spec.replica_soft_anti_affinity, may_share_by_default)
-        possible_replicas = len(surviving) + len(candidates.difference(surviving))
-        fits_by_sharing = may_share and bool(candidates)
-        if possible_replicas < spec.number_of_replicas and not fits_by_sharing:
-            yield f"{name} ({possible_replicas} of {spec.number_of_replicas})"
+        surviving_node_names = [node_name for node_name in node_names_by_volume[name] if node_name not in removed]
+        possible = _possible_replicas(
+            volume.spec, surviving_node_names, remaining_nodes, may_share_by_default=may_share_by_default
+        )
+        if possible < volume.spec.number_of_replicas:
+            yield f"{name} ({possible} of {volume.spec.number_of_replicas})"
+
+
+def _possible_replicas(
+    volume: LonghornVolumeSpec,
+    surviving_node_names: Collection[str],
+    remaining_nodes: Iterable[LonghornNode],
+    *,
+    may_share_by_default: bool,
+) -> int:
+    """Return how many replicas a volume can have after a rebuild. Each surviving replica has one node name."""
+    eligible_node_names = {node.metadata.name for node in remaining_nodes if node.accepts(volume)}
+    may_share = {"enabled": True, "disabled": False}.get(volume.replica_soft_anti_affinity, may_share_by_default)
+    if may_share and eligible_node_names:
+        return volume.number_of_replicas  # one node can hold them all
+    return len(surviving_node_names) + len(eligible_node_names.difference(surviving_node_names))
+
+
+def _setting(settings: Iterable[SettingObject], name: str) -> str:
+    return next((each.value for each in settings if each.metadata.name == name), "")
 
 
 def last_replicas(settings: Iterable[SettingObject], replicas: Iterable[ReplicaObject]) -> dict[str, tuple[str, ...]]:
-    """Return node -> the volumes that have no healthy replica elsewhere, if Longhorn's policy blocks its drain then."""
-    configured_policies = (each.value for each in settings if each.metadata.name == "node-drain-policy" and each.value)
-    if any(policy != _BLOCKING_POLICY for policy in configured_policies):
+    """Return node -> the volumes that have no healthy replica elsewhere. Empty unless the policy blocks such drains."""
+    policy = _setting(settings, "node-drain-policy") or _BLOCKING_POLICY
+    if policy != _BLOCKING_POLICY:
         return {}
-    nodes_of: dict[str, set[str]] = defaultdict(set)
+    node_names_by_volume: dict[str, set[str]] = defaultdict(set)
     for spec in (replica.spec for replica in replicas):
         if spec.healthy_at and not spec.failed_at:
-            nodes_of[spec.volume_name].add(spec.node)
+            node_names_by_volume[spec.volume_name].add(spec.node)
     volumes_by_node: dict[str, tuple[str, ...]] = defaultdict(tuple)
-    for volume, nodes in sorted(nodes_of.items()):
+    for volume, nodes in sorted(node_names_by_volume.items()):
         if len(nodes) == 1:
             volumes_by_node[nodes.pop()] += (volume,)
     return dict(volumes_by_node)

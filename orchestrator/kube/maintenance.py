@@ -112,9 +112,12 @@ class KubeMaintenance(ApiReader):
             answer = self._session.send("GET", path, timeout_s=KUBELET_S)
         except ApiUnreachable:
             return f"its kubelet did not respond to the API server within {KUBELET_S:g}s"
-        status = read_status(answer.body)
-        if status is None or any(text in status.message for text in _TLS_ERRORS):
+        api_server_error = read_status(answer.body)
+        if api_server_error is None:  # the response is from the kubelet itself
             return ""
+        if any(text in api_server_error.message for text in _TLS_ERRORS):
+            return ""
+        # This also turns the 403 of an API server that is still starting into ApiUnreachable.
         err = self._startup.failure(answer, f"reach the kubelet of {node}")
         if not isinstance(err, ApiUnreachable):  # such as a 403, which says nothing about the kubelet
             raise err
@@ -198,14 +201,14 @@ class KubeMaintenance(ApiReader):
         use.
         Source: server-side field management: each entry of managedFields names the API version of the request.
         """
-        groups: dict[str, list[str]] = {}
-        for version in versions:
-            group, _, _ = version.partition("/")
-            groups.setdefault(group, []).append(version)
+        apis_by_group: dict[str, list[str]] = {}
+        for api in versions:
+            group, _, _ = api.partition("/")
+            apis_by_group.setdefault(group, []).append(api)
         objects_by_client: dict[_ApiClient, list[str]] = {}
         try:
-            for group, group_versions in groups.items():
-                for client, object_key in self._managed_field_entries(group, group_versions):
+            for group, apis in apis_by_group.items():
+                for client, object_key in self._managed_field_entries(group, apis):
                     objects_by_client.setdefault(client, []).append(object_key)
         except ApiForbidden:
             return None
@@ -214,33 +217,41 @@ class KubeMaintenance(ApiReader):
             for client, objects in sorted(objects_by_client.items())
         )
 
-    def _managed_field_entries(self, group: str, versions: list[str]) -> Iterator[tuple[_ApiClient, str]]:
-        """Yield the client and the object's `namespace/name` for each managedFields entry in these versions."""
+    def _listable_resources(self, group: str) -> dict[str, str]:
+        """Return resource name -> its path in the group's preferred version. Empty if the group is not served."""
         what = f"read the resources of {group}"
         try:
             answer = self._get(f"/apis/{quote(group)}", {}, what)
         except ApiNotFound:
-            return
+            return {}
         preferred = self._parse(_GROUP, answer, what).preferred_version.group_version
-        for resource in self._parse(_RESOURCES, self._get(f"/apis/{preferred}", {}, what), what).resources:
-            wanted_versions = set(_api_versions_for(resource.name, versions))
+        answer = self._get(f"/apis/{preferred}", {}, what)
+        paths = {}
+        for resource in self._parse(_RESOURCES, answer, what).resources:
             is_subresource = "/" in resource.name
-            if not wanted_versions or "list" not in resource.verbs or is_subresource:
+            if "list" in resource.verbs and not is_subresource:
+                paths[resource.name] = f"/apis/{preferred}/{resource.name}"
+        return paths
+
+    def _managed_field_entries(self, group: str, apis: list[str]) -> Iterator[tuple[_ApiClient, str]]:
+        """Yield the client and the object's `namespace/name` for each managedFields entry of these APIs."""
+        for resource, path in self._listable_resources(group).items():
+            wanted_versions = set(_api_versions_for(resource, apis))
+            if not wanted_versions:
                 continue
-            path = f"/apis/{preferred}/{resource.name}"
-            items, _ = self._list(path, _Object, {}, f"list {resource.name}.{group}", accept=_METADATA)
+            items, _ = self._list(path, _Object, {}, f"list {resource}.{group}", accept=_METADATA)
             for item in items:
                 meta = item.metadata
                 key = f"{meta.namespace}/{meta.name}" if meta.namespace else meta.name
                 for entry in meta.managed_fields or ():
                     if entry.api_version in wanted_versions:
-                        yield _ApiClient(f"{entry.api_version}/{resource.name}", entry.manager), key
+                        yield _ApiClient(f"{entry.api_version}/{resource}", entry.manager), key
 
 
-def _api_versions_for(resource: str, versions: Iterable[str]) -> Iterator[str]:
+def _api_versions_for(resource: str, apis: Iterable[str]) -> Iterator[str]:
     """Yield `GROUP/VERSION` of each `GROUP/VERSION[/RESOURCE]` that applies to the resource."""
-    for each in versions:
-        group, version, *limited_to = each.split("/")
+    for api in apis:
+        group, version, *limited_to = api.split("/")
         if not limited_to or limited_to == [resource]:
             yield f"{group}/{version}"
 

@@ -41,7 +41,7 @@ class _Signs:
     image: str = ""  # a prefix of the OS image
     #: For products such as EKS Anywhere, which share their kubelet build with a cloud service: the prefixes of that
     #: cloud's provider IDs. `version` then counts only on a node that has a different provider ID.
-    own_cloud: tuple[str, ...] = ()
+    excluded_provider_prefixes: tuple[str, ...] = ()
 
 
 def _manual_upgrade(distribution: Rancher, install: str) -> str:
@@ -63,13 +63,13 @@ _KNOWN = (
         "on VMware: gkectl upgrade cluster; on bare metal: bmctl upgrade cluster --cluster NAME; in other clouds: "
         "gcloud container aws (or azure) clusters update NAME --cluster-version VERSION",
         version=r"-gke\.",
-        own_cloud=("gce:",),
+        excluded_provider_prefixes=("gce:",),
     ),
     _Signs(
         "Amazon EKS Anywhere",
         "eksctl anywhere upgrade cluster --filename CLUSTER.yaml, with spec.kubernetesVersion set in it",
         version=r"-eks-",
-        own_cloud=("aws:", "eks-hybrid:"),
+        excluded_provider_prefixes=("aws:", "eks-hybrid:"),
     ),
     _Signs(
         "Google Kubernetes Engine (GKE)",
@@ -242,9 +242,9 @@ def _evidence(signs: _Signs, node: Node) -> str:
     for key, value in sorted(node.labels.items()):
         if key.startswith(signs.labels):
             return f"{node.name} has the label {key}={value}"
-    has_other_provider = bool(node.provider_id) and not node.provider_id.startswith(signs.own_cloud)
-    version_counts = has_other_provider if signs.own_cloud else True
-    if signs.version and version_counts and re.search(signs.version, node.kubelet_version):
+    has_other_provider = bool(node.provider_id) and not node.provider_id.startswith(signs.excluded_provider_prefixes)
+    version_is_evidence = has_other_provider if signs.excluded_provider_prefixes else True
+    if signs.version and version_is_evidence and re.search(signs.version, node.kubelet_version):
         return f"{node.name} runs kubelet {node.kubelet_version}"
     if signs.image and node.os_image.startswith(signs.image):
         return f"{node.name} runs {node.os_image}"

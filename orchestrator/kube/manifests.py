@@ -18,7 +18,7 @@ _SERVER_METADATA = (
     "selfLink",
     "uid",
 )
-#: The annotation of `kubectl apply`, which deletes fields that are only listed here.
+#: `kubectl apply` deletes the fields that are in this annotation, but not in the new manifest.
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 #: Annotations that kubectl, controllers and the scheduler write again, and those that let a provisioner delete a disk.
 _REMOVED_ANNOTATIONS = (
@@ -71,36 +71,45 @@ def prepare_for_apply(stored: Mapping[str, Any]) -> RestorableManifest:
     Fields that a user may have written are kept: finalizers, node ports, a PVC's volume name. Owner references are
     removed: their UIDs no longer exist, so the garbage collector would delete the object.
     """
-    stored_metadata = stored.get("metadata") or {}
-    manifest: dict[str, Any] = _copy(
-        {**stored, "metadata": {key: value for key, value in stored_metadata.items() if key not in _SERVER_METADATA}}
-    )
-    notes = []
-    manifest.pop("status", None)
+    manifest = _without_server_fields(stored)
     metadata = manifest["metadata"]
+    notes = []
+
     owners = metadata.pop("ownerReferences", None) or []
     if owners:
         names = ", ".join(f"{owner.get('kind')} {owner.get('name')}" for owner in owners)
         notes.append(f"its owner reference was removed; {names} may recreate it")
-    restore_metadata = {
+    restore_info = {
         "ownerReferences": [_without_uid(owner) for owner in owners],
-        "managedFields": _server_side_apply_entries(stored_metadata),
+        "managedFields": _server_side_apply_entries(stored.get("metadata") or {}),
         "lastApplied": (metadata.get("annotations") or {}).get(LAST_APPLIED),
     }
     _remove(metadata, "annotations", _REMOVED_ANNOTATIONS)
+
     kind = (_group(manifest), manifest.get("kind"))
     if kind in _CLEANERS:
         cleaned = _CLEANERS[kind](manifest, stored)
-        restore_metadata.update(cleaned.restore_metadata)
+        restore_info.update(cleaned.restore_metadata)
         if cleaned.note:
             notes.append(cleaned.note)
     if metadata.get("finalizers"):
         notes.append(f"it has finalizers ({', '.join(metadata['finalizers'])}), so their controllers must be running")
-    template = _map_at(manifest, "spec", "template", "metadata")
-    if "creationTimestamp" in template and template["creationTimestamp"] is None:
-        del template["creationTimestamp"]
-    non_empty_metadata = {name: value for name, value in restore_metadata.items() if value}
-    return RestorableManifest(manifest, non_empty_metadata, tuple(notes))
+    _drop_null_template_timestamp(manifest)
+    return RestorableManifest(manifest, {name: value for name, value in restore_info.items() if value}, tuple(notes))
+
+
+def _without_server_fields(stored: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a deep copy without `status` and `_SERVER_METADATA`."""
+    metadata = {key: value for key, value in (stored.get("metadata") or {}).items() if key not in _SERVER_METADATA}
+    manifest: dict[str, Any] = _copy({**stored, "metadata": metadata})
+    manifest.pop("status", None)
+    return manifest
+
+
+def _drop_null_template_timestamp(manifest: dict[str, Any]) -> None:
+    metadata = _map_at(manifest, "spec", "template", "metadata")
+    if "creationTimestamp" in metadata and metadata["creationTimestamp"] is None:
+        del metadata["creationTimestamp"]
 
 
 def is_recreated_by_kubernetes(stored: Mapping[str, Any]) -> bool:
@@ -179,7 +188,7 @@ def _group(stored: Mapping[str, Any]) -> str:
 
 
 def _remove(parent: dict[str, Any], key: str, names: tuple[str, ...]) -> None:
-    """Remove entries of a map, and an empty map."""
+    """Remove `names` from the map `parent[key]`, and drop the map if it is then empty."""
     entries = parent.get(key)
     if entries is None:
         return
@@ -220,9 +229,10 @@ def _clean_service(manifest: dict[str, Any], stored: Mapping[str, Any]) -> _Clea
     """
     spec = _map_at(manifest, "spec")
     address = spec.get("clusterIP")
-    is_already_manifest = "uid" not in _map_at(stored, "metadata")  # so its address is intended
+    # Without a UID, the object was already cleaned, so a remaining clusterIP was chosen by a user.
+    is_already_clean = "uid" not in _map_at(stored, "metadata")
     is_headless = address == "None"
-    if is_already_manifest or is_headless or address is None:
+    if is_already_clean or is_headless or address is None:
         return _Cleaned()
     if _is_set_by_client(stored, "clusterIP"):
         return _Cleaned()
@@ -343,9 +353,9 @@ def _is_generated_token(stored: Mapping[str, Any]) -> bool:
     # Source: Kubernetes 1.23, `pkg/controller/serviceaccount/tokens_controller.go`: the name is ACCOUNT-token-xxxxx.
     metadata = stored["metadata"]
     account = (metadata.get("annotations") or {}).get("kubernetes.io/service-account.name", "")
-    name, dash, suffix = metadata["name"].rpartition("-")
-    is_generated = stored.get("type") == _TOKEN and bool(dash) and name == f"{account}-token" and len(suffix) == 5
-    return is_generated or stored.get("type") == "bootstrap.kubernetes.io/token"
+    if stored.get("type") == _TOKEN:
+        return bool(re.fullmatch(re.escape(account) + "-token-[^-]{5}", metadata["name"]))
+    return stored.get("type") == "bootstrap.kubernetes.io/token"
 
 
 def _is_generated_secret(stored: Mapping[str, Any]) -> bool:

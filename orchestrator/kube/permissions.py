@@ -32,9 +32,10 @@ CONTROLLERS = (
     *rules("batch", "jobs", "list"),
     *rules("", "replicationcontrollers", "list"),
 )
+NAMESPACE = "kube-system"
 #: The Lease that is the run lock.
-NAMESPACE, RUN_LOCK_NAME = "kube-system", "kube-orchestrator"
-#: The Lease with holds and the state of rollouts.
+RUN_LOCK_NAME = "kube-orchestrator"
+#: The Lease that stores the records: `orchestrator hold` requests, and the progress of rollouts.
 RECORDS_NAME = "kube-orchestrator-records"
 LEASE_KIND = ("coordination.k8s.io", "leases")
 #: To hold the run lock, and to update the records. Source: RBAC cannot restrict `create` to a name.
@@ -78,13 +79,13 @@ FORECAST = (
 )
 _LIFECYCLE = "lifecycle.k8s.io"
 _EVICTION_REQUESTS_FLAG = "--eviction-requests=auto"
-#: To find eviction requests, with what their responders report, and to withdraw them.
+#: To list EvictionRequests, read their progress from the Evictions, and delete the requests.
 WITHDRAWAL = (
     *rules(_LIFECYCLE, "evictionrequests", "list delete", needed_for=_EVICTION_REQUESTS_FLAG),
     *rules(_LIFECYCLE, "evictions", "list", needed_for=_EVICTION_REQUESTS_FLAG),
 )
-#: To keep the view of a large cluster up to date, and to record the availability of workloads.
-VIEW = (
+#: To keep the watch cache of a large cluster up to date, and to record the availability of workloads.
+WATCH_CACHE = (
     *(replace(rule, verb="watch", optional=True) for rule in CONTROLLERS),
     *rules("", "nodes", "watch", optional=True),
     *rules("", "services", "watch", optional=True),
@@ -104,7 +105,7 @@ DRAIN = (
     *rules("apps", "daemonsets", "get"),
     *rules("policy", "poddisruptionbudgets", "list watch"),
     *EVENTS,
-    *VIEW,
+    *WATCH_CACHE,
 )
 
 #: To start new pods elsewhere before the old ones are evicted.
@@ -176,6 +177,7 @@ def of_playbook(steps: Iterable[Sequence[str]]) -> tuple[Rule, ...]:
 
 def _of_command_line(args: Sequence[str]) -> list[Rule]:
     """Return the permissions that a command always needs, and those of the flags in `args`."""
+    # `needed_for` may be `--flag` or `--flag=value`, so keep each argument in both forms.
     given = {*args, *(arg.partition("=")[0] for arg in args)}
     command = args[0]
     return [rule for rule in permissions().get(command, ()) if not rule.needed_for or rule.needed_for in given]
@@ -184,12 +186,12 @@ def _of_command_line(args: Sequence[str]) -> list[Rule]:
 def manifests(command: str) -> list[dict[str, Any]]:
     """Return the roles that grant exactly the permissions of a command, such as `drain --disable-eviction`.
 
-    `command` may only include flags that need extra permissions. A ClusterRole comes first, then a Role for each
-    namespace.
+    `command` may only include flags and subcommands that need extra permissions. A ClusterRole comes first, then a Role
+    for each namespace.
     """
-    name, *flags = command.split()
-    wanted = _of_command_line([name, *flags])
-    if flags:  # such flags change the cluster, as `resources restore` does, so they need the run lock
+    name, *flags_or_subcommands = command.split()
+    wanted = _of_command_line([name, *flags_or_subcommands])
+    if flags_or_subcommands:  # all that need extra permissions also change the cluster, which needs the run lock
         wanted = list(dict.fromkeys((*LEASE, *wanted)))
     role = f"orchestrator-{re.sub('[^a-z]+', '-', command.lower())}"
     namespaces = sorted({rule.namespace for rule in wanted})
