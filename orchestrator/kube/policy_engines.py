@@ -1,4 +1,7 @@
-"""Recognize software other than NetworkPolicies that identifies pods by their labels. Pure."""
+"""Recognize software other than NetworkPolicies that identifies pods by their labels. Pure.
+
+Such an engine is a service mesh, a network plugin or a kind of policy, and is represented by its display name.
+"""
 
 from __future__ import annotations
 
@@ -9,8 +12,9 @@ from orchestrator.kube.model import Pod, Service
 from orchestrator.text import names
 
 ISTIO = "Istio"
+#: Cilium with settings or policies that may make it unsafe to relabel any pod.
 CILIUM = "Cilium"
-#: Cilium with settings and policies that `kube.cilium` can evaluate for each pod.
+#: Listed instead of `CILIUM` if `kube.cilium` can evaluate the settings and policies for each pod.
 CILIUM_SOCKET_LB = "Cilium with socket load balancing"
 #: Cilium's other kinds that select pods, or override its settings. They matter only if there is an object.
 CILIUM_OVERRIDES = ("ciliumegressgatewaypolicies", "ciliumlocalredirectpolicies", "ciliumnodeconfigs")

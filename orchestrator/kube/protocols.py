@@ -148,7 +148,10 @@ class KubeReader(Protocol):
         """Send `KubeWriter.relabel` as a server-side dry run. Return None if it is allowed, or on no response."""
 
     def check_new_pod(self, namespace: str, controller: str, kind: str = "ReplicaSet") -> Refusal | None:
-        """Send the next pod of a controller as a server-side dry run. Return None as `check_relabel` does."""
+        """Dry-run the creation of a pod from the controller's template.
+
+        Return the refusal; None if the pod is allowed, or the server does not respond.
+        """
 
     def creation_failure(self, namespace: str, replica_set: str) -> Refusal | None:
         """Return why a ReplicaSet cannot create pods at the moment; None if it can, or does not exist."""
@@ -231,7 +234,7 @@ class KubeWriter(KubeReader, Protocol):
         """Return the server's response to a dry run of `evict`."""
 
     def evict(self, pod: Pod, *, grace_s: int | None, timeout_s: float) -> EvictionAnswer:
-        """Request the eviction of `pod` once, with its UID as a precondition. No server response raises an error.
+        """Request the eviction of `pod` once, with its UID as a precondition. Failures are returned, not raised.
 
         `grace_s` is None for the pod's own grace period. Only the pod's `namespace`, `name` and `uid` are used.
         """

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import math
 import os
 import re
 import sys
@@ -104,14 +103,14 @@ class _FirstContact:
 
     def __init__(self, clock: Clock) -> None:
         self.has_response = False  # an API server has sent a response, with any status
-        self.is_waived = False
+        self.expects_api = False  # the server should be up or come back, so it is worth waiting for
         self._clock = clock
         self._deadline: float | None = None
 
     @property
     def applies(self) -> bool:
         """Whether the wait is still limited."""
-        return not (self.has_response or self.is_waived)
+        return not (self.has_response or self.expects_api)
 
     def note_request(self) -> None:
         """Start the countdown, unless it is already running."""
@@ -149,15 +148,15 @@ class Session:
 
     @property
     def expects_api(self) -> bool:
-        """Whether the server should be up or come back: it has granted a request, or a run is in progress.
+        """Whether the server should be up or come back, which lifts the `FIRST_CONTACT_S` limit.
 
-        Commands that wait for the API set this to lift the `FIRST_CONTACT_S` limit.
+        `StartupDetector` sets this once a request is granted. Runs, and commands that wait for the API, set it too.
         """
-        return self._first_contact.is_waived
+        return self._first_contact.expects_api
 
     @expects_api.setter
     def expects_api(self, expected: bool) -> None:
-        self._first_contact.is_waived = expected
+        self._first_contact.expects_api = expected
 
     @property
     def ca_sha256(self) -> str:
@@ -259,15 +258,13 @@ class Session:
         err = failures.from_response(answer.status, answer.headers, answer.body, what, self.choice)
         if isinstance(err, ApiUnauthorized):
             sent = self.identities.current()
-            expiries = {
-                "client certificate": expiry.of_certificate(sent.certificate),
-                "token": expiry.of_token(sent.token),
-            }
+            certificate_expires_at = expiry.of_certificate(sent.certificate)
+            expiries = {"client certificate": certificate_expires_at, "token": expiry.of_token(sent.token)}
             for name, expires in expiries.items():
                 if expires:
                     verb = "expired on" if expires <= time.time() else "is valid until"
                     err.add_note(f"the {name} {verb} {datetime.fromtimestamp(expires, UTC):%Y-%m-%d %H:%M} UTC")
-            if (expiries["client certificate"] or math.inf) <= time.time():
+            if certificate_expires_at and certificate_expires_at <= time.time():
                 err.remedy += f"\nif this is a copy of kubeadm's admin.conf, run: {failures.RENEWAL}"
         return err
 
@@ -369,7 +366,8 @@ class Session:
             )
         if isinstance(err, urllib3.exceptions.ReadTimeoutError):
             text = "no response"
-            if not self._first_contact.applies:  # a timeout that it has shortened would be misleading
+            # Only mention the timeout if it was not shortened for the first contact.
+            if not self._first_contact.applies:
                 text += f" to {method} {path} within {round(timeout_s, 1):g}s"
         context = self.choice.context or "in-cluster"
         hints = [f"check that {context} is the right context, and your network or VPN", failures.outage_remedy()]

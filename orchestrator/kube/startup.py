@@ -10,9 +10,11 @@ if TYPE_CHECKING:
     from orchestrator.engine.clock import Clock
     from orchestrator.kube.session import Response, Session
 
-#: How long a 403 may be attributed to a starting server, while `/readyz` is forbidden too. This is short, for users who
-#: lack the permission, and longer if the server responded before, because it may be restarting (39 s seen).
-LOADING_S, RESTARTING_S = 20.0, 60.0
+#: How long a server that has not responded before may count as starting. Short, so that a user who really lacks the
+#: permission gets the error soon.
+LOADING_S = 20.0
+#: The same for a server that has responded before, and may be restarting (39 s seen).
+RESTARTING_S = 60.0
 STARTING = "the API server is still starting (RBAC rules are not loaded yet)"
 
 

@@ -29,7 +29,7 @@ T = TypeVar("T")
 #: because its feed hands out each change once.
 Resources = tuple[Resource[T], ...]
 
-#: After this many watches in a row that were forbidden or got no bookmark, a resource is only listed.
+#: After this many watches in a row that were forbidden or too slow to catch up, a resource is only listed.
 MAX_FAILURES = 3
 #: Earlier than every tick.
 _NEVER = 0
@@ -70,6 +70,8 @@ class Lister(Protocol):
 class _SyncState:
     """How one resource is kept up to date."""
 
+    #: None if the resource is not watched. An open feed collects the changes since the last list. A closed feed may
+    #: have missed some, so the next read discards it and lists the resource again.
     feed: ChangeFeed[Any] | None = None
     #: The resource's objects in the snapshot. A relist detects deletions by comparing with these names.
     names: set[str] = field(default_factory=set)
@@ -79,22 +81,25 @@ class _SyncState:
     watch_failures: int = 0
     lock: threading.Lock = field(default_factory=threading.Lock)
 
+    @property
+    def open_feed(self) -> ChangeFeed[Any] | None:
+        """The feed, unless it is closed."""
+        feed = self.feed
+        return feed if feed and not feed.closed else None
+
     def is_synced_since(self, tick: int) -> bool:
         """Return whether a list or sync that began after `tick` has succeeded."""
         return self.synced_tick > tick
 
-    def give_up_on_feed(self) -> None:
+    def close_slow_feed(self) -> None:
         """Close a feed that works, but is too slow to catch up."""
         self.watch_failures += 1
         if self.feed:
             self.feed.close()
 
     def invalidate(self) -> None:
-        """Make the next read list the resource."""
+        """Discard the feed, and make the next read list the resource."""
         self.synced_tick = _NEVER
-        self._discard_feed()
-
-    def _discard_feed(self) -> None:
         if self.feed is None:
             return
         self.feed.close()
@@ -114,8 +119,8 @@ class _CachedSnapshot:
 class ClusterView:
     """Answers from watches where it can prove that they are up to date, and lists otherwise. Thread-safe."""
 
-    def __init__(self, session: Session, clock: Clock, lister: Lister, limits: WatchThresholds) -> None:
-        self.limits = limits
+    def __init__(self, session: Session, clock: Clock, lister: Lister, thresholds: WatchThresholds) -> None:
+        self.thresholds = thresholds
         self._session = session
         self._clock = clock
         self._lister = lister
@@ -139,15 +144,17 @@ class ClusterView:
 
     def is_watched(self, resource: Resource[Any]) -> bool:
         """Return whether a read can probably do without a list."""
-        feed = self._sync_states[resource].feed if resource in self._sync_states else None
-        return feed is not None and not feed.closed
+        return resource in self._sync_states and self._sync_states[resource].open_feed is not None
 
     def last_read(self, resources: Resources[T]) -> tuple[T, ...]:
         """Return objects that may be stale, to estimate what a list would cost."""
         return self._snapshots[resources].snapshot if resources in self._snapshots else ()
 
     def read(self, resources: Resources[T], tick: int | None = None) -> tuple[IndexedObjects[T], str]:
-        """Return the objects with every change from before `tick` or this call, and the last resource's version."""
+        """Return objects that are at least as fresh as `tick` (default: now), and the version of `resources[-1]`.
+
+        The version is for callers that read a single resource, and then watch it from there.
+        """
         tick = tick or next(self._ticks)
         self._sync_feeds(resources, tick)
         cached = self._snapshots.setdefault(resources, _CachedSnapshot())
@@ -168,22 +175,24 @@ class ClusterView:
         state = self._sync_states[resource]
         with state.lock:
             synced_by_other_thread = state.is_synced_since(tick)
-            if state.feed is None or state.feed.closed or synced_by_other_thread:
+            feed = state.open_feed
+            if feed is None or synced_by_other_thread:
                 return
             sync_tick = next(self._ticks)
             # Waiting longer than a list takes would not pay off.
-            if state.feed.catch_up(lambda: self._lister.current_version(resource), wait_limit_s=state.list_s):
+            if feed.catch_up(lambda: self._lister.current_version(resource), wait_limit_s=state.list_s):
                 state.synced_tick = sync_tick
                 state.watch_failures = 0
-            elif not state.feed.closed:
-                state.give_up_on_feed()
+            elif not feed.closed:
+                state.close_slow_feed()
 
     def _update_snapshot(self, cached: _CachedSnapshot, resource: Resource[Any], tick: int) -> None:
         """Apply a resource's changes to the snapshot. The caller holds both locks."""
         state = self._sync_states[resource]
         try:
             changes = self._take_changes_or_relist(resource, cached.snapshot, tick)
-            # `names` must cover the snapshot even if its update fails, so add names before and remove them after.
+            # A relist only detects the deletion of objects in `names`. So that none is missing there if the update
+            # fails, add names before it, and remove them after it.
             state.names.update(changes)
             cached.snapshot = cached.snapshot.updated(changes, sort=resource.sorted_by_name)
         except BaseException:
@@ -197,10 +206,10 @@ class ClusterView:
         """Return the objects that have changed since `known`, by name. None stands for a deleted object."""
         state = self._sync_states[resource]
         is_synced = state.is_synced_since(tick)
-        if is_synced and state.feed is None:  # another thread has just listed it
+        if is_synced and state.feed is None:  # it is not watched, but was already listed after `tick`
             return {}
-        if is_synced and state.feed and not state.feed.closed:
-            changes, version = state.feed.take_changes()
+        if is_synced and (feed := state.open_feed):
+            changes, version = feed.take_changes()
             state.version = str(version)
             return changes
         return self._relist_and_watch(resource, known)
@@ -216,7 +225,7 @@ class ClusterView:
         )
         state.synced_tick = tick
         state.list_s = self._clock.now() - began
-        if self.limits.is_large_resource(len(listed)) and state.watch_failures < MAX_FAILURES:
+        if self.thresholds.is_large_resource(len(listed)) and state.watch_failures < MAX_FAILURES:
             self._start_feed(resource)
         return _diff(known, state.names, dict(listed))
 

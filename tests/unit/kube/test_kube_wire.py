@@ -358,7 +358,7 @@ def test_quantities_have_their_number(text, number):
     assert quantity(text) == pytest.approx(number)
 
 
-@pytest.mark.parametrize("text", ["", "many", "1Xi", "1mi", "Gi"])
+@pytest.mark.parametrize("text", ["", "many", "1Xi", "1mi", "Gi", ".", "1.2.3"])
 def test_invalid_quantity_is_nan(text):
     assert math.isnan(quantity(text))
 
