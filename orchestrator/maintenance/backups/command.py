@@ -64,15 +64,19 @@ def prepare(app: Connection, request: BackupRequest, log: Callable[[str], None])
     if request.node in etcd.unreached:
         raise HostUnreachable(etcd.unreached[request.node], remedy=suggest.orchestrator("hosts check", request.node))
     node = _choose_consistent_node(app.reader, etcd, request.node, log)
-    earlier = list(earlier_runs.scheduled_backups(app.session.server)) if request.reason == "scheduled" else []
-    superseded_plans = earlier_runs.plans_with_local_files(earlier)
+
+    # A scheduled backup first removes the temporary files that earlier ones left behind, which frees their space.
+    is_scheduled = request.reason == "scheduled"
+    earlier_scheduled_runs = list(earlier_runs.scheduled_backups(app.session.server)) if is_scheduled else []
+    superseded_plans = earlier_runs.plans_with_local_files(earlier_scheduled_runs)
     free_space.check_local(etcd, node, superseded_plans)
     free_space.check_destinations(app.reader, request, etcd.hosts[node], log)
     for text in (*_warnings(etcd, node, request), *_restore_tool_warnings(app.reader, etcd)):
         log(text)
+
     api_server_hosts = _separate_api_server_hosts(etcd, node)
     lock_node = _choose_lock_node(etcd, api_is_up=api_is_up)
-    if lock_node:
+    if lock_node:  # an on-disk lock does not exclude runs that use the Lease
         _check_no_other_run(app, api_is_up=api_is_up)
     # A recovery set contains the cluster's keys and certificates, so it is only stored if it can be encrypted.
     stores_recovery_set = request.recovery and bool(request.recipients) and not _api_servers_are_services(etcd)
@@ -84,9 +88,10 @@ def prepare(app: Connection, request: BackupRequest, log: Callable[[str], None])
         recovery_node=api_server_hosts[0] if api_server_hosts else "",  # "" means `node`
         hosts=recorded_hosts(app, etcd.hosts, etcd.unreached),
         api_server_hosts=api_server_hosts,
-        unfinished=earlier_runs.unfinished_runs(),
+        unfinished=earlier_runs.unfinished_runs(),  # retention keeps their snapshots
         superseded=superseded_plans,
-        leftovers_on_hosts=earlier_runs.plans_with_files_on_hosts(app, etcd, earlier),
+        leftovers_on_hosts=earlier_runs.plans_with_files_on_hosts(app, etcd, earlier_scheduled_runs),
+        # These may be on a share that is not mounted, so the run must not create them again.
         vanished_directories=earlier_runs.vanished_directories(request.destinations),
         lock_node=lock_node,
     )
@@ -190,19 +195,29 @@ def _warnings(etcd: Etcd, node: str, request: BackupRequest) -> Iterator[str]:
         yield f"warning: {etcd_status.describe_stray(etcd, name)}"
     for alarm in etcd.facts.alarms:
         yield _alarm_warning(etcd, alarm)
-    # `serves_reads_despite` is true for alarms, which were reported above.
-    if problems := [problem for problem in etcd.problems if not serves_reads_despite(problem)]:
+    problems_other_than_alarms = "; ".join(problem for problem in etcd.problems if not serves_reads_despite(problem))
+    if problems_other_than_alarms:
         status = suggest.orchestrator("etcd status")
-        yield f"warning: etcd is not healthy: {'; '.join(problems)}; taking the snapshot from {node}; see `{status}`"
+        yield (
+            f"warning: etcd is not healthy: {problems_other_than_alarms}; "
+            f"taking the snapshot from {node}; see `{status}`"
+        )
     for url in request.destinations:
         if request.recipients and parse_destination(url).file:
             yield f"warning: {url} will not be encrypted: --recipient does not apply to a FILE.db destination"
-    if request.recovery and _api_servers_are_services(etcd):
-        yield "warning: no recovery set, because this is not a kubeadm cluster: back up its keys yourself"
-    elif request.recovery and request.destinations and all(parse_destination(url).file for url in request.destinations):
-        yield "note: a FILE.db does not contain the cluster's keys and certificates"
-    elif request.recovery and not request.recipients:
-        yield "note: without --recipient, the cluster's keys and certificates are not backed up"
+    if request.recovery and (note := _recovery_set_note(etcd, request)):
+        yield note
+
+
+def _recovery_set_note(etcd: Etcd, request: BackupRequest) -> str:
+    """Return why the requested recovery set will not be stored; "" if it will."""
+    if _api_servers_are_services(etcd):
+        return "warning: no recovery set, because this is not a kubeadm cluster: back up its keys yourself"
+    if request.destinations and all(parse_destination(url).file for url in request.destinations):
+        return "note: a FILE.db does not contain the cluster's keys and certificates"
+    if not request.recipients:
+        return "note: without --recipient, the cluster's keys and certificates are not backed up"
+    return ""
 
 
 def _restore_tool_warnings(reader: ClusterReader, etcd: Etcd) -> Iterator[str]:
@@ -275,11 +290,10 @@ def _is_etcd_on_other_hosts(etcd: Etcd) -> bool:
 
 def _choose_client_node(etcd: Etcd, requested_node: str, corrupt: Sequence[str]) -> str:
     """Return the control plane node whose etcdctl reaches a healthy member of the external etcd, or refuse."""
-    client_node = etcd.queried_from
+    client_node = etcd.queried_from  # "" if no node has reached it. Then no member is known, and this refuses
     matches_request = not requested_node or requested_node == client_node
-    voters = [m for m in etcd.facts.members if not m.learner and etcd.facts.status_by_id.get(m.id)]
     # etcdctl chooses the member, so none of them may be corrupt.
-    if not corrupt and matches_request and any(serves_reads_despite(etcd.facts.problem_of(m)) for m in voters):
+    if not corrupt and matches_request and _has_readable_voter(etcd):
         return client_node
     raise Refused(
         f"no healthy member of the external etcd ({etcd.external}) "
@@ -287,6 +301,12 @@ def _choose_client_node(etcd: Etcd, requested_node: str, corrupt: Sequence[str])
         remedy="install etcdctl on a control plane node, or run `etcdctl snapshot save` on an etcd host\n"
         f"to check such a snapshot: {suggest.orchestrator('etcd verify FILE')}",
     )
+
+
+def _has_readable_voter(etcd: Etcd) -> bool:
+    facts = etcd.facts
+    voters = [member for member in facts.members if not member.learner and facts.status_by_id.get(member.id)]
+    return any(serves_reads_despite(facts.problem_of(member)) for member in voters)
 
 
 def _choose_member_node(etcd: Etcd, requested_node: str, corrupt: Sequence[str]) -> str:
@@ -324,15 +344,15 @@ def _refuse_lone_member(etcd: Etcd) -> None:
 def _check_hashes(reader: ClusterReader, etcd: Etcd, corrupt: Sequence[str]) -> None:
     """Refuse if members have different keys at one revision, because no snapshot would represent the cluster."""
     revisions = [s.revision for s in etcd.facts.statuses if not s.learner]
-    running = [
-        name
-        for name, host in etcd.hosts.items()
-        if host.is_running and host.problem != STRAY_MESSAGE and name not in corrupt
-    ]
-    if len(running) < 2 or not revisions:
+    in_other_cluster = {name for name, host in etcd.hosts.items() if host.problem == STRAY_MESSAGE}
+    known_to_differ = {*in_other_cluster, *corrupt}
+    comparable_nodes = [name for name, host in etcd.hosts.items() if host.is_running and name not in known_to_differ]
+    if len(comparable_nodes) < 2 or not revisions:
         return
     revision = min(revisions)
-    hashes = {name: response for name, response in etcd_status.hashes(reader, running, revision).items() if response}
+    hashes = {
+        name: response for name, response in etcd_status.hashes(reader, comparable_nodes, revision).items() if response
+    }
     if keys_differ(hashes.values()):
         listed = ", ".join(f"{name} {response.hash:x}" for name, response in sorted(hashes.items()))
         raise Refused(
@@ -387,13 +407,14 @@ def prune(
 
     With `include_pre_change`, also prune the snapshots taken before changes, which are in this user's directory.
     """
-    local_url = str(default_directory())
-    prunes_pre_change = include_pre_change and local_url not in repository.urls and default_directory().is_dir()
     results = []
     for url in repository.urls:
         store = repository.store(url)
         results.append(_prune_destination(store, catalogue.read(store).snapshots, policy, now, dry_run=dry_run))
-    if prunes_pre_change:
+
+    local_url = str(default_directory())
+    already_pruned = local_url in repository.urls
+    if include_pre_change and not already_pruned and default_directory().is_dir():
         store = repository.store(local_url)
         pre_change = [copy for copy in catalogue.read(store).snapshots if copy.record.reason.startswith("pre-")]
         if pre_change:

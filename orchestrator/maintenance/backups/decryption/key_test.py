@@ -71,7 +71,7 @@ def _read_samples(
 ) -> KeyTestResult:
     lines = [f"{objects.resource} {objects.sample.name} {objects.sample.namespace}" for objects in batch.values()]
     output = run_on_temporary_server(
-        host, snapshot, location, _READ_SAMPLES, arguments=[config_path], input_lines=lines
+        host, snapshot, location, _READ_SAMPLES, arguments=[config_path], api_server_input=lines
     )
     parts = sections(output)
     if "unreadable" in parts:

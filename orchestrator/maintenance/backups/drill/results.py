@@ -36,7 +36,7 @@ _WEBHOOK = "conversion webhook"
 _CANNOT_DECRYPT = "unable to transform key"
 _GIT_VERSION = re.compile(r'"gitVersion": *"([^"]+)"')
 _ENCRYPTION_STAGE = "keys"
-#: The first word of a section `failed` -> the stage.
+#: The STAGE in a `failed STAGE` heading -> its name in messages.
 _STAGES = {
     "restore": "restore",
     "start": "start",
@@ -123,15 +123,16 @@ def _seconds_between(parts: Sections, start: str, end: str) -> float:
 
 def _why_incomparable(restored: _RestoredEtcd, revision: int, record: Record | None) -> str:
     """Say why the hash of the keys cannot be compared with the one that the source member reported; "" if it can."""
-    # Source: etcd 3.6, `HashByRev`, and seen on 3.6.6: the hash covers all keys up to the revision, without what was
-    # compacted. So both must have the same compact revision. Patch releases keep different tombstones (etcd #18274). A
-    # restore changes the hash only if it raises the revision; the restore of a drill does not.
     if record is None or record.key_hash is None:
         return "the member's hash is unknown"
+    # A restore changes the hash only if it raises the revision, which that of a drill does not.
     if restored.key_hash is None or restored.key_hash.revision != revision:
         return "etcd did not report a hash"
+    # Source: etcd 3.6, `HashByRev`, and seen on 3.6.6: the hash covers all keys up to the revision, without what was
+    # compacted. So both must have the same compact revision.
     if restored.key_hash.compact_revision != record.key_hash.compact_revision:
         return f"the member had compacted up to {record.key_hash.compact_revision} when its hash was read"
+    # Patch releases keep different tombstones (etcd #18274), so the versions must be equal.
     if restored.version != record.etcd:
         return f"the member's hash comes from etcd {record.etcd}"
     return ""
@@ -193,36 +194,66 @@ def _resource(kind: Kind) -> str:
     return f"{kind.resource}.{kind.group}" if kind.group else kind.resource
 
 
+@dataclass(frozen=True, slots=True)
+class _ApiServerReads:
+    """What the temporary API server reported."""
+
+    version: str
+    start_s: float
+    read_s: float
+    served_resources: set[str]
+    counts: dict[str, int]  # resource -> the number of objects that were read
+    errors: dict[str, str]  # resource -> why it could not be read
+
+
+def _parse_api_server(parts: Sections) -> _ApiServerReads | None:
+    """Parse these sections. Return None if the script did not finish.
+
+    server-began, ready    the times before and after the server's start
+    kubernetes             its version, as JSON
+    served                 the output of `kubectl api-resources`
+    read RESOURCE COUNT    a resource that was read completely
+    unread RESOURCE        the error of one that was not
+    listed                 the time after the last read
+    """
+    if "listed" not in parts:
+        return None
+    version = _GIT_VERSION.search(parts.text("kubernetes"))
+    return _ApiServerReads(
+        version=version[1] if version else "",
+        start_s=_seconds_between(parts, "server-began", "ready"),
+        read_s=_seconds_between(parts, "ready", "listed"),
+        served_resources={_served_resource(line) for line in parts.text("served").splitlines()},
+        counts={section.fields[0]: int(section.fields[1]) for section in parts.get("read", ())},
+        errors={section.fields[0]: _end_of_output(section) for section in parts.get("unread", ())},
+    )
+
+
 def add_api_server(result: DrillResult, output: str, kinds: Sequence[Kind]) -> DrillResult:
     """Compare the objects that the API server read with the kinds in the snapshot, and add them to the result."""
     if result.wrong:
         return result
-    parts = sections(output)
-    if "listed" not in parts:
+    reads = _parse_api_server(sections(output))
+    if reads is None:
         return replace(result, wrong=["the API server did not finish"], ok=False)
     expected = objects_by_resource(kinds)
-    # The headings are `read RESOURCE COUNT`, and `unread RESOURCE` above an error message.
-    counts = {section.fields[0]: int(section.fields[1]) for section in parts.get("read", ())}
-    served = {_served_resource(line) for line in parts.text("served").splitlines()}
-    errors = {section.fields[0]: _end_of_output(section) for section in parts.get("unread", ())}
     # These resources cannot be read on a temporary server, but they are not damaged.
-    skipped = {name: "their API is not served" for name in expected if name not in served}
-    skipped |= {name: "their conversion webhook is needed" for name, error in errors.items() if _WEBHOOK in error}
+    skipped = {name: "their API is not served" for name in expected if name not in reads.served_resources}
+    skipped |= {name: "their conversion webhook is needed" for name, error in reads.errors.items() if _WEBHOOK in error}
 
-    problems = [f"{name} could not be read: {error}" for name, error in errors.items() if name not in skipped]
-    problems += _missing_objects(counts, kinds)
-    accounted_for = {*counts, *skipped, *errors}
+    problems = [f"{name} could not be read: {error}" for name, error in reads.errors.items() if name not in skipped]
+    problems += _missing_objects(reads.counts, kinds)
+    accounted_for = {*reads.counts, *skipped, *reads.errors}
     problems += [f"{name}: not read" for name in expected if name not in accounted_for]
-    if not problems and not any(counts.values()):
+    if not problems and not any(reads.counts.values()):
         problems.append("the API server read no objects: the snapshot has none, or its --etcd-prefix is unknown")
 
-    version = _GIT_VERSION.search(parts.text("kubernetes"))
     server = ApiServerShape(
-        version=version[1] if version else "",
-        start_s=_seconds_between(parts, "server-began", "ready"),
-        read_s=_seconds_between(parts, "ready", "listed"),
-        objects=sum(counts.values()),
-        counts=counts,
+        version=reads.version,
+        start_s=reads.start_s,
+        read_s=reads.read_s,
+        objects=sum(reads.counts.values()),
+        counts=reads.counts,
         unread={name: f"{why} ({expected[name]} in the snapshot)" for name, why in skipped.items()},
     )
     return replace(result, wrong=problems, ok=not problems, api_server=server)

@@ -23,7 +23,7 @@ SEND_S = SERVE_S = 1800.0
 
 #: Prints the manifest of the host's API server, even if a run has moved the manifest away.
 MANIFEST = script(__file__, "api_server_manifest.sh")
-#: Tries three times: the cleanup of another plan may remove the empty parent in between.
+#: Creates the working directory. It retries, because another run may remove the empty parent between the two mkdirs.
 _MAKE_DIRECTORY = script(__file__, "make_directory.sh")
 
 
@@ -62,7 +62,7 @@ def resolve_location(
 
 
 def server_input(copy: VerifiedSnapshot) -> list[str]:
-    """Return the `input_lines` for serve_api.sh: the snapshot's `--etcd-prefix`, and the CRDs to wait for."""
+    """Return the `api_server_input` for serve_api.sh: the snapshot's `--etcd-prefix`, and the CRDs to wait for."""
     etcd_prefix = find_root(copy.path, trailer=copy.trailer).rstrip("/") or "/"
     crds = object_keys(copy.path, "apiextensions.k8s.io/customresourcedefinitions/", trailer=copy.trailer)
     return [f"prefix {etcd_prefix}", *(f"definition {crd.name}" for crd in crds)]
@@ -72,18 +72,19 @@ def run_on_temporary_server(
     host: Host,
     copy: VerifiedSnapshot,
     location: ServerLocation,
-    job: str,
+    job_script: str,
     arguments: Sequence[str],
-    input_lines: Sequence[str] | None = None,
+    api_server_input: Sequence[str] | None = None,
 ) -> str:
-    """Start a temporary etcd, run the script `job` against it, and return the output of both, for `sections()`.
+    """Start a temporary etcd, run `job_script` against it, and return the output of both, for `sections()`.
 
-    The script needs the header line `# Runs after: maintenance/backups/drill/with_etcd.sh`.
+    `job_script` must have the header `# Runs after: maintenance/backups/drill/with_etcd.sh`, which prepends the script
+    that starts etcd.
 
-    `input_lines` is None for a script that only uses etcd. For one that also starts an API server, it is the script's
-    standard input, and may be empty. The output of such a script may contain Secrets.
+    If the script also starts an API server, pass the lines of its standard input as `api_server_input`. The server's
+    files are then uploaded too, and the output is kept private, because it may contain Secrets.
     """
-    starts_api_server = input_lines is not None
+    starts_api_server = api_server_input is not None
     files = _api_server_files(host, location) if starts_api_server else {}
     if location.here:
         parent = str(default_directory() / STAGING)
@@ -97,7 +98,7 @@ def run_on_temporary_server(
     etcd_memory_bytes = 4 * copy.snapshot.size_bytes + 512 * _MIB
     api_server_memory_bytes = 2 * copy.snapshot.size_bytes + 1024 * _MIB
     argv = invocation(
-        job,
+        job_script,
         directory=directory,
         programs=":".join(map(str, location.binary_dirs)),
         trailer="yes" if copy.trailer else "no",  # whether the snapshot ends with a checksum
@@ -105,7 +106,7 @@ def run_on_temporary_server(
         server_memory=str(api_server_memory_bytes),
         arguments=arguments,
     )
-    stdin = "".join(f"{line}\n" for line in input_lines or ()).encode()
+    stdin = "".join(f"{line}\n" for line in api_server_input or ()).encode()
     make_directory = invocation(_MAKE_DIRECTORY, parent=parent, directory=directory)
     check_result(host, host.run(make_directory, timeout_s=30.0, sudo=sudo))
     try:
