@@ -39,14 +39,17 @@ def read_status(app: Connection, repository: Repository, via_hosts: Sequence[str
     """Read etcd's status. Use only SSH if the API server does not respond, or if the user has named `via_hosts`."""
     if via_hosts:
         reason = "not using the API server"
-        # `only_via_hosts` sets up an offline session, in which every API request raises this error.
-        error_for_api_requests = ApiError(reason, remedy="omit --via")
-        cluster = topology.only_via_hosts(app, error_for_api_requests, via_hosts)
+        cluster = _go_offline(app, via_hosts, reason)
         return _read_from_hosts(cluster, record=None, reason=reason, say=say)
     try:
         return etcd_status.survey(app)
     except ApiError as err:
         return read_status_offline(app, repository, say, err, command="status")
+
+
+def _go_offline(app: Connection, via_hosts: Sequence[str], reason: str) -> Topology:
+    """Return a topology of `via_hosts`. If `app` has no session yet, it gets one whose requests fail with `reason`."""
+    return topology.only_via_hosts(app, ApiError(reason, remedy="omit --via"), via_hosts)
 
 
 def read_status_offline(
@@ -57,12 +60,12 @@ def read_status_offline(
     command: str,
     via_hosts: Sequence[str] = (),
 ) -> Etcd:
-    """Read etcd's status without the API server. The result may contain no hosts.
+    """Read etcd's status without the API server. Raise `err` if no host is known.
 
     `err` is the error of the API request, and `command` the `etcd` subcommand. `via_hosts` lists the hosts from its
-    `--via`, which are queried too.
+    `--via`, which are queried too. If no host responds, the result has no hosts.
     """
-    newest_record = cache(lambda: _newest_record(app, repository, say))
+    newest_record = cache(lambda: _newest_record(app, repository, say))  # reads the destinations at most once
 
     def recorded_hosts() -> RecordedHosts | None:
         record = newest_record()
@@ -125,33 +128,34 @@ def _has_api_server(host: EtcdHost) -> bool:
 
 
 def _knows_roles(cluster: Topology) -> bool:
-    """Return whether any host is known to be a control plane node.
-
-    `cluster.control_planes` assumes that every --via host is one, so those only count if their Node says so.
-    """
-    assumed = {host.name for host in cluster.via_hosts}
-    confirmed = {host.name for host in cluster.control_planes} - assumed
-    confirmed |= {node.name for node in cluster.nodes if node.control_plane}
-    return bool(confirmed)
+    """Return whether any host is known to be a control plane node, and not just assumed to be one because of --via."""
+    if any(node.control_plane for node in cluster.nodes):
+        return True
+    via_names = {host.name for host in cluster.via_hosts}
+    return any(host.name not in via_names for host in cluster.control_planes)
 
 
 def _query_hosts(cluster: Topology, names: Sequence[str], record: Record | None) -> Etcd:
-    """Query these hosts. One that has joined another cluster counts as unreachable, unless it is a --via host."""
+    """Query these hosts. One that has joined another cluster counts as unreachable."""
     app = cluster.app
     hosts, unreached = etcd_status.read_hosts(app.reader, names, all_may_be_off=True)
-    only_via_hosts = cluster.source == topology.VIA
-    if not only_via_hosts:
+    is_limited_to_via = cluster.source == topology.VIA
+    if not is_limited_to_via:  # also look for hosts that run etcd or an API server under systemd
         hosts, unreached = etcd_status.add_service_hosts(cluster, hosts, unreached)
-    known_cas = _known_cas(app, record)
-    via_hosts = {host.name for host in cluster.via_hosts}
-    # If no host has a known CA, the cluster's CA may have been replaced, so all hosts are kept.
-    if any(host.ca_sha256 in known_cas for host in hosts.values()):
-        for name, host in list(hosts.items()):
-            if name not in via_hosts and host.is_foreign(known_cas):
-                del hosts[name]
-                unreached[name] = f"{name}: it now belongs to a different cluster (its CA has changed)"
+    for name in _hosts_of_other_clusters(cluster, hosts, record):
+        del hosts[name]
+        unreached[name] = f"{name}: it now belongs to a different cluster (its CA has changed)"
     cluster_name = record.cluster if record else ""
     return etcd_status.read_etcd(app.reader, cluster_name, app.clock.wall(), hosts, unreached)
+
+
+def _hosts_of_other_clusters(cluster: Topology, hosts: Mapping[str, EtcdHost], record: Record | None) -> list[str]:
+    """Return the hosts with an unknown CA, except those that the user has chosen with --via."""
+    known_cas = _known_cas(cluster.app, record)
+    if not any(host.ca_sha256 in known_cas for host in hosts.values()):
+        return []  # the cluster's CA may have been replaced
+    via_names = {host.name for host in cluster.via_hosts}
+    return [name for name, host in hosts.items() if name not in via_names and host.is_foreign(known_cas)]
 
 
 def _known_cas(app: Connection, record: Record | None) -> set[str]:
@@ -177,7 +181,8 @@ def ensure_address_known(
     """
     try:
         app.host(node)  # raises if its address cannot be looked up
-    except ApiNotFound:  # control plane hosts and etcd hosts may not be nodes
+    except ApiNotFound:  # control plane hosts and etcd hosts need not be Kubernetes Nodes
+        # This search also registers the address of each host that it finds.
         service_hosts = Topology(app, app.reader.nodes()).services(all_nodes=False).hosts
         if node not in service_hosts:
             raise
@@ -196,13 +201,12 @@ def _add_address_offline(
 ) -> None:
     """Take the node's address from the locally saved hosts, earlier runs or the record; or else raise `api_error`."""
     cluster = topology.only_via_hosts(app, api_error, [node])
+    origin = _record_origin(app, record) if record else _Origin.UNKNOWN
+    trusted_record = None if origin is _Origin.OTHER_CLUSTER else record
     recorded_hosts = None
-    if record:
-        origin = _record_origin(app, record)
-        if origin is _Origin.OTHER_CLUSTER:
-            record = None  # neither its addresses nor its CA apply
-        else:
-            recorded_hosts = replace(hosts_of_record(app, record), certain=origin is _Origin.THIS_CLUSTER)
+    if trusted_record:
+        is_from_this_cluster = origin is _Origin.THIS_CLUSTER
+        recorded_hosts = replace(hosts_of_record(app, trusted_record), certain=is_from_this_cluster)
 
     if match := topology.find_host(app, node, recorded_hosts):
         host, source = match
@@ -214,7 +218,7 @@ def _add_address_offline(
         raise api_error
     say(f"{_describe_api_error(api_error)}: the address of {node} comes from {source}")
     app.machines.add_nodes([host])
-    _refuse_other_cluster(cluster, node, _known_cas(app, record), say)
+    _refuse_other_cluster(cluster, node, _known_cas(app, trusted_record), say)
 
 
 class _Origin(Enum):
@@ -277,13 +281,12 @@ def _node_of_member(member: Peer, address: str, record: Record, known: Mapping[s
     node = known.get(member.name)
     if node and node.internal_ip == address:
         return node
-    # If members are named after nodes, as with kubeadm, a differently named node at this address is another machine
-    # that reuses the IP.
-    members_have_node_names = any(peer.name == record.node for peer in record.members)
+    new_node = Node.at(member.name, address)
+    members_have_node_names = any(peer.name == record.node for peer in record.members)  # as with kubeadm
+    if members_have_node_names:
+        return new_node  # a differently named node at this address is another machine that reuses the IP
     by_address = {host.internal_ip or destination_of(host): host for host in known.values()}
-    if address in by_address and not members_have_node_names:
-        return by_address[address]
-    return Node.at(member.name, address)
+    return by_address.get(address, new_node)
 
 
 def _prefer_known(recorded: Node, known: Node | None) -> Node:

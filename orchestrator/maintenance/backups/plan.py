@@ -1,7 +1,7 @@
 """Plan a backup of etcd: take a snapshot, collect the recovery set, store both, delete old snapshots.
 
 The recovery set has the certificates, keys and manifests to rebuild a control plane node. Both files are "staged" on
-this machine until they are stored. A step's `mark` makes its ID unique if a node has several steps of that kind.
+this machine until they are stored.
 """
 
 from __future__ import annotations
@@ -65,9 +65,9 @@ def _clean_up_failed_runs(build: PlanBuilder, request: BackupRequest) -> Iterato
     if request.superseded:
         yield build.step(request.node, steps.SupersedeBackups.Params(plans=request.superseded), FILE_S)
     for node, failed_plan in request.leftovers_on_hosts:
-        params = TidyHost.Params(plan=failed_plan)
-        step = build.step(node, params, FILE_S, id_suffix=f"/{failed_plan}")
-        yield replace(step, params=params)  # the builder has overwritten `plan` with the name of the new plan
+        step = build.step(node, TidyHost.Params(), FILE_S, id_suffix=f"/{failed_plan}")
+        # The builder sets `plan` to the new plan, but this step removes the files of the failed one.
+        yield replace(step, params=TidyHost.Params(plan=failed_plan))
 
 
 def _backup_steps(build: PlanBuilder, request: BackupRequest) -> Iterator[Step[Any]]:

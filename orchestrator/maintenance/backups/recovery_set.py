@@ -199,7 +199,7 @@ def _restore_tool(etcd: Manifest, paths_in_set: Collection[str]) -> str:
 
 
 def missing_files(text_by_path: Mapping[str, str], paths_in_set: Collection[str]) -> tuple[str, ...]:
-    """Return the paths of required files that the set lacks, or that cannot be parsed."""
+    """Return the paths of required files that the set lacks."""
     manifests = _manifests(text_by_path)
     missing = [f"{MANIFESTS}/{name}.yaml" for name in _COMPONENTS if name not in manifests]
     missing += [
@@ -218,31 +218,36 @@ def _in_certificate_directory(paths: Iterable[str], text_by_path: Mapping[str, s
     return [path.replace(DEFAULT_PKI, layout_of(text_by_path).pki, 1) for path in paths]
 
 
-def referenced_files(text: str, component: str = "kube-apiserver") -> tuple[tuple[str, str], ...]:
+def referenced_files(manifest_text: str, component: str = "kube-apiserver") -> tuple[tuple[str, str], ...]:
     """Return each flag in a component's manifest that refers to a file, and the path of the file on the host."""
-    manifest = Manifest(component, text)
+    manifest = Manifest(component, manifest_text)
     return tuple((flag, manifest.host_path(path) or path) for flag, path in manifest.flags if path.startswith("/"))
 
 
-def encryption_config_path(text: str) -> str:
+def encryption_config_path(manifest_text: str) -> str:
     """Return the host's path of the EncryptionConfiguration in an API server's manifest; "" without one."""
-    return dict(referenced_files(text)).get("encryption-provider-config", "")
+    return dict(referenced_files(manifest_text)).get("encryption-provider-config", "")
 
 
-def kms_socket_script(text: str) -> str:
+def kms_socket_script(manifest_text: str) -> str:
     """Return a script for sed(1) that replaces the sockets of KMS plugins with their paths on the host.
+
+    It edits a copy of the EncryptionConfiguration for an API server that runs outside its container. The host's own
+    file is not downloaded for that, so Python cannot edit it.
 
     If the host's /run/kms is mounted at /kms, `unix:///kms/a.sock` becomes `unix:///run/kms/a.sock`.
     """
     slashes = "//*"  # one or more
-    path_end = r"""\([]/"', }]\|$\)"""  # group 1: what may follow a directory's path in YAML or JSON
-    # Replaced sockets are written as `unix:@` until the end, so that a later line cannot replace them again.
+    # Group 1: what ends a directory's path in YAML or JSON: a slash, quote, comma, space, `]`, `}` or the line's end.
+    path_end = r"""\([]/"', }]\|$\)"""
+    replaced_marker = "unix:@"  # stands for `unix://` until the last line, so that no socket is replaced twice
     lines = []
-    for container_path, host_path in Manifest("kube-apiserver", text).mounts:
+    for container_path, host_path in Manifest("kube-apiserver", manifest_text).mounts:
         pattern = f"unix:{slashes}{_escape_for_sed(container_path)}{path_end}"
-        replacement = f"unix:@{_escape_for_sed(host_path)}\\1"
+        replacement = f"{replaced_marker}{_escape_for_sed(host_path)}\\1"
         lines.append(f"s#{pattern}#{replacement}#g")  # s#unix://*/kms\(…\)#unix:@/run/kms\1#g
-    return "".join(f"{line}\n" for line in [*lines, "s#unix:@#unix://#g"])
+    lines.append(f"s#{replaced_marker}#unix://#g")
+    return "".join(f"{line}\n" for line in lines)
 
 
 def _escape_for_sed(path: str) -> str:
@@ -320,12 +325,16 @@ def file_for_node(path: str, text: str, info: RecoverySetInfo, node: NewMember, 
                 f"{path} of {info.node} sets two node addresses, and the second address of {node.name} is unknown",
                 remedy=f"rebuild only {info.node}, then run `kubeadm join --control-plane` on {node.name}",
             )
-        text = _NODE_NAME_FLAG.sub(lambda m: m["flag"] + _replace_whole(m["value"], info.node, node.name), text)
+        text = _rename_node_in_flags(text, info.node, node.name)
         text = _replace_whole(text, info.address, node.address)
     if path.endswith("/etcd.yaml"):
-        cluster = ",".join(f"{m.name}={m.peer_url}" for m in members)
-        text = _INITIAL_CLUSTER_FLAG.sub(lambda m: m["flag"] + cluster, text)
+        cluster = ",".join(f"{member.name}={member.peer_url}" for member in members)
+        text = _INITIAL_CLUSTER_FLAG.sub(lambda match: match["flag"] + cluster, text)
     return text
+
+
+def _rename_node_in_flags(text: str, old: str, new: str) -> str:
+    return _NODE_NAME_FLAG.sub(lambda match: match["flag"] + _replace_whole(match["value"], old, new), text)
 
 
 def _replace_whole(text: str, old: str, new: str) -> str:

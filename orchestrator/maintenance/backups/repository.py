@@ -223,12 +223,12 @@ def ensure_destination_known(app: Connection, node: str) -> None:
     try:
         app.host(node)
     except ApiError as err:
-        # Connect by the node's saved address instead, or else by its name.
+        # This comes first, because it gives `app` an offline session if it has none, and `known_hosts` needs one.
         offline_topology = topology.only_via_hosts(app, err, [node])
         is_unknown_everywhere = isinstance(err, ApiNotFound) and node not in topology.known_hosts(app)
         if is_unknown_everywhere:
             raise
-        offline_topology.connect()
+        offline_topology.connect()  # by the node's saved address, or else by its name
 
 
 def _copies_of(catalogues: Sequence[Catalogue], record: Record) -> tuple[StoredSnapshot, ...]:
@@ -298,7 +298,8 @@ def _open_local_file(repository: Repository, name: str) -> Iterator[VerifiedSnap
     with contextlib.ExitStack() as stack:
         # Only a file that has to be unpacked needs a directory to write to.
         directory = stack.enter_context(temp_directory()) if foreign_snapshots.is_packed(path) else path.parent
-        yield replace(_verify_file(repository, path, name, directory), location=str(path.absolute()))
+        verified = _verify_file(repository, path, read_record(path), name, directory)
+        yield replace(verified, location=str(path.absolute()))
 
 
 @contextlib.contextmanager
@@ -306,12 +307,12 @@ def _open_stored_file(repository: Repository, url: str, file: str) -> Iterator[V
     with temp_directory() as directory:
         store = repository.store(url)
         store.get(file, directory / file, limit_bytes=foreign_snapshots.LIMIT_BYTES)
-        _fetch_record(store, directory / file)
-        verified = _verify_file(repository, directory / file, f"{file} at {url}", directory)
+        record = _fetch_record(store, directory / file)
+        verified = _verify_file(repository, directory / file, record, f"{file} at {url}", directory)
         yield replace(verified, location=join_url(store.url, file))
 
 
-def _fetch_record(store: Store, snapshot: Path) -> None:
+def _fetch_record(store: Store, snapshot: Path) -> Record | None:
     """Download the record of a downloaded snapshot, if it has one."""
     record_file = snapshot.with_name(record_name(snapshot.name))
     with contextlib.suppress(StoreError):  # files from other tools have no record
@@ -319,23 +320,23 @@ def _fetch_record(store: Store, snapshot: Path) -> None:
     record = read_record(snapshot)
     # A rotated file such as `x.db.1` maps to the same record name as `x.db`, but that record does not describe it.
     is_rotated_file = record is not None and snapshot.name.startswith(f"{record.data.file}.")
-    if is_rotated_file:
-        record_file.unlink()
+    return None if is_rotated_file else record
 
 
-def _verify_file(repository: Repository, path: Path, where: str, directory: Path) -> VerifiedSnapshot:
-    """Decompress a file into `directory` if needed, and read it completely. Compare it with the record next to it."""
-    record = read_record(path)
+def _verify_file(
+    repository: Repository, path: Path, record: Record | None, where: str, directory: Path
+) -> VerifiedSnapshot:
+    """Decompress a file into `directory` if needed, and read it completely. Compare it with its record."""
     plain = foreign_snapshots.unpack(path, directory, repository.identities)
-    trailer = repository.trailer
-    snapshot = examine(plain, trailer=trailer)
+    has_checksum_trailer = repository.trailer
+    snapshot = examine(plain, trailer=has_checksum_trailer)
     # A copy of `member/snap/db` has no trailer, so it cannot have the checksum of a snapshot.
-    if record and trailer and record.sha256 != snapshot.sha256:
+    if record and has_checksum_trailer and record.sha256 != snapshot.sha256:
         raise SnapshotInvalid(
             f"{where} does not match the record of {record.name}",
             remedy=f"use another snapshot; if you replaced it on purpose, delete its record {record_name(path.name)}",
         )
-    return VerifiedSnapshot(plain, where, snapshot, record, trailer=trailer)
+    return VerifiedSnapshot(plain, where, snapshot, record, trailer=has_checksum_trailer)
 
 
 @contextlib.contextmanager
@@ -414,30 +415,30 @@ def _recorded_copies(repository: Repository, name: str) -> FoundCopies | None:
 
 def _verify_copies(repository: Repository, found: FoundCopies) -> VerifiedCopies:
     intact: list[VerifiedSnapshot] = []
-    checked: list[Copy] = []
+    verifications: list[Copy] = []
     failures: list[OrchestratorError] = []
     failed_updates: list[DestinationFailure] = []
-    for copy in found.copies:
+    for stored in found.copies:
         try:
-            with _open_recorded(repository, copy) as verified:
-                recovery_problem = _recovery_problem(repository, copy)
+            with _open_recorded(repository, stored) as verified:
+                recovery_problem = _recovery_problem(repository, stored)
         except DESTINATION_ERRORS as err:
-            checked.append(Copy(copy.url, problem=str(err)))
+            verifications.append(Copy(stored.url, problem=str(err)))
             failures.append(err)
             continue
         intact.append(verified)
-        checked.append(Copy(copy.url, recovery_problem=recovery_problem))
+        verifications.append(Copy(stored.url, recovery_problem=recovery_problem))
         try:
-            repository.rewrite_copy(copy, reverified_at=repository.now())
+            repository.rewrite_copy(stored, reverified_at=repository.now())
         except DESTINATION_ERRORS as err:
-            failed_updates.append(DestinationFailure(copy.url, err))
+            failed_updates.append(DestinationFailure(stored.url, err))
     failures += [failure.error for failure in found.unreadable]
     if not intact:
         for other in failures[1:]:
             failures[0].add_note(str(other))
         raise failures[0]
-    checked += [Copy(url, exists=False) for url in found.urls_without_copy]
-    return VerifiedCopies(intact[0], tuple(checked), tuple(failures), tuple(failed_updates))
+    verifications += [Copy(url, exists=False) for url in found.urls_without_copy]
+    return VerifiedCopies(intact[0], tuple(verifications), tuple(failures), tuple(failed_updates))
 
 
 def _recovery_problem(repository: Repository, copy: StoredSnapshot) -> str | None:
@@ -462,18 +463,23 @@ def _recovery_problem(repository: Repository, copy: StoredSnapshot) -> str | Non
 @contextlib.contextmanager
 def temp_directory() -> Iterator[Path]:
     """Create a directory for decrypted copies next to the snapshots, because /tmp may be small or in memory."""
-    # Directories of killed commands are deleted first: nobody holds their locks.
     parent = default_directory() / STAGING
     parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     with contextlib.ExitStack() as stack:
+        # The parent's lock keeps other commands from deleting the new directory before it has its own lock.
         with _locked(parent):
-            for old in parent.glob(f"{_TEMP_PREFIX}*"):
-                # A running command either holds the lock, or has just deleted its directory.
-                with contextlib.suppress(BlockingIOError, FileNotFoundError), _locked(old, wait=False):
-                    shutil.rmtree(old, ignore_errors=True)
+            _delete_abandoned_directories(parent)
             directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix=_TEMP_PREFIX, dir=parent)))
             stack.enter_context(_locked(directory))
         yield directory
+
+
+def _delete_abandoned_directories(parent: Path) -> None:
+    """Delete the directories of killed commands: nobody holds their locks."""
+    for directory in parent.glob(f"{_TEMP_PREFIX}*"):
+        # A running command either holds the lock, or has just deleted its directory.
+        with contextlib.suppress(BlockingIOError, FileNotFoundError), _locked(directory, wait=False):
+            shutil.rmtree(directory, ignore_errors=True)
 
 
 @contextlib.contextmanager

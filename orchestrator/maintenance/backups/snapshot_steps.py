@@ -125,7 +125,8 @@ class TakeSnapshot(Converge):
     class Facts(StepFacts, frozen=True, kw_only=True):
         path: str  # the file on this machine
         intact: bool
-        recipients: list[str] = []  # the keys for which it still has to be encrypted
+        #: The keys for which it still has to be encrypted.
+        pending_recipients: list[str] = msgspec.field(default_factory=list, name="recipients")
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
@@ -135,28 +136,28 @@ class TakeSnapshot(Converge):
         """Check whether the snapshot is here, is intact, and has a record."""
         path = reader.local_file(step.params.file)
         if path is None and (encrypted := encrypted_snapshot(reader, step.params.file)):
-            return self.Facts(path=str(encrypted), intact=True, recipients=[])  # already encrypted
+            return self.Facts(path=str(encrypted), intact=True)
         # The snapshot of `etcd backup` is encrypted later, when it is stored.
         precedes_change = step.params.reason.startswith("pre-")
         pending_recipients = resolve_recipients(self.tools.backup_recipients) if precedes_change else ()
         intact = path is not None and read_record(path) is not None and self._is_intact(path)
-        return self.Facts(path=str(path or ""), intact=intact, recipients=list(pending_recipients))
+        return self.Facts(path=str(path or ""), intact=intact, pending_recipients=list(pending_recipients))
 
     def _is_intact(self, path: Path) -> bool:
         """Verify the file, unless this process has already done so and the file has not changed since."""
         return self._verified.get(path) == _file_version(path) or is_intact(path)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        if facts.recipients:  # empty once the snapshot is encrypted
-            return Needed(f"save and verify a snapshot, {_encrypted_for(facts.recipients)}")
+        if facts.pending_recipients:
+            return Needed(f"save and verify a snapshot, {_encrypted_for(facts.pending_recipients)}")
         return Done(f"verified: {facts.path}") if facts.intact else Needed("save and verify a snapshot")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         if not facts.intact:
             self._take(writer, step, run)
-        if facts.recipients:
+        if facts.pending_recipients:
             run.guard()
-            _encrypt(writer, step, tuple(facts.recipients))
+            _encrypt(writer, step, tuple(facts.pending_recipients))
 
     def _take(self, writer: ClusterWriter, step: Step[Params], run: StepContext) -> None:
         run.guard()
@@ -248,11 +249,17 @@ def _api_server_host(reader: ClusterReader, etcd_host: EtcdHost, control_planes:
     return etcd_host
 
 
-def _check_keys(snapshot: Snapshot, node: str, api_server_host: EtcdHost, host: HostFacts) -> None:
-    """Check that a snapshot has the keys of the API server. Source: kube-apiserver, `--etcd-prefix`."""
-    manifest = host.manifests.get("kube-apiserver")
-    etcd_prefix = manifest.flag("etcd-prefix") if manifest else api_server_host.etcd_prefix
-    root = f"/{(etcd_prefix or 'registry').strip('/')}/"
+def _etcd_prefix(node_facts: HostFacts, api_server_host: EtcdHost) -> str:
+    """Return the prefix of the API server's keys, such as `/registry/`. Source: kube-apiserver, `--etcd-prefix`."""
+    # The snapshot's node has no such manifest if the API server is a systemd service, or runs on another host.
+    manifest = node_facts.manifests.get("kube-apiserver")
+    configured = manifest.flag("etcd-prefix") if manifest else api_server_host.etcd_prefix
+    return f"/{(configured or 'registry').strip('/')}/"
+
+
+def _check_keys(snapshot: Snapshot, node: str, api_server_host: EtcdHost, node_facts: HostFacts) -> None:
+    """Check that a snapshot has the keys of the API server."""
+    root = _etcd_prefix(node_facts, api_server_host)
     if not any(_overlaps(f"{prefix}/", root) for prefix in snapshot.prefixes):
         raise FactUnreadable(
             f"the snapshot from {node} is not a backup of this cluster: "
@@ -267,14 +274,14 @@ def _overlaps(prefix: str, root: str) -> bool:
     return prefix.startswith(root) or root.startswith(prefix)
 
 
-def _read_cluster_name(reader: ClusterReader, host: HostFacts, *, without_api: bool) -> str:
+def _read_cluster_name(reader: ClusterReader, node_facts: HostFacts, *, without_api: bool) -> str:
     try:
         if without_api:
             reader.ping_api()  # fails fast, whereas the next request would wait for the API
         return cluster_name(reader.kubeadm_configuration())
     except ApiError:  # during a restore the API is down
         # Source: kubeadm writes `clusterName` of its ClusterConfiguration into this manifest, as `--cluster-name`.
-        manager = host.manifests.get("kube-controller-manager")
+        manager = node_facts.manifests.get("kube-controller-manager")
         name = manager.flag("cluster-name") if manager else ""
         return name or DEFAULT_CLUSTER_NAME
 
@@ -288,13 +295,14 @@ def _build_record(
     at: float,
     run: str,
 ) -> Record:
-    host = host_facts(reader, step.node)
-    cluster = _read_cluster_name(reader, host, without_api=step.params.without_api)
+    """Describe a snapshot from `etcd_host`. `api_server_host` is the same host, unless that has no API server."""
+    node_facts = host_facts(reader, step.node)
+    cluster = _read_cluster_name(reader, node_facts, without_api=step.params.without_api)
     membership = (
         read_external_members(reader, step.node) if etcd_host.uses_external_etcd else read_members(reader, (step.node,))
     )
     cluster_id = next((s.cluster for s in membership.statuses), 0)
-    api_server_version = host.api_server_version or api_server_host.api_server_version
+    api_server_version = node_facts.api_server_version or api_server_host.api_server_version
     return Record(
         name=records.snapshot_name(cluster, at, snapshot.revision),
         at=at,
@@ -340,13 +348,13 @@ def _key_hash(reader: ClusterReader, node: str, revision: int) -> KeyHash | None
 def recorded_hosts(
     app: Connection, hosts: Mapping[str, EtcdHost], unreached: Iterable[str] = ()
 ) -> tuple[RecordedHost, ...]:
-    """Return the hosts' addresses for a snapshot's record. With kubeadm, the member list already has them."""
+    """Return the hosts' addresses for a snapshot's record. Empty for stacked etcd, whose member list has them."""
     if any(host.stacked for host in hosts.values()):
         return ()
     known = {}
     for host in saved_hosts(app).values():
         if destination_of(host):  # its provider ID contains an SSH destination, so it needs no address
             known[host.name] = RecordedHost(host.name, address="", provider=host.provider_id)
-    for name, (address, provider_id) in app.machines.locations().items():
+    for name, (address, provider_id) in app.machines.locations().items():  # current locations override saved ones
         known[name] = RecordedHost(name, address, provider_id)
     return tuple(known[name] for name in (*hosts, *unreached) if name in known)

@@ -10,7 +10,7 @@ import io
 import json
 import re
 import shlex
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -77,11 +77,7 @@ class CollectRecoverySet(Converge):
         drop_cached_facts(writer, step.node)
         timeout_s = step.timeout_s or 0.0
         layout = writer.layout(step.node)
-        paths = list(kubelet_files(layout))
-        for component, manifest in host_facts(writer, step.node).manifests.items():
-            for flag, path in referenced_files(manifest.text, component):
-                if not _OUTPUT_FILE_FLAG.search(flag):
-                    paths.append(path)
+        paths = [*kubelet_files(layout), *_files_read_by_static_pods(writer, step.node)]
         remedy = f"check that tar works on {step.node}, or skip the set with --no-recovery-set"
         argv = invocation(_COLLECT, paths=paths)
         result = run_command(writer, step.node, argv, timeout_s=timeout_s, remedy=remedy, private=True)
@@ -97,8 +93,16 @@ class CollectRecoverySet(Converge):
         target = writer.local_path(step.params.file)
         _stage_recovery_set(archive, target, step.params.recipients, problem)
         run.emit("etcd.recovery", file=str(target), size_bytes=target.stat().st_size)
-        for why in warnings:  # the set is kept, but a rebuild from it has limits
+        # The set is kept, but a rebuild from it has limits. The console prints this event as `NODE: WARNING: why`.
+        for why in warnings:
             run.emit("etcd.reserved", level="warning", why=why)
+
+
+def _files_read_by_static_pods(reader: ClusterReader, node: str) -> Iterator[str]:
+    for component, manifest in host_facts(reader, node).manifests.items():
+        for flag, path in referenced_files(manifest.text, component):
+            if not _OUTPUT_FILE_FLAG.search(flag):
+                yield path
 
 
 def _stage_recovery_set(
@@ -145,8 +149,8 @@ class CheckComplete(Converge):
             return Needed(facts.why)
         if not history.has_started:  # a preview: there is no backup to check yet
             return Needed("check that the backup is complete")
-        before = known_problem(step, history)
-        return Done(f"reported before: {before}" if before else "nothing is missing")
+        reported_problem = known_problem(step, history)  # `apply` has deleted its file, but the journal still has it
+        return Done(f"reported before: {reported_problem}" if reported_problem else "nothing is missing")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         if facts.why:
@@ -157,8 +161,8 @@ class CheckComplete(Converge):
 
 def known_problem(step: Step[Any], history: History) -> str:
     """Return what was wrong with the file when `CheckComplete` began; "" if it was complete, or not checked."""
-    before = recorded(history, step.id, CheckComplete.Facts)
-    return before.why if before else ""
+    facts = recorded(history, step.id, CheckComplete.Facts)
+    return facts.why if facts else ""
 
 
 def save_problem(staged: Path, why: str, remedy: str) -> None:
@@ -264,24 +268,30 @@ class StoreSnapshot(Converge):
         if url in step.params.vanished_directories:
             _refuse_if_still_missing(url)
         if destination.file:
-            # A destination that ends in `.db` is one plain file that etcdutl can restore. So it is neither compressed
-            # nor encrypted, and has no recovery set.
-            source = path
-            data = msgspec.structs.replace(record.data, file=destination.file)
-            stored_record = msgspec.structs.replace(record, data=data, pin=step.params.pin)
-            record_stem = (
-                destination.file.removesuffix(records.DATA_SUFFIX) or record.name
-            )  # the file may be just `.db`
+            data = self._put_plain_file(store, step, path, record, destination.file)
         else:
-            source, data = self._pack(step, path, record)
-            recovery_part = _upload_recovery_set(writer, store, step.params.recovery, record.name)
-            stored_record = msgspec.structs.replace(
-                record, data=data, pin=step.params.pin, recovery=recovery_part, recipients=step.params.recipients
-            )
-            record_stem = record.name
-        store.put(source, data.file, data.sha256)
-        store.put_bytes(records.encode(stored_record), record_stem + records.RECORD_SUFFIX)
+            data = self._put_packed(writer, store, step, path, record)
         run.emit("etcd.stored", destination=store.url, file=data.file, size_bytes=data.size_bytes)
+
+    def _put_plain_file(self, store: Store, step: Step[Params], path: Path, record: Record, file: str) -> Part:
+        """Upload a FILE.db that etcdutl can restore: neither compressed nor encrypted, and without a recovery set."""
+        data = msgspec.structs.replace(record.data, file=file)
+        stored_record = msgspec.structs.replace(record, data=data, pin=step.params.pin)
+        record_stem = file.removesuffix(records.DATA_SUFFIX) or record.name  # the file may be just `.db`
+        store.put(path, data.file, data.sha256)
+        store.put_bytes(records.encode(stored_record), record_stem + records.RECORD_SUFFIX)
+        return data
+
+    def _put_packed(self, reader: ClusterReader, store: Store, step: Step[Params], path: Path, record: Record) -> Part:
+        """Upload the recovery set, the packed snapshot and its record."""
+        packed_path, data = self._pack(step, path, record)
+        recovery_part = _upload_recovery_set(reader, store, step.params.recovery, record.name)
+        stored_record = msgspec.structs.replace(
+            record, data=data, pin=step.params.pin, recovery=recovery_part, recipients=step.params.recipients
+        )
+        store.put(packed_path, data.file, data.sha256)
+        store.put_bytes(records.encode(stored_record), record.name + records.RECORD_SUFFIX)
+        return data
 
     def _pack(self, step: Step[Params], path: Path, record: Record) -> tuple[Path, Part]:
         """Compress and encrypt the snapshot, once per process. An earlier process may have left half a file."""
@@ -293,7 +303,8 @@ class StoreSnapshot(Converge):
                 suffix += ".age"
             target = path.with_name(path.name + suffix)
             part = record.data
-            if target != path:
+            needs_packing = level is not None or bool(recipients)
+            if needs_packing:
                 target.unlink(missing_ok=True)
                 part = pack(path, target, level=level, recipients=recipients, sha256=record.sha256)
             file = f"{record.name}{records.DATA_SUFFIX}{suffix}"
@@ -378,7 +389,7 @@ class ApplyRetention(Converge):
             for stored in catalogue.read(store).snapshots:
                 if stored.record.name in expired:
                     run.guard()
-                    for file in stored.files:
+                    for file in stored.files:  # ends with the record
                         store.remove(file)
                     why = expired[stored.record.name]
                     run.emit("etcd.removed", destination=store.url, snapshot=stored.record.name, why=why)

@@ -15,7 +15,7 @@ from orchestrator.errors import ApiForbidden, ApiNotFound
 from orchestrator.kube.versions import Version
 
 _KUBE_SYSTEM = "/apis/apps/v1/namespaces/kube-system"
-#: A release of kubeadm -> its CoreDNS, which is the oldest that later releases deploy.
+#: kubeadm version -> the minimum CoreDNS version from that release on.
 #: Source: kubeadm, `constants.CoreDNSVersion`.
 COREDNS_SINCE = {
     Version(1, 33, 4): Version(1, 12, 0),
@@ -59,7 +59,7 @@ class _AddonImage:
     """The image of an add-on. The defaults are for one that is missing, or cannot be read."""
 
     version: Version | None = None
-    by_kubeadm: bool = False  # kubeadm has set it, and not to a digest
+    by_kubeadm: bool = False  # kubeadm is the image's only field manager, and the image is not pinned by digest
 
     def version_below(self, expected: Version | None) -> Version | None:
         """Return the version if it is older than expected."""
@@ -78,21 +78,35 @@ def outdated_addons(reader: ClusterReader, control_plane: Version) -> OutdatedAd
     if proxy.by_kubeadm and not old_proxy:
         return None  # kubeadm has upgraded the add-ons, so an older CoreDNS was patched or skipped on purpose
     dns = _read_image(reader, "deployments", "coredns")
-    expected = max((coredns for since, coredns in COREDNS_SINCE.items() if since <= control_plane), default=None)
-    old_dns = dns.version_below(expected) if dns.by_kubeadm else None
+    old_dns = dns.version_below(_expected_coredns(control_plane)) if dns.by_kubeadm else None
     if not old_proxy and not old_dns:
         return None
+    return _only_managed_by_kubeadm(reader, OutdatedAddons(old_proxy, old_dns, control_plane))
+
+
+def _expected_coredns(control_plane: Version) -> Version | None:
+    return max((coredns for since, coredns in COREDNS_SINCE.items() if since <= control_plane), default=None)
+
+
+def _only_managed_by_kubeadm(reader: ClusterReader, outdated: OutdatedAddons) -> OutdatedAddons | None:
+    """Leave out the add-ons that kubeadm's configuration disables or pins. Return None if none remains."""
     try:
         configuration = reader.kubeadm_configuration()
     except ApiForbidden:
         configuration = ""
-    if disables(configuration, "proxy"):
-        old_proxy = None
+    managed = OutdatedAddons(
+        kube_proxy=None if disables(configuration, "proxy") else outdated.kube_proxy,
+        coredns=outdated.coredns if _kubeadm_manages_dns(configuration) else None,
+        control_plane=outdated.control_plane,
+    )
+    return managed if managed.versions else None
+
+
+def _kubeadm_manages_dns(configuration: str) -> bool:
+    if not configuration:
+        return False  # a pinned CoreDNS cannot be ruled out
     is_pinned = value_at(load_configuration(configuration), "dns", "imageTag")
-    # Without the configuration, a pinned CoreDNS cannot be ruled out.
-    if not configuration or is_pinned or disables(configuration, "dns"):
-        old_dns = None
-    return OutdatedAddons(old_proxy, old_dns, control_plane) if old_proxy or old_dns else None
+    return not is_pinned and not disables(configuration, "dns")
 
 
 def _read_image(reader: ClusterReader, resource: str, name: str) -> _AddonImage:

@@ -50,19 +50,20 @@ class ControlPlane:
     data_dir: str  # the data directory on the host, with symlinks resolved
     address: str = ""  # where the host is, for a resume while the API server is down
     provider_id: str = ""
-    #: This host's API server is up. So the kubelet has read its pods, and stops static pods itself.
+    #: This host's API server is up. Until a kubelet has listed its pods from the API, it stops no static pod.
+    #: Source: kubelet 1.36, `deletePod`: "skipping delete because sources aren't ready yet".
     api_server_up: bool = False
     components: tuple[str, ...] = ("etcd", *KUBE_COMPONENTS)  # without etcd, `member`, `peer_url` and `data_dir` are ""
-    units: tuple[str, ...] = ()  # as in `HostParams`
+    units: tuple[str, ...] = ()  # `NAME=UNIT` of each component that is a service
     data_dir_symlink: str = ""  # the data directory in etcd.yaml, if it leads to `data_dir` through a symlink
 
 
 class HostParams(StepParams, frozen=True, kw_only=True):
-    """The data directory on the host. Plan builders fill it in."""
+    """The parameters that all steps on a control plane host share."""
 
     LOCK_LOCATION = "both"  # the API server stops, so the run's lock is on a node's disk as well as in the API
 
-    data: str = ""
+    data: str = ""  # etcd's data directory on the host
     target: str = ""  # a new directory for the restored data; "" if it replaces the old data
     units: tuple[str, ...] = ()  # `NAME=UNIT` of each component that is a service
 
@@ -94,8 +95,8 @@ class StaticPodFacts(StepFacts, frozen=True, kw_only=True):
 class ScriptStep(Converge):
     """A step that runs one script on its host."""
 
-    shell: str  # the script
-    undo_hint = "; or undo the run, which puts everything back"  # the end of the hint if the script fails
+    shell: str  # the text of the script
+    undo_hint = "; or undo the run, which puts everything back"  # follows "fix that on NODE, then resume"
 
     def apply(self, writer: ClusterWriter, step: Step[Any], facts: Any, run: StepContext) -> None:
         run.guard()
@@ -117,13 +118,13 @@ class ScriptStep(Converge):
         self,
         writer: ClusterWriter,
         step: Step[Any],
-        shell: str,
+        script_text: str,
         stdin: bytes = b"",
         /,
         **arguments: str | Sequence[str],
     ) -> None:
         """Run any script on the step's host."""
-        argv = invocation(shell, **self.common_arguments(step.params), **arguments)
+        argv = invocation(script_text, **self.common_arguments(step.params), **arguments)
         remedy = f"fix that on {step.node}, then resume{self.undo_hint}"
         run_command(writer, step.node, argv, timeout_s=step.timeout_s or 600.0, remedy=remedy, stdin=stdin)
 
@@ -154,7 +155,7 @@ def needed_unless_running(
 ) -> Needed | Blocked:
     """Return Blocked if one of these static pods runs on the host. Otherwise return `Needed(why)`.
 
-    `stop_step_id` is the step that stops the pod. While that is still to come, a preview shows this one as needed.
+    `stop_step_id` is the step that stops the pod. A preview ignores the block if that step has not run yet.
     """
     running = [name for name in names if name in facts.processes]
     if not running:
@@ -216,10 +217,8 @@ class StopStaticPods(HostStep):
     kill_after_s = 1
 
     class Params(HostParams, frozen=True):
-        """Names of static pods."""
-
-        names: tuple[str, ...]
-        by_kubelet: bool = False  # the kubelet stops them itself, because its API server is up
+        names: tuple[str, ...]  # of the static pods
+        by_kubelet: bool = False  # the kubelet stops them itself, which requires `ControlPlane.api_server_up`
         #: For an undo: they stop only if there is old data to put back.
         only_if_old_data_saved: bool = msgspec.field(default=False, name="back")
 
@@ -245,9 +244,7 @@ class StartStaticPods(HostStep):
     releases_leases = True  # first release this host's leader Leases, so that nobody waits for them to expire
 
     class Params(HostParams, frozen=True):
-        """Names of static pods."""
-
-        names: tuple[str, ...]
+        names: tuple[str, ...]  # of the static pods
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         """Done when every component with a manifest is running."""

@@ -42,11 +42,19 @@ class StaticPodVersions(StepFacts, frozen=True, kw_only=True):
 def static_pod_versions(host: HostFacts, job: JobStatus) -> StaticPodVersions:
     """Return the versions of static pods, by manifest and by process."""
     return StaticPodVersions(
-        manifests={name: str(m.version) for name, m in host.manifests.items() if name in STATIC_PODS},
-        components={name: str(v) for name, v in host.components.items() if name in STATIC_PODS},
+        manifests=_manifest_versions(host),
+        components=_running_versions(host),
         job_state=job.state,
         rc=job.rc,
     )
+
+
+def _manifest_versions(host: HostFacts) -> dict[str, str]:
+    return {name: str(manifest.version) for name, manifest in host.manifests.items() if name in STATIC_PODS}
+
+
+def _running_versions(host: HostFacts) -> dict[str, str]:
+    return {name: str(version) for name, version in host.components.items() if name in STATIC_PODS}
 
 
 def outdated_static_pods(reader: ClusterReader, node: str, *, mirrors_may_lag: bool = False) -> tuple[str, ...]:
@@ -86,17 +94,16 @@ def data_dir_mismatches(
 def describe_static_pods(reader: ClusterReader, node: str) -> str:
     """Describe what is running on a control plane node, for an error."""
     try:
-        no_job = JobStatus("absent")
-        versions = static_pod_versions(host_facts(reader, node), no_job)
+        host = host_facts(reader, node)
     except HostError as err:
         return f"cannot determine what is running on {node}: {err}"
-    manifests = versions.manifests
-    components = versions.components
+    manifest_versions = _manifest_versions(host)
+    running_versions = _running_versions(host)
     pods = []
     for name in STATIC_PODS:
-        if name in manifests or name in components:
-            manifest_version = manifests.get(name, "none")
-            running_version = components.get(name, "not running")
+        if name in manifest_versions or name in running_versions:
+            manifest_version = manifest_versions.get(name, "none")
+            running_version = running_versions.get(name, "not running")
             # An image tag may have a suffix that the process does not report, as in etcd's 3.6.4-0.
             versions_match = manifest_version.startswith(running_version)
             mismatch_note = "" if versions_match else f" (manifest {manifest_version})"
@@ -147,7 +154,8 @@ def _failed_rollback_hints(step: Step[Any], *, control_plane: bool) -> list[str]
 def _retry_hint(step: Step[Any], run: str) -> str:
     """Return how to start the upgrade again with different options."""
     version = str(target_version(step)).removeprefix("v")
-    # In a trial upgrade, the control plane emulates the previous minor version.
+    # In a trial upgrade, the control plane emulates the previous minor version. `emulated` is that version when a
+    # trial starts, "" when it finishes, and None or missing in a plain upgrade.
     emulated_version = getattr(step.params, "emulated", None)
     starts_trial = bool(emulated_version)
     finishes_trial = emulated_version == ""

@@ -73,23 +73,23 @@ def proxied_service(address: str) -> ProxiedService | None:
     return ProxiedService(match["namespace"], match["service"], (match["prefix"] or "").rstrip("/"))
 
 
-def evaluate(check: HealthCheck, listed: WebAnswer, status: WebAnswer) -> CheckResult:
-    """Return the firing alerts that the check's matchers select. The answers are those to `ALERTS` and `STATUS`."""
+def evaluate(check: HealthCheck, alerts_response: WebAnswer, status_response: WebAnswer) -> CheckResult:
+    """Return the firing alerts that the check's matchers select."""
     try:
-        alerts = decoder(list[_Alert]).decode(listed.body)
-        started = decoder(_Status).decode(status.body).uptime
+        alerts = decoder(list[_Alert]).decode(alerts_response.body)
+        started = decoder(_Status).decode(status_response.body).uptime
     except msgspec.DecodeError:
         return CheckResult(check, error=f"{check.alertmanager} does not respond like an Alertmanager")
 
     problems = {}
     subject_by_fingerprint = {}
     for alert in _selected_alerts(check, alerts):
-        # A subject identifies a problem throughout a run. Runs of older releases use the fingerprint for that.
+        # A subject identifies a problem throughout a run. Runs of older releases always use the fingerprint.
         subject = _subject(alert) if check.by_subject else alert.fingerprint
         subject_by_fingerprint[alert.fingerprint] = subject
         problems[subject] = f"{_describe(alert)} is firing"
 
-    uptime_s = status.at - started.timestamp()
+    uptime_s = status_response.at - started.timestamp()
     just_started = uptime_s < REFILL_S
     incomplete = f"Alertmanager started less than {elapsed(REFILL_S)} ago, and may lack alerts" if just_started else ""
 
@@ -120,23 +120,23 @@ def _is_mentioned(alert_name: str, matchers: Sequence[Matcher]) -> bool:
 def _stable_labels(alert: _Alert) -> dict[str, str]:
     """Return the labels without those that only say where the exporter runs."""
     labels = alert.labels
-    changing: set[str] = set()
+    exporter_labels: set[str] = set()
     if any(label in labels for label in _WORKLOAD_LABELS):
-        changing = {"instance", "node"}
+        exporter_labels = {"instance", "node"}  # a workload belongs to no node, so these locate the exporter
     # Source: kube-prometheus, `kubeStateMetrics-serviceMonitor.yaml`: `instance` is the address of the exporter's pod,
     # and rules such as KubeJobFailed keep it.
     if any(_EXPORTER in labels.get(label, "") for label in ("job", "service")):
-        changing.add("instance")
+        exporter_labels.add("instance")
     if _EXPORTER in labels.get("pod", ""):
-        changing.add("pod")
-    return {label: value for label, value in labels.items() if label not in changing}
+        exporter_labels.add("pod")
+    return {label: value for label, value in labels.items() if label not in exporter_labels}
 
 
 def _subject(alert: _Alert) -> str:
     """Return a key that stays the same when the alert's exporter moves."""
     labels = _stable_labels(alert)
     if labels == alert.labels:
-        return alert.fingerprint
+        return alert.fingerprint  # no label locates the exporter, so the fingerprint is already stable
     return ",".join(f"{label}={value!r}" for label, value in sorted(labels.items()))
 
 

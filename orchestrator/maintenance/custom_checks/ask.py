@@ -43,6 +43,7 @@ def validate_and_run(
     """Run the checks that apply to this cluster. Their results carry the checks with their API `path` filled in.
 
     A check that refers to something that does not exist gets an error. It could never pass, or never fail.
+    Only an unknown or ambiguous type also sets `is_misconfigured`, which commands report as a usage error.
     """
     groups = cache(source.api_groups)
     types = cache(source.resource_types)
@@ -72,7 +73,11 @@ class _LikelyTypoError(Exception):
 def _resolve_type(
     check: HealthCheck, served_groups: Callable[[], Iterable[str]], served_types: Callable[[], Sequence[ResourceType]]
 ) -> ResourceType | None:
-    """Return the type of the check's objects; None to skip the check. Raise ValueError if unknown or ambiguous."""
+    """Return the type of the check's objects; None to skip an optional check whose type the cluster lacks.
+
+    Raise ValueError if the type is ambiguous, or if it is unknown and the check is not optional.
+    Raise _LikelyTypoError instead of skipping a user's check, if the cluster has a type with a similar name.
+    """
     kind, _ = objects.kind_and_name(check)
     if not check.optional:
         return objects.find_type(kind, served_types())
@@ -105,7 +110,7 @@ class _ValidatingRunner:
         find_mistake = None if check.source == BUILT_IN else self._find_mistake
         result = _run_check(self._source, self._now, check, find_mistake)
         command_failure = result.problems.get(NO_SUBJECT, "")
-        # As a mere problem, a broken kubectl command would be tolerated as having failed before the run.
+        # Report kubectl's own failure as an error, not as a problem: a run tolerates problems that existed before it.
         if check.command and _KUBECTL_ERROR.search(command_failure):
             return CheckResult(check, error=command_failure)
         return result
@@ -119,11 +124,16 @@ class _ValidatingRunner:
             if why := self._load_schema(resource).why_impossible(field.path, field.value):
                 return why
         passes_without_objects = not manifests and wait_for.DELETE in map(str.lower, check.wait_for)
-        namespace_must_exist = resource.namespaced and check.namespace and not check.optional
-        if passes_without_objects and namespace_must_exist:  # with a misspelled namespace, it would always pass
-            with suppress(OrchestratorError):  # the check itself needs no permission for namespaces
-                if not self._source.manifests("/api/v1/namespaces", name=check.namespace):
-                    return f"there is no namespace `{check.namespace}`; if that is expected, add `optional: true`"
+        if passes_without_objects:  # with a misspelled namespace, it would always pass
+            return self._why_namespace_missing(check, resource)
+        return ""
+
+    def _why_namespace_missing(self, check: HealthCheck, resource: ResourceType) -> str:
+        if check.optional or not resource.namespaced or not check.namespace:
+            return ""
+        with suppress(OrchestratorError):  # the check itself needs no permission for namespaces
+            if not self._source.manifests("/api/v1/namespaces", name=check.namespace):
+                return f"there is no namespace `{check.namespace}`; if that is expected, add `optional: true`"
         return ""
 
     def _load_schema(self, resource: ResourceType) -> KindSchema:
@@ -157,8 +167,8 @@ def _run_check(
             return objects.evaluate(check, manifests, now)
         if check.alertmanager:
             # The alerts come first: if Alertmanager restarts in between, its status says so.
-            listed = _read_alertmanager(source, check, alerts.ALERTS)
-            return alerts.evaluate(check, listed, _read_alertmanager(source, check, alerts.STATUS))
+            alerts_response = _read_alertmanager(source, check, alerts.ALERTS)
+            return alerts.evaluate(check, alerts_response, _read_alertmanager(source, check, alerts.STATUS))
         return _run_command(source, check)
     except OrchestratorError as err:
         return CheckResult(check, error=str(err))

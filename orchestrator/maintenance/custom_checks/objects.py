@@ -49,26 +49,38 @@ def evaluate(check: HealthCheck, manifests: Sequence[Mapping[str, Any]], now: fl
 
 def _evaluate_conditions(check: HealthCheck, manifests: Sequence[Mapping[str, Any]], now: float | None) -> CheckResult:
     kind, _ = kind_and_name(check)
-    if kind == storage.CEPH and (why := _why_ceph_is_stale(check, manifests, now)):
-        return CheckResult(check, error=why)
-    transient: dict[str, str] = {}
     try:
+        if kind == storage.CEPH:
+            return _evaluate_ceph(check, manifests, now)
         if kind == storage.LONGHORN:
-            # A volume that is being attached or detached is reported separately, and does not fail the check.
-            transient = dict(_problems(check, filter(storage.is_in_transition, manifests)))
-        problems = {subject: text for subject, text in _problems(check, manifests) if subject not in transient}
+            return _evaluate_longhorn(check, manifests)
+        return CheckResult(check, dict(_problems(check, manifests)), status_times=_status_times(check, manifests))
     except wait_for.AmbiguousPath as err:
         return CheckResult(check, error=str(err))
 
-    status_times = _status_times(check, manifests)
-    numbers: dict[str, float] = {}
-    if kind == storage.CEPH and problems:
-        # A run tolerates the problems that Ceph had before it began, but only while they do not get worse.
-        numbers, worse = _compare_numbers(check, manifests)
-        problems |= worse
+
+def _evaluate_longhorn(check: HealthCheck, volumes: Sequence[Mapping[str, Any]]) -> CheckResult:
+    """Report a volume that is being attached or detached separately, so that it does not fail the check."""
+    in_transition = [volume for volume in volumes if storage.is_in_transition(volume)]
+    settled = [volume for volume in volumes if not storage.is_in_transition(volume)]
     return CheckResult(
-        check, problems, status_times=status_times, transient_problems=transient, severity_counts=numbers
+        check,
+        transient_problems=dict(_problems(check, in_transition)),
+        problems=dict(_problems(check, settled)),
+        status_times=_status_times(check, volumes),
     )
+
+
+def _evaluate_ceph(check: HealthCheck, ceph_clusters: Sequence[Mapping[str, Any]], now: float | None) -> CheckResult:
+    if why := _why_ceph_is_stale(check, ceph_clusters, now):
+        return CheckResult(check, error=why)
+    problems = dict(_problems(check, ceph_clusters))
+    status_times = _status_times(check, ceph_clusters)
+    if not problems:
+        return CheckResult(check, status_times=status_times)
+    # A run tolerates the problems that Ceph had before it began, but only while they do not get worse.
+    severity_counts, worse = _compare_severity_counts(check, ceph_clusters)
+    return CheckResult(check, problems | worse, status_times=status_times, severity_counts=severity_counts)
 
 
 def _why_ceph_is_stale(check: HealthCheck, ceph_clusters: Iterable[Mapping[str, Any]], now: float | None) -> str:
@@ -89,20 +101,20 @@ def _status_times(check: HealthCheck, manifests: Iterable[Mapping[str, Any]]) ->
     return times
 
 
-def _compare_numbers(
+def _compare_severity_counts(
     check: HealthCheck, ceph_clusters: Iterable[Mapping[str, Any]]
 ) -> tuple[dict[str, float], dict[str, str]]:
-    """Return the numbers in Ceph's warnings, and a problem for each that has grown since the run began."""
+    """Return the counts in Ceph's warnings, and a problem for each that has grown since the run began."""
     before = dict(check.preexisting_counts)
-    numbers = {}
+    severity_counts = {}
     worse = {}
     for ceph in ceph_clusters:
         for name, value, message in storage.ceph_numbers(ceph):
             subject = f"{_namespaced_name(ceph)} {name}"
-            numbers[subject] = value
+            severity_counts[subject] = value
             if subject in before and storage.is_worse(name, before[subject], value):
                 worse[subject] = f"{_namespaced_name(ceph)} is worse than before the run: {message}"
-    return numbers, worse
+    return severity_counts, worse
 
 
 def _problems(check: HealthCheck, manifests: Iterable[Mapping[str, Any]]) -> Iterator[tuple[str, str]]:

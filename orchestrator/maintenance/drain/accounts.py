@@ -105,13 +105,13 @@ class WorkloadAllowance:
     uids_to_evict: frozenset[str]
     wait_limit_s: float
     hard_deadline: float
-    evicted: Collection[str]  # UIDs of the pods that are evicted from any node
+    evicted_uids: Collection[str]  # the pods that are evicted from any node; shared with the caller, which updates it
     ends_at: float  # when the protection ends
     #: UIDs of the ready pods on the node that are not being evicted. The eviction queue updates them.
     ready_on_node: set[str] = field(default_factory=set)
-    #: The other pods of the workload, by UID; None before the namespace was read.
-    others: dict[str, Pod] | None = None
-    ready_others: set[str] = field(default_factory=set)  # UIDs of the other pods that are ready
+    #: The workload's pods that are not in `uids_to_evict`, by UID; None before the namespace was read.
+    staying_pods: dict[str, Pod] | None = None
+    ready_staying_uids: set[str] = field(default_factory=set)
     min_ready: int = 0  # how many pods have to stay ready, on all nodes together
     has_expired: bool = False  # the protection has ended
 
@@ -128,19 +128,19 @@ class WorkloadAllowance:
     @property
     def why(self) -> str:
         """What pods wait for while no eviction is allowed."""
-        if self.others is None:
+        if self.staying_pods is None:
             return WAITING_FOR_POD_LIST
         return waiting_for_new_pod([self.identity.name], "the last one")
 
     @property
     def needs_replacements(self) -> bool:
         """Whether some pods have to wait for replacements."""
-        return self.others is not None and self._ready_elsewhere() < self.min_ready
+        return self.staying_pods is not None and self._ready_elsewhere() < self.min_ready
 
     @property
     def unready(self) -> tuple[Pod, ...]:
-        """The other pods that are not ready."""
-        return tuple(pod for uid, pod in (self.others or {}).items() if uid not in self.ready_others)
+        """The staying pods that are not ready."""
+        return tuple(pod for uid, pod in (self.staying_pods or {}).items() if uid not in self.ready_staying_uids)
 
     @property
     def try_anyway_at(self) -> float | None:
@@ -155,42 +155,48 @@ class WorkloadAllowance:
         """Return whether another pod may be evicted."""
         if self.has_expired:
             return True
-        if self.others is None:
+        if self.staying_pods is None:
             return False
         return len(self.ready_on_node) + self._ready_elsewhere() > self.min_ready
 
     def _ready_elsewhere(self) -> int:
-        return len(self.ready_others.difference(self.evicted))
+        return len(self.ready_staying_uids.difference(self.evicted_uids))
 
     def set_pods(self, pods: Collection[Pod], now: float) -> None:
         """Record all `pods` of the namespace."""
-        self.others = {}
-        self.ready_others = set()
+        self.staying_pods = {}
+        self.ready_staying_uids = set()
         for pod in pods:
             self.pod_changed(pod, now, gone=False)
-        if self.ready_others:
-            self.min_ready = 1  # a ready pod elsewhere already meets this, so all pods may leave the node
-        else:
-            on_node = sum(self.covers(pod) and pod.deleting_since is None and not pod.finished for pod in pods)
-            # A pod that fits on no node will never be ready, so it is not a reason to keep one more.
-            schedulable_others = sum(pod.waiting_reason != "Unschedulable" for pod in self.others.values())
-            self.min_ready = (on_node + schedulable_others) // 2
+        self.min_ready = self._minimum_ready(filter(self.covers, pods), self.staying_pods.values())
+        self._extend_deadline(now)
+
+    def _minimum_ready(self, pods_to_evict: Iterable[Pod], staying_pods: Iterable[Pod]) -> int:
+        """Return how many pods have to stay ready: half of them, unless one is ready elsewhere."""
+        if self.ready_staying_uids:
+            return 1  # that pod already meets this, so all pods may leave the node
+        active_on_node = [pod for pod in pods_to_evict if pod.deleting_since is None and not pod.finished]
+        # A pod that fits on no node will never be ready, so it is not a reason to keep one more.
+        schedulable = [pod for pod in staying_pods if pod.waiting_reason != "Unschedulable"]
+        return (len(active_on_node) + len(schedulable)) // 2
+
+    def _extend_deadline(self, now: float) -> None:
         self.ends_at = min(self.hard_deadline, now + self.wait_limit_s)
 
     def pod_changed(self, pod: Pod, now: float, *, gone: bool) -> None:
         """Record the state of another pod of the workload. Pods of other workloads are ignored."""
-        if self.others is None or pod.uid in self.uids_to_evict or replicated_application(pod) != self.identity:
+        if self.staying_pods is None or pod.uid in self.uids_to_evict or replicated_application(pod) != self.identity:
             return
-        self.others.pop(pod.uid, None)
+        self.staying_pods.pop(pod.uid, None)  # if it is added again below, it moves to the end
         if gone or pod.deleting_since is not None or pod.finished:
-            self.ready_others.discard(pod.uid)
+            self.ready_staying_uids.discard(pod.uid)
             return
-        self.others[pod.uid] = pod
+        self.staying_pods[pod.uid] = pod
         if not pod.ready:
-            self.ready_others.discard(pod.uid)
-        elif pod.uid not in self.ready_others:
-            self.ready_others.add(pod.uid)
-            self.ends_at = min(self.hard_deadline, now + self.wait_limit_s)
+            self.ready_staying_uids.discard(pod.uid)
+        elif pod.uid not in self.ready_staying_uids:
+            self.ready_staying_uids.add(pod.uid)
+            self._extend_deadline(now)  # another replacement has become ready
 
     def begin_wait(self, now: float) -> float:
         """Return when the protection ends. That wait has been running since the drain began."""
@@ -229,7 +235,7 @@ def workload_allowances(
             uids_to_evict=frozenset(pod.uid for pod in on_node),
             wait_limit_s=replacing.wait_limit_s,
             hard_deadline=replacing.hard_deadline,
-            evicted=replacing.evicted,
+            evicted_uids=replacing.evicted,
             ends_at=min(replacing.hard_deadline, now + replacing.wait_limit_s),
         )
         allowances[allowance.key] = allowance
