@@ -11,6 +11,7 @@ import json
 import math
 import re
 from collections.abc import Collection, Iterator
+from functools import partial
 from typing import Any
 
 import yaml
@@ -55,21 +56,24 @@ def read_documents(text: str, *, text_fields: Collection[str] = (), split_append
     `1.10` does not become 1.1. With `split_appended`, a repeated top-level key starts a new document, as in a file
     built with `kubectl get -o yaml >> FILE`.
     """
-    # Try JSON, then YAML. If both fail, report the JSON error only if the text looks like JSON.
-    json_error = None
-    if text.lstrip()[:1] in ("{", "["):
-        try:
-            return list(_json_documents(text))
-        except json.JSONDecodeError as err:
-            json_error = err if _JSON_START.match(text) else None  # YAML has braces, too
-    if json_error and _is_truncated(json_error):
+    read_as_yaml = partial(_yaml_documents, text, text_fields, split_appended=split_appended)
+    if not text.lstrip().startswith(("{", "[")):
+        return read_as_yaml()
+    try:
+        return list(_json_documents(text))
+    except json.JSONDecodeError as err:
+        json_error = err
+
+    # YAML has braces, too. If it fails as well, report the error of the format that the text looks like.
+    looks_like_json = _JSON_START.match(text)
+    if not looks_like_json:
+        return read_as_yaml()
+    if _is_truncated(json_error):  # an unclosed bracket or string is not valid YAML either
         raise json.JSONDecodeError("the JSON is truncated", text, json_error.pos)
     try:
-        return _yaml_documents(text, text_fields, split_appended=split_appended)
+        return read_as_yaml()
     except yaml.YAMLError as err:
-        if json_error:
-            raise json.JSONDecodeError(f"invalid JSON: {json_error.msg}", text, json_error.pos) from err
-        raise
+        raise json.JSONDecodeError(f"invalid JSON: {json_error.msg}", text, json_error.pos) from err
 
 
 def _is_truncated(error: json.JSONDecodeError) -> bool:
@@ -77,6 +81,7 @@ def _is_truncated(error: json.JSONDecodeError) -> bool:
 
 
 def _yaml_documents(text: str, text_fields: Collection[str], *, split_appended: bool) -> list[Any]:
+    # The check parses the text a second time, so skip it where no limit can matter.
     may_have_anchors = "&" in text
     if len(text) > _SHORT_TEXT or may_have_anchors:
         _check_limits(text)
@@ -113,7 +118,7 @@ def _check_limits(text: str) -> None:
 
 
 def _tag_fields_as_strings(node: yaml.Node, fields: Collection[str], seen: set[int]) -> None:
-    """Tag the scalars of these fields as strings: the value itself, or its direct items."""
+    """Find these fields at any depth, and tag their values as strings."""
     if isinstance(node, yaml.ScalarNode) or id(node) in seen:
         return
     seen.add(id(node))
@@ -123,10 +128,15 @@ def _tag_fields_as_strings(node: yaml.Node, fields: Collection[str], seen: set[i
         return
     for key, value in node.value:
         if isinstance(key, yaml.ScalarNode) and key.value in fields:
-            for part in _children_or_scalar(value):
-                if part.tag == _UNTAGGED and part.value not in _NULL_OR_MERGE_KEY:
-                    part.tag = f"{_TAG}str"
+            _tag_as_strings(value)
         _tag_fields_as_strings(value, fields, seen)
+
+
+def _tag_as_strings(value: yaml.Node) -> None:
+    """Tag a scalar, the items of a sequence, or the keys and values of a mapping, such as labels."""
+    for part in _children_or_scalar(value):
+        if part.tag == _UNTAGGED and part.value not in _NULL_OR_MERGE_KEY:
+            part.tag = f"{_TAG}str"
 
 
 def _children_or_scalar(node: yaml.Node) -> list[yaml.Node]:

@@ -32,7 +32,8 @@ def write_objects(
     """Write the objects, including Secrets, and return how many have a file.
 
     `resources` maps apiVersion and kind to a name such as `deployments`. With `raw`, all objects are written with all
-    fields. The index records the `namespace` that the objects came from, and `why_incomplete`: why some are missing, or "".
+    fields. The index records the `namespace` that the objects came from, and `why_incomplete`: why some are missing,
+    or "".
     """
     kinds = {}
     # Leave out what a controller or the API server recreates.

@@ -1,5 +1,6 @@
 """Store the progress of a fleet rollout in each of its clusters, as a `RolloutMark`.
 
+Marks are kept, like holds, in the cluster's `Records`: JSON texts in the annotations of a Lease in kube-system.
 `status` reads these marks, and so do other machines that run the same rollout.
 """
 
@@ -21,16 +22,15 @@ class RolloutMark(msgspec.Struct, frozen=True, kw_only=True):
     """A rollout in one cluster. It contains no values of variables. Never rename a field."""
 
     key: str  # the rollout's ID, computed from the paths of its playbook and fleet file, `--var` and `--rollout`
-    portable_key: str = msgspec.field(
-        name="request"
-    )  # a second ID that does not depend on where these files are, so that other machines can match it
+    #: A second ID that does not depend on where these files are, so that other machines can match it.
+    portable_key: str = msgspec.field(name="request")
     cluster_uid: str = msgspec.field(name="identity")  # the cluster's ID: the UID of its kube-system namespace
     at: float  # when the mark was written
     rollout_state: str  # the state of the rollout as a whole
     state: str  # the `RunState` in this cluster, such as `pending`, `running` or `paused`
     why: str  # the reason for `state`
     approved_by: str
-    packed_record: bytes = msgspec.field(name="record")  # the rollout's whole record of this cluster, compressed
+    packed_record: bytes = msgspec.field(name="record")  # all that the rollout stores about this cluster, compressed
 
 
 def marks_in(records: Records) -> list[RolloutMark]:
@@ -45,8 +45,9 @@ def marks_in(records: Records) -> list[RolloutMark]:
 
 def is_open(mark: RolloutMark, records: Records) -> bool:
     """Return whether the rollout may still change a cluster."""
-    hold = decision_for(records, mark.key)
-    return mark.rollout_state != "finished" and not (hold and hold.state is HoldState.ABANDONED)
+    decision = decision_for(records, mark.key)  # `abandon` stores its decision next to the marks
+    is_abandoned = decision is not None and decision.state is HoldState.ABANDONED
+    return mark.rollout_state != "finished" and not is_abandoned
 
 
 def with_mark(mark: RolloutMark, records: Records) -> Records:

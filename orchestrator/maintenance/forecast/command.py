@@ -68,10 +68,10 @@ def precheck_node_loss(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
 
 
 def _needs_warning(workload: ApplicationForecast) -> bool:
-    # Running with fewer replicas counts as harmless, but users still notice it.
-    is_noticeable = (
-        not workload.worst_impact.has_mild_verdict or workload.worst_impact.is_degraded or workload.has_side_effects
-    )
+    impact = workload.worst_impact
+    is_serious = not impact.has_mild_verdict
+    # Degraded is a mild verdict, and side effects are not part of the verdict, but users notice both.
+    is_noticeable = is_serious or impact.is_degraded or workload.has_side_effects
     is_reported_as_error = workload.blocks_command or not workload.is_evictable
     return is_noticeable and not is_reported_as_error
 

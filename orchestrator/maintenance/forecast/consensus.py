@@ -1,4 +1,7 @@
-"""Merge the results of several simulations, and report as unknown what they disagree on. Pure."""
+"""Merge the results of several simulations, and report as unknown what they disagree on. Pure.
+
+The simulations vary the eviction order and the scheduler's choices.
+"""
 
 from __future__ import annotations
 
@@ -24,13 +27,14 @@ def merge_simulations(simulations: Sequence[Mapping[ApplicationKey, _Outcome]]) 
     def blocks_a_varying_workload(simulation: Mapping[ApplicationKey, _Outcome]) -> bool:
         return any(_blocks_command(simulation[workload]) for workload in varying)
 
-    # If each simulation blocks some workload, the real drain will too, even though nobody knows which.
-    lacks_room = all(blocks_a_varying_workload(simulation) for simulation in simulations)
+    # If two workloads compete for one free slot, each simulation blocks one of them. So will the real drain, even
+    # though nobody knows which.
+    some_workload_always_blocks = all(blocks_a_varying_workload(simulation) for simulation in simulations)
     merged = {}
     for workload, outcomes in by_workload.items():
         always_blocks = all(_blocks_command(outcome) for outcome in outcomes)
         if workload in varying and not always_blocks:
-            merged[workload] = _unknown_outcome(outcomes, lacks_room=lacks_room)
+            merged[workload] = _unknown_outcome(outcomes, some_workload_always_blocks=some_workload_always_blocks)
         else:
             merged[workload] = _worst_outcome(outcomes)
     return merged
@@ -41,14 +45,12 @@ def _worst_outcome(outcomes: Sequence[_Outcome]) -> _Outcome:
     return next(outcome for outcome in outcomes if worst_impact in outcome)
 
 
-def _unknown_outcome(outcomes: Sequence[_Outcome], *, lacks_room: bool) -> _Outcome:
-    """Return the worst outcome with the verdict "unknown". It blocks the command only if the cluster lacks room."""
+def _unknown_outcome(outcomes: Sequence[_Outcome], *, some_workload_always_blocks: bool) -> _Outcome:
+    """Return the worst outcome with the verdict "unknown". It blocks the command only if every simulation does."""
     impacts = _worst_outcome(outcomes)
     worst_impact = worst(impacts)
-    to_accept = worst_impact.verdict_to_accept if lacks_room else None
-    may_stay_pending = any(_has_pending_pod(outcome) for outcome in outcomes)
-    why_uncertain = _MAY_NOT_FIT if may_stay_pending else _MAY_MOVE_TWICE
-    why = _NO_ROOM_FOR_ALL if to_accept else why_uncertain
+    blocking_verdict = worst_impact.verdict_to_accept if some_workload_always_blocks else None
+    why = _NO_ROOM_FOR_ALL if blocking_verdict else _why_outcomes_differ(outcomes)
     return [
         replace(
             impact,
@@ -56,10 +58,15 @@ def _unknown_outcome(outcomes: Sequence[_Outcome], *, lacks_room: bool) -> _Outc
             why=why,
             remedy=worst_impact.remedy,
             gap_s=None,
-            verdict_to_accept=to_accept,
+            verdict_to_accept=blocking_verdict,
         )
         for impact in impacts
     ]
+
+
+def _why_outcomes_differ(outcomes: Sequence[_Outcome]) -> str:
+    may_stay_pending = any(_has_pending_pod(outcome) for outcome in outcomes)
+    return _MAY_NOT_FIT if may_stay_pending else _MAY_MOVE_TWICE
 
 
 def _outcomes_differ(outcomes: Sequence[_Outcome]) -> bool:

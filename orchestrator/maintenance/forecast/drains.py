@@ -13,7 +13,7 @@ from typing import NamedTuple
 from orchestrator import suggest
 from orchestrator.kube.indexes import grouped, on_nodes
 from orchestrator.kube.model import PersistentVolume, Pod
-from orchestrator.kube.selectors import parse_selector
+from orchestrator.kube.selectors import Selector, parse_selector
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.maintenance.drain_rules.classification import runs_job
 from orchestrator.maintenance.drain_rules.filters import PodAction, PodVerdict, classify_pod
@@ -71,16 +71,13 @@ def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParam
     outcomes = [_impacts_by_workload(impact_rules, simulation, leaving.kubectl_verdicts) for simulation in simulations]
     by_workload: _ImpactsByWorkload = defaultdict(list, merge_simulations(outcomes))
 
-    # Add what the simulations do not cover.
-    for pod in pods:
-        if pod.key not in leaving.removals:
-            by_workload[workload_key_of(pod)].append(_staying_impact(pod))
-    for pod in _stuck_terminating(lookup, set(nodes), flags):
-        if selector.holds(pod.labels):
-            by_workload[workload_key_of(pod)].append(_stuck_impact(pod, facts.now))
+    staying = [pod for pod in pods if pod.key not in leaving.removals]
+    for pod, impact in _unsimulated_impacts(lookup, nodes, staying, selector, flags):
+        by_workload[workload_key_of(pod)].append(impact)
     # A simulated replacement node copies the old node's labels, so a local PV could match both and seem to survive.
-    without_new_nodes = Lookup(facts) if any(stage.replaced for stage in stages) else lookup
-    _add_lost_volumes(without_new_nodes, removed_nodes, by_workload)
+    has_new_nodes = any(stage.replaced for stage in stages)
+    original_lookup = Lookup(facts) if has_new_nodes else lookup
+    _add_lost_volumes(original_lookup, removed_nodes, by_workload)
 
     applications = (_workload_forecast(key, impacts, flags.accepted_risks) for key, impacts in by_workload.items())
     result = NodeForecast.of(nodes, applications, notes=[*unread_notes(facts), *_unmatched_interrupts(facts, flags)])
@@ -113,6 +110,17 @@ def _unmatched_interrupts(facts: ClusterFacts, flags: DrainParams) -> list[str]:
     """Point out values of `--interrupt` that are probably misspelled."""
     known = grouped(facts.pods, workload_name) if flags.interrupt else {}
     return [f"--interrupt {name} matches no workload" for name in flags.interrupt if name not in known]
+
+
+def _unsimulated_impacts(
+    lookup: Lookup, nodes: Iterable[str], staying: Iterable[Pod], selector: Selector, flags: DrainParams
+) -> Iterator[tuple[Pod, PodImpact]]:
+    """Yield the impacts on the pods that the drains do not evict: they stay, or are stuck terminating."""
+    for pod in staying:
+        yield pod, _staying_impact(pod)
+    for pod in _stuck_terminating(lookup, set(nodes), flags):
+        if selector.holds(pod.labels):
+            yield pod, _stuck_impact(pod, lookup.facts.now)
 
 
 def _staying_impact(pod: Pod) -> PodImpact:
@@ -177,7 +185,9 @@ def _removal_of_reschedulable_pod(pod: Pod, flags: DrainParams, rules: MoveRules
     if may_move and mode is MoveFirst.ALWAYS:
         return Removal.MUST_MOVE_FIRST
     uses_eviction_requests = flags.eviction_requests and not flags.disable_eviction
-    if pod.responders and uses_eviction_requests and not pod.move:
+    has_eviction_responders = bool(pod.responders)
+    move_has_begun = pod.move is not None
+    if uses_eviction_requests and has_eviction_responders and not move_has_begun:
         return Removal.EVICTION_REQUESTED
     return Removal.MAY_MOVE_FIRST if may_move else Removal.EVICTED
 
@@ -195,13 +205,13 @@ def _impacts_by_workload(
     return by_workload
 
 
-def _with_refusals(impact: PodImpact, verdict: PodVerdict) -> PodImpact:
+def _with_refusals(impact: PodImpact, kubectl_verdict: PodVerdict) -> PodImpact:
     """Add why the drain refuses the pod by kubectl's rules. `--accept` does not override these."""
-    if verdict.outcome is not PodAction.REFUSE:
+    if kubectl_verdict.outcome is not PodAction.REFUSE:
         return impact
-    impact = replace(impact, refusals=verdict.reasons)
-    # A reason that comes with a remedy has to be fixed, so there is no verdict to accept.
-    must_be_fixed = [reason for reason in verdict.reasons if reason.remedy]
+    impact = replace(impact, refusals=kubectl_verdict.reasons)
+    # Most reasons have a flag that overrides them. Those with a remedy block the drain until the user fixes them.
+    must_be_fixed = [reason for reason in kubectl_verdict.reasons if reason.remedy]
     if must_be_fixed:
         blocker = must_be_fixed[0]
         return replace(impact, verdict=Verdict.BLOCKED, why=blocker.text, remedy=blocker.remedy, verdict_to_accept=None)

@@ -42,7 +42,7 @@ class ClusterFacts:
     now: float = 0.0
     policies: tuple[PolicySelector, ...] = ()
     policy_engines: tuple[str, ...] = ()  # other software that identifies pods by label, such as Istio or Cilium
-    #: Refused dry runs of the label change that makes a pod's replacement start before its eviction.
+    #: Workloads whose pods cannot be relabeled (by a dry run), so that their replacements cannot start first.
     refused_moves: Mapping[ApplicationKey, Refusal] = field(default_factory=dict)
     #: Refused dry runs of creating a new pod.
     refused_pods: Mapping[ApplicationKey, Refusal] = field(default_factory=dict)
@@ -116,35 +116,39 @@ class PodImpact:
     is_expected: bool = False  # the workload is designed for this, so a summary can leave it out
 
     # What stops the command:
-    #: The command refuses to start unless the user accepts this verdict, or the workload. It equals `verdict`, except
-    #: that it keeps the worst case when simulations disagree and `verdict` becomes UNKNOWN.
+    #: None unless the impact blocks the command. Then the user must accept this verdict, or the workload. If
+    #: simulations disagree, `verdict` becomes UNKNOWN, while this keeps the worst case.
     verdict_to_accept: Verdict | None = None
     refusals: tuple[Reason, ...] = ()  # why a drain refuses the pod by kubectl's rules
 
     # Availability:
     gap_s: float | None = None  # about how long the pod is missing; 0 if not at all, None if not known
     eviction_rounds: int = 0  # how many rounds of evictions its PDB requires on this node; 0 without a PDB
-    others_serve: bool = False  # while it waits for a node, its workload has Ready pods elsewhere
-    drops_requests: bool = False  # it cannot leave its Services before its eviction
+    others_serve: bool = False  # while the new pod waits for a node, the workload has Ready pods elsewhere
+    drops_requests: bool = False  # the old pod cannot leave its Services before its eviction
 
     # Scheduling of its new pod:
-    pending: bool = False  # it cannot be scheduled, at least for a while
-    excluded_from_all_nodes: bool = False  # cordons, taints and node selectors alone keep it off all nodes
-    insufficient_resources: tuple[
-        str, ...
-    ] = ()  # why otherwise suitable nodes have no room, such as `insufficient cpu`
+    pending: bool = False  # the new pod cannot be scheduled, at least for a while
+    excluded_from_all_nodes: bool = False  # cordons, taints and node selectors alone keep the new pod off all nodes
+    #: Why otherwise suitable nodes have no room, such as `insufficient cpu`.
+    insufficient_resources: tuple[str, ...] = ()
 
     # How its new pod differs:
-    leaves_host_path_data: bool = False  # it starts without the data in the old pod's hostPath volume
+    leaves_host_path_data: bool = False  # the new pod starts without the data in the old pod's hostPath volume
     data_paths: tuple[str, ...] = ()  # the mount paths of emptyDir volumes that seem to hold data
     scratch_paths: tuple[str, ...] = ()  # the mount paths of the other emptyDir volumes
-    changes_revision: bool = False  # it has a newer template
-    manual_step: str = ""  # what a person has to do before it works
+    changes_revision: bool = False  # the new pod has a newer template
+    manual_step: str = ""  # what a person has to do before the new pod works
 
     # Only in the forecast of a node loss:
     deleted_after_s: float | None = None  # when Kubernetes deletes the pod; None if it never does
     hangs: bool = False  # no new pod runs until the node is back or `node lost` fences it
     returns_with_node: bool = False  # the pod, or its new pod, runs on the node once that is back
+
+    @property
+    def needs_acceptance(self) -> bool:
+        """Whether the impact blocks the command until the user accepts it."""
+        return self.verdict_to_accept is not None
 
     @property
     def is_degraded(self) -> bool:
@@ -175,10 +179,10 @@ def worst(impacts: Iterable[F]) -> F:
 def _worst_first(impact: PodImpact) -> tuple[int, ...]:
     return (
         0 if impact.verdict_to_accept else 1,  # what stops the command comes first
-        1 if impact.has_mild_verdict else 0,  # then what does harm
+        0 if not impact.has_mild_verdict else 1,  # then what does harm
         impact.verdict.rank,
         0 if impact.pending else 1,  # within a verdict: a pod without a node,
-        1 if impact.gap_s == 0 else 0,  # then one that is missing for a while,
+        0 if impact.gap_s != 0 else 1,  # then one that is missing for a while,
         -impact.eviction_rounds,  # then the slowest eviction
     )
 

@@ -1,7 +1,10 @@
 """Turn the simulations of a forecast into instructions for the drain. Pure.
 
 A `Departure` is what became of one pod in one simulation of the drains.
-A pod "moves first" if its replacement starts before its eviction.
+A pod "moves first" if its replacement starts before its eviction. It `needs_move` if a plain eviction would interrupt
+its workload or be blocked by its PDB. It `tries_move` if a move is allowed, and is needed or forced by the flags.
+
+The drain relabels a pod to start its replacement, or to take it out of its Services while other pods serve.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ from orchestrator.maintenance.forecast.simulations import Departure, Removal
 
 _NO_NODE = Obstacle("no other node can run it")
 _NO_SURGE = Obstacle("no other node has room for an extra pod")
+_NEVER_RELABELED = (Removal.EVICTION_REQUESTED, Removal.RECREATED_ON_SAME_NODE, Removal.INTERRUPTED)
 
 
 def eviction_strategies(
@@ -34,16 +38,50 @@ def eviction_strategies(
     by_node: dict[str, dict[str, EvictionStrategy]] = defaultdict(dict)
     autoscaled = has_autoscaler(lookup.facts)
     for (node, key), departures in departures_by_pod.items():
-        strategy = _strategy(lookup, rules, departures, autoscaled=autoscaled)
-        # The remaining fields are estimated from the first simulation alone.
-        first = departures[0]
-        by_node[node][key] = replace(
-            strategy,
-            is_sole_webhook_backend=strategy.moves_first and _is_last_webhook_backend(lookup, first),
-            goes_down=_goes_down(first, strategy),
-            operator_releases_pdb=_waits_for_pdb_to_open(lookup, first),
-        )
+        by_node[node][key] = _strategy(lookup, rules, departures, autoscaled=autoscaled)
     return dict(by_node)
+
+
+def _strategy(
+    lookup: Lookup, rules: MoveRules, departures: Sequence[Departure], *, autoscaled: bool
+) -> EvictionStrategy:
+    """Return the strategy of one pod, given its departure in each simulation.
+
+    Whether it moves, fits elsewhere and leaves its Services depends on all simulations. The rest comes from the first.
+    """
+    first = departures[0]
+    pod = first.pod
+    mode = rules.mode(pod)
+    moves_first = any(each.tries_move and _can_surge(each, autoscaled=autoscaled) for each in departures)
+    fits_elsewhere = any(_replacement_fits(each, autoscaled=autoscaled) for each in departures)
+    plain_eviction = EvictionStrategy(
+        fits_elsewhere=fits_elsewhere,
+        replacement_rejected=rules.accepts_rejected_replacement(pod),
+        move_required=mode is MoveFirst.ALWAYS,
+        obstacle=None if moves_first else obstacle_to_moving_first(rules, first),
+        exits_immediately=rules.may_drop_requests_on_exit(pod),
+        goes_down=_plain_eviction_causes_outage(first, fits_elsewhere=fits_elsewhere),
+        operator_releases_pdb=_waits_for_pdb_to_open(lookup, first),
+    )
+    if mode is MoveFirst.NEVER or first.removal in _NEVER_RELABELED:
+        return plain_eviction
+
+    services = lookup.services_of(pod)
+    service_labels = _service_labels_to_change(rules, departures, moves_first=moves_first)
+    hands_over_traffic = moves_first or bool(service_labels)  # to its replacement, or to the other backends
+    return replace(
+        plain_eviction,
+        moves_first=moves_first,
+        service_labels=service_labels,
+        goes_down=plain_eviction.goes_down and not hands_over_traffic,
+        is_sole_webhook_backend=moves_first and _is_last_webhook_backend(lookup, first),
+        in_service=bool(services),
+        headless=any(service.headless for service in services),
+        deployment=lookup.deployment(pod),
+        startup_s=lookup.startup_time_s(workload_key_of(pod)),
+        autoscaled=autoscaled,
+        accepts_outage=rules.accepts_outage(pod),
+    )
 
 
 def _is_last_webhook_backend(lookup: Lookup, departure: Departure) -> bool:
@@ -58,18 +96,17 @@ def _waits_for_pdb_to_open(lookup: Lookup, departure: Departure) -> bool:
     return bool(opening_condition(lookup, departure.pod, departure.budget))
 
 
-def _goes_down(departure: Departure, strategy: EvictionStrategy) -> bool:
+def _plain_eviction_causes_outage(departure: Departure, *, fits_elsewhere: bool) -> bool:
     """Return whether the eviction leaves the pod's workload without a Ready pod."""
     is_serving = departure.pod.ready and not departure.pod.completes
     if not is_serving or departure.removal is Removal.EVICTION_REQUESTED:
         return False
-    another_pod_serves = strategy.relabels  # the drain relabels a pod only if a replacement or a sibling takes over
     pdb_keeps_a_pod = departure.budget is not None and departure.budget.needed > 0
-    if another_pod_serves or pdb_keeps_a_pod:
+    if not departure.all_ready_pods_leave or pdb_keeps_a_pod:
         return False
     # Of several pods, one can serve while another is replaced.
-    can_take_turns = departure.ready_leaving_count > 1 and strategy.fits_elsewhere
-    return departure.all_ready_pods_leave and not can_take_turns
+    can_take_turns = departure.ready_leaving_count > 1 and fits_elsewhere
+    return not can_take_turns
 
 
 def obstacle_to_moving_first(rules: MoveRules, departure: Departure) -> Obstacle | None:
@@ -77,48 +114,13 @@ def obstacle_to_moving_first(rules: MoveRules, departure: Departure) -> Obstacle
     mode = rules.mode(departure.pod)
     if departure.removal is Removal.INTERRUPTED:
         return None
-    wants_move = departure.needs_move or mode is MoveFirst.ALWAYS
-    if mode is MoveFirst.NEVER or not wants_move:
+    is_needed_or_forced = departure.needs_move or mode is MoveFirst.ALWAYS
+    if mode is MoveFirst.NEVER or not is_needed_or_forced:
         return None
     if not departure.extra_pod_fits:
-        return _NO_NODE if departure.scheduling_failure else _NO_SURGE
+        fits_after_eviction = departure.scheduling_failure is None
+        return _NO_SURGE if fits_after_eviction else _NO_NODE
     return rules.obstacle(departure.pod)
-
-
-def _strategy(
-    lookup: Lookup, rules: MoveRules, departures: Sequence[Departure], *, autoscaled: bool
-) -> EvictionStrategy:
-    """Return the strategy of one pod, given its departure in each simulation."""
-    first = departures[0]
-    pod = first.pod
-    mode = rules.mode(pod)
-    moves_first = any(each.tries_move and _extra_pod_fits(each, autoscaled=autoscaled) for each in departures)
-    eviction = EvictionStrategy(
-        fits_elsewhere=any(_replacement_fits(each, autoscaled=autoscaled) for each in departures),
-        replacement_rejected=rules.accepts_rejected_replacement(pod),
-        move_required=mode is MoveFirst.ALWAYS,
-        obstacle=None if moves_first else obstacle_to_moving_first(rules, first),
-        exits_immediately=rules.may_drop_requests_on_exit(pod),
-    )
-    # These pods keep their labels, so the drain needs no details about their Services.
-    if mode is MoveFirst.NEVER or first.removal in (
-        Removal.EVICTION_REQUESTED,
-        Removal.RECREATED_ON_SAME_NODE,
-        Removal.INTERRUPTED,
-    ):
-        return eviction
-    services = lookup.services_of(pod)
-    return replace(
-        eviction,
-        moves_first=moves_first,
-        service_labels=_service_labels_to_change(rules, departures, moves_first=moves_first),
-        in_service=bool(services),
-        headless=any(service.headless for service in services),
-        deployment=lookup.deployment(pod),
-        startup_s=lookup.startup_time_s(workload_key_of(pod)),
-        autoscaled=autoscaled,
-        accepts_outage=rules.accepts_outage(pod),
-    )
 
 
 def _replacement_fits(departure: Departure, *, autoscaled: bool) -> bool:
@@ -126,8 +128,8 @@ def _replacement_fits(departure: Departure, *, autoscaled: bool) -> bool:
     return departure.scheduling_failure is None or (autoscaled and _new_node_helps(departure))
 
 
-def _extra_pod_fits(departure: Departure, *, autoscaled: bool) -> bool:
-    """Return whether a node can run the new pod while the old one still runs."""
+def _can_surge(departure: Departure, *, autoscaled: bool) -> bool:
+    """Return whether an existing or autoscaled node can run the new pod while the old one still runs."""
     return departure.extra_pod_fits or (autoscaled and _new_node_helps(departure))
 
 

@@ -1,6 +1,7 @@
 """Give each pod of a simulation its verdict, with a reason and a hint. Pure.
 
 A `Departure` is what became of one pod in one simulation of the drains.
+A pod "moves first" if its replacement starts before its eviction.
 """
 
 from __future__ import annotations
@@ -184,6 +185,22 @@ def _as_delayed(impact: PodImpact, why: str) -> PodImpact:
     return replace(impact, verdict=Verdict.DELAYED, why=why)
 
 
+def _as_downtime(impact: PodImpact, why: str, remedy: str = "", *, others_serve: bool) -> PodImpact:
+    suffix = "; its other pods keep serving" if others_serve else ""
+    return replace(impact, verdict=Verdict.DOWNTIME, why=why + suffix, remedy=remedy, others_serve=others_serve)
+
+
+def _is_among_last_ready(departure: Departure) -> bool:
+    return departure.all_ready_pods_leave and departure.pod.ready
+
+
+def _move_unblocks_pdb(departure: Departure, budget: Budget) -> bool:
+    """If the replacement starts first, even a PDB that needs all pods has one to spare. Return whether that applies."""
+    is_satisfied_by_all_pods = 0 < budget.needed <= budget.expected
+    has_valid_status = not budget.failed
+    return departure.tries_move and is_satisfied_by_all_pods and has_valid_status
+
+
 class ImpactRules:
     """Works out the impact on each pod that has to leave its node in a simulation."""
 
@@ -198,22 +215,23 @@ class ImpactRules:
     def impacts_of(self, identity: ApplicationKey, departures: Sequence[Departure]) -> list[PodImpact]:
         """Return the impact of each departure of a workload."""
         has_manual_step = any(each.pod.manual_step for each in departures)
-        start_s = None if has_manual_step else self._lookup.startup_time_s(identity)
+        startup_time_s = None if has_manual_step else self._lookup.startup_time_s(identity)
         impacts = []
         for departure in departures:
-            impact = self._impact_of_departure(identity, departure, len(departures), start_s)
+            impact = self._impact_of_departure(identity, departure, len(departures), startup_time_s)
             causes_outage = self._causes_outage(departure)
             impacts.append(with_side_effects(self._lookup, impact, departure.pod, causes_outage=causes_outage))
         return impacts
 
     def _impact_of_departure(
-        self, identity: ApplicationKey, departure: Departure, pod_count: int, start_s: float | None
+        self, identity: ApplicationKey, departure: Departure, pod_count: int, startup_time_s: float | None
     ) -> PodImpact:
         pod = departure.pod
         base = _base_impact(departure)
         if not departure.has_left_node:
             return self._impact_if_not_evicted(base, departure)
-        if identity.kind == "Job" or runs_job(pod):
+        runs_to_completion = identity.kind == "Job" or runs_job(pod)  # also true for CI runners and workflows
+        if runs_to_completion:
             job_impact = self._job_impact(base, departure, pod_count)
             if job_impact:
                 return job_impact
@@ -226,27 +244,31 @@ class ImpactRules:
         if why := why_unpredictable(self._lookup, pod, departure.scheduling_failure):
             impact = replace(base, verdict=Verdict.UNKNOWN, why=why)
         else:
-            impact = self._impact_of_replacement(base, departure, start_s)
+            impact = self._impact_of_replacement(base, departure, startup_time_s)
         impact = self._with_admission(impact, pod)
         return self._with_lost_data(impact, departure)
 
-    def _impact_of_replacement(self, impact: PodImpact, departure: Departure, start_s: float | None) -> PodImpact:
+    def _impact_of_replacement(
+        self, impact: PodImpact, departure: Departure, startup_time_s: float | None
+    ) -> PodImpact:
         """Return the impact on a pod whose replacement goes through the scheduler."""
         if departure.scheduling_failure:
             impact = self._impact_if_pending(impact, departure, departure.scheduling_failure)
         else:
-            impact = self._impact_if_schedulable(impact, departure, start_s)
+            impact = self._impact_if_schedulable(impact, departure, startup_time_s)
         if self._causes_outage(departure):
             return self._with_webhooks(impact, departure)
         return self._with_failed_requests(impact, departure)
 
     def _with_failed_requests(self, impact: PodImpact, departure: Departure) -> PodImpact:
         """Add that requests may fail while the workload's other pods keep serving."""
-        keeps_serving = impact.is_degraded or (impact.verdict is Verdict.RESCHEDULED and impact.is_expected)
+        # `is_expected` leaves out the rescheduled pods that serve nothing: those of Jobs, and unready ones.
+        is_routine_reschedule = impact.verdict is Verdict.RESCHEDULED and impact.is_expected
+        keeps_serving = impact.is_degraded or is_routine_reschedule
         if departure.moved_first or not keeps_serving:
             return impact
-        why = self._move_rules.why_requests_fail(
-            departure.pod, moves_first=False, no_other_backend=departure.all_ready_pods_leave
+        why = self._move_rules.why_stays_in_services(
+            departure.pod, moves_first=False, has_other_backend=not departure.all_ready_pods_leave
         )
         if not why:
             return impact
@@ -255,13 +277,14 @@ class ImpactRules:
     def _with_admission(self, impact: PodImpact, pod: Pod) -> PodImpact:
         """Add what the dry run of the new pod has found."""
         refusal = self._move_rules.refusal_of_new_pod(pod)
-        if refusal is None or impact.verdict_to_accept:
+        if refusal is None or impact.needs_acceptance:
             return impact
         message = shorten(refusal.message, MAX_MESSAGE_LENGTH)
         if refusal.by is RefusedBy.KUBERNETES:
             why = f"its new pod would be rejected: {message}"
             remedy = "fix its pod template or its namespace"
             return replace(_as_blocked(impact, why, remedy), gap_s=None)
+        # Unlike built-in admission, a webhook or policy may answer differently when the controller creates the pod.
         return replace(
             impact, verdict=Verdict.UNKNOWN, why=f"a dry run of its new pod was rejected: {message}", gap_s=None
         )
@@ -280,11 +303,11 @@ class ImpactRules:
         )
 
     def _impact_if_moved_first(self, impact: PodImpact, pod: Pod) -> PodImpact:
-        why_labels_stay = self._move_rules.why_requests_fail(pod, moves_first=True, no_other_backend=False)
+        why_in_service = self._move_rules.why_stays_in_services(pod, moves_first=True, has_other_backend=True)
         why = f"no downtime: {_MOVES_FIRST}"
-        if why_labels_stay:
-            why = f"{_MOVES_FIRST}, but {_describe_failed_requests(why_labels_stay)}"
-        return replace(impact, why=why, gap_s=0.0, is_expected=True, drops_requests=bool(why_labels_stay))
+        if why_in_service:
+            why = f"{_MOVES_FIRST}, but {_describe_failed_requests(why_in_service)}"
+        return replace(impact, why=why, gap_s=0.0, is_expected=True, drops_requests=bool(why_in_service))
 
     def _obstacle_suffix(self, departure: Departure) -> str:
         """Return the end of a reason that says why the pod does not move first; "" if nobody expects it to."""
@@ -301,7 +324,7 @@ class ImpactRules:
             limit = short_duration(self._flags.wait_for_jobs_s)
             why = f"the drain waits up to {limit} for the {kind}, which has run for {age}"
             return _as_delayed(impact, why)
-        if kind != "Job":
+        if kind != "Job":  # only the retry rules of Jobs are known
             why = f"it is interrupted after running for {age}, and its {kind} may not restart it"
             return replace(impact, verdict=Verdict.UNKNOWN, why=why, remedy=_LET_FINISH)
         if "workloads" in self._lookup.facts.unread:
@@ -315,17 +338,18 @@ class ImpactRules:
 
     def _causes_outage(self, departure: Departure) -> bool:
         """Return whether the pod's workload has no Ready pod for a while."""
-        is_among_last_ready = departure.all_ready_pods_leave and departure.pod.ready
-        if not is_among_last_ready:
-            return False
+        return _is_among_last_ready(departure) and not self._spares_last_pod(departure)
+
+    def _spares_last_pod(self, departure: Departure) -> bool:
+        """Return whether a move, a PDB or the eviction order keeps a Ready pod running until a new one is Ready."""
         waits_for_new_node = departure.tries_move and self._may_get_new_node(departure.scheduling_failure)
         if departure.moved_first or waits_for_new_node:
-            return False
+            return True
         if departure.budget:
-            return departure.budget.needed == 0
-        return not self._drain_keeps_a_ready_pod(departure)
+            return departure.budget.needed != 0
+        return self._can_evict_in_turns(departure)
 
-    def _drain_keeps_a_ready_pod(self, departure: Departure) -> bool:
+    def _can_evict_in_turns(self, departure: Departure) -> bool:
         """Without a PDB, the drain evicts the last Ready pod after the others are replaced. Return whether it can."""
         is_deleted = self._flags.disable_eviction or departure.removal is Removal.INTERRUPTED
         is_only_pod = departure.ready_leaving_count == 1
@@ -335,7 +359,9 @@ class ImpactRules:
         replacement_finds_node = unfit is None or self._may_get_new_node(unfit)
         return replacement_finds_node and replicated_application(departure.pod) is not None
 
-    def _impact_if_schedulable(self, impact: PodImpact, departure: Departure, start_s: float | None) -> PodImpact:
+    def _impact_if_schedulable(
+        self, impact: PodImpact, departure: Departure, startup_time_s: float | None
+    ) -> PodImpact:
         pod = departure.pod
         if departure.removal is Removal.EVICTION_REQUESTED:
             return _as_delayed(impact, f"the drain waits for its responders: {names(pod.responders)}")
@@ -343,11 +369,11 @@ class ImpactRules:
             return self._impact_if_moved_first(impact, pod)
         if workload_key_of(pod).kind == "Job":
             age = short_duration(self._lookup.facts.now - pod.created)
-            gap_s = None if start_s is None else start_s + _JOB_BACKOFF_S
+            gap_s = None if startup_time_s is None else startup_time_s + _JOB_BACKOFF_S
             return replace(impact, why=f"the Job restarts on another node after running for {age}", gap_s=gap_s)
         if not pod.ready:
             return replace(impact, why="no impact: it is already not Ready", gap_s=0.0)
-        impact = replace(impact, gap_s=start_s, eviction_rounds=departure.rounds)
+        impact = replace(impact, gap_s=startup_time_s, eviction_rounds=departure.rounds)
         if self._causes_outage(departure):
             how = "deleted (--interrupt)" if departure.removal is Removal.INTERRUPTED else "evicted"
             which = (
@@ -356,12 +382,12 @@ class ImpactRules:
             return replace(
                 impact,
                 verdict=Verdict.DOWNTIME,
-                why=f"{which}, so it is down {_describe_gap(start_s)}{self._obstacle_suffix(departure)}",
+                why=f"{which}, so it is down {_describe_gap(startup_time_s)}{self._obstacle_suffix(departure)}",
             )
         rounds = f"; its PDB requires {departure.rounds} rounds" if departure.rounds > 1 else ""
         return replace(
             impact,
-            why=f"one pod fewer {_describe_gap(start_s)}{rounds}{self._obstacle_suffix(departure)}",
+            why=f"one pod fewer {_describe_gap(startup_time_s)}{rounds}{self._obstacle_suffix(departure)}",
             is_expected=True,
         )
 
@@ -369,36 +395,39 @@ class ImpactRules:
         """Return the impact of a Pending replacement: downtime if that is temporary or by design, else "blocked"."""
         pod = departure.pod
         node = departure.node
-        is_last = departure.all_ready_pods_leave and not self._has_peers(pod)
-        others_serve = pod.ready and not is_last
-
-        def downtime(why: str, remedy: str = "") -> PodImpact:
-            suffix = "; its other pods keep serving" if others_serve else ""
-            return replace(impact, verdict=Verdict.DOWNTIME, why=why + suffix, remedy=remedy, others_serve=others_serve)
-
+        is_among_last = departure.all_ready_pods_leave and not self._has_peers(pod)
+        others_serve = pod.ready and not is_among_last
         if why_bound := self._why_bound_to_node(pod, node):
-            return downtime(why_bound)
+            return _as_downtime(impact, why_bound, others_serve=others_serve)
 
         why, remedy = explain_unschedulable(unfit)
         if self._may_get_new_node(unfit):
-            drain_keeps_pod = departure.all_ready_pods_leave and pod.ready and not self._causes_outage(departure)
-            return (
-                _as_delayed(impact, f"the drain waits for the autoscaler to add a node; {why}")
-                if departure.tries_move or drain_keeps_pod
-                else downtime(f"until the autoscaler adds a node, {why}")
-            )
+            return self._impact_with_autoscaler(impact, departure, why, others_serve=others_serve)
 
-        may_wait_for_node = (
-            node == self._only_worker
-            or departure.removal is Removal.INTERRUPTED
-            or (others_serve and _tolerates_missing_pod(unfit))
-        )
+        may_stay_pending = self._pending_is_acceptable(departure, unfit, others_serve=others_serve)
         node_returns = node not in self._removed_nodes
-        if departure.eventually_scheduled or (may_wait_for_node and node_returns):
-            return downtime(f"until {node} is back, {why}", remedy)
+        if departure.eventually_scheduled or (may_stay_pending and node_returns):
+            return _as_downtime(impact, f"until {node} is back, {why}", remedy, others_serve=others_serve)
         if not pod.ready and node_returns:
-            return downtime(f"it is already not Ready, and {why}", remedy)
+            return _as_downtime(impact, f"it is already not Ready, and {why}", remedy, others_serve=others_serve)
         return _as_blocked(impact, why, remedy)
+
+    def _impact_with_autoscaler(
+        self, impact: PodImpact, departure: Departure, why_pending: str, *, others_serve: bool
+    ) -> PodImpact:
+        """Return a delay if the drain keeps an old pod running until the new node is there; otherwise, downtime."""
+        keeps_old_pod = departure.tries_move or (_is_among_last_ready(departure) and self._spares_last_pod(departure))
+        return (
+            _as_delayed(impact, f"the drain waits for the autoscaler to add a node; {why_pending}")
+            if keeps_old_pod
+            else _as_downtime(impact, f"until the autoscaler adds a node, {why_pending}", others_serve=others_serve)
+        )
+
+    def _pending_is_acceptable(self, departure: Departure, unfit: Unfit, *, others_serve: bool) -> bool:
+        """Return whether the new pod may wait for the drained node without blocking the command."""
+        is_unavoidable = departure.node == self._only_worker
+        user_accepts_downtime = departure.removal is Removal.INTERRUPTED
+        return is_unavoidable or user_accepts_downtime or (others_serve and _tolerates_missing_pod(unfit))
 
     def _why_bound_to_node(self, pod: Pod, node: str) -> str:
         lookup = self._lookup
@@ -440,26 +469,27 @@ class ImpactRules:
         """Add the effect of the outage if the workload serves an admission webhook."""
         pod = departure.pod
         lookup = self._lookup
-        webhooks = [each for each in lookup.webhooks.get(workload_key_of(pod), ()) if each.required]
-        if not webhooks:
+        fail_closed = [each for each in lookup.webhooks.get(workload_key_of(pod), ()) if each.required]
+        if not fail_closed:
             return impact
         remedy = "run its pods on several nodes, and give it a PDB"
         # A webhook that has to admit its own backend's new pod is a deadlock.
-        possible = [webhook for webhook in webhooks if _may_intercept(lookup, webhook, pod)]
-        matching = [webhook for webhook in possible if not _needs_unread_labels(lookup, webhook.namespaces)]
-        for webhook in matching:
+        may_match = [webhook for webhook in fail_closed if _may_intercept(lookup, webhook, pod)]
+        known_to_match = [webhook for webhook in may_match if not _needs_unread_labels(lookup, webhook.namespaces)]
+        for webhook in known_to_match:
             if not webhook.conditional:  # the forecast cannot evaluate matchConditions
                 why = f"it is the only backend of webhook {webhook.name}, which has to admit its new pod"
                 return _as_blocked(impact, why, remedy)
-        if possible and not impact.verdict_to_accept:
-            likeliest = matching[0] if matching else possible[0]
+        if may_match and not impact.needs_acceptance:
+            likeliest = known_to_match[0] if known_to_match else may_match[0]
             why = f"it is the only backend of webhook {likeliest.name}, which may have to admit its new pod"
             return replace(impact, verdict=Verdict.UNKNOWN, why=why, remedy=remedy)
-        return replace(impact, why=f"{impact.why}; webhook {webhooks[0].name} rejects new pods during that time")
+        return replace(impact, why=f"{impact.why}; webhook {fail_closed[0].name} rejects new pods during that time")
 
     # ---- pods that cannot leave --------------------------------------------------------------------------------------
 
     def _impact_if_not_evicted(self, impact: PodImpact, departure: Departure) -> PodImpact:
+        """Return the impact on a pod that its PDB keeps, or that `--move-first always` finds no other node for."""
         pod = departure.pod
         budget = departure.budget
         unfit = departure.scheduling_failure
@@ -473,12 +503,13 @@ class ImpactRules:
             return replace(impact, verdict=Verdict.UNKNOWN, why=unknown)
         if self._may_get_new_node(unfit):
             return _as_delayed(impact, f"the drain waits for the autoscaler to add a node; {why}")
-        why = f"{_describe_pdb(budget) if budget else '--move-first always'} blocks the eviction, and {why}"
-        return _as_blocked(impact, why, remedy)
+        blocker = _describe_pdb(budget) if budget else "--move-first always"
+        return _as_blocked(impact, f"{blocker} blocks the eviction, and {why}", remedy)
 
     def _impact_if_blocked_on_purpose(self, impact: PodImpact, pod: Pod, budget: Budget) -> PodImpact | None:
-        """Return the impact on a pod whose PDB blocks on purpose until an operator or a Job is done; else None."""
+        """Return the impact on a pod whose PDB blocks on purpose, for a while or permanently; else None."""
         pdb = _describe_pdb(budget)
+        # Longhorn keeps the PDB of a node's instance manager while the node has the last replica of a volume.
         if serves_volumes(pod) and (volumes := self._lookup.facts.last_replicas.get(pod.node)):
             why = f"{pdb} never allows the eviction: {pod.node} has the last healthy replica of {names(volumes, 3)}"
             remedy = "add a replica on another node, or change Longhorn's setting node-drain-policy"
@@ -504,10 +535,7 @@ class ImpactRules:
         blockage = why_closed(budget)
         covered = self._lookup.selected_pods(budget.selector, budget.namespace)
         missing_pods = _missing_pod_count(self._lookup.workload(pod), len(covered))
-        is_satisfiable = 0 < budget.needed <= budget.expected and not budget.failed
-        # If the replacement starts first, even a PDB that needs all pods has one to spare.
-        extra_pod_helps = departure.tries_move and is_satisfiable
-        may_allow_later = missing_pods > 0 or extra_pod_helps
+        may_allow_later = missing_pods > 0 or _move_unblocks_pdb(departure, budget)
         if blockage and blockage.is_permanent and not may_allow_later:
             why = f"{pdb}: {blockage.why}{self._obstacle_suffix(departure)}"
             is_only_pod = pod.controller is not None and len(covered) == 1

@@ -44,10 +44,14 @@ _BUILT_IN_CONTROLLERS = frozenset({*KNOWN_CONTROLLER_KINDS, ("CronJob", "batch")
 #: Checking this many pods is cheaper than indexing the whole cluster by a label.
 _FEW_PODS = 100
 
-_CLAIM = attrgetter("claim")
-_IS_CORDONED = attrgetter("unschedulable")
-_NAMESPACE_AND_NAME = attrgetter("namespace", "name")
-_IDENTITY = attrgetter("namespace", "kind", "name")
+#: The scope of anti-affinity terms that list or select namespaces. No namespace can have this name.
+_CROSS_NAMESPACE = "*"
+
+# `grouped` finds a cached index by its key function. So key functions are created once: here, or under `@cache`.
+_get_claim = attrgetter("claim")
+_get_is_cordoned = attrgetter("unschedulable")
+_get_namespace_and_name = attrgetter("namespace", "name")
+_get_identity = attrgetter("namespace", "kind", "name")
 
 
 def _is_active(pod: Pod) -> bool:
@@ -72,16 +76,15 @@ def _priority_if_active(pod: Pod) -> int | None:
     return pod.scheduling.priority if _is_active(pod) else None
 
 
-def _anti_affinity_namespace(pod: Pod) -> str | None:
-    """Return the namespace in which the pod's anti-affinity applies; None if it has none, or is not active."""
+def _anti_affinity_scope(pod: Pod) -> str | None:
+    """Return the pod's namespace or `_CROSS_NAMESPACE`; None if it has no anti-affinity, or is not active."""
     terms = pod.scheduling.anti_affinity
     if not terms or not _is_active(pod):
         return None
     lists_namespaces = any(term.namespaces or term.namespace_selector is not None for term in terms)
-    return ANY_NAMESPACE if lists_namespaces else pod.namespace
+    return _CROSS_NAMESPACE if lists_namespaces else pod.namespace
 
 
-# `grouped` keeps an index for each key function, so these two must return the same function for the same label.
 @cache
 def _node_label_getter(key: str) -> Callable[[Node], str | None]:
     return lambda node: node.name if key == NODE_NAME else node.labels.get(key)
@@ -96,8 +99,7 @@ def _pod_label_getter(key: str, *, namespaced: bool) -> Callable[[Pod], tuple[st
     return namespace_and_value
 
 
-def _one_or_none(items: Collection[T]) -> T | None:
-    """Return the object that an index has for a unique key. Of duplicates, the last one wins."""
+def _last_or_none(items: Collection[T]) -> T | None:
     return [*items][-1] if items else None
 
 
@@ -176,16 +178,16 @@ class Lookup:
         pods_by_node = by_node(facts.pods)
         self.node_labels: Lazy[str, dict[str, str]] = Lazy(lambda name: {**nodes[name].labels, NODE_NAME: name})
         self.pods_on: Lazy[str, list[Pod]] = Lazy(lambda node: [*filter(_is_active, pods_by_node.get(node, ()))])
-        self.cordoned = frozenset(node.name for node in having(facts.nodes, _IS_CORDONED))
+        self.cordoned = frozenset(node.name for node in having(facts.nodes, _get_is_cordoned))
 
         # By a unique key:
-        self._volumes_by_pvc = grouped(facts.volumes, _CLAIM)
-        self._workloads = grouped(facts.workloads, _IDENTITY)
-        self._deployments = grouped(facts.deployments, _NAMESPACE_AND_NAME)
+        self._volumes_by_pvc = grouped(facts.volumes, _get_claim)
+        self._workloads = grouped(facts.workloads, _get_identity)
+        self._deployments = grouped(facts.deployments, _get_namespace_and_name)
 
-        # By any function: `self._pods_by[f][value]` has the pods for which `f(pod) == value`.
-        self._nodes_by: Lazy[Any, Mapping[Any, Collection[Node]]] = Lazy(lambda key: grouped(facts.nodes, key))
-        self._pods_by: Lazy[Any, Mapping[Any, Collection[Pod]]] = Lazy(lambda key: grouped(facts.pods, key))
+        # Built on first use. `grouped` only caches for snapshots of a cluster, and `facts` may have plain tuples.
+        self._nodes_by_label: dict[str, Mapping[str, Collection[Node]]] = {}
+        self._pod_indexes: dict[Callable[[Pod], object], Mapping[Any, Collection[Pod]]] = {}
 
         # By the pods that they select:
         self._budgets = _selectors_by_namespace(facts.budgets, lambda budget: budget.selector)
@@ -210,7 +212,9 @@ class Lookup:
         return self._node_candidates[cache_key]
 
     def _nodes_with(self, key: str, value: str) -> Collection[Node]:
-        return self._nodes_by[_node_label_getter(key)].get(value, ())
+        if key not in self._nodes_by_label:
+            self._nodes_by_label[key] = grouped(self.facts.nodes, _node_label_getter(key))
+        return self._nodes_by_label[key].get(value, ())
 
     def node_matches(self, terms: Sequence[Selector] | None, node: str) -> bool:
         """Return whether the node matches one of the terms. None means any node."""
@@ -223,7 +227,7 @@ class Lookup:
 
     def volume(self, namespace: str, claim: str) -> PersistentVolume | None:
         """Return the volume of a PVC, if it is known."""
-        return _one_or_none(self._volumes_by_pvc.get(f"{namespace}/{claim}", ()))
+        return _last_or_none(self._volumes_by_pvc.get(f"{namespace}/{claim}", ()))
 
     def volumes_of(self, pod: Pod) -> list[PersistentVolume]:
         """Return the volumes of the pod's PVCs, as far as they are known."""
@@ -236,6 +240,7 @@ class Lookup:
             volume = self.volume(pod.namespace, storage.name) if storage.kind is StorageKind.CLAIM else None
             if storage.kind is StorageKind.HOST_PATH:
                 paths.append(f"hostPath {storage.name}")
+            # `volume.shared` is ignored on purpose.
             # Source: "Persistent Volumes", "Access Modes": ReadWriteMany does not make a hostPath volume shared.
             elif volume and volume.directory and volume.node_terms is None:
                 paths.append(f"the hostPath volume {volume.name}")
@@ -268,13 +273,20 @@ class Lookup:
     def _in_namespace(self) -> Mapping[str, Collection[Pod]]:
         return by_namespace(self.facts.pods)
 
+    def _pods_where(self, key_of: Callable[[Pod], object], equals: object) -> Collection[Pod]:
+        """Return the pods for which `key_of(pod) == equals`."""
+        if key_of not in self._pod_indexes:
+            self._pod_indexes[key_of] = grouped(self.facts.pods, key_of)
+        return self._pod_indexes[key_of].get(equals, ())
+
     def selected_pods(self, selector: Selector | None, namespace: str = "") -> list[Pod]:
         """Return the pods that a selector selects in a namespace; "" for all."""
         if selector is None:
             return []
 
         def with_label(key: str, value: str) -> Collection[Pod]:
-            return self._pods_by[_pod_label_getter(key, namespaced=bool(namespace))].get((namespace, value), ())
+            namespace_and_value = _pod_label_getter(key, namespaced=bool(namespace))
+            return self._pods_where(namespace_and_value, equals=(namespace, value))
 
         pods = self._in_namespace.get(namespace, ()) if namespace else self.facts.pods
         if len(pods) > _FEW_PODS:
@@ -305,9 +317,9 @@ class Lookup:
         return self._groups[cache_key]
 
     def _anti_affinity_index(self, scope: str) -> BySelector[_SharedTerm]:
-        """Index the terms that apply within one namespace, or, for `ANY_NAMESPACE`, those that may span several."""
+        """Index the terms of the pods whose `_anti_affinity_scope` is `scope`."""
         if scope not in self._anti_affinity_indexes:
-            declaring_pods = self._pods_by[_anti_affinity_namespace].get(scope, ())
+            declaring_pods = self._pods_where(_anti_affinity_scope, equals=scope)
             self._anti_affinity_indexes[scope] = BySelector(
                 (namespace, shared.term.selector, shared)
                 for shared in _distinct_anti_affinity_terms(declaring_pods)
@@ -317,19 +329,25 @@ class Lookup:
 
     def repelling(self, pod: Pod) -> list[PodGroup]:
         """Return the pods that must not share a domain with `pod`, by their rules or its own."""
-        theirs: list[PodGroup] = []
-        for scope in (pod.namespace, ANY_NAMESPACE):
-            candidates = self._anti_affinity_index(scope).selecting(pod)
-            theirs += [each.declared_by for each in candidates if self.term_selects(each.term, each.declaring_pod, pod)]
-        own = (self.pods_matching_terms(term.topology_key, (term,), pod) for term in pod.scheduling.anti_affinity)
-        return [group for group in (*theirs, *own) if group.pods]
+        return [group for group in self._pods_that_avoid(pod) + self._pods_avoided_by(pod) if group.pods]
+
+    def _pods_that_avoid(self, pod: Pod) -> list[PodGroup]:
+        return [
+            shared.declared_by
+            for scope in (pod.namespace, _CROSS_NAMESPACE)
+            for shared in self._anti_affinity_index(scope).selecting(pod)
+            if self.term_selects(shared.term, shared.declaring_pod, pod)
+        ]
+
+    def _pods_avoided_by(self, pod: Pod) -> list[PodGroup]:
+        return [self.pods_matching_terms(term.topology_key, (term,), pod) for term in pod.scheduling.anti_affinity]
 
     def budgets_of(self, pod: Pod) -> list[Budget]:
         """Return the PDBs that cover the pod."""
         return self._budgets[pod.namespace].selecting(pod)
 
     def services_of(self, pod: Pod) -> list[Service]:
-        """Return the Services that select the pod, or did before its move."""
+        """Return the Services that select the pod, or did before a drain changed its labels."""
         return self._services[pod.namespace].matching(pod.namespace, original_labels(pod))
 
     def adopters(self, namespace: str, labels: Mapping[str, str]) -> list[Workload]:
@@ -352,12 +370,12 @@ class Lookup:
 
     def pods_of(self, identity: ApplicationKey) -> Collection[Pod]:
         """Return the pods of a workload."""
-        return self._pods_by[_application_if_active].get(identity, ())
+        return self._pods_where(_application_if_active, equals=identity)
 
     @cached_property
     def webhooks(self) -> Mapping[ApplicationKey, list[Webhook]]:
         """The webhooks for which each workload is the only backend."""
-        services = grouped(self.facts.services, _NAMESPACE_AND_NAME)
+        services = grouped(self.facts.services, _get_namespace_and_name)
         index: dict[ApplicationKey, list[Webhook]] = {}
         for webhook in self.facts.webhooks:
             for service in services.get((webhook.namespace, webhook.service), ()):
@@ -368,11 +386,11 @@ class Lookup:
 
     def workload(self, pod: Pod) -> Workload | None:
         """Return the Deployment, StatefulSet, Job or the like of the pod; None if there is none, or it was not read."""
-        return _one_or_none(self._workloads.get(_IDENTITY(workload_key_of(pod)), ()))
+        return _last_or_none(self._workloads.get(_get_identity(workload_key_of(pod)), ()))
 
     def deployment(self, pod: Pod) -> Deployment | None:
         """Return how the pod's Deployment replaces pods; None if there is none, or it was not read."""
-        return _one_or_none(self._deployments.get((pod.namespace, deployment_of(pod)), ()))
+        return _last_or_none(self._deployments.get((pod.namespace, deployment_of(pod)), ()))
 
     def operator(self, pod: Pod) -> str:
         """Return the object by which an operator manages the pod, as `Kind name`; "" if none does."""
@@ -383,5 +401,5 @@ class Lookup:
     def startup_time_s(self, identity: ApplicationKey) -> float | None:
         """Return how long the quickest pod of a workload took to become ready; None if unknown."""
         times = (pod.ready_since - pod.created for pod in self.pods_of(identity) if pod.ready and pod.ready_since)
-        # The API has whole seconds, and a gap of 0 would mean that no pod is missing.
+        # At least 1 s: timestamps have whole seconds, and callers read 0 as no downtime.
         return min((max(1.0, took) for took in times if 0 <= took <= _LONGEST_START_S), default=None)

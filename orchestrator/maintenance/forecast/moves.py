@@ -18,7 +18,7 @@ from typing import NamedTuple
 from orchestrator.kube.admission import Refusal, RefusedBy
 from orchestrator.kube.model import Deployment, Pod, StorageKind
 from orchestrator.kube.policy_engines import why_unsafe_to_relabel
-from orchestrator.kube.scheduling import HOSTNAME
+from orchestrator.kube.scheduling import HOSTNAME, PodTerm
 from orchestrator.maintenance.drain_rules.eviction_strategy import Obstacle
 from orchestrator.maintenance.drain_rules.moved_pods import (
     DISCONNECTED_VALUE,
@@ -51,6 +51,10 @@ class ServiceLabels(NamedTuple):
 
 def _keep_labels(why: str) -> ServiceLabels:
     return ServiceLabels(to_change={}, why_kept=why)
+
+
+def _has_zone_anti_affinity(pod: Pod) -> bool:
+    return any(term.topology_key != HOSTNAME for term in pod.scheduling.anti_affinity)
 
 
 class MoveRules:
@@ -90,11 +94,14 @@ class MoveRules:
         return self._obstacles[pod.key]
 
     def may_leave_services(self, pod: Pod, labels_to_change: Mapping[str, str], *, moves_first: bool) -> bool:
-        """Return whether a pod may have these labels changed. That starts its replacement, if it has none yet."""
+        """Return whether a pod may have these labels changed.
+
+        Relabeling also detaches the pod from its ReplicaSet. So unless it moves first, its replacement starts now.
+        """
         # The old pod's anti-affinity would keep the new pod out of its zone. If the old pod then exits before its
         # labels are restored, the scheduler does not retry the new pod for 5 minutes.
         # Source: kube-scheduler, `plugins/interpodaffinity`, isSchedulableAfterPodChange.
-        if not moves_first and any(term.topology_key != HOSTNAME for term in pod.scheduling.anti_affinity):
+        if not moves_first and _has_zone_anti_affinity(pod):
             return False
         new_labels = without_hash(pod) | dict.fromkeys(labels_to_change, DISCONNECTED_VALUE)
         return self._first_obstacle(pod, new_labels) is None
@@ -113,15 +120,17 @@ class MoveRules:
             yield Obstacle(
                 f"its Deployment {'could not be read' if unread else 'does not exist'}", access_denied=unread
             )
-        elif not pod.move:
-            yield from map(Obstacle, self._deployment_obstacles(deployment))
-            yield from map(Obstacle, self._node_obstacles(pod))
-            yield from map(Obstacle, self._selector_obstacles(pod))
-            yield from self._admission_obstacles(pod)
-            yield from (Obstacle(why, overridable=True) for why in self._risks(pod, deployment, new_labels))
-            for field, what in _REQUIRED_FACTS.items():
-                if field in self._facts.unread:
-                    yield Obstacle(f"{what} could not be read", overridable=True, access_denied=True)
+            return
+        if pod.move:
+            return  # a move that has begun must finish
+        yield from map(Obstacle, self._deployment_obstacles(deployment))
+        yield from map(Obstacle, self._node_obstacles(pod))
+        yield from map(Obstacle, self._selector_obstacles(pod))
+        yield from self._admission_obstacles(pod)
+        yield from (Obstacle(why, overridable=True) for why in self._risks(pod, deployment, new_labels))
+        for field, what in _REQUIRED_FACTS.items():
+            if field in self._facts.unread:
+                yield Obstacle(f"{what} could not be read", overridable=True, access_denied=True)
 
     def _deployment_obstacles(self, deployment: Deployment) -> Iterator[str]:
         if deployment.strategy != "RollingUpdate":
@@ -188,14 +197,20 @@ class MoveRules:
         for storage in pod.storage:
             if deployment.replicas == 1 and storage.kind in (StorageKind.CLAIM, StorageKind.SHARE):
                 yield f"two pods would write to its volume {storage.name}"
+        for term in pod.scheduling.avoided_pods:
+            if self._may_worsen_spread(pod, term, new_labels):
+                yield f"its spread over {term.topology_key} could get worse"
+
+    def _may_worsen_spread(self, pod: Pod, term: PodTerm, new_labels: Mapping[str, str]) -> bool:
+        """Return whether a move could unbalance a topology spread constraint or a preferred anti-affinity."""
         # The scheduler counts the old pod, and so avoids its zone. Nothing moves the new pod back afterwards. The old
         # pod's own node is cordoned, so a rule about nodes is not affected.
         # Source: https://github.com/kubernetes/kubernetes/issues/122909
-        for term in pod.scheduling.avoided_pods:  # topology spread and preferred anti-affinity
-            if term.topology_key == HOSTNAME or term.selector is None or not term.selector.holds(new_labels):
-                continue
-            if len(self._lookup.pods_matching_terms(term.topology_key, (term,), pod).pods) > 1:
-                yield f"its spread over {term.topology_key} could get worse"
+        counts_old_pod = term.selector is not None and term.selector.holds(new_labels)
+        if term.topology_key == HOSTNAME or not counts_old_pod:
+            return False
+        spread_pods = self._lookup.pods_matching_terms(term.topology_key, (term,), pod).pods
+        return len(spread_pods) > 1  # a single pod cannot be unbalanced
 
     def refusal_of_new_pod(self, pod: Pod) -> Refusal | None:
         """Return why the API server would not admit the pod's replacement, even after the eviction."""
@@ -219,15 +234,15 @@ class MoveRules:
         plain = self._flags.move_first in ("", MoveFirst.NEVER)  # runs of earlier versions have ""
         return not plain and not pod.pre_stop and bool(self._lookup.services_of(pod))
 
-    def why_requests_fail(self, pod: Pod, *, moves_first: bool, no_other_backend: bool) -> str:
+    def why_stays_in_services(self, pod: Pod, *, moves_first: bool, has_other_backend: bool) -> str:
         """Return why the pod is evicted while in its Services, to follow "it has no preStop hook, and"; else ""."""
         if pod.pre_stop or not self._lookup.services_of(pod):
             return ""
         labels = self.service_labels(pod)
-        # Only the pods of Deployments are ever relabeled, so for others this reason would mislead.
+        # Only the pods of Deployments are ever relabeled, so others stay in their Services whatever `why_kept` says.
         if labels.why_kept and deployment_of(pod):
             return labels.why_kept
-        tries_to_leave = not no_other_backend and self.mode(pod) is not MoveFirst.NEVER
+        tries_to_leave = has_other_backend and self.mode(pod) is not MoveFirst.NEVER
         if tries_to_leave and self.may_leave_services(pod, labels.to_change, moves_first=moves_first):
             return ""
         return "cannot leave its Services first"

@@ -93,13 +93,12 @@ def _api_downtime_notes(facts: ClusterFacts, lost: set[str]) -> Iterator[str]:
         yield f"{survivors(etcd_members)} of {len(etcd_members)} etcd members are left: {effect}"
         return
     if etcd_members:  # etcd keeps its quorum, so one API server is enough
-        is_api_at_risk = loses_quorum(control_planes) and survivors(control_planes) == 0
-        note = f"{remaining}: {effect}"
-    else:
+        loses_an_api_server = any(node.name in lost for node in control_planes)
+        is_api_at_risk = loses_an_api_server and survivors(control_planes) == 0
+    else:  # without the labels, assume that etcd runs on the control plane nodes
         is_api_at_risk = loses_quorum(control_planes)
-        note = f"{remaining}. If etcd runs on them, {effect}"
     if is_api_at_risk:
-        yield note
+        yield f"{remaining}: {effect}" if etcd_members else f"{remaining}. If etcd runs on them, {effect}"
 
 
 class _Loss:
@@ -150,7 +149,9 @@ class _Loss:
         if pod.mirror or identity.kind == "DaemonSet":
             what = "static pod" if pod.mirror else "DaemonSet pod"
             return self._impact_until_node_returns(pod, Verdict.STAYS, f"{what}: restarts when the node is back")
-        if self._deleted_after_s(pod) is None or (workload and workload.node):
+        tolerates_loss_forever = self._deleted_after_s(pod) is None
+        template_sets_node_name = bool(workload and workload.node)
+        if tolerates_loss_forever or template_sets_node_name:
             why = "it is bound to the node, and restarts when the node is back"
             return self._impact_until_node_returns(pod, Verdict.DOWNTIME, why)
         if identity.kind == "Pod":

@@ -12,31 +12,44 @@ from orchestrator.text import names
 
 
 def operator_of(lookup: Lookup, pod: Pod, budget: Budget) -> str:
-    """Return the object by which an operator manages the PDB or its pod, as `Kind name`; "" if none does."""
+    """Return the custom resource that owns the PDB or its pod, such as `Cluster pg`; "" if none does."""
     # Source: Longhorn, `controller/instance_manager_controller.go`: only the pod has an owner, not its PDB.
     return f"{budget.owner.kind} {budget.owner.name}" if budget.owner else lookup.operator(pod)
 
 
 def opening_condition(lookup: Lookup, pod: Pod, budget: Budget) -> str:
     """Return the event that lets a closed PDB allow the eviction, to follow "blocks until"; "" if there is none."""
-    identity = workload_key_of(pod)
-    others = [other for other in lookup.pods_of(identity) if other.key != pod.key]
-    if identity.kind == "Job":
+    if workload_key_of(pod).kind == "Job":
         return f"the Job finishes; it has run for {short_duration(lookup.facts.now - pod.created)}"
+    if operator := operator_of(lookup, pod, budget):
+        return f"the operator of {operator} allows the eviction" if _operator_can_release(lookup, pod, budget) else ""
+    successors = _role_successors(lookup, pod, budget)
+    return f"another pod takes over its role: {names(successors, 2)}" if successors else ""
+
+
+def _operator_can_release(lookup: Lookup, pod: Pod, budget: Budget) -> bool:
+    """Return whether the pod's operator can fail over to another instance, or restarts the pod by itself."""
     # Source: CloudNativePG, `docs/src/kubernetes_upgrade.md`: the operator reacts to the cordon by promoting a replica,
     # and a single instance blocks the drain.
     # Source: Rook, `design/ceph/ceph-managed-disruptionbudgets.md`: Rook deletes the OSD PDB once an OSD is down.
-    if operator := operator_of(lookup, pod, budget):
-        has_own_disk = not all(volume.shared for volume in lookup.volumes_of(pod))
-        is_only_instance = budget.expected <= 1 and not others
-        cannot_fail_over = is_only_instance and has_own_disk
-        if cannot_fail_over and not has_trait(pod, Trait.RESTARTED_BY_OPERATOR):
-            return ""
-        return f"the operator of {operator} allows the eviction"
+    has_own_disk = not all(volume.shared for volume in lookup.volumes_of(pod))
+    is_only_instance = budget.expected <= 1 and not _siblings(lookup, pod)
+    return not (is_only_instance and has_own_disk) or has_trait(pod, Trait.RESTARTED_BY_OPERATOR)
+
+
+def _role_successors(lookup: Lookup, pod: Pod, budget: Budget) -> list[str]:
+    """Return the names of the pods that could take over this pod's role."""
     # If the PDB covers this pod but not its siblings, it selects a role label, such as "primary", which can move.
     # Source: Zalando's postgres-operator, `pkg/controller/node.go`: the cordon moves the label `spilo-role`.
-    uncovered_siblings = [p.name for p in others if p.controller == pod.controller and p.ready and not budget.covers(p)]
-    return f"another pod takes over its role: {names(uncovered_siblings, 2)}" if uncovered_siblings else ""
+    return [
+        sibling.name
+        for sibling in _siblings(lookup, pod)
+        if sibling.controller == pod.controller and sibling.ready and not budget.covers(sibling)
+    ]
+
+
+def _siblings(lookup: Lookup, pod: Pod) -> list[Pod]:
+    return [other for other in lookup.pods_of(workload_key_of(pod)) if other.key != pod.key]
 
 
 def opens_on_demand(lookup: Lookup, budget: Budget) -> bool:
@@ -45,19 +58,30 @@ def opens_on_demand(lookup: Lookup, budget: Budget) -> bool:
     This is stricter than `opening_condition`, which only says what a drain would wait for.
     """
     pods = lookup.selected_pods(budget.selector, budget.namespace)
-    is_healthy = not budget.failed and budget.healthy >= max(budget.expected, budget.needed)
-    if not pods or not is_healthy:
+    has_valid_status = not budget.failed
+    # In the PDB's status: currentHealthy has reached both expectedPods and desiredHealthy.
+    is_healthy = budget.healthy >= max(budget.expected, budget.needed)
+    if not (pods and has_valid_status and is_healthy):
         return False
     return all(_cordon_unblocks_pod(lookup, pod, budget, covered_count=len(pods)) for pod in pods)
 
 
 def _cordon_unblocks_pod(lookup: Lookup, pod: Pod, budget: Budget, *, covered_count: int) -> bool:
     # An operator that only manages a StatefulSet or Deployment knows nothing about a PDB that somebody has added.
-    if budget.owner is None and replicated_application(pod) and lookup.operator(pod):
+    is_user_added_pdb = budget.owner is None
+    if is_user_added_pdb and _operator_only_owns_workload(lookup, pod):
         return False
-    identity = workload_key_of(pod)
-    is_only_instance = covered_count == 1 and len(lookup.pods_of(identity)) == 1
-    may_have_own_disk = bool(pod.claims)  # any PVC counts, because some callers do not read PersistentVolumes
-    if is_only_instance and may_have_own_disk and not has_trait(pod, Trait.RESTARTED_BY_OPERATOR):
+    if _may_be_sole_stateful_instance(lookup, pod, covered_count) and not has_trait(pod, Trait.RESTARTED_BY_OPERATOR):
         return False
-    return identity.kind != "Job" and bool(opening_condition(lookup, pod, budget))
+    return workload_key_of(pod).kind != "Job" and bool(opening_condition(lookup, pod, budget))
+
+
+def _operator_only_owns_workload(lookup: Lookup, pod: Pod) -> bool:
+    has_built_in_controller = replicated_application(pod) is not None
+    return has_built_in_controller and bool(lookup.operator(pod))
+
+
+def _may_be_sole_stateful_instance(lookup: Lookup, pod: Pod, covered_count: int) -> bool:
+    """Unlike `_operator_can_release`, count any PVC as the pod's own disk: some callers read no PersistentVolumes."""
+    is_only_instance = covered_count == 1 and len(lookup.pods_of(workload_key_of(pod))) == 1
+    return is_only_instance and bool(pod.claims)

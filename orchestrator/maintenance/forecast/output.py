@@ -55,7 +55,7 @@ def _why(application: ApplicationForecast, *, brief: bool = False) -> str:
         if reason.flag == "--force" and impact.verdict is Verdict.DATA_LOSS:
             continue  # the verdict already says that the pod has no controller
         if reason.text == EMPTY_DIR.text and (application.data_paths or impact.scratch_paths):
-            continue  # the paths are more specific
+            continue  # the paths replace this reason; `brief` omits mere scratch space altogether
         details.append(reason.text)
     if impact.scratch_paths and not brief:
         details.append(f"scratch space in emptyDir: {', '.join(impact.scratch_paths)}")
@@ -75,10 +75,10 @@ def _summary_of_fine(fine: Sequence[ApplicationForecast], width: int | None) -> 
     lines = _wrap(
         f"No downtime or data loss is expected for {count(len(fine), 'other workload')}; -v lists them.",
         indent=2,
-        width=width,
+        is_terminal=bool(width),
     )
     if dropping := [each.name for each in fine if each.drops_requests]:
-        lines += _wrap(f"A few requests may fail for {names(dropping, 2)}.", indent=2, width=width)
+        lines += _wrap(f"A few requests may fail for {names(dropping, 2)}.", indent=2, is_terminal=bool(width))
     return lines
 
 
@@ -131,25 +131,18 @@ def text(
 
     With `show_pods`, each pod gets a line too. `command` would carry out what was forecast.
     """
-    # Data loss comes first, and harmless impacts last.
-    ordered = sorted(
-        forecast.applications,
-        key=lambda each: (each.label != Verdict.DATA_LOSS.shown, each.worst_impact.has_mild_verdict),
-    )
+    ordered = sorted(forecast.applications, key=_most_harmful_first)
     brief = not show_pods and len(ordered) > _MAX_ROWS
-    listed = ordered
-    fine = []
-    if brief:
-        listed = [each for each in ordered if not _is_fine(each)]
-        fine = [each for each in ordered if _is_fine(each)]
+    listed = [each for each in ordered if not _is_fine(each)] if brief else ordered
+    only_counted = [each for each in ordered if _is_fine(each)] if brief else []
     counts = Counter(each.label for each in ordered)
     summary = ", ".join(f"{number} {_COUNTED.get(label, label)}" for label, number in counts.items())
     verb, noun = _EVENTS[event]
     headline = f"Impact of {verb} {names(forecast.nodes, 3)}: {summary or 'no workloads are affected'}"
     parts = [
-        _wrap(headline, indent=2, width=width),
+        _wrap(headline, indent=2, is_terminal=bool(width)),
         _table([*_rows(listed, show_pods=show_pods, brief=brief)], width) if listed else [],
-        _summary_of_fine(fine, width) if fine else [],
+        _summary_of_fine(only_counted, width) if only_counted else [],
         _timeline(forecast, width) if event == "lost" else [],
         _labeled_lines("hint", _remedies(forecast.applications), width),
         _labeled_lines("note", forecast.notes, width),
@@ -158,8 +151,14 @@ def text(
     return "\n\n".join("\n".join(lines) for lines in parts if lines)
 
 
+def _most_harmful_first(workload: ApplicationForecast) -> tuple[int, int]:
+    loses_data = workload.label == Verdict.DATA_LOSS.shown
+    is_serious = not workload.worst_impact.has_mild_verdict
+    return (0 if loses_data else 1, 0 if is_serious else 1)
+
+
 def _labeled_lines(label: str, messages: Sequence[str], width: int | None) -> list[str]:
-    return [line for message in messages for line in _wrap(f"{label}: {message}", indent=2, width=width)]
+    return [line for message in messages for line in _wrap(f"{label}: {message}", indent=2, is_terminal=bool(width))]
 
 
 def _table(rows: Sequence[_Row], width: int | None) -> list[str]:
@@ -173,13 +172,11 @@ def _table(rows: Sequence[_Row], width: int | None) -> list[str]:
     for row in rows:
         pods_suffix = f", {count(row.pod_count, 'pod')}" if row.pod_count else ""
         lines.append(f"{row.verdict}: {row.name.strip()}{pods_suffix}")
-        lines += _wrap(f"    {row.why}", indent=4, width=width)
+        lines += _wrap(f"    {row.why}", indent=4, is_terminal=bool(width))
     return lines
 
 
-def _wrap(text: str, indent: int, width: int | None) -> list[str]:
-    """Wrap a text like all other messages, unless the output is a pipe, which has no `width`."""
-    is_terminal = bool(width)
+def _wrap(text: str, indent: int, *, is_terminal: bool) -> list[str]:
     return wrap_to_terminal(text, indent) if is_terminal else [text]
 
 
@@ -218,9 +215,6 @@ def _timeline(forecast: NodeForecast, width: int | None) -> list[str]:
             if impact.deleted_after_s is not None:
                 evicted[impact.deleted_after_s][each.name] = None
     stuck = [each.name for each in forecast.applications if any(impact.hangs for impact in each.impacts)]
-    returning = [
-        each.name for each in forecast.applications if any(impact.returns_with_node for impact in each.impacts)
-    ]
     rows = [
         ("0s", "Kubernetes has not noticed; Services still send requests to the pods"),
         (elapsed(NODE_MONITOR_GRACE_S), "the pods are marked not Ready and removed from their Services"),
@@ -228,15 +222,23 @@ def _timeline(forecast: NodeForecast, width: int | None) -> list[str]:
     ]
     if stuck:
         rows.append(("after that", f"stuck until the node is back or fenced: {names(stuck)}"))
-    if first_eviction_s := min(evicted, default=None):
-        rows.append(
-            (f"back within {elapsed(first_eviction_s)}", "pods restart in place; those with restartPolicy: Never fail")
-        )
-    later = f"the node runs only {names(returning)}" if returning else "the node is empty"
-    if stuck:
-        later += "; stuck pods are replaced, possibly on this node"
-    rows.append(("back later", later))
+    rows += _node_return_rows(forecast, first_eviction_s=min(evicted, default=None), has_stuck_pods=bool(stuck))
     return columns(("AFTER POWER LOSS", "WHAT HAPPENS"), rows, width, wide=width is None)
+
+
+def _node_return_rows(
+    forecast: NodeForecast, *, first_eviction_s: float | None, has_stuck_pods: bool
+) -> Iterator[tuple[str, str]]:
+    """Yield what happens if the node comes back before the first eviction, and if it comes back later."""
+    if first_eviction_s:
+        yield f"back within {elapsed(first_eviction_s)}", "pods restart in place; those with restartPolicy: Never fail"
+    returning = [
+        each.name for each in forecast.applications if any(impact.returns_with_node for impact in each.impacts)
+    ]
+    outcome = f"the node runs only {names(returning)}" if returning else "the node is empty"
+    if has_stuck_pods:
+        outcome += "; stuck pods are replaced, possibly on this node"
+    yield "back later", outcome
 
 
 def document(forecast: NodeForecast, event: str) -> dict[str, Any]:

@@ -3,7 +3,8 @@
 The filters say where a pod may run. Which of these nodes the real scheduler takes depends on scores and on chance, so
 the caller chooses. A new pod is like the pod that it replaces, and has its key.
 
-A "domain" is one value of a topology key, such as a zone. A `Tally` counts pods or nodes in each domain.
+A "domain" is one value of a topology key, such as a zone. A `Tally` counts pods or nodes in each domain. Its
+`counts` have no entry for an empty domain, so their keys are exactly the occupied domains.
 
 Source: kube-scheduler 1.36, `pkg/scheduler/framework/plugins`: nodeunschedulable, nodeaffinity, volumebinding,
 volumezone, tainttoleration, nodeports, noderesources, podtopologyspread and interpodaffinity.
@@ -17,7 +18,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from orchestrator.kube.model import Node, Pod
+from orchestrator.kube.model import Node, Pod, Taint
 from orchestrator.kube.scheduling import PodTerm, Spread
 from orchestrator.kube.selectors import Selector
 from orchestrator.maintenance.drain_rules.placement import CORDON, REPELLING
@@ -48,6 +49,10 @@ _ROUNDING = 1e-9
 
 #: Node name -> why the node cannot run the pod; "" if it can.
 _Filter = Callable[[str], str]
+#: Equal for pods that need the same of a node.
+_NeedsKey = tuple[object, ...]
+#: Equal for spread constraints for which the same nodes count.
+_EligibilityKey = tuple[object, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,12 +106,13 @@ class Scheduler:
         self._absent = set(absent)  # nodes that have yet to join, or were removed
         self._cordoned = set(lookup.cordoned)
         self._moved: dict[str, str] = {}  # key of a pod -> its node now; "" for none
-        self._pods: dict[str, dict[str, Pod]] = {}  # of the nodes that were looked at
-        self._free: dict[str, dict[str, float]] = {}
-        # The failures of `feasible_nodes`, until a node changes. Evictions free room only on out-of-service nodes.
-        self._unfit_cache: dict[object, Unfit] = {}
-        self._node_tallies: dict[object, Tally] = {}  # for topology spread
-        self._pod_tallies: dict[tuple[PodGroup, object], Tally] = {}
+        # `_pods_on` and `_free_on` add each node on first use.
+        self._pods_by_node: dict[str, dict[str, Pod]] = {}  # node -> key of a pod -> the pod
+        self._free_by_node: dict[str, dict[str, float]] = {}  # node -> resource -> the amount that no pod requests
+        # Cleared when a node changes. `move` need not clear it: it only frees room on nodes that are out of service.
+        self._unfit_cache: dict[_NeedsKey, Unfit] = {}
+        self._node_tallies: dict[_EligibilityKey, Tally] = {}
+        self._pod_tallies: dict[tuple[PodGroup, _EligibilityKey | None], Tally] = {}
         self._tallies_by_pod: dict[str, list[Tally]] = defaultdict(list)  # the tallies that count each pod
         self._search_position = 0  # each search continues at the node after the last one that was checked
 
@@ -191,7 +197,7 @@ class Scheduler:
             return [self.node_of(pod) or pod.node]
         inter_pod_filters = self._inter_pod_filters(pod)
         is_cacheable = not inter_pod_filters  # otherwise, the result changes whenever another pod moves
-        cache_key = _unfit_cache_key(pod)
+        cache_key = _needs_key(pod)
         if is_cacheable and cache_key in self._unfit_cache:
             return self._unfit_cache[cache_key]
 
@@ -283,16 +289,16 @@ class Scheduler:
         return False
 
     def _pods_on(self, node: str) -> dict[str, Pod]:
-        if node not in self._pods:
-            self._pods[node] = {pod.key: pod for pod in self._lookup.pods_on[node]}
-        return self._pods[node]
+        if node not in self._pods_by_node:
+            self._pods_by_node[node] = {pod.key: pod for pod in self._lookup.pods_on[node]}
+        return self._pods_by_node[node]
 
     def _free_on(self, node: str) -> dict[str, float]:
-        if node not in self._free:
-            self._free[node] = dict(self._lookup.nodes[node].allocatable)
+        if node not in self._free_by_node:
+            self._free_by_node[node] = dict(self._lookup.nodes[node].allocatable)
             for pod in self._lookup.pods_on[node]:
-                _reserve(self._free[node], pod)
-        return self._free[node]
+                _reserve(self._free_by_node[node], pod)
+        return self._free_by_node[node]
 
     # ---- filters that look at other pods -----------------------------------------------------------------------------
 
@@ -304,17 +310,24 @@ class Scheduler:
         return [*filters, *(self._spread_filter(pod, constraint) for constraint in pod.scheduling.spread)]
 
     def _track_pods(
-        self, group: PodGroup, cache_key: object = None, is_eligible: Callable[[str], bool] = lambda _: True
+        self,
+        group: PodGroup,
+        eligibility_key: _EligibilityKey | None = None,
+        is_eligible: Callable[[str], bool] = lambda _: True,
     ) -> Tally:
-        """Return a tally of the group's pods on eligible nodes. From now on, every change updates it."""
-        if (group, cache_key) not in self._pod_tallies:
+        """Return a tally of the group's pods on eligible nodes. From now on, every change updates it.
+
+        Tallies are shared, so `eligibility_key` must identify `is_eligible`. That test may depend on the current
+        cordons, because `_changing` recounts a node whenever its cordon changes.
+        """
+        if (group, eligibility_key) not in self._pod_tallies:
             nodes_of_pods = filter(None, map(self.node_of, group.pods))
             domain_of = self._domain_getter(group.topology_key, is_eligible)
             tally = Tally(domain_of, count_by_domain(domain_of, nodes_of_pods))
-            self._pod_tallies[group, cache_key] = tally
+            self._pod_tallies[group, eligibility_key] = tally
             for pod in group.pods:
                 self._tallies_by_pod[pod.key].append(tally)
-        return self._pod_tallies[group, cache_key]
+        return self._pod_tallies[group, eligibility_key]
 
     def _domain_getter(self, key: str, is_eligible: Callable[[str], bool]) -> DomainOf:
         """Return a function from a node to its domain, or to None if the node does not count."""
@@ -322,40 +335,51 @@ class Scheduler:
         return lambda node: nodes[node].labels.get(key) if is_eligible(node) else None
 
     def _count_nodes(self, pod: Pod, constraint: Spread) -> Tally:
-        """Return the number of nodes in each domain. Simulations share one count, and recount what they changed."""
+        """Return the number of eligible nodes in each domain. For speed, only changed nodes are counted again."""
         lookup = self._lookup
         key = constraint.topology_key
-        cache_key = _spread_cache_key(pod, constraint)
         original_domain_of = self._domain_getter(key, _spread_eligibility(lookup, lookup.cordoned, pod, constraint))
         current_domain_of = self._domain_getter(key, _spread_eligibility(lookup, self._cordoned, pod, constraint))
-        if cache_key not in lookup.initial_node_counts:
-            lookup.initial_node_counts[cache_key] = count_by_domain(original_domain_of, lookup.nodes)
+        counts = self._initial_node_counts(_eligibility_key(pod, constraint), original_domain_of).copy()
 
         # Subtract the changed nodes as they counted at first, then add them as they count now.
-        changed = self._absent | (self._cordoned ^ lookup.cordoned)
-        counts = lookup.initial_node_counts[cache_key].copy()
-        counts -= count_by_domain(original_domain_of, changed)
-        counts.update(count_by_domain(current_domain_of, changed - self._absent))
+        cordon_changed = self._cordoned.symmetric_difference(lookup.cordoned)
+        counts -= count_by_domain(original_domain_of, cordon_changed | self._absent)
+        counts.update(count_by_domain(current_domain_of, cordon_changed - self._absent))  # a faster `+=`
         return Tally(current_domain_of, counts)
 
+    def _initial_node_counts(self, eligibility_key: _EligibilityKey, domain_of: DomainOf) -> Counter[str]:
+        """Return the counts before any change. They are cached in the Lookup, which all simulations share."""
+        cache = self._lookup.initial_node_counts
+        if eligibility_key not in cache:
+            cache[eligibility_key] = count_by_domain(domain_of, self._lookup.nodes)
+        return cache[eligibility_key]
+
     def _anti_affinity_filter(self, repelling: Sequence[PodGroup]) -> _Filter:
-        taken = [(group.topology_key, self._track_pods(group).counts) for group in repelling]
+        occupied_domains = [(group.topology_key, self._track_pods(group).counts) for group in repelling]
         labels = self._lookup.node_labels
-        return lambda node: ANTI_AFFINITY if any(labels[node].get(key) in domains for key, domains in taken) else ""
+
+        def refusal(node: str) -> str:
+            is_occupied = any(labels[node].get(key) in domains for key, domains in occupied_domains)
+            return ANTI_AFFINITY if is_occupied else ""
+
+        return refusal
 
     def _affinity_filter(self, pod: Pod) -> _Filter:
         terms = pod.scheduling.affinity
         lookup = self._lookup
         # Only pods that match all terms count. If there are none, a pod that matches its own terms may go anywhere.
-        matches = {
+        domains_by_key = {
             term.topology_key: self._track_pods(lookup.pods_matching_terms(term.topology_key, terms, pod)).counts
             for term in terms
         }
-        is_first_pod = not any(matches.values()) and all(lookup.term_selects(term, pod, pod) for term in terms)
+        is_first_pod = not any(domains_by_key.values()) and all(lookup.term_selects(term, pod, pod) for term in terms)
 
         def refusal(node: str) -> str:
             labels = lookup.node_labels[node]
-            is_satisfied = all(key in labels and (is_first_pod or labels[key] in matches[key]) for key in matches)
+            is_satisfied = all(
+                key in labels and (is_first_pod or labels[key] in domains) for key, domains in domains_by_key.items()
+            )
             return "" if is_satisfied else AFFINITY
 
         return refusal
@@ -364,13 +388,13 @@ class Scheduler:
         """Allow the domains in which: matching pods + the new pod - the global minimum <= maxSkew."""
         key = constraint.topology_key
         selector = _spread_selector(pod, constraint)
-        cache_key = _spread_cache_key(pod, constraint)
-        if cache_key not in self._node_tallies:
-            self._node_tallies[cache_key] = self._count_nodes(pod, constraint)
+        eligibility_key = _eligibility_key(pod, constraint)
+        if eligibility_key not in self._node_tallies:
+            self._node_tallies[eligibility_key] = self._count_nodes(pod, constraint)
         is_eligible = _spread_eligibility(self._lookup, self._cordoned, pod, constraint)
-        pod_tally = self._track_pods(self._spread_group(pod, key, selector), cache_key, is_eligible)
+        pod_tally = self._track_pods(self._spread_group(pod, key, selector), eligibility_key, is_eligible)
 
-        minimum = _global_minimum(pod_tally, self._node_tallies[cache_key], constraint.min_domains)
+        minimum = _global_minimum(pod_tally, self._node_tallies[eligibility_key], constraint.min_domains)
         self_match = 1 if selector is not None and selector.holds(pod.labels) else 0
 
         def refusal(node: str) -> str:
@@ -393,8 +417,7 @@ def _global_minimum(pod_tally: Tally, node_tally: Tally, min_domains: int) -> in
     return pod_tally.min_count if all_domains_have_pods and domain_count >= min_domains else 0
 
 
-def _unfit_cache_key(pod: Pod) -> tuple[object, ...]:
-    """Return a key that is equal for pods that need the same of a node."""
+def _needs_key(pod: Pod) -> _NeedsKey:
     rules_id = id(pod.scheduling)  # `kube.wirescheduling` gives pods with equal rules the same object
     return rules_id, pod.tolerations, *pod.node_selector.items(), pod.namespace, pod.claims, *pod.requests.items()
 
@@ -404,13 +427,17 @@ def _is_lack_of_room(reason: str) -> bool:
 
 
 def _why_excluded(pod: Pod, node: Node, cordoned: Container[str]) -> str:
-    """Describe which cordon or taint the pod does not tolerate."""
-    if node.name in cordoned and not any(toleration.covers(CORDON) for toleration in pod.tolerations):
+    """Return what keeps the pod off the node: a cordon, NotReady or a taint; "" if none does."""
+    if node.name in cordoned and not _tolerates(pod, CORDON):
         return CORDONED
     if not node.ready:
         return NOT_READY
     repelling = (taint for taint in node.taints if taint.effect in REPELLING)
-    return "" if all(any(t.covers(taint) for t in pod.tolerations) for taint in repelling) else TAINT
+    return "" if all(_tolerates(pod, taint) for taint in repelling) else TAINT
+
+
+def _tolerates(pod: Pod, taint: Taint) -> bool:
+    return any(toleration.covers(taint) for toleration in pod.tolerations)
 
 
 def _spread_selector(pod: Pod, constraint: Spread) -> Selector | None:
@@ -442,8 +469,7 @@ def _spread_eligibility(
     return is_eligible
 
 
-def _spread_cache_key(pod: Pod, constraint: Spread) -> tuple[object, ...]:
-    """Return a cache key that is equal for constraints for which the same nodes count."""
+def _eligibility_key(pod: Pod, constraint: Spread) -> _EligibilityKey:
     keys = tuple(each.topology_key for each in pod.scheduling.spread)
     selection = (repr(pod.scheduling.node_terms), *pod.node_selector.items()) if constraint.honors_affinity else None
     return constraint.topology_key, keys, selection, pod.tolerations if constraint.honors_taints else None
