@@ -163,7 +163,7 @@ class Scheduler:
                 tally.add(to, 1)
         self._moved[pod.key] = to
 
-    def keep_counting(self, pod: Pod, old_node: str) -> OldPod:
+    def count_on_old_node(self, pod: Pod, old_node: str) -> OldPod:
         """After `move`, count the pod on its old node as well, until the caller terminates the result."""
         tallies = tuple(self._tallies_by_pod.get(pod.key, ()))
         for tally in tallies:

@@ -3,7 +3,8 @@
 The order of the pods and the choice among nodes that fit are not known beforehand. So there are several simulations,
 each with a different order and choice. Whatever differs between them cannot be predicted.
 
-A pod "moves first" if its replacement starts before its eviction.
+A pod "moves first" if its replacement starts before its eviction. A "stage" (`NodeStage`) is one wave of the command.
+One `Pod` object stands for both an old pod and its replacement, so `Scheduler.move` is how a pod gets replaced.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from __future__ import annotations
 import math
 import zlib
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 
@@ -63,7 +64,7 @@ class Departure:
     has_left_node: bool = False
     moved_first: bool = False
     extra_pod_fits: bool = True  # false if a move was tried, and no node could run the new pod
-    #: Why its replacement is Pending. If its PDB blocks it: why the replacement of another covered pod is.
+    #: Why the replacement that it waits for is Pending: its own or, while its PDB blocks, that of an evicted sibling.
     scheduling_failure: Unfit | None = None
     eventually_scheduled: bool = False  # its new pod has a node, at the latest at the end of the command
 
@@ -85,12 +86,15 @@ def with_new_nodes(facts: ClusterFacts, stages: Sequence[NodeStage]) -> ClusterF
 
 
 def _replacement_node(old: Node) -> Node:
-    own_labels = {key: value + _NEW for key, value in old.labels.items() if key == HOSTNAME or value == old.name}
+    labels_with_node_name = {
+        key: value + _NEW for key, value in old.labels.items() if key == HOSTNAME or value == old.name
+    }
+    # Taints under node.kubernetes.io/ describe a temporary state, such as a cordon or disk pressure.
     lasting_taints = tuple(taint for taint in old.taints if not taint.key.startswith("node.kubernetes.io/"))
     return replace(
         old,
         name=old.name + _NEW,
-        labels={**old.labels, **own_labels},
+        labels={**old.labels, **labels_with_node_name},
         taints=lasting_taints,
         unschedulable=False,
         ready=True,
@@ -118,24 +122,35 @@ def _fit_in_any_order(lookup: Lookup, stages: Sequence[NodeStage], removals: Map
     if len(drains) != 1 or any(stage.replaced for stage in stages):
         return False
     pods = [pod for node in drains[0] for pod in lookup.pods_on[node] if pod.key in removals]
+    if any(_has_inter_pod_rules(pod) for pod in pods):
+        return False
+    # Pods that are not recreated use up their PDB permanently, so only the first ones can be evicted.
+    if any(removals[pod.key] is Removal.NOT_RECREATED for pod in pods):
+        return False
+
     scheduler = Scheduler(lookup)
-    total = {PODS: float(len(pods))}
     for node in {*drains[0], *(node for stage in stages for node in stage.cordoned)}:
         scheduler.set_cordoned(node, cordoned=True)
-    for pod in pods:
-        rules = pod.scheduling
-        if rules.affinity or rules.anti_affinity or rules.spread or rules.ports:
-            return False
-        if removals[pod.key] is Removal.NOT_RECREATED:  # which of them a PDB lets go depends on the order
-            return False
-        for resource, amount in pod.requests.items():
-            total[resource] = total.get(resource, 0.0) + amount
+    total = _total_requests(pods)
 
     def has_node_with_room_for_all(pod: Pod) -> bool:
         as_large_as_all = replace(pod, requests=total)
         return not isinstance(scheduler.feasible_nodes(as_large_as_all), Unfit)
 
     return all(has_node_with_room_for_all(pod) for pod in pods)
+
+
+def _has_inter_pod_rules(pod: Pod) -> bool:
+    rules = pod.scheduling
+    return bool(rules.affinity or rules.anti_affinity or rules.spread or rules.ports)
+
+
+def _total_requests(pods: Sequence[Pod]) -> dict[str, float]:
+    total = {PODS: float(len(pods))}
+    for pod in pods:
+        for resource, amount in pod.requests.items():
+            total[resource] = total.get(resource, 0.0) + amount
+    return total
 
 
 class _Variant:
@@ -214,9 +229,7 @@ class _Simulation:
             for departure in waiting:
                 self._try_to_leave(departure)
             still_waiting = [departure for departure in waiting if not departure.has_left_node]
-            for workload in self._old_pods:
-                self._terminate_old_pods(workload)
-            self._old_pods.clear()
+            self._terminate_all_old_pods()
             any_scheduled = self._schedule_pending()
             changed = any_scheduled or len(still_waiting) < len(waiting)
             waiting = still_waiting
@@ -238,41 +251,45 @@ class _Simulation:
 
     def _departures(self, nodes: Sequence[str]) -> list[Departure]:
         """Return the pods that have to leave these nodes, in the order of this simulation."""
-        scheduler = self._scheduler
-        lookup = self._lookup
-        leaving = {pod.key: (pod, n) for n in nodes for pod in scheduler.pods_on(n) if pod.key in self._removals}
-        ready_leaving = Counter(workload_key_of(pod) for pod, _ in leaving.values() if pod.ready)
-
-        def is_ready_and_not_leaving(pod: Pod) -> bool:
-            return pod.ready and pod.key not in leaving and bool(scheduler.node_of(pod))
-
-        def workloads_without(is_wanted: Callable[[Pod], bool]) -> set[ApplicationKey]:
-            return {workload for workload in ready_leaving if not any(map(is_wanted, lookup.pods_of(workload)))}
-
+        node_by_pod = {pod.key: node for node in nodes for pod in self._scheduler.pods_on(node)}
+        pods = (pod for node in nodes for pod in self._scheduler.pods_on(node))
+        leaving = {pod.key: pod for pod in pods if pod.key in self._removals}
+        ready_leaving = Counter(workload_key_of(pod) for pod in leaving.values() if pod.ready)
         # An outage depends on this stage alone. Moves are more cautious: any cordoned node may be drained next.
-        all_ready_leave = workloads_without(is_ready_and_not_leaving)
-        only_on_cordoned = workloads_without(self._is_ready_on_schedulable_node)
+        all_ready_leave = {workload for workload in ready_leaving if not self._keeps_ready_pod(workload, leaving)}
+        only_on_cordoned = {workload for workload in ready_leaving if not self._serves_on_uncordoned_node(workload)}
+
         departures = []
-        for pod, node in leaving.values():
+        for pod in leaving.values():
             workload = workload_key_of(pod)
-            budget = self._protecting_pdb(pod)
-            pdb_blocks = budget is not None and self._spare_pods(budget) <= 0
-            has_begun_move = pod.move is not None
             departures.append(
                 Departure(
                     pod,
-                    node,
+                    node_by_pod[pod.key],
                     self._removals[pod.key],
-                    budget,
+                    self._protecting_pdb(pod),
                     all_ready_pods_leave=workload in all_ready_leave,
                     ready_leaving_count=ready_leaving[workload],
-                    needs_move=workload in only_on_cordoned or pdb_blocks or has_begun_move,
                 )
             )
         self._set_eviction_rounds(departures)
         for departure in departures:
-            departure.needs_move = departure.needs_move or _second_round_may_hang(departure)
+            departure.needs_move = self._needs_move(departure, only_on_cordoned)
         return sorted(departures, key=lambda each: self._variant.eviction_order(each.pod))
+
+    def _keeps_ready_pod(self, workload: ApplicationKey, leaving_keys: Container[str]) -> bool:
+        pods = self._lookup.pods_of(workload)
+        return any(pod.ready and pod.key not in leaving_keys and self._scheduler.node_of(pod) for pod in pods)
+
+    def _serves_on_uncordoned_node(self, workload: ApplicationKey) -> bool:
+        nodes = (self._scheduler.node_of(pod) for pod in self._lookup.pods_of(workload) if pod.ready)
+        return any(node != _NO_NODE and not self._scheduler.is_cordoned(node) for node in nodes)
+
+    def _needs_move(self, departure: Departure, only_on_cordoned: Container[ApplicationKey]) -> bool:
+        risks_outage = workload_key_of(departure.pod) in only_on_cordoned
+        pdb_blocks = departure.budget is not None and not self._has_spare_pod(departure.budget)
+        has_begun_move = departure.pod.move is not None
+        return risks_outage or pdb_blocks or has_begun_move or _second_round_may_hang(departure)
 
     def _protecting_pdb(self, pod: Pod) -> Budget | None:
         # Source: `pkg/registry/core/pod/storage/eviction.go`: PDBs do not keep pods that are pending.
@@ -284,11 +301,7 @@ class _Simulation:
         ready_by_pdb = Counter(each.budget.key for each in departures if each.budget and each.pod.ready)
         for each in departures:
             if each.budget:
-                each.rounds = math.ceil(ready_by_pdb[each.budget.key] / max(1, self._spare_pods(each.budget)))
-
-    def _is_ready_on_schedulable_node(self, pod: Pod) -> bool:
-        node = self._scheduler.node_of(pod)
-        return pod.ready and bool(node) and not self._scheduler.is_cordoned(node)
+                each.rounds = math.ceil(ready_by_pdb[each.budget.key] / self._evictions_per_round(each.budget))
 
     def _try_to_leave(self, departure: Departure) -> None:
         """Take the pod off its node, if its PDB allows that. Record the result in `departure`."""
@@ -304,7 +317,7 @@ class _Simulation:
 
     def _pdb_allows_move(self, departure: Departure) -> bool:
         # A move adds a Ready pod first, so the PDB only has to be satisfied, and needs no pod to spare.
-        return departure.budget is None or self._spare_pods(departure.budget) >= 0
+        return departure.budget is None or self._is_satisfied(departure.budget)
 
     def _pdb_blocks(self, departure: Departure) -> bool:
         if departure.budget is None or departure.removal in (Removal.FINISHES, Removal.EVICTION_REQUESTED):
@@ -316,7 +329,8 @@ class _Simulation:
         if departure.removal is Removal.RECREATED_ON_SAME_NODE:
             return
         self._scheduler.move(departure.pod, to=_NO_NODE)
-        self._add_unreplaced(departure, 1)
+        if departure.budget and departure.pod.ready:
+            self._unreplaced_by_pdb[departure.budget.key] += 1
         if departure.removal in (Removal.NOT_RECREATED, Removal.FINISHES):
             return
         is_replaced = self._variant.schedules_between_evictions and self._try_to_replace(departure)
@@ -332,15 +346,15 @@ class _Simulation:
         pod = departure.pod
         scheduled = self._try_to_schedule(departure)
         if scheduled and pod.scheduling.spread:
-            self._keep_old_pod_running(pod, departure.node)
+            self._track_surge_pod(pod, departure.node)
         return scheduled
 
-    def _keep_old_pod_running(self, pod: Pod, node: str) -> None:
+    def _track_surge_pod(self, pod: Pod, node: str) -> None:
         """Let topology spread count the old pods of all moves in progress: as many as `maxSurge` allows."""
         workload = workload_key_of(pod)
         deployment = self._lookup.deployment(pod)
         max_surge = deployment.max_surge if deployment else 1
-        self._old_pods[workload].append(self._scheduler.keep_counting(pod, node))
+        self._old_pods[workload].append(self._scheduler.count_on_old_node(pod, node))
         if len(self._old_pods[workload]) >= max_surge:
             self._terminate_old_pods(workload, keep=1 if self._variant.overlaps_moves else 0)
 
@@ -348,31 +362,46 @@ class _Simulation:
         while len(self._old_pods[workload]) > keep:
             self._old_pods[workload].pop(0).terminate()
 
-    def _spare_pods(self, budget: Budget) -> int:
-        """Return how many ready pods the PDB has beyond those that it needs; -1 if its status is unusable."""
-        has_valid_status = budget.observed and budget.expected and not budget.failed
-        return budget.healthy - budget.needed - self._unreplaced_by_pdb[budget.key] if has_valid_status else -1
+    def _terminate_all_old_pods(self) -> None:
+        for workload in self._old_pods:
+            self._terminate_old_pods(workload)
+        self._old_pods.clear()
+
+    def _ready_count(self, budget: Budget) -> int:
+        return budget.healthy - self._unreplaced_by_pdb[budget.key]
+
+    def _is_satisfied(self, budget: Budget) -> bool:
+        return _has_valid_status(budget) and self._ready_count(budget) >= budget.needed
+
+    def _has_spare_pod(self, budget: Budget) -> bool:
+        return _has_valid_status(budget) and self._ready_count(budget) > budget.needed
+
+    def _evictions_per_round(self, budget: Budget) -> int:
+        return self._ready_count(budget) - budget.needed if self._has_spare_pod(budget) else 1
 
     def _allows_eviction(self, budget: Budget, pod: Pod) -> bool:
+        if pod.ready:
+            return self._has_spare_pod(budget)
         # Source: `pkg/registry/core/pod/storage/eviction.go`: a pod that is not ready may go while enough others are.
-        if not pod.ready and (budget.always_allow_unhealthy or (budget.needed > 0 and self._spare_pods(budget) >= 0)):
-            return True
-        return self._spare_pods(budget) > 0
-
-    def _add_unreplaced(self, departure: Departure, change: int) -> None:
-        if departure.budget and departure.pod.ready:
-            self._unreplaced_by_pdb[departure.budget.key] += change
+        enough_others_are_ready = budget.needed > 0 and self._is_satisfied(budget)
+        return budget.always_allow_unhealthy or enough_others_are_ready or self._has_spare_pod(budget)
 
     def _schedule_pending(self) -> bool:
         """Find nodes for the new pods that have none. Return whether one has found a node."""
-        before = len(self._pending)
-        self._pending = [departure for departure in self._pending if not self._try_to_replace(departure)]
-        return len(self._pending) < before
+        still_pending = []
+        for departure in self._pending:
+            is_replaced = self._try_to_replace(departure)
+            if not is_replaced:
+                still_pending.append(departure)
+        any_scheduled = len(still_pending) < len(self._pending)
+        self._pending = still_pending
+        return any_scheduled
 
     def _try_to_replace(self, departure: Departure) -> bool:
         """Schedule the new pod of an evicted one, and count it for its PDB. Return whether it has found a node."""
-        if scheduled := self._try_to_schedule(departure):
-            self._add_unreplaced(departure, -1)
+        scheduled = self._try_to_schedule(departure)
+        if scheduled and departure.budget and departure.pod.ready:
+            self._unreplaced_by_pdb[departure.budget.key] -= 1
         return scheduled
 
     def _try_to_schedule(self, departure: Departure) -> bool:
@@ -389,6 +418,10 @@ class _Simulation:
         """Return a sort key that prefers the emptiest node, as kube-scheduler does by default."""
         room = 0.0 if self._variant.ignores_free_capacity else self._scheduler.free_fraction(node)
         return -room, self._variant.pseudo_random(pod.key + node)
+
+
+def _has_valid_status(budget: Budget) -> bool:
+    return budget.observed and budget.expected != 0 and not budget.failed
 
 
 def _second_round_may_hang(departure: Departure) -> bool:

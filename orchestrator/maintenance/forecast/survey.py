@@ -1,6 +1,7 @@
 """Read what a forecast needs, and compute it. The forecast, the plan and the drain all use this result.
 
 A pod "moves first" if its replacement starts before its eviction. `pod.move` is set once a run has begun such a move.
+A move removes the pod's label pod-template-hash. That detaches it from its ReplicaSet, which then creates a new pod.
 """
 
 from __future__ import annotations
@@ -55,6 +56,9 @@ MAX_CHECKED = 200
 _ALL_NAMESPACES = ""
 #: Each concurrent read needs a connection of its own.
 _CONCURRENT_READS = 4
+
+#: The name of a field of `ClusterFacts` -> the function that reads its value.
+_FieldReaders = Mapping[str, Callable[[], Any]]
 
 
 class ReplacementSource(Protocol):
@@ -116,8 +120,8 @@ def _compute_survey(
     snapshot = source.as_of_now()
     facts = _read(snapshot, cache, now, drained_nodes, removes_nodes=any(stage.removed for stage in stages))
 
-    has_responders = any(pod.responders for pod in on_nodes(facts.pods, drained_nodes))
-    wants_eviction_requests = flags.eviction_requests and not flags.disable_eviction and has_responders
+    has_eviction_responders = any(pod.responders for pod in on_nodes(facts.pods, drained_nodes))
+    wants_eviction_requests = flags.eviction_requests and not flags.disable_eviction and has_eviction_responders
     uses_eviction_requests = wants_eviction_requests and _serves_eviction_requests(source)
     effective_flags = msgspec.structs.replace(flags, eviction_requests=uses_eviction_requests)
     facts = _with_policies_and_dry_runs(snapshot, cache, facts, drained_nodes, effective_flags)
@@ -169,15 +173,14 @@ def survey_replacements(
     """
     cache = RecentReads()  # start empty: cached workloads may be older than these pods, and lack their controllers
     facts = ClusterFacts(nodes=(), pods=tuple(pod for pod in pods if not pod.mirror), now=now)
-    facts = _read_optional_fields(
-        facts,
-        cache,
-        nodes=source.nodes,
-        workloads=source.workloads,
-        deployments=lambda: source.deployments(_ALL_NAMESPACES),
-    )
+    readers: _FieldReaders = {
+        "nodes": source.nodes,
+        "workloads": source.workloads,
+        "deployments": lambda: source.deployments(_ALL_NAMESPACES),
+    }
+    facts = _read_optional_fields(facts, cache, readers)
     if any(pod.claims for pod in facts.pods):
-        facts = _read_optional_fields(facts, cache, volumes=source.volumes)
+        facts = _read_optional_fields(facts, cache, {"volumes": source.volumes})
     checked = [
         pod for pod in Lookup(facts).active_pods if pod.node and (replicated_application(pod) or of_daemon_set(pod))
     ]
@@ -211,40 +214,39 @@ def _read(
         nodes = tuple(Node(name, uid="", resource_version="", unschedulable=False, ready=True) for name in names)
         facts = ClusterFacts(nodes, pods, budgets, now=now, unread=frozenset({"nodes"}))
     # Read after the pods, or a new controller would seem to be missing.
-    facts = _read_optional_fields(
-        facts,
-        cache,
-        workloads=source.workloads,
-        deployments=lambda: source.deployments(_ALL_NAMESPACES),
-        services=lambda: source.services(_ALL_NAMESPACES),
-        webhooks=source.webhooks,
-        namespaces=source.namespaces,
-        autoscaled=source.autoscaled,
-    )
+    readers: _FieldReaders = {
+        "workloads": source.workloads,
+        "deployments": lambda: source.deployments(_ALL_NAMESPACES),
+        "services": lambda: source.services(_ALL_NAMESPACES),
+        "webhooks": source.webhooks,
+        "namespaces": source.namespaces,
+        "autoscaled": source.autoscaled,
+    }
+    facts = _read_optional_fields(facts, cache, readers)
     leaving = on_nodes(pods, drained_nodes)
     if removes_nodes or any(pod.claims for pod in leaving):
-        facts = _read_optional_fields(facts, cache, volumes=source.volumes)
+        facts = _read_optional_fields(facts, cache, {"volumes": source.volumes})
     drains_longhorn_node = any(map(serves_volumes, leaving))
     if drains_longhorn_node:
-        facts = _read_optional_fields(facts, cache, last_replicas=source.last_replicas)
+        facts = _read_optional_fields(facts, cache, {"last_replicas": source.last_replicas})
     return facts
 
 
-def _read_optional_fields(facts: ClusterFacts, cache: RecentReads, **readers: Callable[[], Any]) -> ClusterFacts:
-    """Fill the field of `ClusterFacts` that each keyword names, or list it as unread if reading it is forbidden.
-
-    `policy_engines` may fail in any way, because it needs API discovery, which can be unavailable.
-    """
+def _read_optional_fields(
+    facts: ClusterFacts, cache: RecentReads, readers: _FieldReaders, *, ignore_errors: bool = False
+) -> ClusterFacts:
+    """Fill these fields. List one as unread if reading it is forbidden or, with `ignore_errors`, fails in any way."""
 
     def read() -> dict[str, Any]:
         outcomes = attempt_all(readers, lambda field: readers[field](), at_once=_CONCURRENT_READS)
         for outcome in outcomes:
-            may_stay_unread = isinstance(outcome.error, ApiForbidden) or outcome.item == "policy_engines"
+            may_stay_unread = isinstance(outcome.error, ApiForbidden) or ignore_errors
             if outcome.error and not may_stay_unread:
                 raise outcome.error
         return {outcome.item: outcome.value for outcome in outcomes if not outcome.error}
 
-    fields = cache.get(tuple(readers), read)
+    cache_key = tuple(readers.keys())
+    fields = cache.get(cache_key, read)
     unread_fields = readers.keys() - fields.keys()
     return replace(facts, **fields, unread=facts.unread | unread_fields)
 
@@ -257,13 +259,16 @@ def _with_policies_and_dry_runs(
     rules = MoveRules(Lookup(facts), flags)
     movable = [pod for pod in pods if rules.mode(pod) is not MoveFirst.NEVER and not rules.obstacle(pod)]
     if movable:
-        facts = _read_optional_fields(facts, cache, policies=source.policies)
-    if any(not pod.pre_stop for pod in movable):  # only these have their Service labels changed
-        facts = _read_optional_fields(facts, cache, policy_engines=source.policy_engines)
+        facts = _read_optional_fields(facts, cache, {"policies": source.policies})
+    # A pod without a preStop hook is also relabeled to leave its Services, and policy engines may rely on those labels.
+    if any(not pod.pre_stop for pod in movable):
+        # Finding them needs API discovery, which can be unavailable.
+        facts = _read_optional_fields(facts, cache, {"policy_engines": source.policy_engines}, ignore_errors=True)
 
     def check_relabel(pod: Pod) -> Refusal | None:
         placeholder = record_of_move(pod, serving=0, run="", now=facts.now)  # a dry run stores nothing
-        return source.check_relabel(pod, {HASH_LABEL: None}, placeholder)
+        remove_hash_label = {HASH_LABEL: None}
+        return source.check_relabel(pod, remove_hash_label, placeholder)
 
     refused_pods = _refusals(pods, partial(_check_new_pod, source))
     return replace(facts, refused_moves=_refusals(movable, check_relabel), refused_pods=refused_pods)
@@ -285,9 +290,9 @@ def _refusals(
     pods: Iterable[Pod], check: Callable[[Pod], Refusal | None], max_workloads: int | None = MAX_CHECKED
 ) -> dict[ApplicationKey, Refusal]:
     """Check one pod of each workload, for the `max_workloads` smallest ones; None for all."""
-    members: dict[ApplicationKey, list[Pod]] = defaultdict(list)
+    pods_by_workload: dict[ApplicationKey, list[Pod]] = defaultdict(list)
     for pod in pods:
-        members[workload_key_of(pod)].append(pod)
-    checked = sorted(members, key=lambda key: len(members[key]))[:max_workloads]
-    answers = run_all(checked, lambda key: check(members[key][0]), at_once=_CONCURRENT_READS)
+        pods_by_workload[workload_key_of(pod)].append(pod)
+    checked = sorted(pods_by_workload, key=lambda key: len(pods_by_workload[key]))[:max_workloads]
+    answers = run_all(checked, lambda key: check(pods_by_workload[key][0]), at_once=_CONCURRENT_READS)
     return {key: refusal for key, refusal in answers.items() if refusal}

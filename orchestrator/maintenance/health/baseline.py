@@ -45,9 +45,9 @@ class Baseline(StepFacts, frozen=True, kw_only=True):
     #: PDB -> those of these workloads that it covers.
     workloads_by_pdb: dict[str, list[str]] = msgspec.field(name="covered", default_factory=dict)
 
-    def without_excused(self, accepted: Collection[str], changed: Collection[str]) -> Baseline:
+    def without_excused(self, accepted: Collection[str], redeployed: Collection[str]) -> Baseline:
         """Return the baseline without the workloads that were accepted, or redeployed since."""
-        excused = {key for key in self.workload_by_owner.values() if subject_of(key) in accepted or key in changed}
+        excused = {key for key in self.workload_by_owner.values() if subject_of(key) in accepted or key in redeployed}
         if not excused:
             return self
         ready_by_owner = {
@@ -55,7 +55,8 @@ class Baseline(StepFacts, frozen=True, kw_only=True):
         }
         all_pdbs = self.ready_by_pdb or {}
         ready_by_pdb = {pdb: ready for pdb, ready in all_pdbs.items() if excused.isdisjoint(self.workloads_by_pdb[pdb])}
-        ignored = [*self.ignored_daemon_sets, *excused]  # keys include the kind, so other workloads match no DaemonSet
+        excused_daemon_sets = [key for key in excused if key.startswith("DaemonSet ")]
+        ignored = self.ignored_daemon_sets + excused_daemon_sets
         return replace(self, ready_by_owner=ready_by_owner, ready_by_pdb=ready_by_pdb, ignored_daemon_sets=ignored)
 
 
@@ -118,14 +119,14 @@ def _lacks_pods(workload: Workload) -> bool:
     return workload.ready < (workload.wanted or 0)
 
 
-def missing_pods(before: Mapping[str, int], current: Mapping[str, PodShortage]) -> Iterator[str]:
+def missing_pods(before: Mapping[str, int], shortages: Mapping[str, PodShortage]) -> Iterator[str]:
     """Yield the workloads with fewer Ready pods than before, except those that were deleted or scaled down."""
-    for key, had in before.items():
-        if key not in current:
+    for key, ready_before in before.items():
+        if key not in shortages:
             continue
-        ready, wanted, why = current[key]
-        if ready < min(had, wanted):
-            yield f"{key} has {ready} of {had} pods Ready" + (f" ({why})" if why else "")
+        ready, wanted, why = shortages[key]
+        if ready < min(ready_before, wanted):
+            yield f"{key} has {ready} of {ready_before} pods Ready" + (f" ({why})" if why else "")
 
 
 def unready_daemons(reader: ClusterReader, node: str) -> list[tuple[str, str]]:
@@ -160,7 +161,9 @@ def degraded_pdbs(before: Mapping[str, int] | None, current: Mapping[str, PdbCou
     """Yield the PDBs that lack Ready pods. One that was already unsatisfied only has to be no worse."""
     # `before` is None in a journal of an older version: then every PDB must be satisfied.
     for key, (healthy, needed) in current.items():
-        had = needed if before is None else before.get(key, 0)
-        if healthy < min(had, needed):
-            wanted = f"needs {needed}" if had >= needed else f"had {had} of {needed} needed"
-            yield f"PDB {key}: {healthy} Ready, {wanted}"
+        if before is not None and key not in before:
+            continue  # it covered no pod on this node, or its workload is excused
+        ready_before = needed if before is None else before[key]
+        if healthy < min(ready_before, needed):
+            requirement = f"needs {needed}" if ready_before >= needed else f"had {ready_before} of {needed} needed"
+            yield f"PDB {key}: {healthy} Ready, {requirement}"

@@ -42,12 +42,12 @@ class NoteBaseline(RunOnce):
     label = "record health baseline"
 
     class Params(StepParams, frozen=True):
-        """The control plane nodes to check."""
+        """Uses only the inherited `control_planes`."""
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
         self._initial_reach: dict[str, tuple[KubeletReach, PodReach]] = {}  # by node
-        self._no_access_step_id = ""  # the step that reports that kubelets are not checked
+        self._first_forbidden_step_id = ""  # the step that reports that kubelets are not checked
         self._mutex = threading.Lock()
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Baseline:
@@ -69,32 +69,25 @@ class NoteBaseline(RunOnce):
     ) -> Baseline:
         pods = reader.pods_on(step.node).pods
         namespaces = sorted({pod.namespace for pod in pods})
-        controllers = [each for namespace in namespaces for each in workloads_by_namespace.get(namespace, ())]
-        budgets = [
-            each for namespace in namespaces for each in _covering(budgets_by_namespace.get(namespace, ()), pods)
-        ]
+        possible_owners = [each for namespace in namespaces for each in workloads_by_namespace.get(namespace, ())]
+        possible_pdbs = [each for namespace in namespaces for each in budgets_by_namespace.get(namespace, ())]
+        budgets = _pdbs_covering(pods, possible_pdbs)
 
-        # Pod -> its owner, such as a ReplicaSet -> its workload, such as a Deployment.
-        owner_by_pod = {p.key: f"{p.controller.kind} {p.namespace}/{p.controller.name}" for p in pods if p.controller}
-        workload_by_owner = _workloads_by_owner(owner_by_pod.values(), controllers)
-
-        def covered_workloads(budget: Budget) -> list[str]:
-            owners = (owner_by_pod[pod.key] for pod in pods if pod.controller and budget.covers(pod))
-            return sorted({workload_by_owner[owner] for owner in owners})
-
-        replicated = replicated_workloads(controllers)
-        kubelet, reachable_pods = self._check_reach_once(reader, step)
+        # A pod has an owner, such as a ReplicaSet, which belongs to a workload, such as a Deployment.
+        owners_on_node = _owners_of(pods)
+        workload_by_owner = _workloads_by_owner(owners_on_node, possible_owners)
+        kubelet, pod_reach = self._check_reach_once(reader, step)
         return Baseline(
-            ready_by_owner={owner: each.ready for owner, each in replicated.items() if owner in workload_by_owner},
+            ready_by_owner=_ready_counts(set(owners_on_node), possible_owners),
             workload_by_owner=workload_by_owner,
             ignored_daemon_sets=sorted({owner for owner, _ in unready_daemons(reader, step.node)}),
             ready_by_pdb={budget.key: budget.healthy for budget in budgets},
-            workloads_by_pdb={budget.key: covered_workloads(budget) for budget in budgets},
+            workloads_by_pdb={budget.key: _covered_workloads(budget, pods, workload_by_owner) for budget in budgets},
             watches=count_watches(reader, step.params.control_planes),
             absent_etcd_members=_absent_etcd_peers(reader, step),
             kubelet=kubelet,
-            pods=reachable_pods,
-            reports_no_access=step.id == self._no_access_step_id,
+            pods=pod_reach,
+            reports_no_access=step.id == self._first_forbidden_step_id,
         )
 
     def _check_reach_once(self, reader: ClusterReader, step: Step[Params]) -> tuple[KubeletReach, PodReach]:
@@ -102,19 +95,19 @@ class NoteBaseline(RunOnce):
         with self._mutex:
             if step.node in self._initial_reach:
                 return self._initial_reach[step.node]
-        pods = self.tools.shared(PodConnections).read(reader, step.node, step.params.control_planes)
+        pod_reach = self.tools.shared(PodConnections).read(reader, step.node, step.params.control_planes)
         kubelet = read_kubelet(reader, step.node)
         with self._mutex:
-            self._initial_reach[step.node] = kubelet, pods
-        if kubelet.result is None:
+            self._initial_reach[step.node] = kubelet, pod_reach
+        if kubelet.is_forbidden:
             self._record_forbidden_check(step)
-        return kubelet, pods
+        return kubelet, pod_reach
 
     def _record_forbidden_check(self, step: Step[Params]) -> None:
         """Let only the first step that lacks the permission report that."""
         with self._mutex:
-            if not self._no_access_step_id:
-                self._no_access_step_id = step.id
+            if not self._first_forbidden_step_id:
+                self._first_forbidden_step_id = step.id
 
     def decide(self, facts: Baseline, step: Step[Params], history: History) -> Decision:
         note = f"; {KUBELET_CHECK_FORBIDDEN}" if facts.reports_no_access else ""
@@ -127,13 +120,27 @@ class NoteBaseline(RunOnce):
         return f"recorded the health of {count(len(facts.ready_by_owner), 'workload')}"
 
 
-def _covering(budgets: Iterable[Budget], pods: Collection[Pod]) -> list[Budget]:
+def _pdbs_covering(pods: Collection[Pod], budgets: Iterable[Budget]) -> list[Budget]:
     return [budget for budget in budgets if any(budget.covers(pod) for pod in pods)]
 
 
-def _workloads_by_owner(owners: Iterable[str], controllers: Iterable[Workload]) -> dict[str, str]:
+def _owners_of(pods: Iterable[Pod]) -> list[str]:
+    return [f"{pod.controller.kind} {pod.namespace}/{pod.controller.name}" for pod in pods if pod.controller]
+
+
+def _ready_counts(owners: Collection[str], possible_owners: Iterable[Workload]) -> dict[str, int]:
+    """Return how many Ready pods each of `owners` has, except for DaemonSets and Jobs."""
+    return {key: owner.ready for key, owner in replicated_workloads(possible_owners).items() if key in owners}
+
+
+def _covered_workloads(budget: Budget, pods: Iterable[Pod], workload_by_owner: Mapping[str, str]) -> list[str]:
+    owners = _owners_of(pod for pod in pods if budget.covers(pod))
+    return sorted({workload_by_owner[owner] for owner in owners})
+
+
+def _workloads_by_owner(owners: Iterable[str], possible_owners: Iterable[Workload]) -> dict[str, str]:
     """Map a ReplicaSet to its Deployment, and any other owner to itself. Both are `KIND namespace/name`."""
-    known = {f"{each.kind} {each.namespace}/{each.name}": workload_key(each) for each in controllers}
+    known = {f"{each.kind} {each.namespace}/{each.name}": workload_key(each) for each in possible_owners}
     return {owner: known.get(owner, owner) for owner in owners}
 
 

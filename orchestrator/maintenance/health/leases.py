@@ -29,22 +29,27 @@ class LeaseTracker:
         self._changed_at: dict[str, float] = {}  # by this machine's clock
         self._mutex = threading.Lock()
 
-    def observe_age_s(self, name: str, lease: LeaseRenewal | None, fresh_s: float) -> float:
-        """Return the age of a lease by the API server's clock; infinite if there is no lease."""
+    def observe_age_s(self, name: str, lease: LeaseRenewal | None, max_age_s: float) -> float:
+        """Return the age of a lease by the API server's clock; infinite if there is no lease.
+
+        Return 0 if it looks older than `max_age_s`, but was seen to change within that time. A renewTime that is more
+        than `max_age_s` in the future looks as old as one equally far in the past.
+        """
         if lease is None:
             return math.inf
-        distance_s = abs(lease.age_s)  # the age is negative if the holder's clock is ahead
-        if distance_s <= fresh_s:
+        apparent_age_s = abs(lease.age_s)  # the age is negative if the holder's clock is ahead
+        if apparent_age_s <= max_age_s:
             return max(0.0, lease.age_s)
-        return 0.0 if self._changed_within(name, lease, fresh_s) else distance_s
-
-    def _changed_within(self, name: str, lease: LeaseRenewal, duration_s: float) -> bool:
         now = self._clock.now()
         with self._mutex:
-            if name in self._last_renew_time and lease.at != self._last_renew_time[name]:
-                self._changed_at[name] = now
-            self._last_renew_time[name] = lease.at
-            return name in self._changed_at and now - self._changed_at[name] <= duration_s
+            self._record_renewal(name, lease, now)
+            changed_recently = name in self._changed_at and now - self._changed_at[name] <= max_age_s
+        return 0.0 if changed_recently else apparent_age_s
+
+    def _record_renewal(self, name: str, lease: LeaseRenewal, now: float) -> None:
+        if name in self._last_renew_time and lease.at != self._last_renew_time[name]:
+            self._changed_at[name] = now
+        self._last_renew_time[name] = lease.at
 
 
 def node_problem(leases: LeaseTracker, reader: ClusterReader, name: str, version: str = "") -> str:

@@ -53,8 +53,18 @@ class KubeletReach(msgspec.Struct, frozen=True):
 
     #: `CONNECTED` or the error; None if the check is not permitted.
     result: str | None = msgspec.field(default=None, name="failure")
-    #: Whether it reaches the kubelet of another node. Only checked after an error.
-    reaches_peer: bool = msgspec.field(default=False, name="others")
+    #: The error counts even without a baseline: another node's kubelet is reachable, or the check has to be repeated.
+    is_error_unexpected: bool = msgspec.field(default=False, name="others")
+
+    @property
+    def is_forbidden(self) -> bool:
+        """Whether the check is not permitted."""
+        return self.result is None
+
+    @property
+    def error(self) -> str:
+        """Why the kubelet is unreachable; "" if it is reachable, or was not checked."""
+        return self.result or ""
 
 
 def read_kubelet(reader: ClusterReader, node: str) -> KubeletReach:
@@ -67,19 +77,18 @@ def read_kubelet(reader: ClusterReader, node: str) -> KubeletReach:
         reaches_peer = bool(peers) and not reader.kubelet_failure(peers[0])
     except ApiError as err:
         if err.retryable:
-            # The check must be repeated. `reaches_peer` makes `kubelet_problems` report this even without a baseline.
-            return KubeletReach(str(err), reaches_peer=True)
+            return KubeletReach(str(err), is_error_unexpected=True)
         return KubeletReach(result=None)  # no permission, or a proxy in front of the API server does not know the path
-    return KubeletReach(error, reaches_peer=reaches_peer)
+    return KubeletReach(error, is_error_unexpected=reaches_peer)
 
 
 def kubelet_problems(node: str, facts: KubeletReach, before: KubeletReach | None) -> Iterator[str]:
     """Yield why the kubelet is unreachable, if it was reachable `before`. Without a baseline, compare with a peer."""
-    if facts.result is None or facts.result == CONNECTED:
+    if not facts.error:
         return
-    should_be_reachable = facts.reaches_peer if before is None else before.result == CONNECTED
+    should_be_reachable = facts.is_error_unexpected if before is None else before.result == CONNECTED
     if should_be_reachable:
-        yield _describe_kubelet_error(node, facts.result)
+        yield _describe_kubelet_error(node, facts.error)
 
 
 def _describe_kubelet_error(node: str, error: str) -> str:
@@ -117,11 +126,15 @@ class PodConnections:
 
     def read(self, reader: ClusterReader, node: str, control_planes: Sequence[str]) -> PodReach:
         """Connect from a control plane node to pods on `node`, and from `node` to pods on other nodes."""
-        while True:  # each failed attempt rules out one control plane node
-            source_host = self._choose_source_host(node, control_planes)
+        for source_host in control_planes:
+            if source_host == node or self._is_unreachable(source_host):
+                continue
             reach = self._read_from(reader, source_host, node)
             if reach is not None:
                 return reach
+        outbound_only = self._read_from(reader, _NO_HOST, node)
+        assert outbound_only is not None  # noqa: S101  only a real host can be unreachable
+        return outbound_only
 
     def _read_from(self, reader: ClusterReader, source_host: str, node: str) -> PodReach | None:
         """Return None if `source_host` turns out to be unreachable. With `_NO_HOST`, only `node` connects."""
@@ -129,24 +142,23 @@ class PodConnections:
         by_peer = _endpoints_by_peer(reader, node, source_host)
         targets = {source_host: on_node, node: _merge(by_peer.values())}
         results = run_all(targets, lambda host: self._connect(reader, host, targets[host]))
-        if source_host in self._unreachable_hosts:
+        if self._is_unreachable(source_host):
             return None
 
         inbound = results[source_host]
         outbound = results[node]
         reachable_elsewhere = []
         if _all_failed(inbound) or _all_failed(outbound):
+            # Tell a broken node from workloads that never respond.
             by_peer.pop(source_host, None)  # a host reaches its own pods even if the network between hosts is broken
-            comparison = self._connect(reader, source_host, _merge(by_peer.values()))
-            reachable_elsewhere = [workload for workload, result in comparison.items() if result == CONNECTED]
+            results_elsewhere = self._connect(reader, source_host, _merge(by_peer.values()))
+            reachable_elsewhere = [workload for workload, result in results_elsewhere.items() if result == CONNECTED]
         return PodReach(source_host, inbound, outbound, reachable_elsewhere)
 
-    def _choose_source_host(self, node: str, control_planes: Sequence[str]) -> str:
+    def _is_unreachable(self, host: str) -> bool:
+        """Return whether `_connect` has ever failed to run its query on the host."""
         with self._mutex:
-            for name in control_planes:
-                if name != node and name not in self._unreachable_hosts:
-                    return name
-        return _NO_HOST
+            return host in self._unreachable_hosts
 
     def _connect(self, reader: ClusterReader, host: str, targets: Endpoints) -> Results:
         """Connect from `host` to each workload. If the host itself is unreachable, record that instead."""

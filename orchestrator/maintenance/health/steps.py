@@ -81,8 +81,11 @@ class _Stopwatches:
 class HealthGate(Wait):
     """Wait until all checks pass, and API servers have responded for `lasts_s` without interruption.
 
-    If `lasts_s` is 0, the runner simply repeats `probe` and `decide` until nothing is wrong. Otherwise, `watch` also
-    polls the API for that long, and the next `probe` reports this time as `healthy_s`. A problem resets it to 0.
+    If `lasts_s` is 0, the runner simply repeats `probe` and `decide` until nothing is wrong. Otherwise:
+
+    1. `watch` polls the API servers until they have responded for `lasts_s`, and records since when they have.
+    2. `probe` reports the time since then as `healthy_s`, or resets it to 0 if it finds a problem.
+    3. `decide` compares the cluster with the baseline, and asks for another `watch` if anything is wrong.
     """
 
     name = "cluster.gate"
@@ -92,16 +95,16 @@ class HealthGate(Wait):
     class Params(StepParams, frozen=True):
         """What must be true before the plan continues."""
 
-        checks: tuple[str, ...]
+        checks: tuple[str, ...]  # names of health conditions, such as `api` or `etcd`
         version: str  # the version that components must run; "" for any
         lasts_s: float  # how long API servers must respond without interruption
         #: The id of the step that recorded the baseline; "" without one.
         baseline_step_id: str = msgspec.field(name="noted")
         #: The parameters of a drain: if it has no pods to evict, only `api` is checked.
         drain: dict[str, Any] | None = None
-        rollback: bool = False  # the check belongs to a rollback
-        serving: tuple[str, ...] = ()  # the nodes that the `pods` check covers; () for the step's node
-        custom: tuple[HealthCheck, ...] = ()  # what the `custom` check consists of
+        rollback: bool = False  # the step belongs to a rollback
+        serving: tuple[str, ...] = ()  # the nodes that the condition `pods` covers; () for the step's node
+        custom: tuple[HealthCheck, ...] = ()  # the user's own checks, which make up the condition `custom`
         disrupted: bool = False  # the node was just out of service
         mirrors_may_lag: bool = False  # static pods have to be current, but not their mirror pods
 
@@ -109,7 +112,8 @@ class HealthGate(Wait):
         #: What is wrong, whatever the baseline was.
         problems: list[str] = msgspec.field(name="wrong", default_factory=list)
         observed: dict[str, Any] = {}  # condition -> what its comparison with the baseline has read
-        revisions: dict[str, str] = {}  # of all workloads; only read once the check has had to wait
+        #: Of all workloads. Empty during the first `EXCUSE_AFTER_S`, so that none is excused as redeployed yet.
+        rollout_fingerprints: dict[str, str] = msgspec.field(name="revisions", default_factory=dict)
         healthy_s: float = msgspec.field(name="well_s", default=0.0)
         waited_s: float = 0.0
         #: The problems that custom checks had before the run.
@@ -119,7 +123,7 @@ class HealthGate(Wait):
         super().__init__(tools)
         self._conditions = conditions(self.tools)
         self._custom_checks = self.tools.shared(CheckWatch, self.clock)
-        self._healthy_time = _Stopwatches()
+        self._healthy_time = _Stopwatches()  # since the API servers have responded without interruption
         self._waiting_time = _Stopwatches()  # since the first call of `watch`
 
     def describe(self, step: Step[Any]) -> str:
@@ -133,10 +137,10 @@ class HealthGate(Wait):
         scope = _scope(step)
         problems = _find_problems(reader, step, scope, chosen)
         observed = {}
-        current_revisions = {}
+        fingerprints = {}
         try:
             if self._may_excuse_redeployed_workloads(step):
-                current_revisions = rollout_fingerprints(reader.workloads())
+                fingerprints = rollout_fingerprints(reader.workloads())
             for name, condition in chosen.items():
                 if condition.comparison:
                     observed[name] = condition.comparison.read(reader, scope)
@@ -148,7 +152,7 @@ class HealthGate(Wait):
         return self.Facts(
             problems=problems,
             observed=observed,
-            revisions=current_revisions,
+            rollout_fingerprints=fingerprints,
             healthy_s=self._healthy_time.elapsed_s(step.id, now),
             waited_s=self._waiting_time.elapsed_s(step.id, now),
             old_problems=self._custom_checks.old_problems(step.id),
@@ -159,16 +163,11 @@ class HealthGate(Wait):
         lasts_s = step.params.lasts_s
         if not history.has_started:  # no step has started, so the cluster is not yet in the state that this one checks
             return Needed(self.describe(step))
-        baseline = recorded(history, step.params.baseline_step_id, Baseline) or Baseline()
-        accepted = accepted_in(history)
-        baseline = baseline.without_excused(accepted, changed_workloads(history, facts.revisions))
+        baseline = _effective_baseline(facts, step, history)
         # A control plane node always has to work, because taking down the next one could cost etcd its quorum.
-        if step.node in accepted and step.node not in step.params.control_planes:
+        if step.node in accepted_in(history) and step.node not in step.params.control_planes:
             facts = _without_problems_of(step.node, facts)
-        problems = list(facts.problems)
-        for name, condition in self._conditions.items():
-            if condition.comparison and name in facts.observed:
-                problems += condition.comparison.regressions(facts.observed[name], baseline, step.node, facts.waited_s)
+        problems = facts.problems + self._regressions(facts, baseline, step.node)
         problems += _recurring_problems(facts.old_problems, history)
         if problems:
             must_watch_again = lasts_s > 0
@@ -178,7 +177,10 @@ class HealthGate(Wait):
         return Done(_describe_health(facts, step.params, baseline))
 
     def watch(self, reader: ClusterReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        """Check until everything has been healthy for `lasts_s`."""
+        """Wait until `probe` finds no problem, and the API then stays up for `lasts_s`. If that is 0, return at once.
+
+        The comparisons with the baseline are left to `decide`.
+        """
         if not self._waiting_time.is_running(step.id):
             self._waiting_time.start(step.id, at=self.clock.now())
         lasts_s = step.params.lasts_s
@@ -187,9 +189,7 @@ class HealthGate(Wait):
         problems = ["nothing was checked yet"]
         while run.deadline is None or self.clock.now() < run.deadline:
             run.guard()
-            problems = facts.problems
-            if not problems:
-                problems = self._monitor_api(reader, step)  # blocks for `lasts_s`
+            problems = facts.problems or self._monitor_api(reader, step)  # blocks for `lasts_s`
             if not problems:
                 monitoring_began = self.clock.now() - lasts_s
                 self._healthy_time.start(step.id, at=monitoring_began)
@@ -203,6 +203,14 @@ class HealthGate(Wait):
             + describe_static_pods(reader, step.node),
             remedy=recovery_commands(step, run.run_id, control_plane=True),
         )
+
+    def _regressions(self, facts: Facts, baseline: Baseline, node: str) -> list[str]:
+        """Return what is worse than in the baseline."""
+        regressions: list[str] = []
+        for name, condition in self._conditions.items():
+            if condition.comparison and name in facts.observed:
+                regressions += condition.comparison.regressions(facts.observed[name], baseline, node, facts.waited_s)
+        return regressions
 
     def _choose_conditions(self, reader: ClusterReader, step: Step[Params]) -> dict[str, HealthCondition]:
         names = step.params.checks
@@ -267,6 +275,12 @@ def _scope(step: Step[HealthGate.Params]) -> Scope:
     )
 
 
+def _effective_baseline(facts: HealthGate.Facts, step: Step[HealthGate.Params], history: History) -> Baseline:
+    """Return the recorded baseline, without the workloads that the user has accepted or redeployed since."""
+    baseline = recorded(history, step.params.baseline_step_id, Baseline) or Baseline()
+    return baseline.without_excused(accepted_in(history), changed_workloads(history, facts.rollout_fingerprints))
+
+
 def _without_problems_of(node: str, facts: HealthGate.Facts) -> HealthGate.Facts:
     observed = {name: seen for name, seen in facts.observed.items() if name not in _NODE_CONDITIONS}
     # Every message of `leases.node_problem` starts with the node's name.
@@ -278,10 +292,14 @@ def _recurring_problems(old_problems: OldProblems, history: History) -> list[str
     """Return the pre-existing problems that cleared during the run, and have come back."""
     if not old_problems.remaining:
         return []
-    resolved: set[str] = set()
-    for stored_facts in history.values():
-        resolved.update(stored_facts.get("old_problems", {}).get("resolved", ()))
-    return [text for key, text in old_problems.remaining.items() if key in resolved]
+    once_resolved = _resolved_at_earlier_gates(history)
+    return [text for key, text in old_problems.remaining.items() if key in once_resolved]
+
+
+def _resolved_at_earlier_gates(history: History) -> set[str]:
+    """Return the keys of the pre-existing problems that were gone at some point of the run."""
+    stored = (facts["old_problems"] for facts in history.values() if "old_problems" in facts)
+    return {key for old_problems in stored for key in convert(old_problems, OldProblems).resolved}
 
 
 def _describe_health(facts: HealthGate.Facts, params: HealthGate.Params, baseline: Baseline) -> str:

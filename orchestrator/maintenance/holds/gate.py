@@ -4,7 +4,8 @@ The commands `hold`, `continue` and `abandon` each store a decision (`OperatorDe
 cluster.
 
 Each kind of run has a policy, `Holding`. `NEVER` ignores holds. `BY_NAME` pauses if it is the run that was held.
-`WITH_CLUSTER` also pauses if it starts while the cluster is held.
+`WITH_CLUSTER` also pauses if it starts while the cluster is held. So do the runs of a rollout, and playbooks that
+contain node maintenance, unless their policy is `NEVER`.
 """
 
 from __future__ import annotations
@@ -52,31 +53,32 @@ class HoldGate:
         self._has_warned = False
 
     def check(self) -> None:
-        """Raise Paused if the run is held, and Abandoned if it was abandoned."""
-        hold = self._active_hold()
-        if hold is None:
+        """Raise Paused if the run is held, and Abandoned if it was abandoned or undone."""
+        decision = self._blocking_decision()
+        if decision is None:
             return
-        if (
-            hold.state is HoldState.HELD
-        ):  # a single run is held through the cluster's decision, in `OperatorDecision.run`
-            what = "maintenance of this cluster" if hold.subject == CLUSTER else f"rollout {hold.subject}"
-            raise Paused(f"{what} was {hold!s}", remedy=f"to lift the hold: {hold.continue_command}")
+        if decision.state is HoldState.HELD:
+            # A hold's subject is the cluster or a rollout, never a run.
+            what = "maintenance of this cluster" if decision.subject == CLUSTER else f"rollout {decision.subject}"
+            raise Paused(f"{what} was {decision!s}", remedy=f"to lift the hold: {decision.continue_command}")
         undo = suggest.orchestrator("undo", self._run, "--abandon")
         remedy = f"to close the run and uncordon its nodes: {undo}" if self._run else "start a new run"
-        raise Abandoned(f"{hold.subject} was {hold!s}", remedy=remedy)
+        raise Abandoned(f"{decision.subject} was {decision!s}", remedy=remedy)
 
     def check_lane(self, run_journal: Journal, lane: Lane) -> None:
         """Check for a hold before a step of a node that is in service.
 
-        A run with `WITH_CLUSTER` pauses before any such step. Other runs pause only before a lane begins. That includes
-        playbooks: a command that has begun may have to put a node back into service, and has a gate of its own.
+        - A run with `WITH_CLUSTER` pauses before any such step.
+        - Other runs finish a lane that has begun. A playbook's command, for example, may have to put a node back into
+          service, and checks for holds by itself.
+        - A playbook's shell step never counts as begun: it does not check for holds, and restarts from the beginning.
         """
-        # A shell step never counts as begun: it has no gate of its own, and restarts from the beginning anyway.
         has_begun = any(step.id in run_journal.history and step.action != _SHELL_STEP for step in lane.steps)
-        if self._holding is Holding.WITH_CLUSTER or not has_begun:
+        must_finish_lane = has_begun and self._holding is not Holding.WITH_CLUSTER
+        if not must_finish_lane:
             self.check()
 
-    def _active_hold(self) -> OperatorDecision | None:
+    def _blocking_decision(self) -> OperatorDecision | None:
         """Return the decision that stops the run, if there is one."""
         if self._holding is Holding.NEVER:
             return None
@@ -95,7 +97,7 @@ class HoldGate:
         return latest([decision_for(records, self._rollout_key), local_hold(self._rollout_key)])
 
     def _cluster_decision(self, records: Records, run_ids: list[str]) -> OperatorDecision | None:
-        """Return the decision about the cluster, if it applies to this run."""
+        """Return the decision about the cluster, if the run obeys it or is the one that it names."""
         decision = decision_for(records, CLUSTER)
         if decision and (self._obeys_cluster_hold() or decision.run in run_ids):
             return decision

@@ -43,7 +43,7 @@ from orchestrator.maintenance.host_updates.host_command import (
 )
 from orchestrator.maintenance.host_updates.options import HostOptions, RebootPolicy, SystemOptions
 from orchestrator.maintenance.host_updates.package_steps import InstallUpdates, read_updates
-from orchestrator.maintenance.host_updates.plan import REBOOT_IF_REQUIRED, HostTask, NewWorkers
+from orchestrator.maintenance.host_updates.plan import REBOOT_IF_REQUIRED, HostTask, NewWorkers, RebootDecision
 from orchestrator.maintenance.host_updates.readiness import (
     BUSY_WAIT_S,
     READINESS,
@@ -69,6 +69,8 @@ Options = TypeVar("Options", bound=MaintenanceOptions)
 
 #: How often busy hosts are checked again.
 POLL_S = 5.0
+#: For a host whose packages are not read, because the run installs none.
+_NO_UPDATES = HostUpdates(system="")
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,11 +132,11 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
     if options.strategy == "replace":
         new_workers = _new_workers(app, options, work, nodes, ReleaseFiles(options.files, say))
         work = replace(work, replaced={each.old: each.new.name for each in new_workers.replacements})
-    plan_options = _with_safeguards(app, options, cluster, work, worker_count)
+    options = _with_safeguards(app, options, cluster, work, worker_count)
 
-    plan = planner.build_plan(work.tasks, cluster.control_planes, plan_options, new_workers)
-    findings = _run_checks(app, plan_options, work, cluster, plan=plan, say=say)
-    return PreparedMaintenance(plan, work, options.strategy, strategy_reason, findings, plan_options.api_address)
+    plan = planner.build_plan(work.tasks, cluster.control_planes, options, new_workers)
+    findings = _run_checks(app, options, work, cluster, plan=plan, say=say)
+    return PreparedMaintenance(plan, work, options.strategy, strategy_reason, findings, options.api_address)
 
 
 def _read_cluster(reader: ClusterReader, nodes: Mapping[str, Node], selected: Sequence[str]) -> _Cluster:
@@ -159,7 +161,10 @@ def _read_selected_work(
 def _with_safeguards(
     app: Connection, options: SystemOptions, cluster: _Cluster, work: HostWork, worker_count: int
 ) -> SystemOptions:
-    """Add the cluster's safeguards and, if the run stops one of several API servers, how clients reach the API."""
+    """Add the safeguards around each node: custom health checks, and waits for load balancers and volume detachment.
+
+    If the run stops one of several API servers, also add how clients reach the API.
+    """
     at_once = min(worker_count, options.max_unavailable)
     unfinished = unfinished_run(options.kind, app.session.server)
     safeguards = read_safeguards(
@@ -213,11 +218,12 @@ def _upgrade_findings(
     reader: ClusterReader, wanted: Version, changed: Sequence[Node], control_planes: Sequence[Node], etcd: EtcdFacts
 ) -> Iterator[Finding]:
     """Check a command that installs this version of Kubernetes on the `changed` nodes."""
-    yield from skew_findings(wanted, changed, (node for node in control_planes if node not in changed))
-    servers = [node for node in control_planes if node in changed]
-    if is_minor_upgrade(wanted, servers):
+    upgraded_control_planes = [node for node in control_planes if node in changed]
+    unchanged_control_planes = [node for node in control_planes if node not in changed]
+    yield from skew_findings(wanted, changed, unchanged_control_planes)
+    if is_minor_upgrade(wanted, upgraded_control_planes):
         yield from api_findings(wanted, reader.deprecated_apis_in_use())
-        yield from etcd_findings(wanted, servers, etcd)
+        yield from etcd_findings(wanted, upgraded_control_planes, etcd)
 
 
 def work_of(plan: Plan) -> HostWork:
@@ -248,7 +254,7 @@ def _refuse_unreachable(reader: ClusterReader, selected: Sequence[Node]) -> None
         if not node.ready:
             remedy = f"power it on, or check the connection: {suggest.orchestrator('hosts check', node.name)}"
             raise HostUnreachable(answer.text, remedy=remedy)
-        reader.ask(node.name, CLOCK)  # the node is Ready, so try again: any query gets the usual retries
+        _connect_with_retries(reader, node.name)  # the node is Ready, so its host is probably up
 
     failed = {
         outcome.item.name: outcome.error for outcome in attempt_all(selected, raise_if_unreachable) if outcome.error
@@ -260,6 +266,11 @@ def _refuse_unreachable(reader: ClusterReader, selected: Sequence[Node]) -> None
         error.remedy += f"\nor continue without {names(list(failed))}"
         error.with_flags = tuple(f"--skip-node {name}" for name in failed)
     raise error
+
+
+def _connect_with_retries(reader: ClusterReader, node: str) -> None:
+    """Raise if the host stays unreachable. Any query will do, because all of them are retried."""
+    reader.ask(node, CLOCK)
 
 
 def find_control_planes(reader: ClusterReader, nodes: Mapping[str, Node], selected: Sequence[str]) -> tuple[str, ...]:
@@ -341,9 +352,9 @@ def _new_workers(
 ) -> NewWorkers:
     old = [nodes[task.name] for task in work.tasks if not task.control_plane and not task.idle]
     suffix = f"{datetime.fromtimestamp(app.clock.wall(), UTC):%Y%m%d-%H%M}"
-    control_planes = tuple(node.name for node in nodes.values() if node.control_plane and node.ready)
-    version = joinable_version(app.reader, control_planes) if old else ""
-    request = AddRequest(version, control_planes, accept=options.accept)
+    ready_control_planes = tuple(node.name for node in nodes.values() if node.control_plane and node.ready)
+    version = joinable_version(app.reader, ready_control_planes) if old else ""
+    request = AddRequest(version, ready_control_planes, accept=options.accept)
     replacements = find_machines(
         app, old, options.machines, suffix, request, plan_name=options.name, nodes=tuple(nodes.values()), files=files
     )
@@ -370,38 +381,54 @@ def read_work(
     replaces_workers: bool = False,
 ) -> HostWork:
     """Read what the hosts of `nodes` need. Refuse a reboot that cannot work. Replaced workers are not rebooted."""
-    staying = [node for node in nodes if node.name in control_planes or not replaces_workers]
-    reboot_refusals = _reboot_refusals(reader, staying, options) if options.policy is not RebootPolicy.NEVER else {}
-    hosts = run_all([node.name for node in nodes], partial(_read_host, reader, options, reboot_refusals))
+    updated_in_place = [node for node in nodes if node.name in control_planes or not replaces_workers]
+    reboot_refusals = (
+        _reboot_refusals(reader, updated_in_place, options) if options.policy is not RebootPolicy.NEVER else {}
+    )
+    updates_by_host = run_all([node.name for node in nodes], partial(_read_host, reader, options, reboot_refusals))
     tasks = []
     versions = {node.name: node.kubelet_version for node in nodes}
-    for name, host in hosts.items():
+    for name, host in updates_by_host.items():
+        command = _pending_command(options.command, versions[name])
         task = HostTask(
             name,
-            reboot=_decide_reboot(host, options.policy, reboot_refusals.get(name)),
+            reboot=_decide_reboot(host, options, reboot_refusals.get(name), runs_command=command is not None),
             updates=tuple(f"{update.name}={update.new}" for update in host.updates),
-            restarts_node_services=bool(host.disruptive_packages),
+            restarts_node_services=bool(host.disruptive_packages) or command is not None,
             control_plane=name in control_planes,
             etcd_leader=name in etcd_leaders,
+            command=command,
         )
-        if options.command:
-            task = _with_command(task, options, versions[name], can_reboot=name not in reboot_refusals)
         tasks.append(task)
-    reason = _why_reboot_stops_api(control_planes, etcd_leaders)
-    if not reason:
-        return HostWork(hosts, tuple(tasks))
-    outages = tuple(task.name for task in tasks if task.control_plane and task.may_reboot)
-    return HostWork(hosts, tuple(tasks), outages, reason)
+    work = HostWork(updates_by_host=updates_by_host, tasks=tuple(tasks))
+    if reason := _why_reboot_stops_api(control_planes, etcd_leaders):
+        outages = tuple(task.name for task in tasks if task.control_plane and task.may_reboot)
+        return replace(work, api_downtime_nodes=outages, outage_reason=reason)
+    return work
 
 
-def _decide_reboot(host: HostUpdates, policy: RebootPolicy, refusal: Refused | None) -> bool | None:
-    """Return `HostTask.reboot`. If the host cannot reboot, refuse a certain reboot, and skip a merely possible one."""
-    reboot = planner.needs_reboot(host, policy)
-    if refusal is None:
-        return reboot
-    if reboot is True:
-        raise refusal
-    return False
+def _pending_command(command: HostCommand | None, kubelet_version: str) -> HostCommand | None:
+    """Return the user's command, unless the node already has the version that it installs."""
+    if command and command.kubelet_version and has_version(kubelet_version, command.kubelet_version):
+        return None
+    return command
+
+
+def _decide_reboot(
+    host: HostUpdates, options: HostOptions, refusal: Refused | None, *, runs_command: bool
+) -> RebootDecision:
+    """Decide whether a host reboots. One that cannot has a `refusal`: raise it if a reboot is definitely needed."""
+    reboot = planner.needs_reboot(host, options.policy)
+    if refusal is not None:
+        if reboot is True:
+            raise refusal
+        return False
+    is_already_upgraded = options.command is not None and not runs_command
+    if is_already_upgraded:
+        return False
+    if runs_command and options.policy is RebootPolicy.IF_REQUIRED:
+        return REBOOT_IF_REQUIRED  # only known once the command has run
+    return reboot
 
 
 def _why_reboot_stops_api(control_planes: Sequence[str], etcd_leaders: Collection[str]) -> str:
@@ -413,17 +440,6 @@ def _why_reboot_stops_api(control_planes: Sequence[str], etcd_leaders: Collectio
     return ""
 
 
-def _with_command(task: HostTask, options: HostOptions, kubelet: str, *, can_reboot: bool) -> HostTask:
-    """Add the user's command, unless the node already has the version that it installs."""
-    wanted = options.command.kubelet_version if options.command else None
-    if wanted and has_version(kubelet, wanted):
-        return replace(task, reboot=False)
-    reboot = task.reboot
-    if options.policy is RebootPolicy.IF_REQUIRED and can_reboot:
-        reboot = REBOOT_IF_REQUIRED
-    return replace(task, command=options.command, restarts_node_services=True, reboot=reboot)
-
-
 def _read_host(
     reader: ClusterReader, options: HostOptions, reboot_refusals: Mapping[str, Refused], name: str
 ) -> HostUpdates:
@@ -431,14 +447,16 @@ def _read_host(
     if options.selection:
         return read_updates(reader, name, options.selection)
     if options.policy is not RebootPolicy.IF_REQUIRED or options.command:
-        return HostUpdates(system="")  # the policy decides about the reboot, or a check after the command does
+        return _NO_UPDATES  # the policy decides about the reboot, or a check after the command does
     answer = parse_reboot(reader.ask(name, REBOOT))
     if answer.required is None:
-        raise reboot_refusals.get(name) or Refused(
+        if name in reboot_refusals:  # "reboot it anyway" would be the wrong hint
+            raise reboot_refusals[name]
+        raise Refused(
             f"{name}: cannot determine whether it needs a reboot: {answer.unknown}",
             remedy=f"fix that on {name}, or reboot it anyway: {suggest.orchestrator('reboot', name)}",
         )
-    return HostUpdates(system="", reboot_pending=answer.required, packages_requiring_reboot=answer.packages)
+    return replace(_NO_UPDATES, reboot_pending=answer.required, packages_requiring_reboot=answer.packages)
 
 
 def _reboot_refusals(reader: ClusterReader, nodes: Sequence[Node], options: HostOptions) -> dict[str, Refused]:

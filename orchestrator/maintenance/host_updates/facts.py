@@ -31,10 +31,11 @@ RUNTIME = (
 RANCHER = ("rke2-server", "rke2-agent", "rke2-common", "rke2-selinux", "k3s-selinux")
 #: Packages that are only updated if `--packages` lists them.
 KEPT_BACK = (*KUBERNETES_BINARIES, *DEPENDENCIES, *RUNTIME, *RANCHER)
-#: Packages that provide the kubelet or a runtime daemon. `runc` exits once a container has started.
-_SERVICES = frozenset(
-    {"kubelet", *RUNTIME, *RANCHER} - {"runc", "crun", "cri-o-runc", "conmon", "docker-ce-cli", "moby-runc"}
-)
+#: The runtime packages without a daemon that an update would restart.
+_RUNTIME_HELPERS = frozenset({"runc", "crun", "cri-o-runc", "conmon", "docker-ce-cli", "moby-runc"})
+_RUNTIME_DAEMONS = frozenset(RUNTIME) - _RUNTIME_HELPERS
+#: Packages whose update restarts the kubelet or the container runtime.
+_SERVICES = frozenset({"kubelet", *_RUNTIME_DAEMONS, *RANCHER})
 
 #: Packages whose update may briefly interrupt the network of the host and its pods.
 _NETWORK = frozenset(
@@ -147,15 +148,21 @@ def _names(flag: str, text: str) -> tuple[str, ...]:
 
 def query_arguments(selection: UpdateSelection) -> tuple[str, ...]:
     """Return the arguments of `UPDATES` for a selection."""
-    exclusions = " ".join(selection.exclude), " ".join(KEPT_BACK)
-    if selection.packages in {(ALL,), (SECURITY,)}:
-        return selection.packages[0], *exclusions
-    return "names", *exclusions, *selection.packages
+    excluded = " ".join(selection.exclude)
+    kept_back = " ".join(KEPT_BACK)
+    is_category = len(selection.packages) == 1 and selection.packages[0] in (ALL, SECURITY)
+    mode = selection.packages[0] if is_category else "names"
+    package_names = () if is_category else selection.packages
+    return (mode, excluded, kept_back, *package_names)
+
+
+def _requires_reboot(package: str) -> bool:
+    return _NEEDS_REBOOT.fullmatch(package) is not None
 
 
 def those_requiring_reboot(names: Iterable[str]) -> tuple[str, ...]:
     """Return the packages whose update only takes effect after a reboot."""
-    return tuple(name for name in names if _NEEDS_REBOOT.fullmatch(name))
+    return tuple(name for name in names if _requires_reboot(name))
 
 
 def parse_updates(node: str, output: str) -> HostUpdates:
@@ -164,16 +171,15 @@ def parse_updates(node: str, output: str) -> HostUpdates:
     system = parts.text("system")
     if not system:
         raise FactUnreadable(f"{node} did not report its operating system", remedy=f"check /etc/os-release on {node}")
-    package_managers = parts["system"][0].fields  # the section's heading has `apt`, `dnf` or nothing
-    if not package_managers:
+    package_manager = next(iter(parts["system"][0].fields), None)  # the section's heading has `apt`, `dnf` or nothing
+    if package_manager is None:
         raise Refused(
             f"{node} runs {system}, which has neither apt nor dnf",
             remedy=f"exclude it with --skip-node {node}, and update it with its own tools",
         )
-    family = package_managers[0]
     if "failed" in parts:
         why = " ".join(parts.text("failed").split()) or "no reason was given"
-        remedy = f"run `{'apt-get update' if family == 'apt' else 'dnf makecache'}` on {node}"
+        remedy = f"run `{'apt-get update' if package_manager == 'apt' else 'dnf makecache'}` on {node}"
         raise CommandFailed(f"{node}: cannot refresh the package lists: {why}", remedy=remedy)
     if "unmarked" in parts:
         raise Refused(
@@ -181,7 +187,7 @@ def parse_updates(node: str, output: str) -> HostUpdates:
             remedy="install all updates instead",
             with_flags=("--packages all",),
         )
-    updates, kept = _parse_apt(node, parts) if family == "apt" else _parse_dnf(node, parts)
+    updates, kept = _parse_apt(node, parts) if package_manager == "apt" else _parse_dnf(node, parts)
     _check_space(node, parts, updates)
     requesting_reboot = parts.text("reboots").split()
     restarting = parts.text("restarts").split()
@@ -192,9 +198,7 @@ def parse_updates(node: str, output: str) -> HostUpdates:
         kept,
         release=parts.text("release"),
         reboot_pending=parse_reboot(output).required,
-        packages_requiring_reboot=tuple(
-            name for name in names if name in requesting_reboot or those_requiring_reboot([name])
-        ),
+        packages_requiring_reboot=tuple(name for name in names if name in requesting_reboot or _requires_reboot(name)),
         disruptive_packages=tuple(name for name in names if name in restarting or name in _SERVICES | _NETWORK),
     )
 
@@ -229,7 +233,7 @@ def _check_space(node: str, parts: Sections, updates: Sequence[Update]) -> None:
     needed: Counter[str] = Counter()  # bytes by mount point: the three directories may share a file system
     free: dict[str, int] = {}
     for row, size_bytes in demands:
-        *_, available_kib, _, mount = row.split()
+        *_device_size_and_used, available_kib, _use_percent, mount = row.split()
         needed[mount] += size_bytes
         free[mount] = int(available_kib) * _KIB
     for mount, free_bytes in free.items():
@@ -254,7 +258,7 @@ class UpdateFacts(StepFacts, frozen=True, kw_only=True):
     outdated_services: list[str] = msgspec.field(name="services", default_factory=list)
     versions: list[str] = []  # `NAME=VERSION` of the installed packages
     job_state: str = msgspec.field(default="absent", name="trace")  # the `JobStatus.state` of the step's command
-    fetched: bool = False  # that command succeeded, which is how `FetchUpdates` knows that it is done
+    job_succeeded: bool = msgspec.field(default=False, name="fetched")
 
 
 def parse_installed_updates(output: str, updates: Sequence[str]) -> UpdateFacts:
@@ -266,10 +270,10 @@ def parse_installed_updates(output: str, updates: Sequence[str]) -> UpdateFacts:
     names = [update.partition("=")[0] for update in updates]
     packages = parse_installed(parts.text("packages"))
     reached = parts.text("reached").split()  # the packages that have reached the wanted version
-    not_installed = set(names) - set(packages)
+    new_dependencies = set(names) - set(packages)
     marked_automatic = set(parts.text("auto").split())
     uses_apt = "auto" in parts
-    automatic = marked_automatic | not_installed if uses_apt else set()
+    automatic = (marked_automatic | new_dependencies) if uses_apt else set()
     return UpdateFacts(
         missing=[name for name in names if name not in reached or not packages[name].fully_installed],
         held=[name for name in names if name in packages and packages[name].held],

@@ -71,7 +71,7 @@ class FetchUpdates(Converge):
     def decide(self, facts: UpdateFacts, step: Step[Params], history: History) -> Decision:
         if not facts.missing:
             return Done("already installed")
-        return Done("downloaded") if facts.fetched else Needed(f"to download: {names(facts.missing, _MAX_NAMES)}")
+        return Done("downloaded") if facts.job_succeeded else Needed(f"to download: {names(facts.missing, _MAX_NAMES)}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: UpdateFacts, run: StepContext) -> None:
         if _wait_for_earlier_job(writer, step, facts, run, "an earlier download is still running"):
@@ -117,8 +117,8 @@ class InstallUpdates(Converge):
             return Needed(f"no longer marked as automatically installed: {names(lost, _MAX_NAMES)}")
         packages = (update.partition("=")[0] for update in step.params.updates)
         outdated_services = facts.outdated_services
-        # They are not worth listing if the updates require a reboot, which restarts them all.
-        if not outdated_services or those_requiring_reboot(packages):
+        reboot_restarts_services = bool(those_requiring_reboot(packages))
+        if not outdated_services or reboot_restarts_services:
             return Done("installed")
         listed = names(outdated_services, _MAX_NAMES)
         return Done(f"installed; these services use old files until they restart: {listed}")
@@ -136,7 +136,7 @@ class InstallUpdates(Converge):
             self._install_script,
             held=" ".join(before.held),
             auto=" ".join(before.auto),
-            in_use=" ".join(packages_requiring_reboot),
+            in_use=" ".join(packages_requiring_reboot),  # the script lists them in /run/reboot-required.pkgs
             updates=_missing_updates(step, facts),
         )
         wait_for_quorum_without(writer, step, facts.job_state, run)
@@ -193,7 +193,7 @@ def _as_install_step(step: Step[Any], updates: Iterable[str]) -> Step[InstallUpd
 def _read_facts(reader: ClusterReader, step: Step[Any]) -> UpdateFacts:
     facts = parse_installed_updates(reader.ask(step.node, INSTALLED, *step.params.updates), step.params.updates)
     job = job_status(reader, step)
-    return msgspec.structs.replace(facts, job_state=job.state, fetched=job.succeeded)
+    return msgspec.structs.replace(facts, job_state=job.state, job_succeeded=job.succeeded)
 
 
 def _wait_for_earlier_job(
@@ -201,7 +201,7 @@ def _wait_for_earlier_job(
 ) -> bool:
     """Wait for a job that an interrupted run left behind. Return whether there was one.
 
-    The command cannot be reattached: its arguments are the packages that were missing then, and fewer may be now.
+    `run_job` only reattaches to a job with the same arguments, and the list of missing packages may have shrunk.
     """
     if facts.job_state != "running":
         return False

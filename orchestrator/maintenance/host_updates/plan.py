@@ -2,8 +2,16 @@
 
 Workers come first, so that a bad update or a node that does not come back never affects the control plane.
 
-Updates are installed as early as is safe, so several waves offer to install them, and the first one to be built wins.
-Lanes are generators that `PlanBuilder.wave` consumes, which is why waves must be built in the order in which they run.
+A host installs its updates as early as is safe. The first case that applies decides when:
+
+1. They restart node services: after its drain (`_out_of_service`).
+2. There is a `--before-node` hook: after the hook, before its drain (`_node_steps`).
+3. It is in the first batch: right after the download (`add_download_wave`).
+4. The previous batch has workers, and is not the first: during that batch (`add_maintenance_waves`).
+5. Otherwise: before its drain (`_node_steps`).
+
+Each of these functions uses `install_steps`, which adds nothing for a host whose installation is already in the plan.
+So waves must be built in the order in which they run.
 """
 
 from __future__ import annotations
@@ -48,7 +56,10 @@ if TYPE_CHECKING:
 #: Timeouts in seconds.
 FETCH_S = 1800.0
 INSTALL_S = 3600.0
-#: The third value of `HostTask.reboot`: after the updates or the command, ask the host whether it needs a reboot.
+
+#: Whether a host reboots: True, False or `REBOOT_IF_REQUIRED`.
+RebootDecision = bool | None
+#: After the updates or the command, ask the host whether it needs a reboot.
 REBOOT_IF_REQUIRED: Final = None
 
 
@@ -57,7 +68,7 @@ class HostTask:
     """What is to be done on the host of a node."""
 
     name: str
-    reboot: bool | None  # True, False or `REBOOT_IF_REQUIRED`
+    reboot: RebootDecision
     updates: tuple[str, ...] = ()  # `NAME=VERSION`
     restarts_node_services: bool = False  # an update restarts the container runtime, the kubelet or the network
     control_plane: bool = False
@@ -72,12 +83,12 @@ class HostTask:
     @property
     def may_reboot(self) -> bool:
         """Whether the host reboots, or might once its updates are installed."""
-        return self.reboot is not False
+        return self.reboot in (True, REBOOT_IF_REQUIRED)
 
     @property
     def needs_drain(self) -> bool:
         """Whether the work would disrupt pods, so that the node must be drained."""
-        return self.restarts_node_services or bool(self.reboot)
+        return self.restarts_node_services or self.reboot is True
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,8 +102,8 @@ class NewWorkers:
     reboots: bool  # reboot a machine if its updates require it
 
 
-def needs_reboot(host: HostUpdates, policy: RebootPolicy) -> bool | None:
-    """Return whether a host reboots after its updates, as a value of `HostTask.reboot`."""
+def needs_reboot(host: HostUpdates, policy: RebootPolicy) -> RebootDecision:
+    """Return whether a host reboots after its updates."""
     if policy is not RebootPolicy.IF_REQUIRED:
         return policy is RebootPolicy.ALWAYS
     is_already_pending = host.reboot_pending
@@ -109,28 +120,28 @@ def build_plan(
     new_workers: NewWorkers | None = None,
 ) -> Plan:
     """Plan the maintenance of `hosts`; `control_planes` has all of the cluster's."""
-    steps = MaintenanceSteps(PlanBuilder(plan=options.name), tuple(control_planes), options, options.reason)
+    maintenance = MaintenanceSteps(PlanBuilder(plan=options.name), tuple(control_planes), options, options.reason)
     todo = [host for host in hosts if not host.idle]
-    order = in_order(todo)
-    canaries = order[: options.canary]
-    others = order[options.canary :]
-    last_node = order[-1].name if order else ""
+    queue = in_order(todo)
+    canaries = queue[: options.canary]
+    others = queue[options.canary :]
+    last_node = queue[-1].name if queue else ""
     updated_in_place = [host for host in todo if not _is_replaced(host, new_workers)]
-    first_phase = canaries or others
-    add_download_wave(steps, updated_in_place, order=first_phase)
-    add_maintenance_waves(steps, canaries, last_node, new_workers)
+    # If there are canaries, the first batch contains no other node.
+    add_download_wave(maintenance, updated_in_place, order=canaries or others)
+    add_maintenance_waves(maintenance, canaries, last_node, new_workers)
     if canaries and others and options.soak_s:
-        _add_soak_wave(steps, canaries, new_workers)
-    add_maintenance_waves(steps, others, last_node, new_workers)
-    return steps.build.plan(options.kind, _title(order, options))
+        _add_soak_wave(maintenance, canaries, new_workers)
+    add_maintenance_waves(maintenance, others, last_node, new_workers)
+    return maintenance.build.plan(options.kind, _title(queue, options))
 
 
-def _add_soak_wave(steps: MaintenanceSteps, canaries: Sequence[HostTask], new_workers: NewWorkers | None) -> None:
+def _add_soak_wave(maintenance: MaintenanceSteps, canaries: Sequence[HostTask], new_workers: NewWorkers | None) -> None:
     """Watch each canary, or the node that has replaced it."""
     replacements = new_workers.replacements if new_workers else ()
     new_name_by_old = {replacement.old: replacement.new.name for replacement in replacements}
-    lanes = [[steps.soak(new_name_by_old.get(host.name, host.name), replaces=host.name)] for host in canaries]
-    steps.build.wave(*lanes)
+    lanes = [[maintenance.soak(new_name_by_old.get(host.name, host.name), replaces=host.name)] for host in canaries]
+    maintenance.build.wave(*lanes)
 
 
 def _title(hosts: Sequence[HostTask], options: SystemOptions) -> str:
@@ -154,23 +165,23 @@ def in_order(hosts: Iterable[HostTask]) -> list[HostTask]:
     return sorted(hosts, key=sort_key)
 
 
-def add_download_wave(steps: MaintenanceSteps, hosts: Sequence[HostTask], order: Sequence[HostTask]) -> None:
-    """Bring all packages and files to the hosts while they are in service. The first nodes of `order` install, too."""
+def add_download_wave(maintenance: MaintenanceSteps, hosts: Sequence[HostTask], order: Sequence[HostTask]) -> None:
+    """Bring all packages and files to the hosts before any drain. The first batch of `order` installs, too."""
     if not any(host.updates or host.command for host in hosts):
         return
     # A node's `before` hook must precede its installation, so with such a hook no node installs this early.
-    first_batch = () if steps.options.hooks.before else _next_batch(steps, order)
+    first_batch = () if maintenance.options.hooks.before else _next_batch(maintenance, order)
 
     def lane(host: HostTask) -> Iterator[Step[Any]]:
-        yield from fetch_steps(steps, host)
+        yield from fetch_steps(maintenance, host)
         if host in first_batch:
-            yield from install_in_service(steps, host)
+            yield from install_in_service(maintenance, host)
 
-    steps.build.wave(*(lane(host) for host in hosts))
+    maintenance.build.wave(*(lane(host) for host in hosts))
 
 
 def add_maintenance_waves(
-    steps: MaintenanceSteps, hosts: Sequence[HostTask], last_node: str = "", new_workers: NewWorkers | None = None
+    maintenance: MaintenanceSteps, hosts: Sequence[HostTask], last_node: str = "", new_workers: NewWorkers | None = None
 ) -> None:
     """Add workers in batches, and control plane nodes one by one. `last_node` is the last one that is drained.
 
@@ -182,78 +193,89 @@ def add_maintenance_waves(
     """
     remaining = hosts
     is_first = True
-    while batch := _next_batch(steps, remaining):
+    while batch := _next_batch(maintenance, remaining):
         remaining = remaining[len(batch) :]
-        if new_workers and not batch[0].control_plane:
-            _add_replacement_waves(steps, batch, new_workers)
+        is_worker_batch = not batch[0].control_plane
+        if new_workers and is_worker_batch:
+            _add_replacement_waves(maintenance, batch, new_workers)
         else:
-            lanes = [_node_steps(steps, host, last_node) for host in batch]
-            may_install_ahead = not is_first and not batch[0].control_plane and not steps.options.hooks.before
+            lanes = [_node_steps(maintenance, host, last_node) for host in batch]
+            may_install_ahead = is_worker_batch and not is_first and not maintenance.options.hooks.before
             if may_install_ahead:
-                lanes += [install_in_service(steps, host) for host in _next_batch(steps, remaining)]
-            steps.build.wave(*lanes)
+                lanes += [install_in_service(maintenance, host) for host in _next_batch(maintenance, remaining)]
+            maintenance.build.wave(*lanes)
         is_first = False
 
     to_tidy = [host for host in hosts if host.command or (host.updates and not _is_replaced(host, new_workers))]
     if to_tidy:
-        steps.build.wave(*([steps.build.step(host.name, TidyHost.Params(), PATCH_S)] for host in to_tidy))
+        tidy_lanes = [[maintenance.build.step(host.name, TidyHost.Params(), PATCH_S)] for host in to_tidy]
+        maintenance.build.wave(*tidy_lanes)
 
 
-def _add_replacement_waves(steps: MaintenanceSteps, batch: Sequence[HostTask], new_workers: NewWorkers) -> None:
+def _add_replacement_waves(maintenance: MaintenanceSteps, batch: Sequence[HostTask], new_workers: NewWorkers) -> None:
     by_old_name = {replacement.old: replacement for replacement in new_workers.replacements}
     replacements = [by_old_name[host.name] for host in batch]
-    update_steps = partial(_update_machine, steps, new_workers)
-    replace_batch(steps, replacements, new_workers.machines, new_workers.request, update_steps)
+    update_steps = partial(_update_machine, maintenance, new_workers)
+    replace_batch(maintenance, replacements, new_workers.machines, new_workers.request, update_steps)
 
 
 def _is_replaced(host: HostTask, new_workers: NewWorkers | None) -> bool:
     return new_workers is not None and not host.control_plane
 
 
-def _next_batch(steps: MaintenanceSteps, hosts: Sequence[HostTask]) -> Sequence[HostTask]:
+def _next_batch(maintenance: MaintenanceSteps, hosts: Sequence[HostTask]) -> Sequence[HostTask]:
     """Return the next batch: the nodes that are out of service together."""
-    leading_workers = list(takewhile(lambda host: not host.control_plane, hosts[: steps.options.max_unavailable]))
+    leading_workers = list(takewhile(lambda host: not host.control_plane, hosts[: maintenance.options.max_unavailable]))
     return leading_workers or hosts[:1]  # a control plane node is a batch of its own
 
 
-def _node_steps(steps: MaintenanceSteps, host: HostTask, last_node: str) -> Iterator[Step[Any]]:
+def _node_steps(maintenance: MaintenanceSteps, host: HostTask, last_node: str) -> Iterator[Step[Any]]:
     """Install the downloaded updates, and reboot. A node is only drained if its pods would be disrupted."""
     node = host.name
-    yield steps.baseline(node)
-    if node in steps.control_planes:
-        control_plane_checks = ("api", "etcd")
-        yield steps.gate(node, "before", *control_plane_checks)
-    yield from steps.begin_node(node)
-    yield from install_in_service(steps, host)
+    yield maintenance.baseline(node)
+    if node in maintenance.control_planes:
+        yield _health_gate(maintenance, node, id_suffix="before", checks=("api", "etcd"))
+    yield from maintenance.begin_node(node)
+    yield from install_in_service(maintenance, host)
     if host.needs_drain:
-        yield from _finish_with_drain(steps, host, last_node)
-    elif reboot_check_id := steps.build.latest(node, CheckReboot.Params):
-        yield from _finish_with_drain_if_required(steps, host, last_node, reboot_check_id)
+        yield from _finish_with_drain(maintenance, host, last_node)
+    elif host.reboot is REBOOT_IF_REQUIRED:
+        reboot_check_id = maintenance.build.latest(node, CheckReboot.Params)
+        yield from _finish_with_drain_if_required(maintenance, host, last_node, reboot_check_id)
     else:
-        updated = steps.gate(node, "updated", *steps.node_checks(node))
-        yield from steps.end_node(node, updated, disrupted=False)
+        updated = _health_gate(maintenance, node, id_suffix="updated", checks=maintenance.node_checks(node))
+        yield from maintenance.end_node(node, updated, disrupted=False)
 
 
-def _finish_with_drain(steps: MaintenanceSteps, host: HostTask, last_node: str) -> Iterator[Step[Any]]:
-    settled = _pods_settled_gate(steps, host.name, last_node)
-    yield from _out_of_service(steps, host, last_node)
-    yield from steps.end_node(host.name, settled)
+def _finish_with_drain(maintenance: MaintenanceSteps, host: HostTask, last_node: str) -> Iterator[Step[Any]]:
+    yield from _out_of_service(maintenance, host, last_node)
+    yield from maintenance.end_node(host.name, _pods_settled_gate(maintenance, host.name, last_node))
 
 
 def _finish_with_drain_if_required(
-    steps: MaintenanceSteps, host: HostTask, last_node: str, reboot_check_id: str
+    maintenance: MaintenanceSteps, host: HostTask, last_node: str, reboot_check_id: str
 ) -> Iterator[Step[Any]]:
     """Plan both outcomes of the reboot check: a drain and a reboot, or only a health check."""
     node = host.name
-    gate_after_reboot = _only_if(reboot_check_id, _pods_settled_gate(steps, node, last_node))
-    gate_without_reboot = steps.gate(node, "updated", *steps.node_checks(node), unless=reboot_check_id)
-    for step in _out_of_service(steps, host, last_node):
+    for step in _out_of_service(maintenance, host, last_node):
         yield _only_if(reboot_check_id, step)
-    yield from steps.end_node(node, gate_after_reboot, gate_without_reboot)
+    gate_after_reboot = _only_if(reboot_check_id, _pods_settled_gate(maintenance, node, last_node))
+    gate_without_reboot = _health_gate(
+        maintenance, node, id_suffix="updated", checks=maintenance.node_checks(node), unless=reboot_check_id
+    )
+    yield from maintenance.end_node(node, gate_after_reboot, gate_without_reboot)
 
 
-def _pods_settled_gate(steps: MaintenanceSteps, node: str, last_node: str) -> Step[Any]:
-    return steps.gate(node, "settled", *steps.recovery_checks(node, last=(node == last_node)))
+def _pods_settled_gate(maintenance: MaintenanceSteps, node: str, last_node: str) -> Step[Any]:
+    return _health_gate(
+        maintenance, node, id_suffix="settled", checks=maintenance.recovery_checks(node, last=(node == last_node))
+    )
+
+
+def _health_gate(
+    maintenance: MaintenanceSteps, node: str, *, id_suffix: str, checks: Iterable[str], **options: Any
+) -> Step[Any]:
+    return maintenance.gate(node, id_suffix, *checks, **options)
 
 
 def _only_if(reboot_check_id: str, step: Step[Any]) -> Step[Any]:
@@ -261,36 +283,44 @@ def _only_if(reboot_check_id: str, step: Step[Any]) -> Step[Any]:
     return replace(step, params=msgspec.structs.replace(step.params, only_if=reboot_check_id))
 
 
-def _out_of_service(steps: MaintenanceSteps, host: HostTask, last_node: str) -> list[Step[Any]]:
+def _out_of_service(maintenance: MaintenanceSteps, host: HostTask, last_node: str) -> list[Step[Any]]:
     """Drain the node, do what is left to do, and put the node back into service."""
     node = host.name
 
     def work(_drain: Step[Any]) -> Iterator[Step[Any]]:
-        yield from steps.release_virtual_ip(node)  # the API's virtual IP, if there is one
+        yield from maintenance.release_virtual_ip(node)  # the API's virtual IP, if there is one
         if host.command:
             params = RunHostCommand.Params(
                 argv=host.command.argv,
                 run_timeout_s=host.command.timeout_s,
                 variables=host.command.variables,
-                control_planes=steps.control_planes,
+                control_planes=maintenance.control_planes,
             )
-            yield steps.build.step(node, params, host.command.timeout_s + steps.options.reboot_timeout_s)
-        yield from install_steps(steps, host)
-        yield from reboot_steps(steps, host)
+            yield maintenance.build.step(node, params, host.command.timeout_s + maintenance.options.reboot_timeout_s)
+        yield from install_steps(maintenance, host)
+        yield from reboot_steps(maintenance, host)
         if host.command and host.command.kubelet_version:
-            yield steps.build.step(node, AwaitKubeletVersion.Params(version=str(host.command.kubelet_version)), GATE_S)
+            yield maintenance.build.step(
+                node, AwaitKubeletVersion.Params(version=str(host.command.kubelet_version)), GATE_S
+            )
         # The next drain needs a stable API.
-        api_must_stay_up = node in steps.control_planes and node != last_node
-        yield steps.gate(node, "back", *steps.node_checks(node), require_stable_api=api_must_stay_up)
-        yield from steps.restore_virtual_ip(node)
+        api_must_stay_up = node in maintenance.control_planes and node != last_node
+        yield _health_gate(
+            maintenance,
+            node,
+            id_suffix="back",
+            checks=maintenance.node_checks(node),
+            require_stable_api=api_must_stay_up,
+        )
+        yield from maintenance.restore_virtual_ip(node)
 
-    return steps.out_of_service(node, work)
+    return maintenance.out_of_service(node, work)
 
 
-def fetch_steps(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
+def fetch_steps(maintenance: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
     """Download the updates of a host, or send it the command's files and prepare it."""
     if host.command:
-        yield steps.build.step(
+        yield maintenance.build.step(
             host.name,
             CopyCommandFiles.Params(program=host.command.program or host.command.argv[0], files=host.command.files),
             SEND_S,
@@ -299,45 +329,45 @@ def fetch_steps(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
         params = RunPreparation.Params(
             argv=host.command.prepare, run_timeout_s=host.command.timeout_s, variables=host.command.variables
         )
-        yield steps.build.step(host.name, params, host.command.timeout_s + GATE_S)
+        yield maintenance.build.step(host.name, params, host.command.timeout_s + GATE_S)
     if host.updates:
-        yield steps.build.step(host.name, FetchUpdates.Params(updates=host.updates), FETCH_S)
+        yield maintenance.build.step(host.name, FetchUpdates.Params(updates=host.updates), FETCH_S)
 
 
-def install_in_service(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
+def install_in_service(maintenance: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
     """Install the updates of a host before its drain, if they do not disrupt pods."""
     if not host.restarts_node_services:
-        yield from install_steps(steps, host)
+        yield from install_steps(maintenance, host)
 
 
-def install_steps(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
+def install_steps(maintenance: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
     """Install the updates of a host, unless an earlier step does. Then check whether it needs a reboot."""
     node = host.name
-    build = steps.build
+    build = maintenance.build
     is_installation_planned = bool(build.latest(node, InstallUpdates.Params))
     if host.updates and not is_installation_planned:
-        control_planes = steps.control_planes if host.restarts_node_services else ()
+        control_planes = maintenance.control_planes if host.restarts_node_services else ()
         yield build.step(node, InstallUpdates.Params(updates=host.updates, control_planes=control_planes), INSTALL_S)
     is_check_planned = bool(build.latest(node, CheckReboot.Params))
     if host.reboot is REBOOT_IF_REQUIRED and not is_check_planned:
         yield build.step(node, CheckReboot.Params(), PATCH_S)
 
 
-def reboot_steps(steps: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
+def reboot_steps(maintenance: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
     """Reboot a host, if it has to."""
     if host.may_reboot:
         params = Reboot.Params(
-            control_planes=steps.control_planes,
+            control_planes=maintenance.control_planes,
             # The step checks again for transient activity, such as a package lock, unless that was accepted.
-            accept=tuple(name for name in steps.options.accept if name in TRANSIENT),
-            only_if=steps.build.latest(host.name, CheckReboot.Params),
+            accept=tuple(name for name in maintenance.options.accept if name in TRANSIENT),
+            only_if=maintenance.build.latest(host.name, CheckReboot.Params),
         )
-        yield steps.build.step(host.name, params, steps.options.reboot_timeout_s)
+        yield maintenance.build.step(host.name, params, maintenance.options.reboot_timeout_s)
 
 
-def _update_machine(steps: MaintenanceSteps, new_workers: NewWorkers, machine: NewMachine) -> Iterator[Step[Any]]:
+def _update_machine(maintenance: MaintenanceSteps, new_workers: NewWorkers, machine: NewMachine) -> Iterator[Step[Any]]:
     """Update a machine before it joins, and reboot it if it then needs that."""
-    build = steps.build
+    build = maintenance.build
     connection = connection_params(machine)
     selection = new_workers.selection
     params = UpdateMachine.Params(packages=selection.packages, exclude=selection.exclude, **connection)
@@ -348,7 +378,7 @@ def _update_machine(steps: MaintenanceSteps, new_workers: NewWorkers, machine: N
         yield build.step(
             machine.name,
             Reboot.Params(before_join=True, only_if=reboot_check.id, **connection),
-            steps.options.reboot_timeout_s,
+            maintenance.options.reboot_timeout_s,
         )
 
 
@@ -363,8 +393,8 @@ def undo_command(run: str, plan: Plan, history: History) -> Plan:
     for command in plan.steps_of(RunHostCommand.Params):
         if command.node in begun:
             # Until a node's command starts, it is the preparation, if any, that may still be running.
-            first_job = preparations.get(command.node, command)
-            job = command if command.id in history else first_job
+            may_be_preparing = command.id not in history and command.node in preparations
+            job = preparations[command.node] if may_be_preparing else command
             removal = RemoveCommandFiles.Params(plan=job.params.plan, step=job.id)
             lanes.append([build.step(job.node, removal, PATCH_S)])
     if lanes:
