@@ -31,9 +31,9 @@ from orchestrator.kube.versions import (
     Version,
     minor,
     parse,
-    target,
     upgrade_path,
 )
+from orchestrator.kube.versions import target as resolve_version
 from orchestrator.maintenance.components.addons import OutdatedAddons, outdated_addons
 from orchestrator.maintenance.components.static_pods import data_dir_mismatches
 from orchestrator.maintenance.etcd.members import EtcdFacts
@@ -145,11 +145,14 @@ def read_packages(
 def find_path(cluster: KubeadmCluster, options: UpgradeOptions, wanted: Version, packages: NodePackages) -> OfferedPath:
     """Find the path to `wanted`, which is `--to`, or else the next minor version."""
     offered = _offered_versions(packages, wanted)
-    missing_minor = ""
-    if not options.to and wanted.major_minor not in {version.major_minor for version in offered}:
+    if options.to or wanted.major_minor in {version.major_minor for version in offered}:
+        missing_minor = ""
+        release = _choose_release(cluster.current, wanted, offered, options, packages)
+    else:  # fall back to the newest patch of the current minor version
         missing_minor = minor(wanted)
-        wanted = cluster.current  # upgrade to the newest patch of the current minor version
-    release = _choose_release(cluster.current, wanted, offered, options, packages)
+        release = _choose_release(
+            cluster.current, wanted=cluster.current, offered=offered, options=options, packages=packages
+        )
     kubelet = _oldest_kubelet(cluster)
     path = upgrade_path(cluster.current, release, offered | {release}, workers=options.workers, kubelet=kubelet)
     return OfferedPath(path, missing_minor)
@@ -164,7 +167,7 @@ def _choose_release(
         candidates.add(wanted)
     version_text = options.to or minor(wanted)  # without a patch number, it selects the newest patch
     try:
-        return target(version_text, candidates)
+        return resolve_version(version_text, candidates)
     except Refused as err:
         if options.files:
             raise _not_in_files(options.files, version_text, offered) from err
@@ -246,19 +249,16 @@ def read_kubeadm_situation(
         checks = run_all(
             selected, lambda name: offers.run_kubeadm_checks(reader, hosts[name], packages, files, path[0].to)
         )
-    imported: set[str] = set()
-    for step in plan.steps_of(StageFiles.Params):
-        for archive in step.params.images:
-            imported |= archive.names
-    general_facts = read_situation(app, survey, plan, control_planes, current, path)
-    facts = replace(
-        general_facts,
+    image_imports = [step for step in plan.steps_of(StageFiles.Params) if step.params.images]
+    archives = [archive for step in image_imports for archive in step.params.images]
+    situation = replace(
+        read_situation(app, survey, plan, control_planes, current, path),
         etcd=cluster.etcd,
         available_packages=packages,
         kubeadm_checks={name: (result.errors, result.problem) for name, result in checks.items()},
         needed_images={name: result.images for name, result in checks.items() if result.images},
-        imported_images=frozenset(imported),
-        nodes_importing_images=frozenset(step.node for step in plan.steps_of(StageFiles.Params) if step.params.images),
+        imported_images=frozenset(name for archive in archives for name in archive.names),
+        nodes_importing_images=frozenset(step.node for step in image_imports),
         unlisted_images={name: result.images_problem for name, result in checks.items() if result.images_problem},
         misplaced_data=data_dir_mismatches(
             reader, {name: hosts[name] for name in control_planes}, cluster.configuration
@@ -268,9 +268,11 @@ def read_kubeadm_situation(
         proxy_config=reader.component_configuration("kube-proxy") if has_new_version else "",
         upgrading=cluster.selected,
     )
-    serving = [name for name in control_planes if not facts.api_problems[name]]  # the others are already findings
+
+    # The facts above decide which hosts get the last two queries.
+    serving = [name for name in control_planes if not situation.api_problems[name]]  # the others are findings
     return replace(
-        facts,
-        membership=survey_membership(reader, hosts_to_check_for_stale_members(facts)),
+        situation,
+        membership=survey_membership(reader, hosts_to_check_for_stale_members(situation)),
         failing_gates=find_failing_checks(reader, app.clock, serving) if has_new_version and serving else {},
     )

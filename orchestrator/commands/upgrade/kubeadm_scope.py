@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.services import ETCD
 from orchestrator.commands.upgrade import kubeadm_cluster, offers
 from orchestrator.commands.upgrade.inputs import UpgradeInputs
@@ -76,12 +77,7 @@ def _read_offered_scope(
     nodes_needing_packages = cluster.control_planes if options.strategy == "replace" else cluster.selected
     hosts = [cluster.hosts[name] for name in nodes_needing_packages if name in cluster.hosts]
 
-    # If all nodes use packages, `--files` can only be meant for an etcd that runs as a systemd service.
-    # Errors about the Kubernetes version must then not blame `--files`.
-    files_are_for_etcd = inputs.services.units_by_host(ETCD) and all(
-        host.install_method != FILES.name for host in hosts
-    )
-    kubernetes_options = replace(options, files=()) if files_are_for_etcd else options
+    kubernetes_options = _without_etcd_files(inputs, options, hosts)
     offers.check_files_given(hosts, kubernetes_options.files)
 
     files = ReleaseFiles(options.files, inputs.log)  # for etcd, and for any hosts without packages
@@ -103,6 +99,13 @@ def _read_offered_scope(
         etcd_service=etcd_service,
         outdated_addons=None if options.trial_phase else kubeadm_cluster.find_outdated_addons(app.reader, cluster),
     )
+
+
+def _without_etcd_files(inputs: UpgradeInputs, options: UpgradeOptions, hosts: list[HostFacts]) -> UpgradeOptions:
+    """Drop `--files` if it can only be meant for etcd, so that errors about the Kubernetes version do not blame it."""
+    etcd_is_service = bool(inputs.services.units_by_host(ETCD))
+    all_use_packages = all(host.install_method != FILES.name for host in hosts)
+    return replace(options, files=()) if etcd_is_service and all_use_packages else options
 
 
 def _for_trial(scope: UpgradeScope) -> UpgradeScope:

@@ -80,15 +80,15 @@ def check_through_api(app: Connection, options: UpgradeOptions) -> ApiOnlyPlan:
     unchecked = list(_NEED_HOSTS)
     if managed:
         unchecked.append("extra nodes that a provider adds during its upgrade")
-    selected = [node.name for node in nodes if not options.nodes or node.name in options.nodes]
-    names = tuple(name for name in selected if name not in options.skipped)
+    requested = [node.name for node in nodes if not options.nodes or node.name in options.nodes]
+    selected = tuple(name for name in requested if name not in options.skipped)
     path = (Stage(target, workers=True),) if target else ()
     try:
         no_hosts = HostSurvey(nodes, hosts={}, clocks={}, unreachable={})
         situation = read_situation(
-            app, no_hosts, drains_only(options, names), control_planes=(), current=current, path=path
+            app, no_hosts, drains_only(options, selected), control_planes=(), current=current, path=path
         )
-        situation = replace(situation, upgrading=names)
+        situation = replace(situation, upgrading=selected)
         findings += (finding for check in _CHECKS for finding in check(situation))
         findings += read_safeguards(app.reader, options.settings, nodes, max_unavailable=1).findings
     except ApiError as err:
@@ -100,12 +100,18 @@ def _skew(nodes: Sequence[Node], current: Version, target: Version | None) -> It
     """Find kubelets that the API server does not support now, or would not support after its next minor version."""
     parsed = ((node.name, versions.parse(node.kubelet_version)) for node in nodes)
     kubelets = [Component("kubelet", name, version) for name, version in parsed if version]
-    server_by_check = {"Skew": current}
+    unsupported_now = list(_unsupported_kubelets("Skew", current, kubelets))
+    yield from unsupported_now
     if target and target.major_minor > current.major_minor:
-        server_by_check["SkewOnTheWay"] = Version(current.major, current.minor + 1, 0)
-    for check, server in server_by_check.items():
-        for violation in versions.violations([Component("kube-apiserver", "", server), *kubelets]):
-            text = f"an API server at {versions.minor(server)} does not support kubelet {violation.part.version}"
-            remedy = f"first bring the node to {violation.allowed}; see {versions.POLICY}"
-            kubelets.remove(violation.part)  # report each kubelet only once
-            yield Finding(check, Severity.ERROR, violation.part.node, text, remedy)
+        reported_nodes = {finding.where for finding in unsupported_now}
+        unreported = [kubelet for kubelet in kubelets if kubelet.node not in reported_nodes]
+        next_minor = Version(current.major, current.minor + 1, 0)
+        yield from _unsupported_kubelets("SkewOnTheWay", next_minor, unreported)
+
+
+def _unsupported_kubelets(check: str, server: Version, kubelets: Sequence[Component]) -> Iterator[Finding]:
+    for violation in versions.violations([Component("kube-apiserver", "", server), *kubelets]):
+        kubelet = violation.part
+        text = f"an API server at {versions.minor(server)} does not support kubelet {kubelet.version}"
+        remedy = f"first bring the node to {violation.allowed}; see {versions.POLICY}"
+        yield Finding(check, Severity.ERROR, kubelet.node, text, remedy)

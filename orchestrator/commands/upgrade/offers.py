@@ -77,18 +77,18 @@ def read_offers(
 
 
 def files_to_send(
-    host: HostFacts, files: ReleaseFiles, path: UpgradePath, *, upgraded: bool
+    host: HostFacts, files: ReleaseFiles, path: UpgradePath, *, is_selected: bool
 ) -> dict[Version, StageFiles.Params]:
     """Return the verified files that a host without packages gets for each version of the upgrade path."""
-    # kubeadm upgrades kube-proxy and CoreDNS for the whole cluster, so unselected nodes need their images, too.
-    files_were_given = bool(files.shown)
-    if host.install_method != FILES.name or not files_were_given:
+    given_locations = files.shown
+    if host.install_method != FILES.name or not given_locations:
         return {}
     staged = {}
     for hop in path:
-        installs_hop = upgraded and (host.control_plane or hop.workers)
+        installs_hop = is_selected and (host.control_plane or hop.workers)
         binary_names = KUBERNETES_BINARIES if installs_hop else ()
         binaries = tuple(files.binary(name, hop.to, host.architecture) for name in binary_names)
+        # kubeadm upgrades kube-proxy and CoreDNS for the whole cluster, so unselected nodes need their images, too.
         images = files.images_of_node(hop.to, host.architecture, control_plane=host.control_plane)
         if binaries or images:
             staged[hop.to] = StageFiles.Params(programs=binaries, images=images)

@@ -47,11 +47,12 @@ class UpgradeOptions(MaintenanceOptions):
     trial_phase: TrialPhase = TrialPhase.NONE
     trusted_keys: tuple[str, ...] = ()  # fingerprints of new signing keys of the package repository
     detour: bool = True  # in a trial, redirect new connections while an API server restarts
-    explicit_flags: frozenset[str] = frozenset()  # on the command line; a trial's options do not override these
+    #: The flags that the user typed. The options that a trial has saved do not override them.
+    explicit_flags: frozenset[str] = frozenset()
 
     @property
     def keeps_edits(self) -> bool:
-        """Whether manual edits are kept. The patches of an earlier upgrade ask for that, too."""
+        """Whether `--keep-edits` was given, or `--patches` is where an earlier upgrade saved the edits."""
         return self.keep_edits or self.patches == KEPT_PATCHES
 
 

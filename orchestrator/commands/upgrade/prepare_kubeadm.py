@@ -49,8 +49,7 @@ def prepare_kubeadm(inputs: UpgradeInputs, requested: UpgradeOptions, selected: 
     """Choose the versions, build the plan, and run the preflight checks."""
     app = inputs.app
     cluster = kubeadm_cluster.read_cluster(app, inputs.survey, selected, inputs.services)
-    known_hosts = dict.fromkeys([*(node.name for node in cluster.nodes), *inputs.services.units_by_host(ETCD)])
-    select_hosts(tuple(known_hosts), requested.nodes)  # refuses an unknown name
+    _check_host_names(inputs, cluster, requested)
     running_trial = trials.find_trial(cluster.configuration, cluster.control_plane_hosts)
     if running_trial and requested.trial_phase is TrialPhase.NONE:
         return _held_by_trial(cluster, running_trial, requested)
@@ -83,6 +82,13 @@ def prepare_kubeadm(inputs: UpgradeInputs, requested: UpgradeOptions, selected: 
         next_server_flags=next_server_flags(situation),
         kept_flags=kept_flags(edits) if options.keeps_edits else {},
     )
+
+
+def _check_host_names(inputs: UpgradeInputs, cluster: KubeadmCluster, requested: UpgradeOptions) -> None:
+    """Raise if the user selected a name that is neither a node nor an etcd host."""
+    nodes = [node.name for node in cluster.nodes]
+    etcd_only_hosts = [name for name in inputs.services.units_by_host(ETCD) if name not in nodes]
+    select_hosts((*nodes, *etcd_only_hosts), requested.nodes)
 
 
 def _complete_options(
@@ -132,9 +138,9 @@ def _build_plan(
 ) -> Plan:
     def add_first_steps(build: PlanBuilder) -> None:
         scope.key_renewals.add_steps(build)
-        scope.etcd_service.add_steps(options, scope.path, build)
+        scope.etcd_service.add_external_etcd_steps(options, scope.path, build)
 
-    nodes = _upgrade_nodes(options, scope.cluster, scope.path, scope.files, work.tasks)
+    nodes = _nodes_for_plan(options, scope.cluster, scope.path, scope.files, work.tasks)
     setup = KubeadmSetup(
         [with_edits(node, edits) for node in nodes] if options.keeps_edits else nodes,
         configuration=scope.cluster.configuration,
@@ -151,17 +157,17 @@ def _build_plan(
     return planner.upgrade(method, scope.path)
 
 
-def _upgrade_nodes(
+def _nodes_for_plan(
     options: UpgradeOptions, cluster: KubeadmCluster, path: UpgradePath, files: ReleaseFiles, tasks: Sequence[HostTask]
 ) -> list[UpgradeNode]:
-    # A trial leaves the workers alone. They are still checked, because `upgrade finish` will upgrade them.
-    concerned = [
-        n for n in cluster.nodes if n.name in cluster.control_planes or options.trial_phase is not TrialPhase.BEGIN
-    ]
+    names = [node.name for node in cluster.nodes]
+    if options.trial_phase is TrialPhase.BEGIN:
+        # A trial leaves the workers alone. They are still checked, because `upgrade finish` will upgrade them.
+        names = [name for name in names if name in cluster.control_planes]
     leaders = leader_member_names(cluster.etcd)
     task_of = {task.name: task for task in tasks}
     nodes = []
-    for name in (node.name for node in concerned):
+    for name in names:
         is_control_plane = name in cluster.control_planes
         is_selected = name in cluster.selected
         node = UpgradeNode(
@@ -176,12 +182,13 @@ def _upgrade_nodes(
             node = replace(
                 node,
                 etcd="etcd" in host.manifests,
-                uses_own_api_server=not is_control_plane or host.uses_own_api_server,
                 installed_version=host.installed_version,
                 packages=host.install_method != FILES.name,
                 container=host.layout.container,
-                files=offers.files_to_send(host, files, path, upgraded=is_selected),
+                files=offers.files_to_send(host, files, path, is_selected=is_selected),
             )
+            if is_control_plane:
+                node = replace(node, uses_own_api_server=host.uses_own_api_server)
         nodes.append(node)
     return nodes
 
@@ -230,4 +237,4 @@ def _run_preflight(
     if options.trial_phase is not TrialPhase.NONE:
         findings = worst_first(trials.findings(options.trial_phase, situation, findings))
     findings = worst_first([*findings, *scope.key_renewals.notes, *options.safeguards.findings_for(plan)])
-    return scope.etcd_service.merge_findings(inputs.app.reader, plan, findings, inputs.log)
+    return scope.etcd_service.with_external_etcd_findings(inputs.app.reader, plan, findings, inputs.log)

@@ -1,4 +1,8 @@
-"""Read both copies of the member list from running etcd members, without taking a snapshot."""
+"""Read the member list from running etcd members, without taking a snapshot.
+
+etcd keeps the list twice: in the v2 store, which `etcdctl member list` shows, and in its bbolt database file. We fetch
+single pages of that file, and query again whenever the parser needs a page that is missing.
+"""
 
 from __future__ import annotations
 
@@ -53,8 +57,8 @@ def survey_membership(reader: ClusterReader, hosts: Iterable[str]) -> Membership
 
 
 def _read_membership(reader: ClusterReader, host: str) -> Membership:
-    # A small bucket is stored inside the directory of buckets. A larger one has pages of its own, which stay in place
-    # until the membership changes, so the next query can ask for them by number.
+    # The first query gets bbolt's index of buckets (tables), which contains a short member list inline. A longer list
+    # has its own pages. They stay in place until the membership changes, so the next query can ask for them by number.
     extra_pages: list[str] = []
     for _ in range(_MAX_QUERIES):
         try:

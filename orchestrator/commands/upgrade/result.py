@@ -94,12 +94,12 @@ def _workers_block_rollback(run: Contents) -> bool:
     plan = run.plan
     before = parse(run.meta.get(FROM_VERSION, ""))
     to = parse(_target_version(plan))
-    same_minor = (
-        before is not None and to is not None and before.major_minor == to.major_minor and not _ends_trial(plan)
-    )
+    same_minor = before is not None and to is not None and before.major_minor == to.major_minor
+    # When a trial ends, `before` is already the new version, but the workers still had the old one.
+    minor_is_new_to_workers = not same_minor or _ends_trial(plan)
     upgraded_workers = any(step.node not in step.params.control_planes for step in plan.steps_of(UpgradeKubelet.Params))
     replaced_workers = any(step.action == "machine.join" for step in plan.steps())
-    return (upgraded_workers or replaced_workers) and not same_minor
+    return (upgraded_workers or replaced_workers) and minor_is_new_to_workers
 
 
 def _upgrades_only_addons(run: Contents) -> bool:

@@ -24,7 +24,7 @@ _CHECKS = (
     *checks_addons.CHECKS,
     *checks_applications.CHECKS,
 )
-#: Our checks that can report an error. docs/reference/checks.md describes them.
+#: The checks whose errors `--accept` can override. docs/reference/checks.md describes them.
 ACCEPTABLE = (
     "AddonRefused", "AddonReturns", "CertificatesUnread", "CgroupV1", "ClockSkew", "ClusterConfiguration", "CreateJob",
     "DataRefused", "DataUnreadable", "DiskSpace", "EditedAddons", "EditedManifests",
@@ -41,18 +41,18 @@ ACCEPTABLE = (
 def accepted_checks(values: Collection[str] | None) -> tuple[str, ...]:
     """Return the checks that `--accept` names, without `ApplicationsAtRisk`, which drains handle.
 
-    Our names may be typed in any spelling. Other names are kept as typed, because they may be kubeadm's.
+    Our own checks match regardless of case and hyphens: `disk-space` becomes `DiskSpace`. Any other name is kept as
+    typed, because it may be one of kubeadm's checks, of which there is no list.
     """
-    our_names = (*ACCEPTABLE, *safeguards.ACCEPTABLE, AT_RISK)
-    # If two known names differ only in their spelling, `accepted_names` returns the later one: ours.
-    known = (*_possible_kubeadm_checks(values or ()), *our_names)
-    checks_with_workload = (AT_RISK,)  # only these may be written as NAME=WORKLOAD
-    names = accepted_names(values, known, with_subject=checks_with_workload)
+    own_checks = (*ACCEPTABLE, *safeguards.ACCEPTABLE, AT_RISK)
+    # `accepted_names` rejects unknown names, so the typed ones count as known. The last spelling wins: ours.
+    known = (*_typed_names(values or ()), *own_checks)
+    names = accepted_names(values, known, with_subject=(AT_RISK,))
     return tuple(name for name in names if name != AT_RISK)
 
 
-def _possible_kubeadm_checks(values: Iterable[str]) -> list[str]:
-    """Return every plain name in `--accept`: there is no list of kubeadm's checks to validate them against."""
+def _typed_names(values: Iterable[str]) -> list[str]:
+    """Split the values of `--accept` at commas, and leave out those of the form NAME=WORKLOAD."""
     items = [item for value in values for item in value.split(",")]
     return [item.strip() for item in items if "=" not in item]
 

@@ -17,7 +17,7 @@ from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.kube.model import Pod
 from orchestrator.kube.versions import POLICY, Component, Version, Violation, minor, parse, violations
 from orchestrator.maintenance.drain_rules.filters import EMPTY_DIR, Reason
-from orchestrator.maintenance.etcd import members
+from orchestrator.maintenance.etcd import members as etcd_members
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.maintenance.forecast.facts import ClusterFacts, NodeForecast
 from orchestrator.maintenance.forecast.lookup import Lookup
@@ -93,7 +93,7 @@ def etcd(situation: Situation) -> Iterator[Finding]:
     for alarm in facts.alarms:
         remedy = "fix the cause (for NOSPACE: `etcdctl compact`, `etcdctl defrag`), then run `etcdctl alarm disarm`"
         yield Finding("EtcdAlarm", Severity.FORBIDDEN, CLUSTER, f"etcd has an active alarm: {alarm}", remedy)
-    for problem in members.find_problems(facts):
+    for problem in etcd_members.find_problems(facts):
         remedy = _member_remedy(facts, problem, _etcdctl(control_planes))
         yield Finding("EtcdHealth", Severity.ERROR, CLUSTER, f"etcd: {problem}", remedy)
     yield from _etcd_sizes(situation)
@@ -106,10 +106,10 @@ def etcd(situation: Situation) -> Iterator[Finding]:
         yield Finding("ExternalEtcd", Severity.WARNING, CLUSTER, text, remedy)
 
 
-def _member_remedy(facts: members.EtcdFacts, problem: str, etcdctl: str) -> str:
-    unstarted = [member for member in facts.members if not member.started and member.label in problem]
-    if unstarted:
-        member = unstarted[0]
+def _member_remedy(facts: etcd_members.EtcdFacts, problem: str, etcdctl: str) -> str:
+    named_in_problem = [member for member in facts.members if member.label in problem]
+    member = next((member for member in named_in_problem if not member.started), None)
+    if member is not None:
         return f"if {', '.join(member.peer_urls)} failed to join, remove it:\n{etcdctl} member remove {member.id:x}"
     return f"repair that member first; check its log with `crictl logs`, and run:\n{etcdctl} member list"
 
@@ -145,7 +145,7 @@ def _quorum(situation: Situation) -> Iterator[Finding]:
     facts = situation.etcd
     voters = {member.id for member in facts.members if not member.learner}
     healthy = {s.id for s in facts.statuses if facts.health.get(s.endpoint) == ""}  # checked, and no error
-    problem = members.why_none_may_stop(facts.members, healthy)
+    problem = etcd_members.why_none_may_stop(facts.members, healthy)
     all_healthy = voters <= healthy
     is_single_healthy_member = len(voters) == 1 and all_healthy  # the finding SingleControlPlane covers that
     if not problem or is_single_healthy_member:
@@ -165,7 +165,7 @@ def _etcd_sizes(situation: Situation) -> Iterator[Finding]:
     ]
     flag_bytes = max((int(flag) for flag in flags if flag.isdigit()), default=0)
     for status in situation.etcd.statuses:
-        quota_bytes = status.quota_bytes or flag_bytes or members.QUOTA_BYTES
+        quota_bytes = status.quota_bytes or flag_bytes or etcd_members.QUOTA_BYTES
         share = status.db_size_bytes / quota_bytes
         if share >= QUOTA_WARNING:
             severity = Severity.ERROR if share >= QUOTA_ERROR else Severity.WARNING
@@ -203,7 +203,7 @@ _Components = dict[tuple[str, str], Component]
 def skew(situation: Situation) -> Iterator[Finding]:
     """Apply the version skew policy to the cluster as it is, and after each stage of the plan."""
     running = _running_components(situation)
-    violations_now = _violations(running)
+    violations_now = _relevant_violations(running)
     stages = list(_stages(situation, running))
     final = running
     if stages:
@@ -213,7 +213,7 @@ def skew(situation: Situation) -> Iterator[Finding]:
 
 
 def _current_skew(violations_now: Sequence[Violation], running: _Components, final: _Components) -> Iterator[Finding]:
-    unresolved = {(violation.part.node, violation.part.component) for violation in _violations(final)}
+    unresolved = {(violation.part.node, violation.part.component) for violation in _relevant_violations(final)}
     oldest_server = min((version.major_minor for version in _api_server_versions(running).values()), default=(0, 0))
     for violation in violations_now:
         part = violation.part
@@ -234,7 +234,7 @@ def _skew_during_upgrade(
     """Report each new violation once, for the first stage that has it."""
     reported = {(violation.part.node, violation.part.component, violation.allowed) for violation in violations_now}
     for stage, components in stages:
-        for violation in _violations(components):
+        for violation in _relevant_violations(components):
             key = (violation.part.node, violation.part.component, violation.allowed)
             if key not in reported:
                 reported.add(key)
@@ -279,13 +279,13 @@ def _stages(situation: Situation, components: _Components) -> Iterator[tuple[str
 def _upgraded(components: _Components, to: Version, nodes: set[str], names: tuple[str, ...]) -> _Components:
     """Return a copy in which the named components of these nodes are at least at `to`."""
     upgraded = dict(components)
-    for (node, component), part in components.items():
-        if node in nodes and component in names:
-            upgraded[node, component] = Component(component, node, max(part.version, to))
+    for (node, name), component in components.items():
+        if node in nodes and name in names:
+            upgraded[node, name] = Component(name, node, max(component.version, to))
     return upgraded
 
 
-def _violations(components: _Components) -> tuple[Violation, ...]:
+def _relevant_violations(components: _Components) -> tuple[Violation, ...]:
     """Return violations of the policy, except components that are only newer than another node's API server."""
     # Source: kubeadm connects the kubelet, controller manager and scheduler of a control plane to its own API server,
     # and its documentation upgrades one control plane after another.
@@ -402,11 +402,12 @@ def _all_at_once_downtime(situation: Situation, affected_pods: list[Pod]) -> Ite
         owner = owners.get((pod.controller.kind, pod.namespace, pod.controller.name)) or pod.controller
         return f"{owner.kind} {pod.namespace}/{owner.name}"
 
-    deleted = [pod for pod in affected_pods if pod.controller is None or pod.controller.kind != "DaemonSet"]
+    on_drained_nodes = [pod for pod in affected_pods if pod.node in drained_nodes]
+    deleted = [pod for pod in on_drained_nodes if pod.controller is None or pod.controller.kind != "DaemonSet"]
     still_available = {
         workload(pod) for pod in situation.pods if pod.node not in drained_nodes and pod.node and pod.ready
     }
-    down = sorted({workload(pod) for pod in deleted if pod.node in drained_nodes} - still_available)
+    down = sorted({workload(pod) for pod in deleted} - still_available)
     effect = f"these workloads will be down: {format_names(down)}" if down else "every workload keeps some pods"
     text = f"drained at the same time, ignoring PDBs: {format_names(sorted(drained_nodes))}; {effect}"
     detail = "\n".join(down) if len(down) > MAX_NAMES else ""  # `format_names` lists only that many

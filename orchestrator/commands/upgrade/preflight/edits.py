@@ -42,18 +42,18 @@ def manual_edits(situation: Situation) -> Iterator[Finding]:
     comparisons = {**situation.edits.nodes, CLUSTER: situation.edits.addons}
     keepable = {where: comparison.keepable for where, comparison in comparisons.items()}
     unkeepable = {where: comparison.unkeepable for where, comparison in comparisons.items()}
-    for where, edits in _group_by_nodes(keepable):
+    for where, edits in _split_by_affected_nodes(keepable):
         if situation.keeps_edits:
             text = f"the upgrade keeps {count(len(edits), 'manual edit')}"
             yield Finding("KeptEdits", Severity.NOTE, where, text, "", "\n".join(describe(edits)))
         else:
             yield from _loss_findings(where, edits, KEEP_HINT)
-    for where, edits in _group_by_nodes(unkeepable):
+    for where, edits in _split_by_affected_nodes(unkeepable):
         yield from _loss_findings(where, edits, _unkeepable_hint(edits), ", which no patch can keep")
 
 
-def _group_by_nodes(by_node: Mapping[str, Sequence[Edit]]) -> Iterator[tuple[str, list[Edit]]]:
-    """Split each node's edits into groups that the same nodes share, because identical findings are shown once.
+def _split_by_affected_nodes(by_node: Mapping[str, Sequence[Edit]]) -> Iterator[tuple[str, list[Edit]]]:
+    """Give edits that occur on the same nodes their own finding, so that the output can merge it across those nodes.
 
     For {cp-1: [a, b], cp-2: [a]}, this yields (cp-1, [a]), (cp-1, [b]) and (cp-2, [a]).
     """
@@ -111,10 +111,10 @@ def data_settings(situation: Situation) -> Iterator[Finding]:
         remedy = _data_remedy(situation, host.node)
         components = [name for name in _DATA_FLAGS if name in host.manifests]
         for component in components:
-            lost = list(_lost_data_settings(situation, host, component))
-            if lost:
+            changed = list(_changed_data_settings(situation, host, component))
+            if changed:
                 text = f"{component} needs these settings to read the stored data, but would lose them"
-                yield Finding("DataSettings", Severity.FORBIDDEN, host.node, text, remedy, "\n".join(lost))
+                yield Finding("DataSettings", Severity.FORBIDDEN, host.node, text, remedy, "\n".join(changed))
 
 
 def _data_remedy(situation: Situation, node: str) -> str:
@@ -122,7 +122,8 @@ def _data_remedy(situation: Situation, node: str) -> str:
     return KEEP_HINT if keep_edits_may_help else f"give kubeadm's configuration the same values:\n{EDIT_KUBEADM_CONFIG}"
 
 
-def _lost_data_settings(situation: Situation, host: HostFacts, component: str) -> Iterator[str]:
+def _changed_data_settings(situation: Situation, host: HostFacts, component: str) -> Iterator[str]:
+    """Yield the current form of each setting that kubeadm would change: `no --FLAG` if it would add the flag."""
     current = host.manifests[component]
     flags = _DATA_FLAGS[component]
     document = situation.next_documents(host.node).get(component)

@@ -25,7 +25,7 @@ from orchestrator.maintenance.edits.settings import KUBELET
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.text import names
 
-#: kubeadm writes this file in each upgrade, and takes removed flags out.
+#: The kubelet flags that kubeadm manages. It rewrites this file in each upgrade.
 KUBELET_ENV = "/var/lib/kubelet/kubeadm-flags.env"
 #: In each upgrade, kubeadm writes `KUBELET_CONFIG` from this ConfigMap.
 EDIT_KUBELET_CONFIG = suggest.kubectl("edit configmap kubelet-config -n kube-system")
@@ -61,9 +61,9 @@ def kubelets(situation: Situation) -> Iterator[Finding]:
     if target is None:
         return
     for host in situation.hosts_to_upgrade:
-        locations = _kubelet_flags(host)
-        for removed in removed_apis.flags(locations, target):
-            where = locations[removed.name]
+        files_by_flag = _kubelet_flags(host)
+        for removed in removed_apis.flags(files_by_flag.keys(), target):
+            where = files_by_flag[removed.name]
             if where == [KUBELET_ENV] and _kubeadm_removes_flag(situation, host, removed.name):
                 continue
             remedy = f"remove {removed.name} from {' and '.join(where)} on {host.node}"
@@ -118,7 +118,10 @@ def _kubelet_config_location(host: HostFacts) -> str:
 
 
 def _kubeadm_removes_flag(situation: Situation, host: HostFacts, flag: str) -> bool:
-    """Return whether kubeadm removes a flag from `KUBELET_ENV`: one version does, and the plan may skip that."""
+    """Return whether kubeadm will remove a flag from the host's `KUBELET_ENV`.
+
+    Only one minor version of kubeadm removes each flag, and a worker may skip that hop.
+    """
     removing_minor = removed_apis.REMOVED_BY_KUBEADM.get(flag)
     hops_of_host = (hop for hop in situation.hops if hop.workers or host.control_plane)
     return any(hop.to.major_minor == removing_minor for hop in hops_of_host)
@@ -187,25 +190,32 @@ def _removed_from(component: str, arguments: list[str], target: Version) -> Iter
 
 
 def _removal_finding(check: str, where: str, kind: str, removed: RemovedFeature, remedy: str) -> Finding:
+    if removed.locked is not None:
+        return _locked_gate_finding(where, kind, removed, remedy)
     text = f"{kind} {removed.name} was removed in {removed.since}, and the new version will not start with it"
-    if removed.locked is not None:  # not removed, but a feature gate that is locked to this value
-        check = "LockedFeatureGates"
-        value, other = ("true", "false") if removed.locked else ("false", "true")
-        text = f"{kind} {removed.name}={other} prevents the new version from starting"
-        text += f": it is locked to {value} since {removed.since}"
     return Finding(check, Severity.ERROR, where, text, remedy)
+
+
+def _locked_gate_finding(where: str, kind: str, gate: RemovedFeature, remedy: str) -> Finding:
+    """Report a feature gate that still exists, but only accepts one value."""
+    locked_value, rejected_value = ("true", "false") if gate.locked else ("false", "true")
+    text = (
+        f"{kind} {gate.name}={rejected_value} prevents the new version from starting: "
+        f"it is locked to {locked_value} since {gate.since}"
+    )
+    return Finding("LockedFeatureGates", Severity.ERROR, where, text, remedy)
 
 
 def _kubelet_flags(host: HostFacts) -> Mapping[str, list[str]]:
     """Return kubelet flag -> the files that set it, or `_UNIT` if it is only among the running kubelet's arguments."""
-    locations: dict[str, list[str]] = {}
+    files_by_flag: dict[str, list[str]] = {}
     for path in host.layout.kubelet_env_files:
         for flag in _flags_in(host.files.get(path, "")):
-            locations.setdefault(flag_name(flag), []).append(path)
+            files_by_flag.setdefault(flag_name(flag), []).append(path)
     for argument in host.kubelet_args:
         if argument.startswith("--"):
-            locations.setdefault(flag_name(argument), [_UNIT])
-    return locations
+            files_by_flag.setdefault(flag_name(argument), [_UNIT])
+    return files_by_flag
 
 
 def _flags_in(environment_file: str) -> list[str]:
@@ -321,8 +331,9 @@ def apis(situation: Situation) -> Iterator[Finding]:
         "the API versions in which objects were written (list permission)": situation.removed_api_uses,
         "the number of objects that the new version cannot read (/metrics)": situation.unreadable_objects,
     }
-    for content in [content for content, facts in inputs.items() if facts is None]:
-        text = f"cannot check for removed APIs: you are not allowed to read {content}"
+    forbidden_inputs = [description for description, facts in inputs.items() if facts is None]
+    for description in forbidden_inputs:
+        text = f"cannot check for removed APIs: you are not allowed to read {description}"
         remedy = f"`{suggest.orchestrator('help rbac')}` lists the permission"
         yield Finding("ApisUnread", Severity.NOTE, CLUSTER, text, remedy)
     for kind, count in situation.unreadable_objects or ():

@@ -89,16 +89,21 @@ def _differences(membership: Membership) -> Iterator[_Difference]:
             yield _Difference(f"former member {member.id:x} would return: {', '.join(member.peer_urls)}")
     for member in membership.active:
         entry = stored.get(member.id)
-        # `member update` marks a learner as a voter. Source: https://github.com/etcd-io/etcd/issues/21694
-        voter = None if member.learner else member
+        # `member update` would turn a learner into a voter, so it can only repair voters.
+        # Source: https://github.com/etcd-io/etcd/issues/21694
+        repairable = None if member.learner else member
         if member.id in membership.removed_ids:
             yield _Difference(f"{member.label} would be treated as removed")
         elif entry is None:
-            yield _Difference(f"{member.label} would be missing", voter)
+            yield _Difference(f"{member.label} would be missing", member_to_rewrite=repairable)
         elif entry.learner != member.learner:
-            yield _Difference(f"{member.label} would become a {'learner' if entry.learner else 'voter'}", voter)
+            yield _Difference(
+                f"{member.label} would become a {'learner' if entry.learner else 'voter'}", member_to_rewrite=repairable
+            )
         elif set(entry.peer_urls) != set(member.peer_urls):
-            yield _Difference(f"{member.label} would get its old peer URL: {', '.join(entry.peer_urls)}", voter)
+            yield _Difference(
+                f"{member.label} would get its old peer URL: {', '.join(entry.peer_urls)}", member_to_rewrite=repairable
+            )
 
 
 def _remedy(etcd: EtcdFacts, differences: Sequence[_Difference], commands: RepairCommands) -> str:

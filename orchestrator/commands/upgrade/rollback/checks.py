@@ -42,8 +42,10 @@ def check_kubectl(reader: ClusterReader, node: str, to: Version, accept: Collect
         )
 
 
-def warn_about_gate(reader: ClusterReader, node: str, others: Iterable[str], say: Callable[[str], None]) -> None:
-    """Warn if the last health check cannot pass. Do not refuse: this node may be the first to recover."""
+def warn_about_unhealthy_api_servers(
+    reader: ClusterReader, node: str, others: Iterable[str], say: Callable[[str], None]
+) -> None:
+    """Warn if the rollback's final health check cannot pass. Do not refuse: this node may be the first to recover."""
     for other in others:
         problem, _ = parse_api(reader.ask(other, queries.API, queries.CHECK_ONCE))
         if problem:
@@ -66,9 +68,12 @@ def check_kubelets(nodes: Iterable[Node], to: Version, what: str) -> None:
 
 def check_old_binaries(host: HostFacts, to: Version) -> None:
     """Raise if a host without packages no longer has the binaries of that version."""
-    changed = [name for name, binary in host.packages.items() if binary.version != to]
+    if host.install_method != "files":
+        return
+    binaries = host.packages  # without a package manager, these are the installed files
+    changed = [name for name, binary in binaries.items() if binary.version != to]
     missing = [name for name in changed if (name, str(to)) not in host.spare_binaries]
-    if host.install_method == "files" and missing:
+    if missing:
         raise Refused(
             f"{host.node}: the {to} binaries are missing: {', '.join(missing)}; nothing was changed",
             remedy=f"on {host.node}, put each one into .orchestrator/{to}, in the directory of the current binary",

@@ -25,7 +25,7 @@ from orchestrator.commands.upgrade.rollback.checks import (
     check_kubelets,
     check_old_binaries,
     read_control_plane,
-    warn_about_gate,
+    warn_about_unhealthy_api_servers,
 )
 from orchestrator.commands.upgrade.rollback.decryption import check_decryption
 from orchestrator.commands.upgrade.rollback.kubeadm_backups import RollbackTarget, latest_version, rollback_target
@@ -67,17 +67,17 @@ class _RestorePoint:
     """What a node returns to."""
 
     version: Version
-    backup: RollbackTarget | None  # None if only packages have to be rolled back
+    target: RollbackTarget | None  # None if only packages have to be rolled back
     etcd_data_copy: str = ""  # kubeadm's copy of etcd's data, if it has to replace the current data
 
     @property
     def manifest_paths(self) -> list[str]:
-        return sorted(self.backup.files.values()) if self.backup else []
+        return sorted(self.target.files.values()) if self.target else []
 
     @property
     def etcd_version(self) -> str:
         """The older version of etcd; "" if etcd stays as it is."""
-        return str(self.backup.etcd) if self.backup and self.backup.etcd else ""
+        return str(self.target.etcd) if self.target and self.target.etcd else ""
 
 
 def prepare(
@@ -173,12 +173,12 @@ def _prepare_node(
     if api_down:  # otherwise `prepare` has checked this
         refuse_unfinished(reader, _COMMAND, [node])
 
-    host, backup, to = _read_host_and_backup(reader, node, nodes, api_down=api_down)
+    host, target, to = _read_host_and_target(reader, node, nodes, api_down=api_down)
     etcd = read_members(reader, control_planes)
     if cached:
         _check_only_member(node, etcd, cached)
         _warn_about_unreachable_nodes(cached, to, say)
-    restore_point = _choose_restore_point(reader, host, backup, to, etcd, say)
+    restore_point = _choose_restore_point(reader, host, target, to, etcd, say)
 
     manifests = read_manifests(reader, node, to, restore_point.manifest_paths)
     check_decryption(app, manifests, choice, say, etcd_data_copy=restore_point.etcd_data_copy)
@@ -188,8 +188,8 @@ def _prepare_node(
         say(f"warning: the kubelet of {node} will have to pull {', '.join(missing_images)}")
 
     others = [n for n in control_planes if n != node]
-    warn_about_gate(reader, node, others, say)
-    others_have_old_version = all(_api_server_version(reader, other) == to for other in others)
+    warn_about_unhealthy_api_servers(reader, node, others, say)
+    is_last_to_roll_back = all(_api_server_version(reader, other) == to for other in others)
 
     request = RollbackRequest(
         name=options.name,
@@ -201,14 +201,14 @@ def _prepare_node(
         etcd_data_copy=restore_point.etcd_data_copy,
         takes_snapshot=bool(etcd.statuses),  # only if a member responds
         etcd_version=restore_point.etcd_version,
-        updates_kubeadm_config=others_have_old_version,
+        updates_kubeadm_config=is_last_to_roll_back,
         uses_packages=host.install_method != "files",
         api_down=api_down,
         hooks=options.hooks,
         node_address=network_address(by_name[node]),
         provider=provider_of(by_name[node]),
         keep_settings=choice.keeps,
-        lacks_images=bool(missing_images) and not api_down,  # kubeadm needs the API to list them
+        lacks_images=bool(missing_images) and not api_down,  # kubeadm can only pull them while the API is up
     )
     if request.updates_kubeadm_config and not api_down:
         check_kubectl(reader, node, to, choice.accept)
@@ -224,24 +224,32 @@ def _warn_about_unreachable_nodes(cached: CachedCluster, to: Version, say: Calla
 def _choose_restore_point(
     reader: ClusterReader,
     host: HostFacts,
-    backup: RollbackTarget | None,
+    target: RollbackTarget | None,
     to: Version,
     etcd: EtcdFacts,
     say: Callable[[str], None],
 ) -> _RestorePoint:
     """Decide what happens to etcd and its data. Raise Refused if the host cannot return to that state."""
-    restores_data = backup is not None and _needs_old_data(host, backup, etcd)
-    if backup and restores_data and backup.etcd_from_separate_run:
-        say(f"etcd on {host.node} keeps its version, because downgrading it would lose data")
-        backup = backup.without_etcd()
-        restores_data = False
-
-    _check_same_data_directory(reader, host, backup)
+    target = _keep_etcd_if_possible(host, target, etcd, say) if target else None
+    _check_same_data_directory(reader, host, target)
     check_old_binaries(host, to)
-    if backup and restores_data:
-        _check_old_data_restorable(reader, host.node, backup, etcd)
-        return _RestorePoint(to, backup, etcd_data_copy=backup.data)
-    return _RestorePoint(to, backup)
+    if target and _needs_old_data(host, target, etcd):
+        _check_old_data_restorable(reader, host.node, target, etcd)
+        return _RestorePoint(to, target, etcd_data_copy=target.data)
+    return _RestorePoint(to, target)
+
+
+def _keep_etcd_if_possible(
+    host: HostFacts, target: RollbackTarget, etcd: EtcdFacts, say: Callable[[str], None]
+) -> RollbackTarget | None:
+    """Leave etcd out if its downgrade would lose data, and the old API server has already run with the new etcd.
+
+    That is the case if one run of kubeadm upgraded etcd, and stopped before it upgraded the API server.
+    """
+    if _needs_old_data(host, target, etcd) and target.etcd_from_separate_run:
+        say(f"etcd on {host.node} keeps its version, because downgrading it would lose data")
+        return target.without_etcd()
+    return target
 
 
 def _plan_with_losses(
@@ -249,10 +257,10 @@ def _plan_with_losses(
 ) -> PreparedRollback:
     data_dir = ""
     losses: tuple[str, ...] = ()
-    if restore_point.backup and restore_point.etcd_data_copy:
-        data_dir = _require_data_directory(reader, node, restore_point.backup)
+    if restore_point.target and restore_point.etcd_data_copy:
+        data_dir = _require_data_directory(reader, node, restore_point.target)
         losses = _describe_losses(restore_point.etcd_data_copy)
-    plan = rollback(node, restore_point.version, restore_point.backup, request)
+    plan = rollback(node, restore_point.version, restore_point.target, request)
     return PreparedRollback(restore_point.version, plan, losses, request.api_address, data_dir)
 
 
@@ -261,11 +269,11 @@ def _api_server_version(reader: ClusterReader, node: str) -> Version | None:
     return version
 
 
-def _require_data_directory(reader: ClusterReader, node: str, backup: RollbackTarget) -> str:
+def _require_data_directory(reader: ClusterReader, node: str, target: RollbackTarget) -> str:
     """Return the directory that gets etcd's old data, with symlinks resolved. Raise if it has other contents."""
     hosts, _ = read_hosts(reader, [node])
     refuse_foreign_data(hosts[node])
-    return hosts[node].data_path or read_etcd_copy(reader, node, backup.files["etcd"]).data_dir
+    return hosts[node].data_path or read_etcd_copy(reader, node, target.files["etcd"]).data_dir
 
 
 def _nodes_to_roll_back(nodes: Sequence[Node], node: str) -> list[str]:
@@ -292,10 +300,10 @@ def _check_only_member(node: str, etcd: EtcdFacts, cached: CachedCluster) -> Non
         )
 
 
-def _read_host_and_backup(
+def _read_host_and_target(
     reader: ClusterReader, node: str, nodes: tuple[Node, ...], *, api_down: bool
 ) -> tuple[HostFacts, RollbackTarget | None, Version]:
-    """Return the host's facts, the backup to restore (None if only packages changed), and the old version."""
+    """Return the host's facts, the files to restore (None if only packages changed), and the old version."""
     host, backups = read_control_plane(reader, node, queries.HOST_VERSIONS)
     # An interrupted rollback may have left the host without an API server manifest.
     if not host.control_plane and not api_down:
@@ -303,23 +311,23 @@ def _read_host_and_backup(
             f"{node} is a worker, and only control plane nodes can be rolled back",
             remedy="resume the upgrade, or leave the node as it is: a kubelet may be up to three minor versions behind",
         )
-    backup = _choose_backup(host, backups)
-    to = backup.version if backup else host.api_server_version
+    target = _choose_target(host, backups)
+    to = target.version if target else host.api_server_version
     if to is None:
         raise Refused(f"{node}: cannot determine the previous version", remedy=f"check {BACKUPS} on {node}")
     check_kubelets([n for n in nodes if n.name != node and not n.control_plane], to, node)
-    return host, backup, to
+    return host, target, to
 
 
-def _choose_backup(host: HostFacts, backups: tuple[KubeadmBackup, ...]) -> RollbackTarget | None:
+def _choose_target(host: HostFacts, backups: tuple[KubeadmBackup, ...]) -> RollbackTarget | None:
     """Return the manifests from before the last upgrade; None if only packages were upgraded."""
     current_versions = {
         name: replace(manifest.version, vendor="") if manifest.version else None
         for name, manifest in host.manifests.items()
     }
-    backup = rollback_target(backups, current_versions, host.kubeadm)
-    if backup:
-        return backup
+    target = rollback_target(backups, current_versions, host.kubeadm)
+    if target:
+        return target
     newest = latest_version(current_versions)
     kubeadm_is_ahead = newest and host.kubeadm and host.kubeadm > newest
     if kubeadm_is_ahead:  # the upgrade installed kubeadm, but left no newer manifest
@@ -330,11 +338,11 @@ def _choose_backup(host: HostFacts, backups: tuple[KubeadmBackup, ...]) -> Rollb
     )
 
 
-def _check_same_data_directory(reader: ClusterReader, host: HostFacts, backup: RollbackTarget | None) -> None:
+def _check_same_data_directory(reader: ClusterReader, host: HostFacts, target: RollbackTarget | None) -> None:
     """Raise if etcd's older manifest uses a different data directory, for example after a manual restore."""
-    if backup is None or "etcd" not in backup.files:
+    if target is None or "etcd" not in target.files:
         return
-    path = backup.files["etcd"]
+    path = target.files["etcd"]
     old_data_dir = read_etcd_copy(reader, host.node, path).data_dir
     if other := data_dir_mismatch(reader, host, old_data_dir):
         raise Refused(
@@ -345,33 +353,33 @@ def _check_same_data_directory(reader: ClusterReader, host: HostFacts, backup: R
         )
 
 
-def _needs_old_data(host: HostFacts, backup: RollbackTarget, etcd: EtcdFacts) -> bool:
+def _needs_old_data(host: HostFacts, target: RollbackTarget, etcd: EtcdFacts) -> bool:
     """Return whether the older etcd cannot read the current data."""
     # Source: etcd refuses data whose storage version is newer than itself; with members of several versions, the
     # storage version is that of the oldest.
     current_etcd = host.components.get("etcd")
     if current_etcd is None and "etcd" in host.manifests:  # it is not running
         current_etcd = host.manifests["etcd"].version
-    if backup.etcd is None or (current_etcd and backup.etcd.major_minor == current_etcd.major_minor):
+    if target.etcd is None or (current_etcd and target.etcd.major_minor == current_etcd.major_minor):
         return False
     storage = {s.storage_version for s in etcd.statuses if s.storage_version}
     if not storage:
         return True  # no member reports its storage version, so assume the newer one
-    older_minor_prefix = f"{backup.etcd.major}.{backup.etcd.minor}."
+    older_minor_prefix = f"{target.etcd.major}.{target.etcd.minor}."
     return any(not version.startswith(older_minor_prefix) for version in storage)
 
 
-def _check_old_data_restorable(reader: ClusterReader, node: str, backup: RollbackTarget, etcd: EtcdFacts) -> None:
+def _check_old_data_restorable(reader: ClusterReader, node: str, target: RollbackTarget, etcd: EtcdFacts) -> None:
     """Raise unless kubeadm's copy of etcd's data can replace the current data."""
     if len(etcd.members) > 1:
         raise Refused(
-            f"{node}: all etcd members have been upgraded, and etcd {backup.etcd} cannot read their data",
+            f"{node}: all etcd members have been upgraded, and etcd {target.etcd} cannot read their data",
             remedy="continue the upgrade, or restore the pre-upgrade snapshot on all members",
         )
-    if not backup.data:
-        text = f"{node}: kubeadm has no backup of the etcd {backup.etcd} data"
+    if not target.data:
+        text = f"{node}: kubeadm has no backup of the etcd {target.etcd} data"
         raise Refused(text, remedy="restore a snapshot from before the upgrade")
-    restore_tool.require_for_image(reader, node, read_etcd_copy(reader, node, backup.files["etcd"]).image)
+    restore_tool.require_for_image(reader, node, read_etcd_copy(reader, node, target.files["etcd"]).image)
 
 
 def _describe_losses(etcd_data_copy: str) -> tuple[str, ...]:

@@ -44,7 +44,7 @@ def latest_version(current: Mapping[str, Version | None]) -> Version | None:
 def rollback_target(
     backups: Sequence[KubeadmBackup], current: Mapping[str, Version | None], kubeadm: Version | None
 ) -> RollbackTarget | None:
-    """Return the files from before the last upgrade; None if the backups are incomplete.
+    """Return the files from before the last upgrade; None if the backups are incomplete, or no file was replaced.
 
     The target is the latest older version for which every component is backed up or still running. Backups of other
     versions may exist, because kubeadm may have run with other options, or for another patch.
@@ -56,7 +56,7 @@ def rollback_target(
     if newest is None:
         return None
     if kubeadm and kubeadm > newest:
-        # This kubeadm replaced at most etcd's manifest, so the Kubernetes backups are from an earlier upgrade.
+        # The upgrade stopped before any Kubernetes manifest changed, so only etcd may need restoring.
         return _build_target(newest, backup_by_component={}, backups=backups, current=current)
     backed_up = {backup.versions.get(name) for backup in backups for name in CONTROL_PLANE}
     older_versions = [version for version in backed_up if version and version < newest]
@@ -98,8 +98,9 @@ def _find_etcd_backup(
     """Return the backup with the older etcd: the API server's, or else an etcd-only backup just before it."""
     if server_backup and ETCD in server_backup.versions:
         return server_backup
-    older_backups = newest_first[newest_first.index(server_backup) + 1 :] if server_backup else newest_first
-    # The next backup that has a Kubernetes version belongs to an earlier upgrade.
+    first_older_index = newest_first.index(server_backup) + 1 if server_backup else 0
+    older_backups = newest_first[first_older_index:]
+    # Going back in time, the first backup with a Kubernetes manifest belongs to an earlier upgrade.
     of_this_upgrade = takewhile(lambda backup: backup.kubernetes_version is None, older_backups)
     etcd_backups = [backup for backup in of_this_upgrade if ETCD in backup.versions]
     return next((backup for backup in etcd_backups if backup.versions[ETCD] != current_etcd), None)

@@ -1,8 +1,10 @@
 """Work out the manifest that a static pod gets in a rollback: the older version, with the current settings. Pure.
 
-Everything in the current manifest counts as a setting, except the image, the marks of a trial, and what kubeadm itself
-writes differently from one version to the next. The `in_style_of…` functions convert the latter. A trial, in which
-the new version emulates the old one, is marked by a flag and an environment variable.
+The current manifest is kept, with three changes:
+
+- It gets the older image.
+- It loses the flag and the environment variable with which a trial emulates the old version.
+- It gets the older kubeadm's defaults (`in_style_of`). For example, probes refer to their port by number before 1.34.
 """
 
 from __future__ import annotations
@@ -27,22 +29,24 @@ class OlderManifest:
     text: str
     image: str
     flags: tuple[str, ...]  # such as `--v=2`
-    changes: tuple[str, ...]  # how its settings differ from kubeadm's copy, one per line; () if there is no copy
+    changes: tuple[str, ...]  # how its settings differ from kubeadm's backup, one per line; () if there is no backup
 
 
-def with_current_settings(current: str, copy: str) -> OlderManifest:
-    """Combine the current manifest with kubeadm's copy of the older one. Raise ValueError if one is not a pod.
+def with_current_settings(current: str, backup_text: str) -> OlderManifest:
+    """Combine the current manifest with kubeadm's backup of the older one. Raise ValueError if one is not a pod.
 
-    If no setting differs, the text is exactly that of the copy.
+    If no setting differs, the text is exactly that of the backup.
     """
     pod = _load(current)
-    old = _load(copy)
+    old = _load(backup_text)
     _end_trial(pod)
     pod = in_style_of(pod, old)
     container = component_container(pod)
     container["image"] = component_container(old)["image"]
     changes = tuple(_describe_changes(old, pod))
-    return OlderManifest(emulation.dump_as_kubeadm(pod) if changes else copy, container["image"], _flags(pod), changes)
+    return OlderManifest(
+        emulation.dump_as_kubeadm(pod) if changes else backup_text, container["image"], _flags(pod), changes
+    )
 
 
 def without_copy(current: str, version: Version) -> OlderManifest:

@@ -21,10 +21,9 @@ from orchestrator.commands.upgrade.plan import upgrade
 from orchestrator.commands.upgrade.preflight import applications, cluster, hosts, settings
 from orchestrator.commands.upgrade.read_membership import survey_membership
 from orchestrator.commands.upgrade.services import checks, facts
-from orchestrator.commands.upgrade.services import plan as planner
 from orchestrator.commands.upgrade.services.checks import ServiceSituation
 from orchestrator.commands.upgrade.services.facts import HostBinary, HostService, RefusalKind, RefusedSetting
-from orchestrator.commands.upgrade.services.plan import MANAGERS, NODE_COMPONENTS, ServiceLayout
+from orchestrator.commands.upgrade.services.plan import MANAGERS, NODE_COMPONENTS, ServiceLayout, ServicesMethod
 from orchestrator.commands.upgrade.situation import HostSurvey, parse_target, read_clock, read_situation, select_hosts
 from orchestrator.engine.parallel import attempt_all, run_all
 from orchestrator.engine.plan import Plan, PlanBuilder
@@ -79,7 +78,12 @@ class PreparedServices:
 
 
 def discover_services(app: Connection, survey: HostSurvey, *, with_files: bool) -> ClusterServices:
-    """Find the services, unless kubeadm runs everything, or there is nothing to do for its external etcd."""
+    """Find the components that run as systemd services. `with_files` means that `--files` was given.
+
+    - kubeadm with etcd in static pods, or Cluster API: there are none.
+    - kubeadm with an external etcd: only etcd, if a node runs it or `--files` may contain a new version.
+    - Any other cluster: all components.
+    """
     reachable = survey.hosts.values()
     uses_cluster_api = any(host.capi_machines for host in reachable)
     if uses_cluster_api or not reachable:
@@ -137,14 +141,14 @@ def read_layout(
         is_etcd_leader = instance.component == ETCD and facts.leads(etcd, instance.service)
         return COMPONENTS.index(instance.component), is_etcd_leader
 
-    members = discovered.hosts_of(ETCD)
+    etcd_hosts = discovered.hosts_of(ETCD)
     servers = discovered.hosts_of(API_SERVER)
-    locations = [discovered.nodes_by_host[name] for name in dict.fromkeys((*servers, *members))]
+    locations = [discovered.nodes_by_host[name] for name in dict.fromkeys((*servers, *etcd_hosts))]
     layout = ServiceLayout(
         tuple(sorted(instances, key=upgrade_order)),
         frozenset(selected),
         nodes=frozenset(name for name, host in discovered.hosts.items() if host.is_node),
-        etcd_hosts=members,
+        etcd_hosts=etcd_hosts,
         snapshot_host=responding_host,
         api_server_hosts=servers,
         host_addresses=tuple(
@@ -190,7 +194,7 @@ def with_leaders(reader: ClusterReader, layout: ServiceLayout) -> ServiceLayout:
 class ServiceUpgrade:
     """The services of a cluster, and the etcd versions that `--files` provides.
 
-    In a kubeadm cluster, `layout` has only etcd. Otherwise it has all components, and the methods cover them all.
+    In a kubeadm cluster, `layout` has only the external etcd. Otherwise it has all components.
     """
 
     discovered: ClusterServices
@@ -209,32 +213,32 @@ class ServiceUpgrade:
             for name, path in host_paths.items()
         )
 
-    def add_steps(self, options: UpgradeOptions, kubernetes: UpgradePath, build: PlanBuilder) -> None:
+    def add_external_etcd_steps(self, options: UpgradeOptions, kubernetes: UpgradePath, build: PlanBuilder) -> None:
         """Add what comes before kubeadm's work: the upgrade of etcd, and a snapshot."""
-        method = self.method(build, options)
-        method.upgrade_etcd()
+        planner = self.make_planner(build, options)
+        planner.upgrade_etcd()
         if kubernetes:
-            method.snapshot(kubernetes[0].to)
-        method.tidy_hosts()
+            planner.snapshot(kubernetes[0].to)
+        planner.tidy_hosts()
 
-    def method(self, build: PlanBuilder, options: UpgradeOptions) -> planner.ServicesMethod:
-        """Return the method that upgrades these services."""
-        return planner.ServicesMethod(build, self.layout, self.etcd_path, options, self.files_for)
+    def make_planner(self, build: PlanBuilder, options: UpgradeOptions) -> ServicesMethod:
+        """Return the object that adds these services' steps to a plan."""
+        return ServicesMethod(build, self.layout, self.etcd_path, options, self.files_for)
 
-    def merge_findings(
+    def with_external_etcd_findings(
         self, reader: ClusterReader, plan: Plan, kubeadm_findings: Sequence[Finding], say: Callable[[str], None]
     ) -> tuple[Finding, ...]:
         """Replace the etcd findings of the kubeadm checks with those for an etcd service."""
         responds_or_is_upgraded = bool(self.etcd.members or self.etcd_path)
         if not self.layout.services or not responds_or_is_upgraded:
             return tuple(kubeadm_findings)
-        situation = self.situation(reader, plan, say)
+        situation = self.read_service_situation(reader, plan, say)
         others = [f for f in kubeadm_findings if f.check not in ("ExternalEtcd", "EtcdHealth", "EtcdAlarm")]
         service_findings = [finding for check in checks.ETCD_CHECKS for finding in check(situation)]
         return worst_first([*others, *service_findings, *self.unused_binary_notes()])
 
-    def situation(self, reader: ClusterReader, plan: Plan, say: Callable[[str], None]) -> ServiceSituation:
-        """Have each new binary check the flags on its host, and read etcd's membership data."""
+    def read_service_situation(self, reader: ClusterReader, plan: Plan, say: Callable[[str], None]) -> ServiceSituation:
+        """Send each new binary to its host to check the flags, and read etcd's membership data."""
         situation = ServiceSituation(self.discovered, self.layout, plan, self.etcd, self.files.versions(ETCD))
         flag_checks = self._check_all_flags(reader, situation, say)
         membership = survey_membership(reader, checks.hosts_to_check_for_stale_members(situation))
@@ -268,7 +272,8 @@ class ServiceUpgrade:
         try:
             return facts.parse_flag_check(reader.ask(instance.host, facts.CHECK_FLAGS, *args, stdin=binary))
         except OrchestratorError as err:
-            cause = str(err).rpartition("`")[2].strip()  # without the quoted script
+            # The message may begin with a command in backticks, which means nothing to the user.
+            cause = str(err).rpartition("`")[2].strip()
             return (RefusedSetting(RefusalKind.OTHER, name="", file="", message=f"the flag check failed: {cause}"),)
 
     def unused_binary_notes(self) -> Iterator[Finding]:
@@ -280,12 +285,17 @@ class ServiceUpgrade:
 
 
 def _provides(files: ReleaseFiles, binary: str, version: Version) -> bool:
-    return version in files.versions(binary, [str(version)])
+    # Mirrors cannot be listed, so `versions` has to be told what to look for.
+    available = files.versions(binary, wanted=[str(version)])
+    return version in available
 
 
 def _has_only_unversioned(files: ReleaseFiles, binary: str) -> bool:
-    # A binary without a version in its path matches any exact version that is asked for, even 0.0.0.
-    return not files.versions(binary) and bool(files.versions(binary, ["0.0.0"]))
+    """Return whether `--files` has the binary, but no path shows its version."""
+    if files.versions(binary):
+        return False
+    # Only a binary of unknown version matches a version that was never released.
+    return bool(files.versions(binary, wanted=["0.0.0"]))
 
 
 def read_services(
@@ -301,7 +311,8 @@ def read_services(
             discovered, ServiceLayout(services=(), selected=frozenset()), EtcdFacts(), files, etcd_path=()
         )
     selected = options.nodes or (*discovered.hosts, *discovered.unreached)
-    layout, members = read_layout(reader, discovered, selected, components)
+    layout, etcd = read_layout(reader, discovered, selected, components)
+    # Without `installed_version`, the binary is not etcd's and cannot be replaced. `version` prefers what is running.
     versions = [
         each.service.version
         for each in layout.of(ETCD)
@@ -309,7 +320,7 @@ def read_services(
     ]
     oldest = min(filter(None, versions), default=None)
     etcd_path = facts.etcd_path(oldest, files.versions(ETCD)) if oldest else ()
-    return ServiceUpgrade(discovered, layout, members, files, etcd_path)
+    return ServiceUpgrade(discovered, layout, etcd, files, etcd_path)
 
 
 # ---- everything is a service ----------------------------------------------------------------------------------------
@@ -324,49 +335,58 @@ def prepare(
     say: Callable[[str], None],
 ) -> PreparedServices:
     """Run the preflight checks and make the plan. Nothing is changed."""
-    reader = app.reader
     _check_options(options)
     selected = select_hosts(tuple(dict.fromkeys((*discovered.hosts, *discovered.unreached))), options.nodes)
     say("Reading the new binaries" if options.files else "Reading the services")
-    services = read_services(reader, discovered, options, ReleaseFiles(options.files, say), COMPONENTS)
-    # `read_layout` only knows the reachable nodes, but the checks must also tell which unreachable hosts are nodes.
-    all_nodes = frozenset(node.name for node in survey.nodes)
-    layout = replace(with_leaders(reader, services.layout), nodes=all_nodes)
-    services = replace(services, layout=layout)
+    service_upgrade = _read_all_services(app.reader, options, survey, discovered, say)
+    layout = service_upgrade.layout
     current = _current_version(layout)
-    path = _upgrade_path(layout, current, options, services.files) if options.files else ()
-    plan = upgrade(services.method(PlanBuilder(plan=options.name), options), path)
+    path = _upgrade_path(layout, current, options, service_upgrade.files) if options.files else ()
+    plan = upgrade(service_upgrade.make_planner(PlanBuilder(plan=options.name), options), path)
 
-    clocks = {**survey.clocks, **_read_non_node_clocks(app, discovered)}
-    general_facts = read_situation(app, replace(survey, clocks=clocks), plan, layout.control_planes, current, path)
+    survey_with_all_clocks = replace(survey, clocks={**survey.clocks, **_read_non_node_clocks(app, discovered)})
     situation = replace(
-        general_facts,
+        read_situation(app, survey_with_all_clocks, plan, layout.control_planes, current, path),
         upgrading=tuple(name for name in selected if name in layout.nodes),
-        etcd=services.etcd,
+        etcd=service_upgrade.etcd,
         host_findings=host_findings,
         at_once=options.strategy == "all-at-once",
     )
     return PreparedServices(
         current=current,
         path=path,
-        etcd_path=services.etcd_path,
+        etcd_path=service_upgrade.etcd_path,
         plan=plan,
-        findings=_run_preflight(app, options, services, plan, situation, say),
+        findings=_run_preflight(app, options, service_upgrade, plan, situation, say),
         services=layout.services,
         behind=() if path else _older_unselected_hosts(layout, current),
     )
 
 
+def _read_all_services(
+    reader: ClusterReader,
+    options: UpgradeOptions,
+    survey: HostSurvey,
+    discovered: ClusterServices,
+    say: Callable[[str], None],
+) -> ServiceUpgrade:
+    services = read_services(reader, discovered, options, ReleaseFiles(options.files, say), COMPONENTS)
+    # `read_layout` only knows the reachable nodes, but the checks must also tell which unreachable hosts are nodes.
+    all_nodes = frozenset(node.name for node in survey.nodes)
+    layout = replace(with_leaders(reader, services.layout), nodes=all_nodes)
+    return replace(services, layout=layout)
+
+
 def _run_preflight(
     app: Connection,
     options: UpgradeOptions,
-    services: ServiceUpgrade,
+    service_upgrade: ServiceUpgrade,
     plan: Plan,
     situation: Situation,
     say: Callable[[str], None],
 ) -> tuple[Finding, ...]:
     service_situation = replace(
-        services.situation(app.reader, plan, say),
+        service_upgrade.read_service_situation(app.reader, plan, say),
         nodes=situation.nodes,
         api_problems=situation.api_problems,
         ca_hash=app.session.ca_sha256,
@@ -375,7 +395,7 @@ def _run_preflight(
     if not options.files:
         text = "the components are not installed from packages, so the upgrade needs the new binaries"
         findings.append(Finding("NoFiles", Severity.FORBIDDEN, CLUSTER, text, f"pass --files with {FORMS}"))
-    return worst_first([*findings, *services.unused_binary_notes()])
+    return worst_first([*findings, *service_upgrade.unused_binary_notes()])
 
 
 def _read_non_node_clocks(app: Connection, discovered: ClusterServices) -> dict[str, float]:
@@ -428,24 +448,36 @@ def _current_version(layout: ServiceLayout) -> Version:
 def _upgrade_path(layout: ServiceLayout, current: Version, options: UpgradeOptions, files: ReleaseFiles) -> UpgradePath:
     """Return the versions to go through; () if no selected service is outdated."""
     wanted = parse_target(options.to, current)
-    minors = [f"{current.major}.{number}" for number in range(current.minor, wanted.minor + 1)]
-    to_look_for = [*minors, options.to] if options.to else minors
-    offered = {current, *files.versions(API_SERVER, to_look_for), *files.versions(KUBELET, to_look_for)}
+    offered = _offered_versions(files, current, wanted, options.to)
     release = _choose_release(current, wanted, offered, options, files)
 
-    def oldest(*components: str) -> Version:
-        versions = (each.service.version for each in layout.of(*components) if each.host in layout.selected)
-        return min(filter(None, (current, *versions)))
-
     # Like outdated kubelets, outdated managers need a stage even if the API servers already have the version.
-    oldest_client = oldest(*NODE_COMPONENTS, *MANAGERS)
-    path = upgrade_path(current, release, offered, workers=options.workers, kubelet=oldest_client)
-    managers_lag = oldest(*MANAGERS).major_minor < current.major_minor  # after an upgrade that stopped halfway
+    oldest_client = _oldest_selected(layout, (*NODE_COMPONENTS, *MANAGERS), at_most=current)
+    path = upgrade_path(current, release, offered, workers=options.workers, kubelet=oldest_client)  # refuses downgrades
+    if not layout.behind(release, API_SERVER, *MANAGERS, *NODE_COMPONENTS):
+        return ()
+    return _with_manager_catch_up(path, layout, current)
+
+
+def _offered_versions(files: ReleaseFiles, current: Version, wanted: Version, to: str) -> set[Version]:
+    """Return the current version, and those that `--files` has. `to` is the text of `--to`."""
+    minors = [f"{current.major}.{number}" for number in range(current.minor, wanted.minor + 1)]
+    to_look_for = [*minors, to] if to else minors
+    return {current, *files.versions(API_SERVER, to_look_for), *files.versions(KUBELET, to_look_for)}
+
+
+def _with_manager_catch_up(path: UpgradePath, layout: ServiceLayout, current: Version) -> UpgradePath:
+    """Begin with the managers that an interrupted upgrade left behind, if they would lag by two minor versions."""
+    managers_lag = _oldest_selected(layout, MANAGERS, at_most=current).major_minor < current.major_minor
     starts_with_next_minor = bool(path) and path[0].to.major_minor > current.major_minor
-    if managers_lag and starts_with_next_minor:  # they would be two minor versions behind, so they catch up first
-        path = (Stage(current, workers=True), *path)
-    has_outdated_services = any(layout.behind(release, API_SERVER, *MANAGERS, *NODE_COMPONENTS))
-    return path if has_outdated_services else ()
+    if managers_lag and starts_with_next_minor:
+        return (Stage(current, workers=True), *path)
+    return path
+
+
+def _oldest_selected(layout: ServiceLayout, components: Sequence[str], *, at_most: Version) -> Version:
+    versions = (each.service.version for each in layout.of(*components) if each.host in layout.selected)
+    return min(filter(None, (at_most, *versions)))
 
 
 def _choose_release(
