@@ -159,22 +159,24 @@ def _wait_until_safe(
 def _decide_control_plane(
     facts: UpgradeWithKubeadm.Facts, step: Step[UpgradeWithKubeadm.Params], version: Version
 ) -> Decision:
-    outdated = outdated_components(facts, dict.fromkeys(CONTROL_PLANE, str(version)))
-    wrongly_emulating = _wrongly_emulating(facts, step.params.emulated)
+    outdated = describe_outdated(facts, dict.fromkeys(CONTROL_PLANE, str(version)))
+    wrongly_emulating = _components_with_wrong_emulation(facts, step.params.emulated)
     if facts.succeeded and wrongly_emulating:
-        return _wrong_emulation(step, wrongly_emulating)
-    components = outdated or wrongly_emulating
-    if components:
-        return Needed(f"{', '.join(components)} to {version}")
+        return _block_on_emulation(step, wrongly_emulating)
+    if outdated:
+        return Needed(f"{', '.join(outdated)} to {version}")
+    if wrongly_emulating:
+        return Needed(f"{', '.join(wrongly_emulating)} to {version}")
     # kubeadm changes more than the static pods, so it has to exit successfully. If another run started it,
-    # the only evidence is a new kubelet, which is installed afterwards.
+    # the only evidence is a new kubelet, which is installed afterwards. That is not enough for `upgrade apply`,
+    # which also updates the cluster's configuration and addons.
     done_by_other_run = step.params.mode == "node" and facts.job_state == "absent" and _has_kubelet(facts, version)
     if facts.succeeded or done_by_other_run:
         return Done(f"static pods run {version}")
     return Needed(f"kubeadm configuration to {version}")
 
 
-def _wrongly_emulating(facts: UpgradeWithKubeadm.Facts, wanted_minor: str | None) -> list[str]:
+def _components_with_wrong_emulation(facts: UpgradeWithKubeadm.Facts, wanted_minor: str | None) -> list[str]:
     if wanted_minor is None:  # the step neither begins nor finishes a trial
         return []
     return [component for component, emulated_minor in facts.emulated.items() if emulated_minor != wanted_minor]
@@ -221,7 +223,7 @@ def announce_api_downtime(step: Step[Any], run: StepContext) -> None:
         run.emit("step.progress", api_down=True)
 
 
-def _wrong_emulation(step: Step[UpgradeWithKubeadm.Params], components: Iterable[str]) -> Blocked:
+def _block_on_emulation(step: Step[UpgradeWithKubeadm.Params], components: Iterable[str]) -> Blocked:
     wanted = f"--emulated-version={step.params.emulated}" if step.params.emulated else "no --emulated-version"
     return Blocked(
         f"{step.node}: kubeadm has finished, but {', '.join(components)} should have {wanted}",
@@ -253,14 +255,14 @@ def _describe_changes(kubeadm_output: str) -> str:
     backup_by_manifest = progress.replaced
     if not backup_by_manifest:
         return "kubeadm did not replace any manifest"
-    files = ", ".join(path.rpartition("/")[2] for path in backup_by_manifest)
+    file_names = [PurePosixPath(path).name for path in backup_by_manifest]
     restored = "and restored them" if progress.recovered else "and did not restore them"
     # Source: kubeadm 1.36, `rollbackOldManifests`: if a component after etcd fails, the new etcd stays.
-    failed_after_etcd = "etcd.yaml" in files and len(backup_by_manifest) > 1
+    failed_after_etcd = "etcd.yaml" in file_names and len(file_names) > 1  # kubeadm replaces etcd first
     if progress.recovered and failed_after_etcd:
         restored += ", except etcd.yaml"
     backups = ", ".join(sorted(set(backup_by_manifest.values())))
-    return f"kubeadm replaced {files} {restored}; backups: {backups}"
+    return f"kubeadm replaced {', '.join(file_names)} {restored}; backups: {backups}"
 
 
 def _mirror_pod_problem(reader: ClusterReader, node: str) -> str:
@@ -285,10 +287,11 @@ def kubeadm_command(step: Step[UpgradeWithKubeadm.Params]) -> list[str]:
     return ["kubeadm", "upgrade", "apply", "--yes", *prerelease, *accept, *step.params.options, str(version)]
 
 
-def outdated_components(facts: StaticPodVersions, wanted: Mapping[str, str]) -> list[str]:
-    """Return the components whose manifest or process has the wrong version, each with its running version."""
-    outdated = {*mismatched_components(facts.manifests, wanted), *mismatched_components(facts.components, wanted)}
-    return [f"{name} {facts.components.get(name, 'not running')}" for name in wanted if name in outdated]
+def describe_outdated(facts: StaticPodVersions, wanted: Mapping[str, str]) -> list[str]:
+    """Return a label such as `etcd v3.5.21` for each component whose manifest or process has the wrong version."""
+    running_versions = facts.components
+    outdated = {*mismatched_components(facts.manifests, wanted), *mismatched_components(running_versions, wanted)}
+    return [f"{name} {running_versions.get(name, 'not running')}" for name in wanted if name in outdated]
 
 
 def mismatched_components(versions: Mapping[str, str], wanted: Mapping[str, str]) -> list[str]:
@@ -390,32 +393,42 @@ class UpgradeKubelet(Converge):
         if not problem and facts.running == str(version) and not facts.replaced:
             return Done(f"{version} is running")
         work = f"kubelet {facts.running or 'not running'} to {version}"
-        for name, text in facts.servers.items():
-            server = parse(text)
-            if server is None or server.major_minor < version.major_minor:
-                return Blocked(
-                    f"{step.node}: kubelet {version} would be newer than {name}'s API server ({text or 'unknown'})",
-                    f"upgrade {name} first",
-                    unblocked_by=step.params.after.get(name, ""),
-                    preview_reason=work,
-                )
-        if not facts.unschedulable:
-            reason = f"{step.node} is no longer cordoned"
-        elif facts.left:
-            reason = f"{step.node} is not drained; still running: {names(facts.left)}"
-        else:
-            return Needed(work)
-        return Blocked(
-            reason,
-            "resume the run to cordon and drain the node again",
-            unblocked_by=step.params.drain_step_id,
-            preview_reason=work,
-        )
+        return _check_kubelet_skew(facts, step, version, work) or _check_drained(facts, step, work) or Needed(work)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         # Both scripts restart the kubelet after the installation. Only the first also closes stale connections.
         restart_script = RESTART_KUBELET_PATH if step.params.close_connections else INSTALL_AND_RESTART
         install_and_restart(writer, step, facts, run, command=packages.source_of(facts).install_script(restart_script))
+
+
+def _check_kubelet_skew(
+    facts: UpgradeKubelet.Facts, step: Step[UpgradeKubelet.Params], version: Version, work: str
+) -> Blocked | None:
+    for name, text in facts.servers.items():
+        server = parse(text)
+        if server is None or server.major_minor < version.major_minor:
+            return Blocked(
+                f"{step.node}: kubelet {version} would be newer than {name}'s API server ({text or 'unknown'})",
+                f"upgrade {name} first",
+                unblocked_by=step.params.after.get(name, ""),
+                preview_reason=work,
+            )
+    return None
+
+
+def _check_drained(facts: UpgradeKubelet.Facts, step: Step[UpgradeKubelet.Params], work: str) -> Blocked | None:
+    if not facts.unschedulable:
+        reason = f"{step.node} is no longer cordoned"
+    elif facts.left:
+        reason = f"{step.node} is not drained; still running: {names(facts.left)}"
+    else:
+        return None
+    return Blocked(
+        reason,
+        "resume the run to cordon and drain the node again",
+        unblocked_by=step.params.drain_step_id,
+        preview_reason=work,
+    )
 
 
 def kubelet_state(reader: ClusterReader, step: Step[Any]) -> KubeletFacts:

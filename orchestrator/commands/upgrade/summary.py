@@ -186,7 +186,7 @@ def _overview(upgrade: PreparedUpgrade, durations: Durations, cluster: str) -> l
 
 
 def _soak_lines(plan: Plan) -> list[str]:
-    """Say how long the run watches the cluster, and after which canary nodes or after the control plane."""
+    """Describe how long each soak lasts, and what it follows: a canary node, or the control plane."""
     soaks = list(plan.steps_of(Soak.Params))
     if not soaks:
         return []
@@ -199,8 +199,9 @@ def _soak_lines(plan: Plan) -> list[str]:
 
 
 def _accepted_errors(upgrade: PreparedUpgrade) -> list[str]:
-    """Return the errors that the user has accepted. Workloads at risk are only a warning once they are accepted."""
+    """Return the errors that the user has accepted."""
     accepted = _finding_names(f for f in upgrade.findings if is_accepted(f, upgrade.accepted))
+    # Accepting a workload lowers its finding to a warning, so `is_accepted` misses it.
     if at_risk := _workloads((f for f in upgrade.findings if f.severity is Severity.WARNING), AT_RISK):
         accepted.append(f"{AT_RISK} ({names(at_risk, _MAX_NAMES)})")
     return accepted
@@ -249,10 +250,11 @@ def _verbose_hint(findings: Iterable[Finding]) -> str:
 def _labelled(label: str, text: str) -> list[str]:
     """Return `label: text`, wrapped, with the text in the same column for all labels."""
     column = len("Workload downtime: ")
-    # `wrap_to_terminal` treats spaces as word breaks, so one unbreakable word reserves the room for the padded label.
-    placeholder = "." * (column - 1)
-    first, *rest = wrap_to_terminal(f"{placeholder} {text}", column)
-    return [f"{label}:".ljust(column) + first[column:], *rest]
+    prefix = f"{label}:".ljust(column)
+    # Wrapping would collapse the padding, so wrap with one word of the same width, and then put the prefix back.
+    placeholder = "." * (column - 1) + " "
+    first, *rest = wrap_to_terminal(placeholder + text, column)
+    return [prefix + first[len(placeholder) :], *rest]
 
 
 def _finding_names(findings: Iterable[Finding]) -> list[str]:

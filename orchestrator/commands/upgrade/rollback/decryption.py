@@ -47,7 +47,7 @@ def check_decryption(
     restores_old_data = bool(etcd_data_copy)
     next_manifest = manifests.after_rollback(_API_SERVER, keep_settings=choice.keeps)
     paths = _ConfigPaths(
-        before_upgrade=_config_path(manifests.copies.get(_API_SERVER)),
+        before_upgrade=_config_path(manifests.backups.get(_API_SERVER)),
         now=_config_path(manifests.current.get(_API_SERVER)),
         after_rollback=encryption_config_path(next_manifest),
     )

@@ -12,7 +12,7 @@ from orchestrator.commands.upgrade.kubeadm.plan import KUBELET_PACKAGES
 from orchestrator.commands.upgrade.rollback.kubeadm_backups import RollbackTarget
 from orchestrator.commands.upgrade.rollback.steps import DowngradePackages, RestoreKubeadmSettings, RollBackStaticPods
 from orchestrator.commands.upgrade.services.steps import SwitchService
-from orchestrator.commands.upgrade.steps import UpgradeWithKubeadm
+from orchestrator.commands.upgrade.steps import UpgradeWithKubeadm, is_only_control_plane
 from orchestrator.commands.upgrade.timeouts import FETCH_S, FILE_S, KUBEADM_S, PACKAGE_S, SNAPSHOT_S
 from orchestrator.engine.plan import History, Plan, PlanBuilder, Step
 from orchestrator.errors import ApiUnreachable, GoalNotReached, LeaseLost
@@ -54,37 +54,47 @@ class RollbackRequest:
 
 
 def rollback_hint(plan: Plan, history: History, err: Exception) -> str:
-    """Suggest a rollback if an upgrade stopped because the only API server is down, or before any worker; else ""."""
+    """Suggest a rollback after a failed upgrade in these two cases; otherwise return "".
+
+    - The run changed the only control plane node, and the API is down.
+    - A step did not reach its goal, and the run has not touched a worker yet.
+    """
     steps: list[Step[Any]] = [*plan.steps_of(UpgradeWithKubeadm.Params), *plan.steps_of(SwitchService.Params)]
     started = [step for step in steps if step.id in history]
-    sole_control_planes = [step.node for step in started if step.params.control_planes == (step.node,)]
+    only_control_plane = next((step.node for step in started if is_only_control_plane(step)), "")
     api_down = isinstance(err, ApiUnreachable) or (isinstance(err, LeaseLost) and err.unanswered)
-    if sole_control_planes and api_down:
-        command = suggest.orchestrator("upgrade rollback", sole_control_planes[0])
+    if only_control_plane and api_down:
+        command = suggest.orchestrator("upgrade rollback", only_control_plane)
         return f"if the API server stays down, roll back: {command}"
-    upgraded = {step.node for step in started}
-    if isinstance(err, GoalNotReached) and upgraded and upgraded.issubset(plan.control_planes):
+    touched_nodes = {step.node for step in started}
+    if isinstance(err, GoalNotReached) and touched_nodes and touched_nodes.issubset(plan.control_planes):
         return f"this run has upgraded no worker. For a rollback, see: {suggest.orchestrator('help rollback')}"
     return ""
 
 
-def rollback(node: str, to: Version, target: RollbackTarget | None, request: RollbackRequest) -> Plan:
-    """Plan the rollback of a control plane node: kubelet, static pods (if there is a `target`), kubeadm."""
+def rollback(node: str, to: Version, manifest_backups: RollbackTarget | None, request: RollbackRequest) -> Plan:
+    """Plan the rollback of a control plane node: kubelet, static pods, kubeadm.
+
+    `manifest_backups` is None if the upgrade only changed packages. The static pods then stay as they are.
+    """
     build = PlanBuilder(plan=request.name, without_api=request.api_down)
     step = partial(build.step, node)
     version = str(to)
 
     lane: list[Step[Any]] = []
     if request.takes_snapshot:
+        # Backup records have a fixed list of reasons, in which "pre-upgrade" covers rollbacks, too.
         lane.append(step(TakeSnapshot.Params(file=f"{request.name}.db", reason="pre-upgrade"), SNAPSHOT_S))
     if request.lacks_images:
         lane.append(step(PrefetchPackages.Params(version=version, packages=("kubeadm",), images=True), FETCH_S))
     if request.api_down:  # no drain is possible; a kubelet that restarts leaves the pods running
-        lane += _downgrade_steps(build, node, to, target, request)
+        lane += _downgrade_steps(build, node, to, manifest_backups, request)
     else:
         options = MaintenanceOptions(request.name, request.owner, request.drain_params, request.drain_timeout_s)
         maintenance = MaintenanceSteps(build, request.control_planes, options, reason=f"back to {version}")
-        lane += maintenance.out_of_service(node, lambda _drain: _downgrade_steps(build, node, to, target, request))
+        lane += maintenance.out_of_service(
+            node, lambda _drain: _downgrade_steps(build, node, to, manifest_backups, request)
+        )
     with_hooks = request.hooks.around(build, node, lane)
     tidy = step(TidyHost.Params(), FILE_S)
     build.wave([*with_hooks, tidy])
@@ -92,7 +102,7 @@ def rollback(node: str, to: Version, target: RollbackTarget | None, request: Rol
 
 
 def _downgrade_steps(
-    build: PlanBuilder, node: str, to: Version, target: RollbackTarget | None, request: RollbackRequest
+    build: PlanBuilder, node: str, to: Version, manifest_backups: RollbackTarget | None, request: RollbackRequest
 ) -> Iterator[Step[Any]]:
     """Downgrade the node's components. The kubelet comes first, because it must not be newer than its API server."""
     step = partial(build.step, node)
@@ -105,10 +115,10 @@ def _downgrade_steps(
     yield from handover.hand_over(build, node, request.api_address)
     kubelet = DowngradePackages.Params(version=version, packages=KUBELET_PACKAGES, control_planes=control_planes)
     yield step(kubelet, PACKAGE_S, id_suffix=":kubelet")
-    if target:
+    if manifest_backups:
         manifests = RollBackStaticPods.Params(
             version=version,
-            manifests=tuple(sorted(target.files.values())),
+            manifests=tuple(sorted(manifest_backups.files.values())),
             data=request.etcd_data_copy,
             control_planes=control_planes,
             etcd=request.etcd_version,

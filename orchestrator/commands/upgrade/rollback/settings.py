@@ -1,4 +1,7 @@
-"""Read the settings that a rollback would keep or drop, and refuse if the older version cannot start with them."""
+"""Read the settings that a rollback would keep or drop, and refuse if the older version cannot start with them.
+
+Settings are the flags, volumes and other fields of a static pod's manifest, apart from its image.
+"""
 
 from __future__ import annotations
 
@@ -54,11 +57,14 @@ class NodeManifests:
     version: Version  # of Kubernetes, after the rollback
     components_to_roll_back: tuple[str, ...]
     current: Mapping[str, str]
-    copies: Mapping[str, str]  # kubeadm's, from before the upgrade
+    backups: Mapping[str, str]  # the manifests that kubeadm saved during the upgrade
     images: frozenset[str]  # on the host; empty if they cannot be listed
 
     def manifests_to_generate(self) -> dict[str, OlderManifest]:
-        """Return the manifests that are not simply kubeadm's copies. Raise Refused if one cannot be worked out."""
+        """Return old-version manifests with the current settings, where settings changed or the backup is missing.
+
+        Raise Refused if a manifest is invalid.
+        """
         older_manifests = {}
         present = [name for name in self.components_to_roll_back if name in self.current]
         for name in present:
@@ -70,19 +76,19 @@ class NodeManifests:
                     remedy="fix the manifest, or use kubeadm's backup unchanged:\n"
                     f"{suggest.orchestrator('upgrade rollback', self.node, '--old-settings')}",
                 ) from None
-            if older.changes or name not in self.copies:
+            if older.changes or name not in self.backups:
                 older_manifests[name] = older
         return older_manifests
 
     def _older_manifest(self, name: str) -> OlderManifest:
         """Return a component's manifest with the older version and the current settings."""
-        if name in self.copies:
-            return manifests.with_current_settings(self.current[name], self.copies[name])
+        if name in self.backups:
+            return manifests.with_current_settings(self.current[name], self.backups[name])
         return manifests.without_copy(self.current[name], self.version)
 
     def missing_images(self) -> list[str]:
-        """Return the images of kubeadm's copies that the host is known not to have."""
-        wanted = (Manifest(name, text).image for name, text in self.copies.items())
+        """Return the images of kubeadm's backups that the host is known not to have."""
+        wanted = (Manifest(name, text).image for name, text in self.backups.items())
         return [image for image in wanted if self.images and image not in self.images]
 
     def after_rollback(self, name: str, *, keep_settings: bool) -> str:
@@ -90,13 +96,13 @@ class NodeManifests:
         older_manifests = self.manifests_to_generate() if keep_settings else {}
         if name in older_manifests:
             return older_manifests[name].text
-        return self.copies.get(name) or self.current.get(name, "")
+        return self.backups.get(name) or self.current.get(name, "")
 
 
 def read_etcd_copy(reader: ClusterReader, node: str, *paths: str) -> Manifest:
-    """Read the first of these copies of etcd.yaml that exists. Without one, the manifest is empty."""
-    copies = sections(reader.ask(node, READ_MANIFESTS, *paths)).get("copy", [])
-    return Manifest("etcd", copies[0].text if copies else "")
+    """Read the first of these backups of etcd.yaml that exists. Without one, the manifest is empty."""
+    backups = sections(reader.ask(node, READ_MANIFESTS, *paths)).get("copy", [])
+    return Manifest("etcd", backups[0].text if backups else "")
 
 
 def read_manifests(
@@ -116,7 +122,7 @@ def read_manifests(
         version,
         components_to_roll_back=(*with_backup, *without_backup),
         current=manifests_under("current"),
-        copies=backup_texts,
+        backups=backup_texts,
         images=frozenset(parts.text("images").split()),
     )
 
@@ -126,7 +132,8 @@ def check_settings(
 ) -> None:
     """Show the settings that differ from before the upgrade. Raise Refused if the rollback should not start."""
     if not choice.keeps:
-        _announce_old_settings(host, choice, say)
+        _require_backups(host, choice)
+        _announce_lost_changes(host, say)
         return
     older_manifests = host.manifests_to_generate()
     changes = _list_changes(older_manifests)
@@ -161,15 +168,18 @@ def _api_server_is_down(reader: ClusterReader, node: str) -> bool:
     return bool(problem)
 
 
-def _announce_old_settings(host: NodeManifests, choice: SettingsChoice, say: Callable[[str], None]) -> None:
-    if uncopied := [name for name in host.components_to_roll_back if name not in host.copies]:
+def _require_backups(host: NodeManifests, choice: SettingsChoice) -> None:
+    if without_backup := [name for name in host.components_to_roll_back if name not in host.backups]:
         raise Refused(
-            f"{host.node}: the old settings of {', '.join(uncopied)} are unknown: {BACKUPS} has no backup",
+            f"{host.node}: the old settings of {', '.join(without_backup)} are unknown: {BACKUPS} has no backup",
             remedy=choice.command("--keep-settings"),
         )
+
+
+def _announce_lost_changes(host: NodeManifests, say: Callable[[str], None]) -> None:
     try:
         changes = _list_changes(host.manifests_to_generate())
-    except Refused:
+    except Refused:  # an invalid manifest cannot be compared, but the backup can still replace it
         changes = "  all changes to an invalid manifest"
     if changes:
         say(f"{host.node} loses these changes; the replaced manifests stay in {BACKUPS}:\n{changes}")
@@ -187,8 +197,8 @@ def _unknown_to_older_binary(
     reader: ClusterReader, host: NodeManifests, name: str, manifest: OlderManifest, say: Callable[[str], None]
 ) -> list[str]:
     """Ask the older binary about the flags, feature gates and admission plugins that it did not run with."""
-    # The older binary ran with kubeadm's copy, so it knows every name in that text.
-    known_names = set(re.findall(r"[\w-]+", host.copies.get(name, "")))
+    # The older binary ran with kubeadm's backup, so it knows every name in that text.
+    known_names = set(re.findall(r"[\w-]+", host.backups.get(name, "")))
     unknown = unknown_settings(reader, host.node, manifest.image, name, manifest.flags, known_names)
     if unknown is None:
         say(f"warning: {host.node}: cannot check the flags, because {manifest.image} cannot be run there")

@@ -22,10 +22,10 @@ from orchestrator.commands.upgrade.steps import (
     WITH_DETOUR,
     KubeletFacts,
     announce_api_downtime,
+    describe_outdated,
     install_and_restart,
     kubelet_state,
     mismatched_components,
-    outdated_components,
 )
 from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.host import check_result
@@ -64,7 +64,7 @@ def rollback_directory(plan: str) -> str:
 
 
 def kept_manifest(plan: str, component: str) -> str:
-    """Return where a plan puts the older manifest that has the current settings."""
+    """Return the path of a generated manifest, which has the older version but keeps the current settings."""
     return f"{rollback_directory(plan)}/kept/{component}.yaml"
 
 
@@ -81,41 +81,54 @@ class RollBackStaticPods(Converge):
 
         version: str
         manifests: tuple[str, ...] = ()
-        backup: str = ""  # the directory of the manifests, in plans of earlier releases, which lack `manifests`
+        #: The directory of the manifests, in plans of earlier releases, which lack `manifests`.
+        legacy_backup_dir: str = msgspec.field(default="", name="backup")
         data: str  # a copy of the etcd member's data that replaces the current data; "" to keep it
         etcd: str  # the version of etcd's manifest, if that is restored; else ""
         detour: bool = False  # redirect new connections while this API server restarts
         keep_settings: bool = False  # the older version keeps the settings of the current manifests
-        uncopied: tuple[str, ...] = ()  # components whose old manifest is missing from kubeadm's backup
+        #: The components whose old manifest is missing from kubeadm's backup.
+        without_backup: tuple[str, ...] = msgspec.field(default=(), name="uncopied")
+
+        @property
+        def restores_etcd_data(self) -> bool:
+            """Whether older data replaces the etcd member's current data."""
+            return bool(self.data)
+
+        @property
+        def downgrades_etcd(self) -> bool:
+            """Whether etcd gets its older manifest, too."""
+            return bool(self.etcd)
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> StaticPodVersions:
         return static_pod_versions(packages.host_facts(reader, step.node), packages.job_status(reader, step))
 
     def decide(self, facts: StaticPodVersions, step: Step[Params], history: History) -> Decision:
-        """Done when the old versions run, and this plan restored the data if it has to."""
+        """Done when the old versions run, and any requested restore of etcd's data has succeeded."""
         version = packages.target_version(step)
         wanted = dict.fromkeys(CONTROL_PLANE, str(version))
-        if step.params.etcd:
+        if step.params.downgrades_etcd:
             wanted["etcd"] = step.params.etcd
         if facts.succeeded and (mismatched := mismatched_components(facts.manifests, wanted)):
             return Blocked(
                 f"{step.node}: restored kubeadm's backups, but {names(mismatched)} is still not at {version}",
                 f"find these manifests in {BACKUPS} on {step.node}, copy them to /etc/kubernetes/manifests, and resume",
             )
-        outdated = outdated_components(facts, wanted)
-        must_restore_data = bool(step.params.data) and not facts.succeeded
+        outdated = describe_outdated(facts, wanted)
+        must_restore_data = step.params.restores_etcd_data and not facts.succeeded
         if not outdated and not must_restore_data:
             return Done(f"static pods run {version}")
-        work = f"{', '.join(outdated) or 'etcd'} to {version}"
-        return Needed(f"{work}, with the data from {step.params.data}" if step.params.data else work)
+        components = outdated or ["etcd"]  # if all versions match, only etcd's data is left
+        work = f"{', '.join(components)} to {version}"
+        return Needed(f"{work}, with the data from {step.params.data}" if step.params.restores_etcd_data else work)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StaticPodVersions, run: StepContext) -> None:
-        if step.params.etcd and not facts.succeeded:
+        if step.params.downgrades_etcd and not facts.succeeded:
             wait_for_quorum_without(writer, step, facts.job_state, run)
         run.guard()
         job_will_start = facts.job_state != "running" and not facts.succeeded
         if step.params.keep_settings and job_will_start:
-            _write_kept_manifests(writer, step)
+            _write_generated_manifests(writer, step)
         argv = _restore_command(writer, step)
         announce_api_downtime(step, run)
         # If the job is running or has succeeded, this only gets its result.
@@ -129,12 +142,13 @@ class RollBackStaticPods(Converge):
 
 def _restore_command(reader: ClusterReader, step: Step[RollBackStaticPods.Params]) -> list[str]:
     params = step.params
-    generated = [kept_manifest(params.plan, name) for name in params.uncopied]
+    # The script itself prefers a generated manifest to the backup, so only those without a backup are passed.
+    generated = [kept_manifest(params.plan, name) for name in params.without_backup]
     manifests = [*params.manifests, *generated]
     if not manifests:  # a plan of an earlier release only has their directory
-        manifests = [params.backup]
+        manifests = [params.legacy_backup_dir]
     restore = invocation(RESTORE_STATIC_PODS, data=params.data, plan=params.plan, manifests=manifests)
-    if params.data:
+    if params.restores_etcd_data:
         variables = older_etcd_variables(_older_etcd(reader, step))
         restore = list(with_environment(restore, variables))
     return invocation(WITH_DETOUR, command=restore) if params.detour else restore
@@ -146,7 +160,7 @@ def _older_etcd(reader: ClusterReader, step: Step[RollBackStaticPods.Params]) ->
     with_current_settings = kept_manifest(params.plan, "etcd")
     from_kubeadm = [path for path in params.manifests if path.endswith("/etcd.yaml")]
     if not from_kubeadm:  # a plan of an earlier release only has the directory
-        from_kubeadm = [f"{params.backup}/etcd.yaml"]
+        from_kubeadm = [f"{params.legacy_backup_dir}/etcd.yaml"]
     # The script collects the manifests in `back/` before it installs them.
     from_earlier_attempt = f"{rollback_directory(params.plan)}/back/etcd.yaml"
     return read_etcd_copy(reader, step.node, with_current_settings, *from_kubeadm, from_earlier_attempt)
@@ -162,10 +176,12 @@ def older_etcd_variables(manifest: Manifest) -> dict[str, str]:
     }
 
 
-def _write_kept_manifests(writer: ClusterWriter, step: Step[RollBackStaticPods.Params]) -> None:
+def _write_generated_manifests(writer: ClusterWriter, step: Step[RollBackStaticPods.Params]) -> None:
     """Prepare the older manifests with the current settings. They are not in the plan: they may contain passwords."""
     params = step.params
-    manifests = read_manifests(writer, step.node, packages.target_version(step), params.manifests, params.uncopied)
+    manifests = read_manifests(
+        writer, step.node, packages.target_version(step), params.manifests, params.without_backup
+    )
     host = writer.host(step.node)
     for name, manifest in manifests.manifests_to_generate().items():
         path = kept_manifest(params.plan, name)
@@ -183,14 +199,14 @@ class ReinstateStaticPods(Converge):
         """The rollback step to undo, and the manifests that it replaced."""
 
         rollback: str  # the name of the rollback's plan
-        step: str  # the ID of its step
+        rollback_step_id: str = msgspec.field(name="step")
         version: str  # the version that it rolled back to
-        before: dict[str, str]  # component -> the version of the manifest that it found
+        versions_before: dict[str, str] = msgspec.field(name="before")  # of each manifest, before the rollback
 
         @property
         def rollback_job(self) -> JobId:
             """The job with which the rollback replaced the manifests."""
-            return JobId(self.rollback, self.step)
+            return JobId(self.rollback, self.rollback_step_id)
 
     class Facts(StaticPodVersions, frozen=True, kw_only=True):
         rollback_job_state: str = msgspec.field(default="", name="rollback")
@@ -202,7 +218,7 @@ class ReinstateStaticPods(Converge):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the manifests are back. The pods need not run, because they may have been broken before."""
-        versions_before = step.params.before
+        versions_before = step.params.versions_before
         rollback_run = step.params.of_run
         if facts.rollback_job_state == "running":
             remedy = f"wait a moment, then try again: {suggest.orchestrator('undo', rollback_run)}"
@@ -220,7 +236,7 @@ class ReinstateStaticPods(Converge):
         )
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        if facts.manifests.get("etcd") != step.params.before.get("etcd"):
+        if facts.manifests.get("etcd") != step.params.versions_before.get("etcd"):
             wait_for_quorum_without(writer, step, facts.job_state, run)
         run.guard()
         replaced = rollback_directory(plan=step.params.rollback)
@@ -247,7 +263,7 @@ class RestoreKubeadmSettings(Converge):
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         version: str  # in kubeadm's ClusterConfiguration
-        trial: bool  # it has a trial that the rollback ends
+        must_end_trial: bool = msgspec.field(name="trial")
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         """Read the version; "" while the API server is down, until an earlier step starts it."""
@@ -261,13 +277,13 @@ class RestoreKubeadmSettings(Converge):
                 raise
             configuration = ""
         version = configured_version(configuration)
-        return self.Facts(version=version, trial=_ends_trial(configuration, step))
+        return self.Facts(version=version, must_end_trial=_ends_trial(configuration, step))
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the version is set."""
         wanted = str(packages.target_version(step))
         if facts.version == wanted:
-            return Needed("end the trial") if facts.trial else Done(f"{wanted} is set")
+            return Needed("end the trial") if facts.must_end_trial else Done(f"{wanted} is set")
         return Needed(f"{facts.version} to {wanted}" if facts.version else f"to {wanted}, if it differs")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:

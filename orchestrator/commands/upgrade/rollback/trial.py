@@ -5,13 +5,15 @@ In a trial, the control plane runs the new version but emulates the old one, so 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts import queries
+from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.facts.host import HostFacts, parse_api
+from orchestrator.cluster.facts.kubeadm import KubeadmBackup
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade.prepared import PreparedRollback
 from orchestrator.commands.upgrade.rollback.checks import (
@@ -37,14 +39,14 @@ from orchestrator.transport.locate import network_address, provider_of
 def prepare(
     app: Connection,
     nodes: Sequence[Node],
-    node: str,
+    only_node: str,
     options: MaintenanceOptions,
     *,
     detour: bool | None,
     choice: SettingsChoice,
     say: Callable[[str], None],
 ) -> PreparedRollback:
-    """Plan the rollback of `node`, or else of all control plane nodes.
+    """Plan the rollback of `only_node`, or else of all control plane nodes.
 
     `detour` redirects new connections while an API server restarts. If it is None, the trial's own option applies.
     """
@@ -57,7 +59,7 @@ def prepare(
     )
     hosts = {control_plane: host for control_plane, (host, _) in hosts_and_backups.items()}
     trial = facts.find_trial(configuration, hosts.values())
-    if trial is None:
+    if trial is None:  # the caller only passes `only_node` after it has found a trial
         raise BadUsage(
             "there is no trial to roll back, and no node was given",
             remedy=suggest.orchestrator(
@@ -65,30 +67,24 @@ def prepare(
             ),
         )
 
-    selected = (node,) if node else control_planes
-    by_name = {each.name: each for each in nodes}
-    nodes_to_roll_back = []
-    for name in _rollback_order(reader, selected):
-        host, backups = hosts_and_backups[name]
-        nodes_to_roll_back.append(_with_location(facts.rollback_target(host, backups, trial.emulated), by_name[name]))
+    selected = (only_node,) if only_node else control_planes
+    nodes_to_roll_back = _rollback_targets(_rollback_order(reader, selected), nodes, hosts_and_backups, trial)
     to = min(each.version for each in nodes_to_roll_back)
 
     check_kubelets(nodes, to, "the cluster")
     for each in nodes_to_roll_back:
         _check_node(app, each, hosts[each.name], choice, say)
 
-    etcd_nodes = [each.name for each in nodes_to_roll_back if "etcd" in hosts[each.name].components]
-    other_hosts = [host for control_plane, host in hosts.items() if control_plane not in selected]
     if detour is None:
-        stored = record.read_options(reader, control_planes, trial)
-        detour = stored.detour if stored else True
-    etcd_responds = bool(etcd_nodes and read_members(reader, etcd_nodes).statuses)
+        trial_options = record.read_options(reader, control_planes, trial)
+        detour = trial_options.detour if trial_options else True
+    others_are_rolled_back = all(_runs_minor_version(host, to) for name, host in hosts.items() if name not in selected)
     request = TrialRollback(
         options.name,
         control_planes,
         tuple(nodes_to_roll_back),
-        snapshot_node=etcd_nodes[0] if etcd_responds else "",
-        ends_trial=all(_runs_minor_version(host, to) for host in other_hosts),
+        snapshot_node=_snapshot_node(reader, [hosts[each.name] for each in nodes_to_roll_back]),
+        ends_trial=others_are_rolled_back,
         detour=detour and len(control_planes) > 1,
         keep_settings=choice.keeps,
         api_address=options.api_address,
@@ -96,6 +92,28 @@ def prepare(
     if request.ends_trial:
         check_kubectl(reader, nodes_to_roll_back[0].name, to, choice.accept)
     return PreparedRollback(to, rollback(request), losses=(), api_address=options.api_address)
+
+
+def _rollback_targets(
+    names: Sequence[str],
+    nodes: Sequence[Node],
+    hosts_and_backups: Mapping[str, tuple[HostFacts, Sequence[KubeadmBackup]]],
+    trial: Trial,
+) -> list[TrialRollbackNode]:
+    """Choose the old version and the manifests for each of the named nodes."""
+    nodes_by_name = {node.name: node for node in nodes}
+    targets = []
+    for name in names:
+        host, backups = hosts_and_backups[name]
+        target = facts.rollback_target(host, backups, trial.emulated)
+        targets.append(_with_location(target, nodes_by_name[name]))
+    return targets
+
+
+def _snapshot_node(reader: ClusterReader, hosts: Sequence[HostFacts]) -> str:
+    """Return the first of these hosts that runs etcd; "" if there is none, or etcd does not respond."""
+    etcd_nodes = [host.node for host in hosts if "etcd" in host.components]
+    return etcd_nodes[0] if etcd_nodes and read_members(reader, etcd_nodes).statuses else ""
 
 
 def _rollback_order(reader: ClusterReader, nodes: Sequence[str]) -> list[str]:

@@ -63,7 +63,7 @@ def rollback(request: TrialRollback) -> Plan:
             control_planes=request.control_planes,
             detour=request.detour,
             keep_settings=request.keep_settings,
-            uncopied=node.without_backup,
+            without_backup=node.without_backup,
             address=node.address,
             provider=node.provider,
         )

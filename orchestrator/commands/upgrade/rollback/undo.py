@@ -46,10 +46,12 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     build = PlanBuilder(of_run=run)
     manifest_steps = [step for step in plan.steps_of(RollBackStaticPods.Params) if step.id in history]
     for step in reversed(manifest_steps):
-        build.wave(_reinstate_static_pods(build, step, history, lock_node=manifest_steps[0].node))
-    # Only now: a kubelet must not be newer than its API server.
+        lock_node = manifest_steps[0].node  # a run has one lock, so all steps name the same node
+        build.wave(_reinstate_static_pods(build, step, history, lock_node=lock_node))
+    # Packages follow the manifests, because a kubelet must not be newer than its API server.
     build.wave(*(_reinstall_packages(build, plan, history, node) for node in plan.nodes()))
-    reinstate_step_id = build.latest(manifest_steps[-1].node, ReinstateStaticPods.Params) if manifest_steps else ""
+    first_reinstated_node = manifest_steps[-1].node if manifest_steps else ""
+    reinstate_step_id = build.latest(first_reinstated_node, ReinstateStaticPods.Params)
     _add_uncordons(build, drains.undo(run, plan, history), reinstate_step_id)
     non_empty_waves = tuple(wave for wave in build.waves if wave.lanes)
     # "release" is the stored kind of undo plans.
@@ -60,7 +62,7 @@ def _check_reversible(run: str, plan: Plan, history: History) -> None:
     reasons = [
         _IRREVERSIBLE[step.action] for step in plan.steps() if step.id in history and step.action in _IRREVERSIBLE
     ]
-    if any(step.params.data and step.id in history for step in plan.steps_of(RollBackStaticPods.Params)):
+    if any(step.params.restores_etcd_data and step.id in history for step in plan.steps_of(RollBackStaticPods.Params)):
         reasons.append("it has begun to replace etcd's data")
     if not reasons:
         return
@@ -89,12 +91,13 @@ def _reinstate_static_pods(
         provider=step.params.provider,
         control_planes=step.params.control_planes,
         rollback=step.params.plan,
-        step=step.id,
-        before=dict(before.manifests),
+        rollback_step_id=step.id,
+        versions_before=dict(before.manifests),
         version=step.params.version,
     )
     yield build.step(step.node, params, KUBEADM_S)
-    if "kube-apiserver" in before.components:  # else the newer version was broken, and will be again
+    api_server_was_running = "kube-apiserver" in before.components
+    if api_server_was_running:  # do not wait for a newer version that was already broken
         # Accept any version, and compare with no baseline.
         gate = HealthGate.Params(
             checks=("api",),
@@ -110,12 +113,12 @@ def _reinstate_static_pods(
 
 def _reinstall_packages(build: PlanBuilder, plan: Plan, history: History, node: str) -> Iterator[Step[Any]]:
     """Return to the repository and the versions that the rollback found."""
-    for switch in plan.steps_of(SetPackageRepository.Params):
-        if switch.node == node and switch.id in history:
-            sources = read_facts(history[switch.id], SetPackageRepository.Facts).minors_by_file
-            versions = [parse(name) for minors in sources.values() for name in minors]
-            newest = max(filter(None, versions))
-            yield build.step(node, msgspec.structs.replace(switch.params, minor=minor(newest)), FILE_S)
+    for repository_step in plan.steps_of(SetPackageRepository.Params):
+        if repository_step.node == node and repository_step.id in history:
+            previous = msgspec.structs.replace(
+                repository_step.params, minor=_repository_minor_before(repository_step, history)
+            )
+            yield build.step(node, previous, FILE_S)
     downgrades = [step for step in plan.steps_of(DowngradePackages.Params) if step.node == node and step.id in history]
     for step in reversed(downgrades):
         package = step.params.packages[0]
@@ -127,18 +130,27 @@ def _reinstall_packages(build: PlanBuilder, plan: Plan, history: History, node: 
         yield build.step(node, TidyHost.Params(plan=_undo_plan_name(downgrades[0])), FILE_S)
 
 
+def _repository_minor_before(step: Step[SetPackageRepository.Params], history: History) -> str:
+    """Return the newest minor version that the host's repository files had before the step."""
+    minors_by_file = read_facts(history[step.id], SetPackageRepository.Facts).minors_by_file
+    versions = [parse(text) for minors in minors_by_file.values() for text in minors]
+    return minor(max(version for version in versions if version))
+
+
 def _add_uncordons(build: PlanBuilder, drain_undo: Plan, reinstate_step_id: str) -> None:
     """Append the waves that undo the drain.
 
-    The API may be down until the manifests are back, so the preview must not probe these steps. `only_if` prevents
-    that. It never skips them in the run, because `ReinstateStaticPods` records no `needed` fact.
+    The API may be down until the manifests are back, so the preview must not probe these steps.
+
+    A step with `only_if=X` is not probed in the preview, and is only skipped if step X records `needed=False`.
+    `ReinstateStaticPods` never records that, so these steps always run.
     """
 
-    def unprobed(step: Step[Any]) -> Step[Any]:
+    def without_preview(step: Step[Any]) -> Step[Any]:
         return build.step(step.node, msgspec.structs.replace(step.params, only_if=reinstate_step_id), step.timeout_s)
 
     for wave in drain_undo.waves:
-        lanes = [[unprobed(step) for step in lane.steps] for lane in wave.lanes]
+        lanes = [[without_preview(step) for step in lane.steps] for lane in wave.lanes]
         build.wave(*lanes)
 
 

@@ -87,12 +87,12 @@ def units(situation: ServiceSituation) -> Iterator[Finding]:
         service = instance.service
         if host not in situation.layout.selected:
             continue
-        # `installed` is the version of the binary, and `running` that of the process.
         if service.installed_version is None:
             text = f"{service.unit} starts {service.binary_path}, which is not a {service.component} binary"
             text += ", so it cannot be upgraded"
             remedy = f"upgrade it manually, and set services.units to [{host}/{service.component}=none]"
             remedy += f". See: {HELP_SETTINGS}"
+            # Kubernetes can be upgraded while etcd stays at its version.
             severity = Severity.WARNING if service.component == ETCD else Severity.FORBIDDEN
             yield Finding("ProgramUnknown", severity, host, text, remedy)
         elif not service.is_running:
@@ -165,11 +165,9 @@ def flags(situation: ServiceSituation) -> Iterator[Finding]:
         settings = situation.flag_checks.get((host, instance.component, to), ())
         unreported = [each for each in settings if _setting_key(instance, each) not in reported]
         reported |= {_setting_key(instance, each) for each in unreported}
-        remedy = "change the setting on the host, then run: systemctl daemon-reload"
-        if not service.direct:  # a script starts it, so the check reads the flags of the running process
-            remedy += f" && systemctl restart {service.unit}"
         if refused := [each for each in unreported if each.kind != RefusalKind.IGNORED]:
             text = f"{instance.component} {to} would not start: {'; '.join(each.message for each in refused)}"
+            remedy = _change_setting_hint(instance)
             yield Finding("FlagsRefused", Severity.ERROR, host, text, remedy, settings_diff(service, refused))
         if ignored := [each for each in unreported if each.kind == RefusalKind.IGNORED]:
             text = (
@@ -177,6 +175,13 @@ def flags(situation: ServiceSituation) -> Iterator[Finding]:
             )
             remedy = "see its release notes for their replacements"
             yield Finding("FlagsIgnored", Severity.WARNING, host, text, remedy, settings_diff(service, ignored))
+
+
+def _change_setting_hint(instance: HostService) -> str:
+    hint = "change the setting on the host, then run: systemctl daemon-reload"
+    # If a script starts the binary, the check reads the flags of the process, which only change with a restart.
+    started_by_script = not instance.service.direct
+    return f"{hint} && systemctl restart {instance.service.unit}" if started_by_script else hint
 
 
 def _setting_key(instance: HostService, setting: RefusedSetting) -> tuple[str, str, str]:
@@ -204,8 +209,13 @@ def etcd_members(situation: ServiceSituation) -> Iterator[Finding]:
         yield Finding(
             "EtcdHealth", Severity.ERROR, CLUSTER, f"etcd: {problem}", f"repair that member first: {status_command}"
         )
-    if not restarts_etcd:
-        return
+    if restarts_etcd:
+        yield from _members_without_service(situation)
+        yield from _quorum_findings(facts)
+
+
+def _members_without_service(situation: ServiceSituation) -> Iterator[Finding]:
+    facts = situation.etcd
     known = {
         member_of(facts, instance.service)
         for instance in situation.layout.of(ETCD)
@@ -215,16 +225,22 @@ def etcd_members(situation: ServiceSituation) -> Iterator[Finding]:
         text = f"no service was found for etcd member {member.label} ({', '.join(member.peer_urls)})"
         remedy = f"list its host in services.hosts. See: {HELP_SETTINGS}"
         yield Finding("EtcdMemberUnknown", Severity.ERROR, CLUSTER, f"{text}, so it would not be upgraded", remedy)
+
+
+def _quorum_findings(facts: members.EtcdFacts) -> Iterator[Finding]:
+    """Report if etcd loses its quorum while one member restarts."""
     voters = [member for member in facts.members if not member.learner]
     healthy = {member.id for member in voters if not facts.problem_of(member)}
-    if problem := members.why_none_may_stop(voters, healthy):
-        if len(healthy) < len(voters):
-            yield Finding(
-                "EtcdQuorum", Severity.FORBIDDEN, CLUSTER, problem, f"repair all members first: {status_command}"
-            )
-        else:
-            remedy = "expect a few seconds of API downtime, or use three members to avoid it"
-            yield Finding("EtcdQuorum", Severity.ERROR if len(voters) > 1 else Severity.NOTE, CLUSTER, problem, remedy)
+    problem = members.why_none_may_stop(voters, healthy)
+    if not problem:
+        return
+    if len(healthy) < len(voters):
+        yield Finding("EtcdQuorum", Severity.FORBIDDEN, CLUSTER, problem, f"repair all members first: {ETCD_STATUS}")
+        return
+    # With one member, downtime is unavoidable. Two members look redundant, but either restart loses the quorum.
+    severity = Severity.ERROR if len(voters) > 1 else Severity.NOTE
+    remedy = "expect a few seconds of API downtime, or use three members to avoid it"
+    yield Finding("EtcdQuorum", severity, CLUSTER, problem, remedy)
 
 
 @dataclass(frozen=True, slots=True)
@@ -255,7 +271,7 @@ def etcd_versions(situation: ServiceSituation) -> Iterator[Finding]:
     upgrade = _simulate_etcd_upgrade(situation)
     for switch in upgrade.switches:
         instance, to, oldest = switch.instance, switch.to, switch.oldest_member
-        if oldest.major_minor < (to.major, to.minor - 1):
+        if _skips_a_minor(oldest, to):
             text = f"etcd {to} cannot join members that run {oldest}: they may be at most one minor version apart"
             yield Finding("EtcdSkew", Severity.FORBIDDEN, CLUSTER, text, _ALL_HOSTS)
         if to.major_minor == (3, 6) and instance.service.flags.get("enable-v2") == "true":
@@ -265,10 +281,14 @@ def etcd_versions(situation: ServiceSituation) -> Iterator[Finding]:
             yield Finding("EtcdV2", Severity.ERROR, instance.host, text, remedy)
     final = upgrade.final_version
     newest = max(situation.offered_etcd, default=None)
-    if final and newest and newest.major_minor > (final.major, final.minor + 1):
+    if final and newest and _skips_a_minor(final, newest):
         text = f"etcd stays at {final}: upgrading to {newest} would skip a minor version"
         remedy = f"add etcd {final.major}.{final.minor + 1} to --files"
         yield Finding("EtcdStays", Severity.WARNING, CLUSTER, text, remedy)
+
+
+def _skips_a_minor(old: Version, new: Version) -> bool:
+    return new.major_minor > (old.major, old.minor + 1)
 
 
 def hosts_to_check_for_stale_members(situation: ServiceSituation) -> tuple[str, ...]:
@@ -302,9 +322,11 @@ def unreachable_hosts(situation: ServiceSituation) -> Iterator[Finding]:
     workers = {node.name for node in situation.nodes if not node.control_plane}
     for name, (why, remedy) in sorted(situation.discovered.unreached.items()):
         # A host that is not a node may be a load balancer, or an etcd that someone else operates.
-        severity = Severity.FORBIDDEN if name in layout.nodes else Severity.ERROR
+        may_be_accepted = name not in layout.nodes
         if name in workers and name not in layout.selected:
             severity = Severity.WARNING
+        else:
+            severity = Severity.ERROR if may_be_accepted else Severity.FORBIDDEN
         yield Finding("HostUnknown", severity, name, f"cannot check this host: {why}", remedy)
 
 

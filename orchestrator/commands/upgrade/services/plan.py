@@ -8,7 +8,7 @@ An `instance` is one service on one host. To switch it is to replace its binary 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -88,7 +88,7 @@ class ServicesMethod(UpgradeMethod):
         self.layout = layout
         self.etcd_path = etcd
         self.files = files
-        self._switched_by: dict[str, str] = {}  # host -> the latest step that switches its API server
+        self._api_server_step_ids: dict[str, str] = {}  # host -> the latest step that switches its API server
         self._touched: dict[str, None] = {}  # the hosts that have steps, as an ordered set
         self._node_services_by_version: dict[Version, Mapping[str, list[HostService]]] = {}
 
@@ -104,27 +104,27 @@ class ServicesMethod(UpgradeMethod):
         """Upgrade the etcd members one by one, the leader last. Each waits until the others have a quorum."""
         for to in self.etcd_path:
             members = self.layout.behind(to, ETCD)
-            self._stage(members, to)
+            self._snapshot_and_upload(members, to)
             for member in members:
                 self.build.wave(self._member_steps(member, to))
 
     def workers_behind(self, to: Version) -> list[str]:
         """Return the hosts without an API server whose kubelet or kube-proxy is older."""
-        return [name for name in self._node_services(to) if name not in self.layout.control_planes]
+        return [name for name in self._outdated_node_services(to) if name not in self.layout.control_planes]
 
     def prepare(self, to: Version, workers: Sequence[str]) -> None:
         """Take a snapshot of etcd, and stage the new binaries."""
-        node_services = self._node_services(to)
+        node_services = self._outdated_node_services(to)
         services = [*self.layout.behind(to, API_SERVER), *self.layout.behind(to, *MANAGERS)]
-        for name in (*self._control_plane_nodes(to), *workers):
+        for name in (*self._outdated_control_plane_nodes(to), *workers):
             services += node_services[name]
-        self._stage(services, to)
+        self._snapshot_and_upload(services, to)
 
     def upgrade_control_plane(self, to: Version, first_workers: Sequence[str]) -> None:
         """Upgrade all API servers, then the controller managers and schedulers, then the kubelets next to them."""
         servers = self.layout.behind(to, API_SERVER)
         managers = _by_host(self.layout.behind(to, *MANAGERS))
-        nodes = self._control_plane_nodes(to)
+        nodes = self._outdated_control_plane_nodes(to)
         for server in servers:
             self.build.wave(self._server_steps(server, to))
             self.pause_if_requested("first-control-plane", server.host)
@@ -132,7 +132,7 @@ class ServicesMethod(UpgradeMethod):
             self.build.wave(self._with_hooks(name, self._switches(services, to)))
         if servers and (nodes or first_workers):
             # A kubelet that lost its watch with an API server's restart stops no pods, so a drain would stall.
-            self.build.wave([self.maintenance.gate(servers[0].host, "followed", "api", "watches")])
+            self.build.wave([self._health_gate(servers[0].host, name="followed", checks=["api", "watches"])])
         for name in nodes:
             self.build.wave(self._node_steps(name, to))
         if hosts := [*(server.host for server in servers), *managers, *nodes]:
@@ -163,16 +163,16 @@ class ServicesMethod(UpgradeMethod):
             )
             self.build.add(host, params, SNAPSHOT_S)
 
-    def _node_services(self, to: Version) -> Mapping[str, list[HostService]]:
+    def _outdated_node_services(self, to: Version) -> Mapping[str, list[HostService]]:
         """Return host -> its kubelet and kube-proxy, if they need the version."""
         if to not in self._node_services_by_version:
             self._node_services_by_version[to] = _by_host(self.layout.behind(to, *NODE_COMPONENTS))
         return self._node_services_by_version[to]
 
-    def _control_plane_nodes(self, to: Version) -> list[str]:
-        return [name for name in self._node_services(to) if name in self.layout.control_planes]
+    def _outdated_control_plane_nodes(self, to: Version) -> list[str]:
+        return [name for name in self._outdated_node_services(to) if name in self.layout.control_planes]
 
-    def _stage(self, services: Sequence[HostService], to: Version) -> None:
+    def _snapshot_and_upload(self, services: Sequence[HostService], to: Version) -> None:
         """Take a snapshot of etcd, and stage the new binaries next to the old ones, without disruption."""
         if not services:
             return
@@ -190,37 +190,41 @@ class ServicesMethod(UpgradeMethod):
         if not self.layout.control_planes:  # a kubeadm cluster: no API server is a service
             return self._with_hooks(host, self._switches([member], to))
         restart = self._with_hooks(host, [*self.maintenance.release_virtual_ip(host), *self._switches([member], to)])
-        return [*restart, self.maintenance.gate(host, "served", "api"), *self.maintenance.restore_virtual_ip(host)]
+        return [
+            *restart,
+            self._health_gate(host, name="served", checks=["api"]),
+            *self.maintenance.restore_virtual_ip(host),
+        ]
 
     def _server_steps(self, server: HostService, to: Version) -> Steps:
         """Restart an API server while the others serve. The next one waits until load balancers use it again."""
         lane: Steps = [self.maintenance.baseline(server.host)]
         if all(instance.service.is_running for instance in self.layout.of(API_SERVER)):
-            lane.append(self.maintenance.gate(server.host, "before", "api"))
+            lane.append(self._health_gate(server.host, name="before", checks=["api"]))
         restart = [
             *self.maintenance.release_virtual_ip(server.host),
             *self._switches([server], to),
-            self.maintenance.gate(server.host, "upgraded", "api", require_stable_api=True),
+            self._health_gate(server.host, name="upgraded", checks=["api"], require_stable_api=True),
             *self.maintenance.restore_virtual_ip(server.host),
         ]
         return lane + self._with_hooks(server.host, restart)
 
-    def _node_steps(self, name: str, to: Version) -> Steps:
+    def _node_steps(self, host: str, to: Version) -> Steps:
         """Upgrade kubelet and kube-proxy on a drained node. A host that is not a node has nothing to drain."""
-        services = self._node_services(to)[name]
-        if name not in self.layout.nodes:
-            return self._with_hooks(name, self._switches(services, to))
+        services = self._outdated_node_services(to)[host]
+        if host not in self.layout.nodes:
+            return self._with_hooks(host, self._switches(services, to))
 
         def work(drain: Step[DrainParams]) -> Steps:
             version = _expected_node_version(services, to)
-            upgraded = self.maintenance.gate(name, "upgraded", "node", "daemons", version=version)
+            upgraded = self._health_gate(host, name="upgraded", checks=["node", "daemons"], version=version)
             return [*self._switches(services, to, drain), upgraded]
 
         return [
-            self.maintenance.baseline(name),
-            *self.maintenance.begin_node(name),
-            *self.maintenance.out_of_service(name, work),
-            *self.maintenance.end_node(name, self.maintenance.gate(name, "settled", "owners", "budgets")),
+            self.maintenance.baseline(host),
+            *self.maintenance.begin_node(host),
+            *self.maintenance.out_of_service(host, work),
+            *self.maintenance.end_node(host, self._health_gate(host, name="settled", checks=["owners", "budgets"])),
         ]
 
     def _switches(self, services: Iterable[HostService], to: Version, drain: Step[DrainParams] | None = None) -> Steps:
@@ -232,13 +236,26 @@ class ServicesMethod(UpgradeMethod):
                 _switch_params(self.layout, instance, to, drain),
                 tools=tuple(file.host_path for file in self.files(instance, to)[1:]),  # all but the service's binary
                 api_server_units=None if instance.component == ETCD else servers,  # the skew policy does not cover etcd
-                after=dict(self._switched_by),
+                # These earlier steps resolve the version skew, so the preview does not show this one as blocked.
+                after=dict(self._api_server_step_ids),
                 close_connections=self.options.close_connections,
             )
             steps.append(self.build.step(instance.host, params, SWITCH_S, f":{instance.component}"))
             if instance.component == API_SERVER:
-                self._switched_by[instance.host] = steps[-1].id
+                self._api_server_step_ids[instance.host] = steps[-1].id
         return steps
+
+    def _health_gate(
+        self,
+        host: str,
+        *,
+        name: str,
+        checks: Sequence[str],
+        version: str = _ANY_VERSION,
+        require_stable_api: bool = False,
+    ) -> Step[Any]:
+        """Return a step that waits until the checks pass. `name` becomes part of its ID."""
+        return self.maintenance.gate(host, name, *checks, version=version, require_stable_api=require_stable_api)
 
     def _with_hooks(self, host: str, steps: Steps) -> Steps:
         return [*self.maintenance.begin_node(host), *steps, *self.maintenance.end_node(host, disrupted=False)]
@@ -303,7 +320,8 @@ def rollback(
         steps = _switch_back(maintenance, layout, services, to, tools, drain)
         if checks_node:
             version = _expected_node_version(node_services, to)
-            steps.append(maintenance.gate(name, "back", "node", "daemons", version=version, rollback=True))
+            checks = ("node", "daemons")
+            steps.append(maintenance.gate(name, "back", *checks, version=version, rollback=True))
         return steps
 
     lane = maintenance.out_of_service(name, work) if can_drain else work(drain=None)

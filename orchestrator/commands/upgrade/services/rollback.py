@@ -16,7 +16,7 @@ from orchestrator.cluster.topology import Topology, discover_offline
 from orchestrator.commands.upgrade.services import facts
 from orchestrator.commands.upgrade.services import plan as planner
 from orchestrator.commands.upgrade.services.command import read_layout, with_leaders
-from orchestrator.commands.upgrade.services.rollback_target import rollback_target
+from orchestrator.commands.upgrade.services.rollback_target import ServiceRollbackTarget, rollback_target
 from orchestrator.commands.upgrade.services.steps import SwitchService
 from orchestrator.commands.upgrade.situation import select_hosts
 from orchestrator.engine import runs
@@ -26,6 +26,7 @@ from orchestrator.maintenance.api_address.survey import find_address
 if TYPE_CHECKING:
     from orchestrator.cluster.connection import Connection
     from orchestrator.cluster.protocols import ClusterReader
+    from orchestrator.engine.journal import Contents
     from orchestrator.engine.plan import Plan
     from orchestrator.kube.model import Node
     from orchestrator.kube.versions import Version
@@ -52,14 +53,14 @@ def prepare(
     reader = app.reader
     discovered = _discover_services(app, host, nodes)
     api_down = nodes is None
-    is_kubeadm_cluster = not discovered.units_by_host(
-        API_SERVER
-    )  # no API server is a service, but etcd may still be one
+    # With kubeadm, no API server is a service, but etcd may still be one.
+    is_kubeadm_cluster = not discovered.units_by_host(API_SERVER)
     if is_kubeadm_cluster and host not in discovered.units_by_host(ETCD):
         return None
     _require_reachable(discovered, host)
     layout, etcd = read_layout(reader, discovered, [host], (ETCD,) if is_kubeadm_cluster else COMPONENTS)
     # A kubeadm node has both: an etcd service, which is upgraded first, and static pods.
+    # If etcd's upgrade finished, the static pods are what failed, and the caller rolls those back.
     has_static_pods = is_kubeadm_cluster and bool(discovered.hosts[host].is_node)
     if has_static_pods and _etcd_upgrade_is_complete(layout):
         return None
@@ -72,14 +73,19 @@ def prepare(
     target = rollback_target(layout, host, etcd, nodes or ())
     if target.note:
         say(target.note)
-    paths = [path for instance in target.services for path in instance.tools.values()]
-    tools = facts.parse_binaries(reader.ask(host, facts.READ_BINARIES, *paths))
-    tools_to_roll_back = [path for path, tool in tools.items() if target.to in tool.kept]
+    tools_to_roll_back = _tools_with_old_binary(reader, host, target)
     can_hand_over_ip = not api_down and len(layout.control_planes) > 1
     address = find_address(reader, layout.control_planes, app.session.server) if can_hand_over_ip else None
     options = replace(options, api_address=address)
     plan = planner.rollback(layout, target.services, target.to, tools_to_roll_back, options, api_down=api_down)
     return ServiceRollback(target.to, plan, api_address=address)
+
+
+def _tools_with_old_binary(reader: ClusterReader, host: str, target: ServiceRollbackTarget) -> list[str]:
+    """Return the paths of the clients, such as kubectl and etcdctl, whose old version the upgrade has kept."""
+    paths = [path for instance in target.services for path in instance.tools.values()]
+    tools = facts.parse_binaries(reader.ask(host, facts.READ_BINARIES, *paths))
+    return [path for path, tool in tools.items() if target.to in tool.kept]
 
 
 def _etcd_upgrade_is_complete(layout: planner.ServiceLayout) -> bool:
@@ -117,6 +123,11 @@ def _discover_services(app: Connection, host: str, nodes: Sequence[Node] | None)
     # The API is down, so only the last upgrade's journal shows whether the host has services, and how to reach it.
     if last_upgrade is None or not switched_on_host:
         return ClusterServices()
+    return _discover_without_api(app, last_upgrade)
+
+
+def _discover_without_api(app: Connection, last_upgrade: Contents) -> ClusterServices:
+    """Reach the hosts as the last upgrade did. The Lease is unreadable, so check this machine for an active run."""
     if busy := runs.active_run(app.session.server):
         raise Locked(f"{busy} is still running on this cluster", remedy="stop it with Ctrl-C, and try again")
     reuse_ssh_settings(app, last_upgrade)

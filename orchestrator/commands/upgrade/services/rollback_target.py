@@ -30,10 +30,10 @@ class ServiceRollbackTarget:
 
 
 def previous_version(instance: HostService) -> Version | None:
-    """Return the version before the service's last switch; that of its binary if a rollback stopped halfway."""
+    """Return the version before the service's last switch; None if the host has kept no older binary."""
     installed = instance.service.installed_version
     running = instance.service.running_version
-    if installed and running and installed < running:
+    if installed and running and installed < running:  # the old binary is back, but the service has not restarted
         return installed
     return max((version for version in instance.binary.kept if installed and version < installed), default=None)
 
@@ -41,23 +41,27 @@ def previous_version(instance: HostService) -> Version | None:
 def rollback_target(layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Sequence[Node]) -> ServiceRollbackTarget:
     """Return what to roll back: the newest Kubernetes components; etcd if it is down, or nothing else is left."""
     host_services = [instance for instance in layout.services if instance.host == host]
-    member = next((instance for instance in host_services if instance.component == ETCD), None)
-    kubernetes = [instance for instance in host_services if instance is not member]
+    etcd_member = next((instance for instance in host_services if instance.component == ETCD), None)
+
+    kubernetes = [instance for instance in host_services if instance is not etcd_member]
     newest = max(filter(None, (instance.service.version for instance in kubernetes)), default=None)
-    candidates = _by_previous_version([instance for instance in kubernetes if instance.service.version == newest])
-    previous_etcd = previous_version(member) if member else None
-    only_etcd_is_left = not candidates
-    etcd_is_down = member is not None and not member.service.is_running
-    if member and previous_etcd and (only_etcd_is_left or etcd_is_down):
-        _require_readable_data(member, previous_etcd, etcd)
-        return ServiceRollbackTarget(previous_etcd, (member,))
-    if not candidates:
+    last_upgraded = [instance for instance in kubernetes if instance.service.version == newest]
+    services_by_previous_version = _by_previous_version(last_upgraded)
+
+    previous_etcd = previous_version(etcd_member) if etcd_member else None
+    only_etcd_is_left = not services_by_previous_version
+    etcd_is_down = etcd_member is not None and not etcd_member.service.is_running
+    if etcd_member and previous_etcd and (only_etcd_is_left or etcd_is_down):
+        _require_readable_data(etcd_member, previous_etcd, etcd)
+        return ServiceRollbackTarget(previous_etcd, (etcd_member,))
+
+    if not services_by_previous_version:
         raise Refused(
             f"{host} has no older binaries to roll back to",
             remedy="only binaries that `upgrade apply` replaced can be rolled back, and only by one version",
         )
-    to = max(candidates)
-    return _within_skew_policy(layout, tuple(candidates[to]), nodes, current=newest, to=to)
+    to = max(services_by_previous_version.keys())
+    return _within_skew_policy(layout, tuple(services_by_previous_version[to]), nodes, current=newest, to=to)
 
 
 def _by_previous_version(services: Sequence[HostService]) -> dict[Version, list[HostService]]:

@@ -6,8 +6,6 @@ starts, and `ended` once it has exited with any code.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 import msgspec
 from msgspec.structs import replace
 
@@ -20,6 +18,7 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.cluster.services import read_service
 from orchestrator.commands.upgrade.services.facts import etcd_skew_problem, member_of
 from orchestrator.engine.actions import Converge, StepContext
+from orchestrator.engine.host import Completed
 from orchestrator.engine.plan import (
     Blocked,
     Decision,
@@ -96,9 +95,10 @@ class SwitchService(Converge):
         switched: bool = False  # the new binary is running, but may not be ready yet
         job_state: str = msgspec.field(default="absent", name="trace")  # the `JobStatus.state` of the switch
         problem: str = ""  # after the switch: why the service is not ready
-        servers: dict[str, str] = {}  # before the switch: host -> the version of its API server
-        unschedulable: bool = True  # False if the node should be drained, but is not cordoned
-        left: list[str] = []  # the pods that a drain would evict
+        #: Before the switch: host -> the version of its API server.
+        api_server_versions: dict[str, str] = msgspec.field(default_factory=dict, name="servers")
+        cordon_ok: bool = msgspec.field(default=True, name="unschedulable")  # cordoned, or no drain is needed
+        pods_left: list[str] = msgspec.field(default_factory=list, name="left")  # those that a drain would evict
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         params = step.params
@@ -118,12 +118,12 @@ class SwitchService(Converge):
         )
         if facts.switched:
             return replace(facts, problem=_readiness_problem(reader, step, service))
-        facts = replace(facts, servers=_api_server_versions(reader, params.api_server_units or {}))
+        facts = replace(facts, api_server_versions=_api_server_versions(reader, params.api_server_units or {}))
         if not params.drain:
             return facts
         pods = classify_pods(reader, step.node, params.drain, self.clock.wall()).having(PodAction.EVICT)
         evictable = [verdict.pod.key for verdict in pods if not ignores_cordon(verdict.pod)]
-        return replace(facts, unschedulable=reader.node(step.node).unschedulable, left=evictable)
+        return replace(facts, cordon_ok=reader.node(step.node).unschedulable, pods_left=evictable)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked if the version skew policy forbids the version, or the node is not drained."""
@@ -174,7 +174,7 @@ def _check_version_skew(facts: SwitchService.Facts, step: Step[SwitchService.Par
     params = step.params
     version = packages.target_version(step)
     oldest_minor = version.minor - 1 if params.component == API_SERVER else version.minor
-    for name, text in facts.servers.items():
+    for name, text in facts.api_server_versions.items():
         server = parse(text)
         if server is None or server.minor < oldest_minor:
             return Blocked(
@@ -187,10 +187,10 @@ def _check_version_skew(facts: SwitchService.Facts, step: Step[SwitchService.Par
 
 
 def _check_drained(facts: SwitchService.Facts, step: Step[SwitchService.Params], work: str) -> Blocked | None:
-    if not facts.unschedulable:
+    if not facts.cordon_ok:
         reason = f"{step.node} is not cordoned"
-    elif facts.left:
-        reason = f"{step.node} is not drained; it still runs {names(facts.left)}"
+    elif facts.pods_left:
+        reason = f"{step.node} is not drained; it still runs {names(facts.pods_left)}"
     else:
         return None
     return Blocked(
@@ -250,20 +250,21 @@ def _switch(
     try:
         result = packages.run_job(writer, step, argv, run, restart=facts.job_state == "ended")
     except HostError as err:
-        err.remedy = f"{err.remedy}\n{_recovery_hint(step, switched=True)}"
+        err.remedy = f"{err.remedy}\n{_recovery_hint(step, needs_rollback=True)}"
         raise
     if result.rc:
-        reason = result.stderr.decode(errors="replace").strip().rpartition("\n")[2] or "its log shows no reason"
-        states = {
-            SWITCHED_BACK: f"\nrolled back: {fallback_version} is running",
-            STILL_DOWN: f"\n{fallback_version} was restored, but also fails",
-        }
-        state = states.get(result.rc, "") if fallback_version else ""
-        raise CommandFailed(
-            f"{step.node}: {params.component} {params.version} failed to start: {reason}{state}",
-            remedy=_recovery_hint(step, switched=result.rc != SWITCHED_BACK),
-            rc=result.rc,
-        )
+        raise _switch_failure(step, result, fallback_version)
+
+
+def _switch_failure(step: Step[SwitchService.Params], result: Completed, fallback_version: str) -> CommandFailed:
+    """Say why the new binary did not start, and whether the script brought back `fallback_version`, if there is one."""
+    reason = result.stderr.decode(errors="replace").strip().rpartition("\n")[2] or "its log shows no reason"
+    text = f"{step.node}: {step.params.component} {step.params.version} failed to start: {reason}"
+    if fallback_version and result.rc == SWITCHED_BACK:
+        text += f"\nrolled back: {fallback_version} is running"
+    elif fallback_version and result.rc == STILL_DOWN:
+        text += f"\n{fallback_version} was restored, but also fails"
+    return CommandFailed(text, remedy=_recovery_hint(step, needs_rollback=result.rc != SWITCHED_BACK), rc=result.rc)
 
 
 def _client_port(service: SystemdService) -> str:
@@ -274,40 +275,48 @@ def _client_port(service: SystemdService) -> str:
 
 
 def _wait_until_ready(reader: ClusterReader, step: Step[SwitchService.Params], run: StepContext) -> None:
-    params = step.params
-    initial = _read_service(reader, step)
-    renewal_times: set[float] = set()
+    watch = _ReadinessWatch(reader, step)
+    if why := problem_after_polling(run, watch.find_problem, READY_S):
+        raise _not_ready(step, why)
 
-    def fail(why: str) -> GoalNotReached:
-        text = f"{step.node}: {params.component} {params.version} did not become ready: {why}"
-        return GoalNotReached(text, remedy=_recovery_hint(step, switched=True))
 
-    def lease_problem() -> str:
-        # The lease of a leader that has exited looks fresh for a few seconds: only a renewal proves leadership.
-        lease = reader.leader_lease(params.component)
-        renewal_times.add(lease.at if lease else 0.0)
-        was_renewed = len(renewal_times) > 1
-        return "" if was_renewed else f"no {params.component} has renewed the lease yet"
+class _ReadinessWatch:
+    """Follows a restarted service from one poll to the next, to notice crash loops and renewals of its Lease."""
 
-    def service_problem() -> str:
-        service = _read_service(reader, step)
-        is_crash_looping = service.restarts >= initial.restarts + CRASH_LOOP_RESTARTS
+    def __init__(self, reader: ClusterReader, step: Step[SwitchService.Params]) -> None:
+        self._reader = reader
+        self._step = step
+        self._initial_restarts = _read_service(reader, step).restarts
+        self._renewal_times: set[float] = set()
+
+    def find_problem(self) -> str:
+        """Return why the service is not ready yet, or "". Raise if waiting cannot help."""
+        try:
+            return self._service_problem()
+        except OrchestratorError as err:
+            return "; ".join(problems_if_temporary(err))
+
+    def _service_problem(self) -> str:
+        service = _read_service(self._reader, self._step)
+        is_crash_looping = service.restarts >= self._initial_restarts + CRASH_LOOP_RESTARTS
         if is_crash_looping or service.state.startswith(("failed", "inactive")):
-            raise fail(f"{service.unit} is {service.state}, after {service.restarts} restarts")
-        if params.has_leader_election and service.is_running:
-            return lease_problem()
-        return _readiness_problem(reader, step, service)
+            raise _not_ready(self._step, f"{service.unit} is {service.state}, after {service.restarts} restarts")
+        if self._step.params.has_leader_election and service.is_running:
+            return self._lease_problem()
+        return _readiness_problem(self._reader, self._step, service)
 
-    if why := problem_after_polling(run, lambda: _tolerating_temporary_errors(service_problem), READY_S):
-        raise fail(why)
+    def _lease_problem(self) -> str:
+        # The lease of a leader that has exited looks fresh for a few seconds: only a renewal proves leadership.
+        component = self._step.params.component
+        lease = self._reader.leader_lease(component)
+        self._renewal_times.add(lease.at if lease else 0.0)
+        was_renewed = len(self._renewal_times) > 1
+        return "" if was_renewed else f"no {component} has renewed the lease yet"
 
 
-def _tolerating_temporary_errors(find_problem: Callable[[], str]) -> str:
-    """Report an error as the problem if waiting may help. Raise any other error."""
-    try:
-        return find_problem()
-    except OrchestratorError as err:
-        return "; ".join(problems_if_temporary(err))
+def _not_ready(step: Step[SwitchService.Params], why: str) -> GoalNotReached:
+    text = f"{step.node}: {step.params.component} {step.params.version} did not become ready: {why}"
+    return GoalNotReached(text, remedy=_recovery_hint(step, needs_rollback=True))
 
 
 def _readiness_problem(reader: ClusterReader, step: Step[SwitchService.Params], service: SystemdService) -> str:
@@ -318,9 +327,11 @@ def _readiness_problem(reader: ClusterReader, step: Step[SwitchService.Params], 
         if service.component == API_SERVER:
             problem, _version = parse_api(reader.ask(step.node, queries.API, queries.CHECK_ONCE))
             return problem
-        return _member_problem(reader, step.node, service, service.running_version) if service.component == ETCD else ""
+        if service.component == ETCD:
+            return _member_problem(reader, step.node, service, service.running_version)
     except FactUnreadable as err:  # a starting server gives incomplete responses
         return str(err)
+    return ""
 
 
 def _member_problem(reader: ClusterReader, host: str, service: SystemdService, version: Version | None) -> str:
@@ -333,10 +344,10 @@ def _member_problem(reader: ClusterReader, host: str, service: SystemdService, v
     return "; ".join(find_problems(responding_members))
 
 
-def _recovery_hint(step: Step[SwitchService.Params], *, switched: bool) -> str:
+def _recovery_hint(step: Step[SwitchService.Params], *, needs_rollback: bool) -> str:
     """Return the commands to find the cause, and to roll back."""
     lines = [f"to see why, run on {step.node}: `journalctl -u {step.params.unit} -n 50`"]
     if not step.params.rollback:
-        what = "to roll back" if switched else "to also roll back its other services"
+        what = "to roll back" if needs_rollback else "to also roll back its other services"
         lines.append(f"{what}: {suggest.orchestrator('upgrade rollback', step.node)}")
     return "\n".join(lines)

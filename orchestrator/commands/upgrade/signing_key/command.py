@@ -85,7 +85,10 @@ def find_renewals(
     confirm: Callable[[str], bool] | None,
     now: float,
 ) -> KeyRenewals:
-    """Find the keys that hosts need. Raise for an untrusted key: the preflight runs a kubeadm that it signed."""
+    """Find the keys that hosts need.
+
+    Refuse an untrusted key now, because the preflight downloads and runs a kubeadm that is signed with that key.
+    """
     hosts = run_all(list(packages), lambda node: _find_host_keys(reader, node, packages[node], now))
     renewals = {node: host.renewals for node, host in hosts.items()}
     _require_trust(renewals, trusted, confirm, now)
@@ -133,8 +136,14 @@ def _find_host_keys(reader: ClusterReader, node: str, offers: Mapping[str, Avail
     # The repositories of older minor versions keep an expired copy. Source: kubernetes/release#3818.
     valid_published = _latest_copies(key for key in published if key.expires > now and key.is_valid)
     extended_keys = list(_extended_keys(keyrings, valid_published))
-    host = _retry_refused_repositories(reader, node, offers, extended_keys, _new_keys(keyrings, valid_published))
+    retried = _retry_refused_repositories(reader, node, offers, extended_keys, _new_keys(keyrings, valid_published))
+    return _with_expiries_after_renewal(retried, keyrings, published)
 
+
+def _with_expiries_after_renewal(
+    host: _HostKeys, keyrings: Mapping[str, tuple[PgpKey, ...]], published: list[PgpKey]
+) -> _HostKeys:
+    """Update the expiry dates in the offers, so that the preflight does not warn about a key that will be renewed."""
     renewed_keyrings = dict(keyrings)
     for renewal in host.renewals:
         renewed_keyrings[renewal.path] += (renewal.key,)
@@ -151,7 +160,7 @@ def _retry_refused_repositories(
     new_keys: Collection[KeyRenewal],
 ) -> _HostKeys:
     """Return all extended keys, the new keys that make apt accept a repository, and what is offered with them."""
-    # Not every new key is needed: mirrors that sign by themselves may still publish the original's key.
+    # A mirror may publish the upstream key but sign with its own, so add a new key only if apt needs it.
     renewals = list(extended_keys)
     offers_with_keys = dict(offers)
     refused_minors = [minor for minor, offer in offers.items() if _is_refused(offer)]

@@ -126,10 +126,14 @@ def remaining_path(path: UpgradePath, control_planes: Sequence[HostFacts], confi
 
     def is_reached(to: Version) -> bool:
         running = {host.components.get(name) for host in control_planes for name in CONTROL_PLANE}
-        # Setting the version changes nothing if the ClusterConfiguration already has it.
-        return running == {to} and with_version(configuration, str(to)) == configuration
+        return running == {to} and not _needs_version_update(configuration, to)
 
     return tuple(hop for hop in path if not is_reached(hop.to))
+
+
+def _needs_version_update(configuration: str, to: Version) -> bool:
+    """Return whether setting `kubernetesVersion` would change kubeadm's ClusterConfiguration."""
+    return with_version(configuration, str(to)) != configuration
 
 
 # ---- preflight ------------------------------------------------------------------------------------------------------
@@ -158,7 +162,7 @@ def _enabled_alpha_apis(runtime_config: str) -> list[str]:
     """Return the alpha APIs that are listed as `NAME` or `NAME=true`."""
     items = runtime_config.split(",")
     enabled = [item.removesuffix("=true") for item in items if "=" not in item or item.endswith("=true")]
-    return [match[0] for match in map(_ALPHA_API.search, enabled) if match]
+    return [api for api in enabled if _ALPHA_API.search(api)]
 
 
 # ---- rollback -------------------------------------------------------------------------------------------------------
@@ -171,19 +175,20 @@ def rollback_target(host: HostFacts, backups: Sequence[KubeadmBackup], emulated:
             f"the trial has already ended on {host.node}, so etcd may contain data in new formats",
             remedy=suggest.orchestrator("upgrade finish"),
         )
-    current = {name: host.manifests[name].version if name in host.manifests else None for name in CONTROL_PLANE}
+    current_versions = _manifest_versions(host)
     still_old = {
-        name: version for name, version in current.items() if version and version.major_minor == emulated.major_minor
+        name: version for name, version in current_versions.items() if version.major_minor == emulated.major_minor
     }
     to_roll_back = [name for name in CONTROL_PLANE if name not in still_old]
+
     backup_by_component = _latest_backups(backups, emulated, to_roll_back)
     without_backup = tuple(name for name in to_roll_back if name not in backup_by_component)
 
-    manifest_versions = {*still_old.values(), *(backup.version for backup in backup_by_component.values())}
-    old_version = _version_before_trial(host, manifest_versions, emulated)
+    old_versions = {*still_old.values(), *(backup.version for backup in backup_by_component.values())}
+    old_version = _version_before_trial(host, old_versions, emulated)
     # Without a backup, the current manifest gets the older image.
-    has_manifests_to_edit = all(current[name] for name in without_backup)
-    if old_version is None or not has_manifests_to_edit:
+    can_generate_missing_manifests = all(name in current_versions for name in without_backup)
+    if old_version is None or not can_generate_missing_manifests:
         raise Refused(
             f"{host.node}: {BACKUPS} has no complete set of {minor(emulated)} manifests",
             remedy=f"restore kubeadm's backups, or keep the new version: {suggest.orchestrator('upgrade finish')}",
@@ -199,11 +204,17 @@ def rollback_target(host: HostFacts, backups: Sequence[KubeadmBackup], emulated:
     )
 
 
-def _version_before_trial(host: HostFacts, manifest_versions: set[Version], emulated: Version) -> Version | None:
+def _manifest_versions(host: HostFacts) -> dict[str, Version]:
+    """Return the version in the manifest of each control plane component that has one."""
+    versions = {name: host.manifests[name].version for name in CONTROL_PLANE if name in host.manifests}
+    return {name: version for name, version in versions.items() if version}
+
+
+def _version_before_trial(host: HostFacts, old_versions: set[Version], emulated: Version) -> Version | None:
     """Return the version that the old manifests agree on; None if it is ambiguous or unknown."""
-    if not manifest_versions and host.kubelet and host.kubelet.major_minor == emulated.major_minor:
+    if not old_versions and host.kubelet and host.kubelet.major_minor == emulated.major_minor:
         return host.kubelet  # a trial does not upgrade the kubelet
-    return next(iter(manifest_versions)) if len(manifest_versions) == 1 else None
+    return next(iter(old_versions)) if len(old_versions) == 1 else None
 
 
 def _has_images(host: HostFacts, version: Version) -> bool:
