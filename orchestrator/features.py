@@ -1,6 +1,6 @@
 """What each command declares about itself in the `feature.py` of its directory.
 
-Every start reads the declarations, so they import nothing heavy, and refer to functions by name.
+The declarations are imported on every invocation, so they import nothing heavy, and refer to functions by name.
 """
 
 from __future__ import annotations
@@ -74,7 +74,8 @@ class RunKind(NamedTuple):
 
     verification: Verification | None = None  # None unless the run changes hosts
     holding: Holding = Holding.NEVER
-    takes_nodes_out_of_service: bool = False  # one after another, so workloads are watched
+    #: The run takes nodes out of service in turn. The availability of workloads is monitored meanwhile.
+    takes_nodes_out_of_service: bool = False
     undoes_hosts: bool = False  # an undo also reverts what the run installed on hosts
     records_all_hosts: bool = False  # records the hosts of all nodes, so later commands can look them up
     changes_ca: bool = False  # replaces the CA in the kubeconfig
@@ -89,13 +90,15 @@ class RunKind(NamedTuple):
     #: `(plan, server)`: return the journal of the run that this one reverses, or None. For example, `cluster start`
     #: finds the last `cluster stop`, and has to restore the health from before it.
     find_baseline_run: FunctionName = ""
-    #: `(plan, previous, error)`: return a hint on how to roll back a failed run, or "".
+    #: `(plan, history, error)`: return a hint on how to roll back a failed run, or "".
     rollback_hint: FunctionName = ""
     #: `(app, run, default_resume)`: wrap `default_resume(run)`, and return its outcome.
     resume_wrapper: FunctionName = ""
-    #: `(app, outcome, is_printed)`: return the JSON fields, the text and the exit code for the result of a resumed run.
+    #: `(app, outcome, *, shown)`: return the JSON fields, the text and the exit code for the result of a resumed run.
+    #: `shown` says whether the result will be printed.
     result: FunctionName = ""
-    #: `(run, plan, previous)`: return the plan that undoes the run. Without this hook, it cannot be undone.
+    #: `(run, plan, history)`: return the plan that undoes the run.
+    #: The default undoes a drain. Use "" if the run cannot be undone.
     undo: FunctionName = "maintenance.drain.plan:undo"
     #: `(app, outcome)`: return the JSON outcome and the text for the result of an undo.
     undo_result: FunctionName = ""

@@ -41,6 +41,13 @@ class StepContext:
 
     An operator stops a run in two stages. After the first request, such as Ctrl-C, running steps finish, unless they
     can be interrupted safely. After the second, nothing more is changed.
+
+                            first request   second request   lost lock
+        guard               returns         raises           raises
+        raise_if_stopping   raises          raises           raises
+        is_stop_requested   True            True             no effect
+
+    In a `Wait` step, `guard` is the same as `raise_if_stopping`.
     """
 
     run_id: str
@@ -54,7 +61,8 @@ class StepContext:
 
     # The journal.
     before: StoredFacts = field(default_factory=dict)  # the facts before this run first applied the step
-    history: Callable[[], History] = History  # returns what it has recorded so far; by default, an empty history
+    #: Returns the journal's current history. Calling the default creates an empty one.
+    history: Callable[[], History] = History
     note: Callable[[str, StepFacts], None] = lambda _name, _value: None  # stores a value in `history`, by name
 
     # For steps that can stop at the first request.
@@ -85,7 +93,9 @@ class Tools:
 
     def shared(self, kind: type[T], *arguments: object) -> T:
         """Return the one instance of a class that several actions use, such as a cache."""
-        instance: T = self._shared.setdefault(kind, kind(*arguments))
+        if kind not in self._shared:
+            self._shared.setdefault(kind, kind(*arguments))  # keeps the instance of a thread that was faster
+        instance: T = self._shared[kind]
         return instance
 
 
@@ -96,7 +106,8 @@ class Action(ABC):
     name: ClassVar[str]
     label: ClassVar[str]  # on the screen, such as `drain`
     progress_label: ClassVar[str] = ""  # the label before a node's name, such as `draining`
-    label_shows_id_suffix: ClassVar[bool] = False  # the suffix completes the label, as in `restart etcd`
+    #: The `id_suffix` given to `PlanBuilder.step` completes the label: `:etcd` turns `restart` into `restart etcd`.
+    label_shows_id_suffix: ClassVar[bool] = False
     quick: ClassVar[bool] = False  # a run of only such steps prints no duration
     #: The step creates the host of its node. If it is needed, a preview assumes that the node's later steps are, too.
     creates_host: ClassVar[bool] = False

@@ -19,13 +19,15 @@ from orchestrator.engine.events import Event, Sink
 from orchestrator.errors import ApiConflict, ApiError, ApiNotFound, LeaseLost, Locked
 from orchestrator.text import elapsed
 
-#: A lease expires this long after its last renewal. Two renewals in a row can fail.
+#: A lease expires this long after its last renewal. It survives two failed renewals.
 DURATION_S = 15
 RENEW_S = 5.0
 #: Stop working this long before the lease expires, so that the current operation can finish.
 MARGIN_S = 2.0
-#: After a renewal, the next step needs no renewal for this long. Runs that are shorter neither renew nor watch.
+#: After a renewal, the next step needs no renewal for this long.
 CONFIRMED_S = 1.0
+#: The renewal thread first waits this long, so that a short run neither renews nor watches the lease.
+_RENEWAL_THREAD_DELAY_S = 1.0
 _RETRY_PAUSE_S = 1.0
 
 DELETED = "somebody deleted the Lease"
@@ -107,8 +109,7 @@ class Lease:
     start_thread: Callable[[Callable[[], None]], None] = in_thread
     #: Waits up to that many seconds for an event, and returns whether the event was set.
     wait: Callable[[threading.Event, float], bool] = threading.Event.wait
-    #: The run reverts the cluster's data to an earlier state, including the lease. A lease from before the run
-    #: therefore does not belong to another run, and is replaced.
+    #: The run restores older etcd data. That removes its Lease or brings back a stale one, which the run replaces.
     reverts_etcd: bool = False
     #: Returns whether the process of a run is known to have exited. Its lease is taken over immediately.
     has_process_exited: Callable[[str], bool] = lambda _: False
@@ -144,7 +145,7 @@ class Lease:
             self._emit("lease.kept", why=str(failed), until_s=self.duration_s)
 
     def guard(self, deadline: float | None = None, clock: Clock | None = None) -> None:
-        """Check that this run still holds the lease. Call this before each change.
+        """Raise LeaseLost unless this run still holds the lease. Call this before each change.
 
         If the lease may have expired (the API server was down, or a laptop slept), renew it first. A renewal with our
         last resourceVersion succeeds only if nobody took the lease meanwhile. It is retried until `deadline`: nothing
@@ -153,7 +154,7 @@ class Lease:
         `clock` is for the pauses between these retries. The runner passes one that a request to stop can interrupt.
         """
         if not self._why_lost and self._may_have_expired():
-            self._renew_after_expiry(deadline, clock or self.clock)
+            self._renew_or_mark_lost(deadline, clock or self.clock)
         if self._why_lost:
             lost = LeaseLost(
                 f"run {self.run} lost the cluster's lock: {self._why_lost}; no further change was started",
@@ -166,7 +167,7 @@ class Lease:
         """Renew the lease unless that was done just now, then do the same as `guard`. Call this before each step."""
         # If the renewal gets no answer, the step can start while the lease is valid.
         if not self._why_lost and self._since_renewal_s() > CONFIRMED_S:
-            self._renew_before_expiry()
+            self._try_renew()
         self.guard(deadline, clock)
 
     @property
@@ -189,7 +190,7 @@ class Lease:
                 continue
             holder_has_exited = old.run == self.run or self.has_process_exited(old.run)
             if not holder_has_exited:
-                outcome = self._wait_until_free(old)  # raises Locked if the other run is still active
+                outcome = self._confirm_abandoned(old)  # raises Locked if the other run is still active
                 if outcome == "deleted":
                     continue
             if self._try_take_over(old):
@@ -236,11 +237,8 @@ class Lease:
             progress=self.progress,
         )
 
-    def _wait_until_free(self, record: LeaseRecord) -> Literal["expired", "deleted"]:
-        """Watch the lease of another run until it expires or is deleted.
-
-        Raise Locked if the other run still holds it.
-        """
+    def _confirm_abandoned(self, record: LeaseRecord) -> Literal["expired", "deleted"]:
+        """Raise Locked unless another run's lease has expired, and nobody renews it while we watch."""
         looks_expired = self.clock.wall() >= record.renewed + record.duration_s
         if not looks_expired:
             raise locked(record, self.holder)
@@ -262,14 +260,14 @@ class Lease:
 
     def _keep_renewing(self) -> None:
         """Renew the lease until it is released or lost, and watch for other runs in between."""
-        released_early = self.wait(self._released, CONFIRMED_S)
+        released_early = self.wait(self._released, _RENEWAL_THREAD_DELAY_S)
         if released_early:
             return
         while True:
             self._watch_until(self._renewed_at + self.renew_s)
             if self._released.is_set() or self._why_lost:
                 return
-            server_responded = self._renew_before_expiry()
+            server_responded = self._try_renew()
             if not server_responded:
                 # Keep trying until the run ends: kubeadm waits up to 5 minutes for an API server that it replaced.
                 # `guard` limits the wait before the next change.
@@ -303,7 +301,7 @@ class Lease:
         elif record.run != self.run:
             self._mark_lost(f"{record.holder} took it over for run {record.run}")
 
-    def _renew_before_expiry(self) -> bool:
+    def _try_renew(self) -> bool:
         """Send a renewal, with retries while the lease is valid. Return whether the server responded."""
         try:
             retry.call(retry.LEASE_RENEW, self._send_renewal, clock=self.clock, deadline=self._valid_until)
@@ -317,7 +315,7 @@ class Lease:
         self._last_renewal_failed = False
         return True
 
-    def _renew_after_expiry(self, deadline: float | None, clock: Clock) -> None:
+    def _renew_or_mark_lost(self, deadline: float | None, clock: Clock) -> None:
         """Send a renewal, with retries until `deadline`. Mark the lease as lost if the server never responds."""
         self._emit("lease.in_doubt", for_s=round(self._since_renewal_s()))
 
@@ -326,12 +324,15 @@ class Lease:
                 self._send_renewal()
 
         try:
-            retry.call(retry.LEASE_PROVE, attempt, clock=clock, deadline=deadline)
+            retry.call(retry.LEASE_RENEW_AFTER_EXPIRY, attempt, clock=clock, deadline=deadline)
         except ApiError as err:
-            self._mark_lost(f"it could not be renewed for {elapsed(self._since_renewal_s())}: {err}", unanswered=True)
+            self._mark_lost(f"it could not be renewed for {elapsed(self._since_renewal_s())}: {err}", api_was_down=True)
 
     def _send_renewal(self) -> None:
-        """Write the record once. Mark the lease as lost if it was deleted or taken over."""
+        """Write the record once. Mark the lease as lost if it was deleted or taken over.
+
+        An exception means "try again". A lost lease raises nothing here, because no retry can help; `guard` reports it.
+        """
         with self._mutex:
             if self._released.is_set() or self._why_lost:
                 return
@@ -346,40 +347,42 @@ class Lease:
                     return
                 self._record = self.store.create(self._new_record())
             except ApiConflict:
-                still_ours = self._reload_after_conflict()
-                if still_ours:
-                    raise  # the caller retries with the version that was just read
+                should_retry = self._reload_after_conflict()
+                if should_retry:
+                    raise  # `retry.call` repeats the request with the resourceVersion that was just read
                 return
             self._renewed_at = now
             self._renewed_at_wall = wall
 
     def _delete(self) -> None:
+        """Delete the record, unless another run has taken it over. An exception means "try again"."""
         with self._mutex:
             try:
                 self.store.delete(self._record)
             except ApiNotFound:
                 return
             except ApiConflict:
-                still_ours = self._reload_after_conflict()
-                if still_ours:
-                    raise  # the caller retries with the version that was just read
+                should_retry = self._reload_after_conflict()
+                if should_retry:
+                    raise  # `retry.call` repeats the request with the resourceVersion that was just read
 
     def _reload_after_conflict(self) -> bool:
         """Read the current version of the record, and return whether this run still holds the lease."""
         stored = self.store.read()
         if stored is not None and stored.run == self.run:  # a response was lost, or somebody added a label
             self._record = stored
-        elif self._was_reverted_by_this_run(stored):
-            if stored is not None:  # an old run's record, which the next write replaces
-                self._record = self._new_record(stored)
-        else:
+        elif not self._was_reverted_by_this_run(stored):
             self._mark_lost_unless_ours(stored)
-        return not self._why_lost
+            return False
+        elif stored is not None:
+            # Our restore brought back a stale record, which the next renewal replaces. It also recreates a missing one.
+            self._record = self._new_record(stored)
+        return not self._why_lost  # the watching thread may have noticed a loss in the meantime
 
-    def _mark_lost(self, why: str, *, unanswered: bool = False) -> None:
+    def _mark_lost(self, why: str, *, api_was_down: bool = False) -> None:
         if not self._why_lost:
             self._why_lost = why
-            self._lost_to_api_outage = unanswered
+            self._lost_to_api_outage = api_was_down
             if not self._released.is_set():
                 self._emit("lease.lost", why=why)
 

@@ -47,15 +47,15 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     #: Where the run's lock is: `api`, `host` (the disk of a control plane node, for runs that stop the API server or
     #: make it read-only) or `both`.
     LOCK_LOCATION: ClassVar[str] = "api"
-    #: The step prepares its node for maintenance, such as a user's hook. A later step of the lane has to revert that.
+    #: Like a user's hook, the step prepares its node for maintenance. A later step of the lane has to revert that.
     PREPARES: ClassVar[bool] = False
-    #: The step checks the outcome of the others, so a plan in which they have nothing to do does not need it.
+    #: The step only checks the outcome of the others. It is dropped if no other step has work to do.
     ONLY_VERIFIES: ClassVar[bool] = False
 
     # ---- how a kind of step is confirmed and shown ------------------------------------------------------------------
     #: The step can lose data, so the operator confirms the plan even if it changes only one node.
     NEEDS_CONFIRMATION: ClassVar[bool] = False
-    #: `Step.node` is a node. Otherwise it is the name of another part of the plan, such as a step of a playbook.
+    #: False if `Step.node` is not a node's name, but that of another part of the plan, such as a step of a playbook.
     ON_NODE: ClassVar[bool] = True
     #: The node's result after this step, such as `added`, if it differs from the command's result for other nodes.
     RESULT_VERB: ClassVar[str] = ""
@@ -83,7 +83,8 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     control_planes: tuple[str, ...] = ()  # the names of all control plane nodes
 
     # ---- conditions -------------------------------------------------------------------------------------------------
-    #: The id of an earlier step of the lane. This step is skipped if that one recorded the fact `needed` as false.
+    #: The ID of an earlier step of the lane, whose `Facts` have a boolean field `needed`. If that is false, this step
+    #: is skipped. For example, a reboot runs only if the step before it finds that the host needs one.
     only_if: str = ""
     #: Like `only_if`, but this step is skipped if `needed` is true.
     unless: str = ""
@@ -95,13 +96,10 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     def skipped(self, history: History) -> bool:
         """Return whether the facts that an earlier step recorded make this step unnecessary."""
-        return _recorded_need(history, self.unless) is True or _recorded_need(history, self.only_if) is False
-
-
-def _recorded_need(history: History, step_id: str) -> bool | None:
-    """Return the fact `needed` that a step recorded; None if there is no such step or fact yet."""
-    facts = history.get(step_id, {})
-    return bool(facts["needed"]) if "needed" in facts else None
+        # A condition has no effect if it is not set, or its step has not recorded the field.
+        is_ruled_out = history.get(self.unless, {}).get("needed", False)
+        is_required = history.get(self.only_if, {}).get("needed", True)
+        return bool(is_ruled_out) or not is_required
 
 
 class StepFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -121,7 +119,8 @@ def recorded(history: History, step_id: str, kind: type[F]) -> F | None:
 def read_facts(stored: StoredFacts, kind: type[F]) -> F:
     """Give stored facts their type. Every field needs a default, because older releases may not have stored it."""
     try:
-        return convert({**msgspec.to_builtins(kind()), **stored}, kind)
+        defaults = msgspec.to_builtins(kind())  # fails for any field without a default, even if this journal has it
+        return convert({**defaults, **stored}, kind)
     except msgspec.ValidationError as err:
         raise FactUnreadable(f"the journal is damaged: {err}", remedy="start a new run") from err
 
@@ -208,10 +207,10 @@ class Plan:
                     remedy="use the version of orchestrator that started the run",
                 )
 
-        def read_lane(lane: Lane) -> Lane:
+        def typed_lane(lane: Lane) -> Lane:
             return Lane(lane.node, tuple(step.with_typed_params(kinds[step.action]) for step in lane.steps))
 
-        waves = tuple(Wave(tuple(map(read_lane, wave.lanes))) for wave in self.waves)
+        waves = tuple(Wave(tuple(map(typed_lane, wave.lanes))) for wave in self.waves)
         return replace(self, waves=waves)
 
     def nodes(self) -> tuple[str, ...]:

@@ -36,7 +36,7 @@ API_WRITE = Policy("api-write", first_s=0.2, factor=2, max_s=2, give_up_s=60)
 # Gives up before a 15 s lease expires whose renewal was due after 5 s.
 LEASE_RENEW = Policy("lease-renew", first_s=0.2, factor=2, max_s=1, give_up_s=7)
 # For a lease that may have expired. A cluster's only API server is down for up to 70 s when it restarts.
-LEASE_PROVE = Policy("lease-prove", first_s=0.2, factor=2, max_s=2, give_up_s=90)
+LEASE_RENEW_AFTER_EXPIRY = Policy("lease-prove", first_s=0.2, factor=2, max_s=2, give_up_s=90)
 # At the end of a run. A lease that is not deleted expires.
 LEASE_GIVE_BACK = Policy("lease-give-back", first_s=0.2, factor=2, max_s=1, give_up_s=2)
 # Wait for the effect of a step, until the step's deadline. The pauses grow slowly, so that noticing the effect adds

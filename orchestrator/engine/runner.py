@@ -32,6 +32,7 @@ from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import pairwise
 from typing import Any
 
 import msgspec
@@ -85,14 +86,14 @@ class Preview:
 
 def preview(plan: Plan, reader: object, actions: Mapping[str, Action]) -> tuple[Preview, ...]:
     """Decide every step as the cluster is now. `reader` can only read."""
-    steps: dict[str, list[Step[Any]]] = {}
+    steps_by_node: dict[str, list[Step[Any]]] = {}
     for step in plan.steps():
-        steps.setdefault(step.node, []).append(step)
+        steps_by_node.setdefault(step.node, []).append(step)
 
     def decide_node(node: str) -> dict[str, Decision]:
         decisions: dict[str, Decision] = {}
         host_is_missing = False
-        for step in steps[node]:
+        for step in steps_by_node[node]:
             action = actions[step.action]
             if step.params.only_if:
                 decisions[step.id] = Needed(IF_NEEDED)
@@ -105,17 +106,22 @@ def preview(plan: Plan, reader: object, actions: Mapping[str, Action]) -> tuple[
                 host_is_missing = action.creates_host and isinstance(decisions[step.id], Needed)
         return decisions
 
-    by_node = run_all(steps, decide_node)
-    needed: set[str] = set()
+    decisions_by_node = run_all(steps_by_node, decide_node)
+    return _without_needless_checks(_resolve_unblocked(plan, decisions_by_node))
+
+
+def _resolve_unblocked(plan: Plan, decisions_by_node: Mapping[str, Mapping[str, Decision]]) -> list[Preview]:
+    """Show a blocked step as needed if an earlier step is certain to run and unblock it."""
+    certain_to_run: set[str] = set()
     previews: list[Preview] = []
     for step in plan.steps():
-        decision = by_node[step.node][step.id]
-        if isinstance(decision, Blocked) and decision.unblocked_by in needed:  # that earlier step will unblock this one
+        decision = decisions_by_node[step.node][step.id]
+        if isinstance(decision, Blocked) and decision.unblocked_by in certain_to_run:
             decision = Needed(decision.preview_reason or decision.why)
-        if isinstance(decision, Needed) and not step.params.only_if:
-            needed.add(step.id)
+        if isinstance(decision, Needed) and not step.params.only_if:  # a conditional step may be skipped
+            certain_to_run.add(step.id)
         previews.append(Preview(step, decision))
-    return _without_needless_checks(previews)
+    return previews
 
 
 def _without_needless_checks(previews: list[Preview]) -> tuple[Preview, ...]:
@@ -132,7 +138,7 @@ def with_typed_params(plan: Plan, actions: Mapping[str, Action]) -> Plan:
     )
 
 
-def execute(  # noqa: PLR0913  takes the lock itself, so that no command can forget the lock
+def execute(  # noqa: PLR0913  the engine knows no cluster, so the caller passes in every dependency
     plan: Plan,
     writer: object,
     actions: Mapping[str, Action],
@@ -153,6 +159,8 @@ def execute(  # noqa: PLR0913  takes the lock itself, so that no command can for
     cluster: str = "",
 ) -> None:
     """Carry out the steps of `plan` that the journal does not mark as finished.
+
+    This takes the cluster's lock itself, so that no command can forget it.
 
     Before work starts on a node, but not once the node is out of service:
 
@@ -217,7 +225,8 @@ def execute(  # noqa: PLR0913  takes the lock itself, so that no command can for
             run.carry_out()
             journal.mark("ended", outcome="finished")
     except Exception as err:
-        run.record_stop(err, resume_lacked_lock=resumed and not got_lock)
+        # If a resume never got the lock, the journal keeps the reason for the earlier stop.
+        run.record_stop(err, update_journal=got_lock or not resumed)
         raise
     run.emit("run.finished", outcome="finished", took_s=round(clock.now() - started_at, 3))
 
@@ -242,14 +251,14 @@ def _nodes_taken_out(plan: Plan) -> dict[str, int]:
     return {node: number for number, node in enumerate(nodes, start=1)}
 
 
-def _progress(plan: Plan) -> dict[int, str]:
-    """Return the number of a wave -> how far the run is when it starts, such as `node 7 of 12`."""
+def _progress_texts(plan: Plan) -> dict[int, str]:
+    """Map wave numbers to the progress text that is shown from then on, such as `node 7 of 12`."""
     node_numbers = _nodes_taken_out(plan)
     return _progress_by_node_taken_out(plan, node_numbers) if node_numbers else _progress_by_last_wave(plan)
 
 
 def _progress_by_node_taken_out(plan: Plan, node_numbers: Mapping[str, int]) -> dict[int, str]:
-    """Count each node from the wave that takes it out of service."""
+    """Map wave numbers to progress texts. A node counts once the wave that takes it out of service starts."""
     progress = {}
     for wave_number, wave in enumerate(plan.waves, start=1):
         taken_out = [node_numbers[step.node] for step in _steps_in(wave) if step.params.takes_node_out_of_service]
@@ -259,7 +268,7 @@ def _progress_by_node_taken_out(plan: Plan, node_numbers: Mapping[str, int]) -> 
 
 
 def _progress_by_last_wave(plan: Plan) -> dict[int, str]:
-    """Count each node from the last wave that it is in."""
+    """Map wave numbers to progress texts. A node counts once its last wave starts."""
     noun = "node" if all(step.params.ON_NODE for step in plan.steps()) else "step"
     last_wave_by_node = {}
     for wave_number, wave in enumerate(plan.waves, start=1):
@@ -337,17 +346,14 @@ class _Run:
             fields |= self.positions[step.id]
         self.emit(name, level=level, node=step.node, step=step.id, action=step.action, **fields)
 
-    def record_stop(self, err: Exception, *, resume_lacked_lock: bool) -> None:
-        """Record why the run ended early, and report how to continue or undo the run.
-
-        If a resume never got the lock, the journal stays unchanged, and keeps the reason for the earlier stop.
-        """
+    def record_stop(self, err: Exception, *, update_journal: bool) -> None:
+        """Record why the run ended early, and report how to continue or undo the run."""
         run = self.journal.run
         step = next((failure.step for failure in self.failures if failure.error is err), None)
         interrupted = isinstance(err, Interrupted)
-        if not resume_lacked_lock:
+        if update_journal:
             if isinstance(err, OrchestratorError) and self.journal.history.has_started:
-                err.run = run
+                err.run = run  # makes the command line print how to resume and undo the run
             self._write_stop_to_journal(err, step)
         commands = ["resume", "release"] if self.would_undo(run) else ["resume"]  # `release` is an alias of `undo`
         self.emit(
@@ -371,7 +377,7 @@ class _Run:
 
     def carry_out(self) -> None:
         """Carry out the waves. Each starts when the one before is finished."""
-        progress = _progress(self.plan)
+        progress = _progress_texts(self.plan)
         if self.resumed:
             self._recheck_before_next_wave()
         for wave_number, wave in enumerate(self.plan.waves, start=1):
@@ -387,17 +393,14 @@ class _Run:
             self.emit("wave.finished", wave=wave_number)
 
     def _recheck_before_next_wave(self) -> None:
-        """Repeat the check that precedes the next wave, unless that wave has begun. The result may be days old."""
+        """Repeat the health checks that precede the next wave, unless it has begun. Their result may be days old."""
         done = self.journal.done
-        waves = self.plan.waves
-        has_steps_left = [any(step.id not in done for step in _steps_in(wave)) for wave in waves]
-        # The search starts at the second wave, because no check precedes the first.
-        next_index = next((index for index in range(1, len(waves)) if has_steps_left[index]), None)
-        if next_index is None or any(self._is_in_maintenance(lane) for lane in waves[next_index].lanes):
+        for wave_number, (wave, next_wave) in enumerate(pairwise(self.plan.waves), start=1):
+            if all(step.id in done for step in _steps_in(next_wave)):
+                continue
+            if not any(self._is_in_maintenance(lane) for lane in next_wave.lanes):
+                self._repeat_checks(wave_number, [step for step in _steps_in(wave) if step.id in done])
             return
-        previous_index = next_index - 1
-        finished_steps = [step for step in _steps_in(waves[previous_index]) if step.id in done]
-        self._repeat_checks(wave_number=previous_index + 1, finished_steps=finished_steps)
 
     def _repeat_checks(self, wave_number: int, finished_steps: list[Step[Any]]) -> None:
         for step in finished_steps:
@@ -453,20 +456,21 @@ class _Run:
         stopped. The lane then starts over, once.
         """
         queue = list(steps)
-        may_restart_lane = self.resumed
+        is_first_step_after_resume = self.resumed
         while queue and not self.stop.soft and self._may_continue(lane):
             step = queue.pop(0)
             try:
                 if not self._is_in_maintenance(lane):
                     self._check_hold_and_window(lane)
-                if blocked := self._run_step(step):
-                    queue = self._restart_or_refuse(lane, step, blocked, may_restart=may_restart_lane)
+                blocked = self._run_step(step)
+                if blocked:
+                    queue = self._restart_or_refuse(lane, step, blocked, may_restart=is_first_step_after_resume)
             except BaseException as err:
-                self._add_failure(_Failure(err, step, wave_number, self._out_of_service(lane)))
+                self._add_failure(_Failure(err, step, wave_number, self._was_taken_out_of_service(lane)))
                 if not isinstance(err, Exception):
                     raise
                 return
-            may_restart_lane = False
+            is_first_step_after_resume = False
 
     def _restart_or_refuse(
         self, lane: Lane, step: Step[Any], blocked: Blocked, *, may_restart: bool
@@ -474,15 +478,18 @@ class _Run:
         """Return the earlier step that unblocks `step`, if any, followed by the whole lane. Or raise Refused."""
         unblocking_step = self._finished_step_outside(lane, blocked.unblocked_by)
         has_earlier_steps_to_repeat = unblocking_step is not None or step is not lane.steps[0]
+        if not may_restart or not has_earlier_steps_to_repeat:
+            raise _refusal(blocked)
+
         steps = list(lane.steps)
-        if self._is_prepared(lane):
-            # Skip the preconditions, because the hook may itself break them: Ceph warns about `noout`.
+        if self._was_prepared(lane):
+            # The user's hook has already run, and may make a health check fail, as `ceph osd set noout` does.
             steps = [each for each in steps if not each.params.precondition]
         if unblocking_step:
             steps.insert(0, unblocking_step)
-        if may_restart and has_earlier_steps_to_repeat and steps:
-            return steps
-        raise _refusal(blocked)
+        if not steps:
+            raise _refusal(blocked)
+        return steps
 
     def _finished_step_outside(self, lane: Lane, step_id: str) -> Step[Any] | None:
         """Return the step with this ID, if it is finished and belongs to another lane."""
@@ -504,17 +511,17 @@ class _Run:
             return True
         # A lane whose node is out of service continues, to bring the node back. Exception: if another lane failed with
         # its node out of service, the same could happen here.
-        return self._out_of_service(lane) and not any(failure.out_of_service for failure in self.failures)
+        return self._was_taken_out_of_service(lane) and not any(failure.out_of_service for failure in self.failures)
 
-    def _out_of_service(self, lane: Lane) -> bool:
+    def _was_taken_out_of_service(self, lane: Lane) -> bool:
         return any(step.params.takes_node_out_of_service and step.id in self.journal.history for step in lane.steps)
 
-    def _is_prepared(self, lane: Lane) -> bool:
+    def _was_prepared(self, lane: Lane) -> bool:
         return any(step.params.PREPARES and step.id in self.journal.history for step in lane.steps)
 
     def _is_in_maintenance(self, lane: Lane) -> bool:
         """Return whether the node's maintenance has begun, and so should not wait for the next maintenance window."""
-        return self._out_of_service(lane) or self._is_prepared(lane)
+        return self._was_taken_out_of_service(lane) or self._was_prepared(lane)
 
     def _add_failure(self, failure: _Failure) -> None:
         self.failures.append(failure)
@@ -528,7 +535,7 @@ class _Run:
     def _run_step(self, step: Step[Any]) -> Blocked | None:
         """Carry out a step. Return the decision if the step is blocked from the start."""
         started_at = self.clock.now()
-        self._guard_change()
+        self._raise_on_hard_stop_or_lost_lock()
         if step.params.skipped(self.journal.history):
             self._skip(step, "not needed")
             return None
@@ -537,7 +544,7 @@ class _Run:
         decision = action.decide(facts, step, self.journal.history)
         if isinstance(decision, Blocked):
             return decision
-        interrupted = step.id in self.journal.history and not self.journal.is_done(step.id)
+        was_started_before_resume = step.id in self.journal.history and not self.journal.is_done(step.id)
         # Even if the step is Done: later steps and `undo` read its facts, such as whether a node was already cordoned.
         self.journal.started(step.id, msgspec.to_builtins(facts))
         if isinstance(decision, Needed):
@@ -550,7 +557,7 @@ class _Run:
             outcome = "changed"
         else:
             # If an interrupted step is Done now, its earlier attempt made the change.
-            outcome = "changed" if interrupted else "skipped"
+            outcome = "changed" if was_started_before_resume else "skipped"
         self.journal.finished(step.id, outcome)
         name = "step.skipped" if outcome == "skipped" else "step.finished"
         self.emit_step(step, name, outcome=outcome, took_s=round(self.clock.now() - started_at, 3), why=decision.why)
@@ -563,7 +570,9 @@ class _Run:
     def _reach_goal(self, step: Step[Any], action: Action, facts: StepFacts, started_at: float) -> Decision:
         """Apply the step, and wait for its effect."""
         deadline = None if step.timeout_s is None else started_at + step.timeout_s
-        guard = self._guard_wait if isinstance(action, Wait) else self._guard_change
+        guard = (
+            self._raise_on_any_stop_or_lost_lock if isinstance(action, Wait) else self._raise_on_hard_stop_or_lost_lock
+        )
         context = StepContext(
             run_id=self.journal.run,
             step=step,
@@ -572,7 +581,7 @@ class _Run:
             emit=partial(self.emit_step, step),
             guard=partial(guard, deadline),
             before=self.journal.history[step.id],
-            raise_if_stopping=partial(self._guard_wait, deadline),
+            raise_if_stopping=partial(self._raise_on_any_stop_or_lost_lock, deadline),
             is_stop_requested=lambda: self.stop.soft,
             terminated=lambda: self.stop.terminated,
             history=lambda: self.journal.history,
@@ -587,11 +596,9 @@ class _Run:
         """Probe until the step is Done or times out. Apply it again if `decide` says so."""
         step = context.step
         deadline = context.deadline
-        last_why = ""
-        reported_at = started_at
+        reporter = _WaitReporter(context, repeats=isinstance(action, Wait), reported_at=started_at)
 
         def poll() -> Decision:
-            nonlocal last_why, reported_at
             context.guard()
             latest = action.probe(self.writer, step)
             decision = action.decide(latest, step, self.journal.history)
@@ -599,11 +606,7 @@ class _Run:
                 raise _refusal(decision)
             if isinstance(decision, Done):
                 return decision
-            reminder_is_due = isinstance(action, Wait) and self.clock.now() - reported_at >= REPEAT_S
-            if decision.why != last_why or reminder_is_due:
-                last_why = decision.why
-                reported_at = self.clock.now()
-                self.emit_step(step, "step.waiting", why=last_why)
+            reporter.report(decision.why)
             if decision.again and (deadline is None or self.clock.now() < deadline):
                 self._apply(action, latest, context)
             return decision
@@ -618,8 +621,8 @@ class _Run:
                 on_retry=lambda err, _: self.emit_step(step, "step.waiting", level="warning", **failure_fields(err)),
             )
         except Interrupted as err:
-            if last_why:
-                err.add_note(f"{step.node}: {last_why}")
+            if reporter.last_why:
+                err.add_note(f"{step.node}: {reporter.last_why}")
             raise
         if not isinstance(decision, Done):
             raise GoalNotReached(
@@ -629,22 +632,22 @@ class _Run:
         return decision
 
     def _apply(self, action: Action, facts: StepFacts, context: StepContext) -> None:
-        self._check_hard_stop()
-        self.lease.confirm(context.deadline, _InterruptibleClock(self.clock, self._check_hard_stop))
+        self._raise_on_hard_stop()
+        self.lease.confirm(context.deadline, _InterruptibleClock(self.clock, self._raise_on_hard_stop))
         action.apply(self.writer, context.step, facts, context)
 
-    def _guard_wait(self, deadline: float | None) -> None:
+    def _raise_on_any_stop_or_lost_lock(self, deadline: float | None) -> None:
         """Raise after any request to stop, or if the lock is lost."""
         if self.stop.soft:
             raise self._interruption("stopped on request while waiting")
-        self._guard_change(deadline)
+        self._raise_on_hard_stop_or_lost_lock(deadline)
 
-    def _guard_change(self, deadline: float | None = None) -> None:
+    def _raise_on_hard_stop_or_lost_lock(self, deadline: float | None = None) -> None:
         """Raise after the second request to stop, or if the lock is lost. Wait out API downtime until `deadline`."""
-        self._check_hard_stop()
-        self.lease.guard(deadline, _InterruptibleClock(self.clock, self._check_hard_stop))
+        self._raise_on_hard_stop()
+        self.lease.guard(deadline, _InterruptibleClock(self.clock, self._raise_on_hard_stop))
 
-    def _check_hard_stop(self) -> None:
+    def _raise_on_hard_stop(self) -> None:
         if self.stop.hard:
             raise self._interruption("stopped immediately on request")
 
@@ -657,6 +660,24 @@ class _Run:
         if self.journal.history.has_started:
             return advice
         return f"{advice}: {suggest.orchestrator('resume', self.journal.run)}"
+
+
+@dataclass(slots=True)
+class _WaitReporter:
+    """Reports why a step is waiting, whenever the reason changes."""
+
+    context: StepContext
+    repeats: bool  # also report an unchanged reason, every `REPEAT_S`
+    reported_at: float
+    last_why: str = ""
+
+    def report(self, why: str) -> None:
+        clock = self.context.clock
+        reminder_is_due = self.repeats and clock.now() - self.reported_at >= REPEAT_S
+        if why != self.last_why or reminder_is_due:
+            self.last_why = why
+            self.reported_at = clock.now()
+            self.context.emit("step.waiting", why=why)
 
 
 @dataclass(frozen=True, slots=True)

@@ -37,7 +37,7 @@ HOSTS = "hosts"
 METRICS = "metrics_file"
 #: If a playbook started the run: (the playbook's run ID, its step).
 PLAYBOOK = "playbook"
-#: The key of the rollout that the run belongs to, and the cluster's name there; no name for the rollout's own run.
+#: If the run belongs to a rollout: (rollout key, cluster name). The name is "" for the rollout's own run.
 ROLLOUT = "rollout"
 
 # ---- environment variables for child processes ----------------------------------------------------------------------
@@ -108,10 +108,9 @@ def new_id(kind: str, wall: float) -> str:
 
 
 def id_for(plan: Plan, wall: float) -> str:
-    """Return the id for the run of a plan.
+    """Return the ID for a plan's run: the plan's name if that is already an unused run ID, or else a new ID.
 
-    Most plans are named by `plan_name`, and their run gets a new id. Plans that leave files for the operator, such as
-    that of `etcd restore`, are named by `new_id`. Their run reuses that name, so files and commands show the same id.
+    Plans that leave files for the operator, as `etcd restore` does, have such a name, so files and commands match.
     """
     name = next((step.params.plan for step in plan.steps() if step.params.plan), "")
     if _is_run_id(name, plan.kind) and not directory(name).exists():
@@ -206,13 +205,13 @@ def _read_kind(kind: str) -> Iterator[Contents]:
 
 
 def resumable(kind: str, server: str) -> str:
-    """Return the last run of a kind that began to change a cluster, or its playbook, if it can be resumed; else ""."""
-    stopped_runs = [run for run in listing() if run.open and run.state != "running"]
+    """Return the ID to resume if the cluster's latest run of a kind has stopped halfway; else "".
+
+    Runs that started no step do not count. If a playbook started the run, return the playbook's ID.
+    """
+    resume_ids = {run.id: run.playbook or run.id for run in listing() if run.open and run.state != "running"}
     latest_id = next((contents.run for contents in journals_of(kind, server) if contents.history.has_started), "")
-    for run in stopped_runs:
-        if run.id == latest_id:
-            return run.playbook or run.id
-    return ""
+    return resume_ids.get(latest_id, "")
 
 
 def plans_with_durations(kind: str) -> Iterator[tuple[Plan, Mapping[str, float]]]:
@@ -224,7 +223,7 @@ def plans_with_durations(kind: str) -> Iterator[tuple[Plan, Mapping[str, float]]
 def resolve(name: str) -> str:
     """Return the id of the run that an operator named by its ID, a prefix of its ID, or `last`.
 
-    `rollout` is the newest rollout.
+    `last` is the newest run in any state, and `rollout` is the newest rollout.
     """
     ids = [run.id for run in listing()]
     if not ids:
@@ -244,7 +243,7 @@ def resolve(name: str) -> str:
 
 
 def last(*, include_undos: bool = True) -> RunSummary | None:
-    """Return the run that an operator means by `last`: the newest open run, else the newest that is not an undo.
+    """Return the default run to resume or undo: the newest open run, else the newest that is not an undo.
 
     With `include_undos`, the open run can be an undo. A rollout is open for days, so being open gives it no priority.
     """
@@ -292,8 +291,8 @@ def of_rollout(key: str) -> list[RunSummary]:
 def active_run(server: str) -> str:
     """Return the id of another run that is running on this cluster, or "". The enclosing playbook does not count."""
     playbook, _ = playbook_step()
-    runs = (run.run for run in journals() if run.meta.get("server") == server and run.run != playbook)
-    return next((run for run in runs if journal.locked(directory(run))), "")
+    run_ids = (contents.run for contents in journals() if contents.meta.get("server") == server)
+    return next((run_id for run_id in run_ids if run_id != playbook and journal.locked(directory(run_id))), "")
 
 
 def open_journal(run: str, wall: Callable[[], float]) -> Journal:
@@ -343,7 +342,11 @@ def prune(kept: int = KEPT) -> None:
     """
     listed = listing()
     open_rollouts = {run.rollout for run in listed if run.open and kind_of(run.id) == ROLLOUT_KIND}
-    needed = {run.id for run in listed if run.rollout in open_rollouts}
-    removable = [run for run in listed if run.nothing_to_resume and run.id not in needed and run.playbook not in needed]
+    runs_of_open_rollouts = {run.id for run in listed if run.rollout in open_rollouts}
+
+    def belongs_to_open_rollout(run: RunSummary) -> bool:
+        return run.id in runs_of_open_rollouts or run.playbook in runs_of_open_rollouts
+
+    removable = [run for run in listed if run.nothing_to_resume and not belongs_to_open_rollout(run)]
     for run in removable[kept:]:
         shutil.rmtree(directory(run.id), ignore_errors=True)

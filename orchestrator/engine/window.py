@@ -57,11 +57,11 @@ class Window:
 
     def closes_at(self, now: float) -> float | None:
         """Return when the window that is open now closes, in seconds since the epoch; None if it is closed."""
-        return next((end for start, end in self._around(now) if start <= now < end), None)
+        return next((end for start, end in self._occurrences(now) if start <= now < end), None)
 
     def opens_at(self, now: float) -> float:
         """Return when it opens next, in seconds since the epoch."""
-        return next(start for start, _ in self._around(now) if start > now)
+        return next(start for start, _ in self._occurrences(now) if start > now)
 
     def refusal(self, node: str, now: float, needed_s: float) -> str:
         """Return why work on a node may not start now, or ""."""
@@ -82,11 +82,16 @@ class Window:
         The result is when the window opens instead: 03:30 for 02:30, if clocks jump from 02:00 to 03:00.
         """
         today = self.moment(now).date()
-        days = (today + timedelta(days=n) for n in range(366))
-        openings = (self.moment(self._at(day, self.opens)) for day in days if day.weekday() in self.days)
-        return next((opening for opening in openings if opening.time() != self.opens), None)
+        for offset_days in range(366):
+            day = today + timedelta(days=offset_days)
+            if day.weekday() in self.days:
+                # A time that does not exist comes back changed from the round trip through a timestamp.
+                opening = self.moment(self._timestamp(day, self.opens))
+                if opening.time() != self.opens:
+                    return opening
+        return None
 
-    def _around(self, now: float) -> Iterator[tuple[float, float]]:
+    def _occurrences(self, now: float) -> Iterator[tuple[float, float]]:
         """Yield the windows from yesterday's on, for over two weeks, each with its beginning and end."""
         # Source: Python's documentation, `datetime.timestamp`: a time that daylight saving time skips is read with the
         # old offset. For a time that occurs twice, the first occurrence is used.
@@ -94,12 +99,12 @@ class Window:
         for day in (today + timedelta(days=n) for n in range(-1, _LOOKAHEAD_DAYS + 1)):
             if day.weekday() in self.days:
                 closing_day = day if self.opens < self.closes else day + timedelta(days=1)
-                start = self._at(day, self.opens)
-                end = self._at(closing_day, self.closes)
+                start = self._timestamp(day, self.opens)
+                end = self._timestamp(closing_day, self.closes)
                 if start < end:  # otherwise, daylight saving time skips it
                     yield start, end
 
-    def _at(self, day: date, hour: time) -> float:
+    def _timestamp(self, day: date, hour: time) -> float:
         return datetime.combine(day, hour, self.zone).timestamp()
 
     def __str__(self) -> str:
@@ -139,7 +144,7 @@ def _could_be_12_hour_clock(hours: re.Match[str]) -> bool:
     """Return True for `9-5`, `11-10` and `9:00-5:00`, and False for `22-4`, `09:00-05:00` and `11:00-10:00`."""
     if not _TWELVE_HOUR.fullmatch(hours["start_hour"]) or not _TWELVE_HOUR.fullmatch(hours["end_hour"]):
         return False
-    # The hours 10 to 12 cannot show the 24-hour clock with a leading zero, so for them, minutes count as that sign.
+    # An end hour of 10 to 12 in a range with minutes, as in 11:00-10:00, is read as HH:MM.
     has_minutes = bool(hours["start_minute"] or hours["end_minute"])
     is_written_as_hh_mm = len(hours["end_hour"]) == 2 and has_minutes
     return not is_written_as_hh_mm
@@ -205,7 +210,8 @@ def _parse_days(text: str, day_list: str, *, strict: bool) -> frozenset[int]:
 def _parse_day(text: str, name: str, *, strict: bool) -> int:
     full = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
     prefix = name.rstrip(".s") or name  # accepts `sat.` and `saturdays`
-    matches = [day for day in full if len(name) > 1 and day.startswith(prefix)]
+    is_too_short = len(name) < 2
+    matches = [] if is_too_short else [day for day in full if day.startswith(prefix)]
     if strict and len(matches) > 1:
         raise _invalid(text, f"`{name}` is ambiguous: use {' or '.join(matches)}")
     if matches:
@@ -218,28 +224,34 @@ def _parse_zone(text: str, name: str) -> tzinfo | None:
         return _local_zone()
     if name.lower() in ("utc", "z", "gmt"):
         return ZoneInfo("UTC")
-    zones = {zone.lower(): zone for zone in available_timezones()}
+    zones_by_lowercase_name = {zone.lower(): zone for zone in available_timezones()}
     wanted = name.lower().replace(" ", "_")
-    if wanted not in zones:
-        raise _invalid(text, f"`{name}` is not a time zone: {_zone_hint(name.lower(), zones)}")
-    return ZoneInfo(zones[wanted])
+    if wanted not in zones_by_lowercase_name:
+        raise _invalid(text, f"`{name}` is not a time zone: {_zone_hint(name.lower(), zones_by_lowercase_name)}")
+    return ZoneInfo(zones_by_lowercase_name[wanted])
 
 
-def _zone_hint(name: str, zones: Mapping[str, str]) -> str:
+def _zone_hint(name: str, zones_by_lowercase_name: Mapping[str, str]) -> str:
     """Suggest a zone. Abbreviations and offsets that look alike are hours apart, so only cities are compared."""
-    general = "use a region and a city, such as Europe/Berlin or America/New_York"
+    general_hint = "use a region and a city, such as Europe/Berlin or America/New_York"
     if offset := _OFFSET.fullmatch(name):
-        fixed = zones.get(_fixed_offset_zone(offset))
-        return f"{general}; without daylight saving time, use {fixed} (its sign is reversed)" if fixed else general
+        fixed = zones_by_lowercase_name.get(_fixed_offset_zone(offset))
+        return (
+            f"{general_hint}; without daylight saving time, use {fixed} (its sign is reversed)"
+            if fixed
+            else general_hint
+        )
     region, _, city = name.replace(" ", "_").rpartition("/")
     if not region and re.fullmatch(r"[a-z]{1,4}[tz]", city):  # an abbreviation, such as CEST or MESZ
-        return general
+        return general_hint
     regions: tuple[str, ...] = (region,) if region in _REGIONS else _REGIONS
-    cities = {
-        zone.rpartition("/")[2]: proper_name for zone, proper_name in sorted(zones.items()) if zone.startswith(regions)
+    zone_by_city = {
+        lowercase.rpartition("/")[2]: zone
+        for lowercase, zone in sorted(zones_by_lowercase_name.items())
+        if lowercase.startswith(regions)
     }
-    match = closest(city, cities, min_similarity=0.8)
-    return f"did you mean {cities[match]}?" if match else general
+    match = closest(city, zone_by_city, min_similarity=0.8)
+    return f"did you mean {zone_by_city[match]}?" if match else general_hint
 
 
 def _fixed_offset_zone(offset: re.Match[str]) -> str:

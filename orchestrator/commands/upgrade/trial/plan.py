@@ -21,6 +21,7 @@ from orchestrator.commands.upgrade.steps import UpgradeWithKubeadm
 from orchestrator.commands.upgrade.timeouts import FILE_S
 from orchestrator.commands.upgrade.trial.record import TrialOptions
 from orchestrator.commands.upgrade.trial.steps import SetEmulation, store_options
+from orchestrator.engine.plan import PlanBuilder
 from orchestrator.kube.versions import Stage, Version
 from orchestrator.maintenance.rolling.steps import TidyHost
 
@@ -52,7 +53,7 @@ class TrialMethod(KubeadmMethod):
         """Put the emulated version into kubeadm's configuration, then upgrade only the static pods."""
         emulation = SetEmulation.Params(minor=previous_minor(to), since=self.setup.trial_since)
         stored = TrialOptions.of(self.options, emulation.minor).encode()
-        self.build.wave(*([store_options(self.build, node.name, stored)] for node in self.control_planes))
+        _store_options_on(self.build, self.control_planes, stored)
         self.build.add(self.control_planes[0].name, emulation, FILE_S)
         checks = ("components", "api", "etcd", "leaders")
         for node in self.control_planes:
@@ -62,7 +63,7 @@ class TrialMethod(KubeadmMethod):
             lane.append(
                 self.maintenance.gate(node.name, "static-pods", *checks, version=str(to), require_stable_api=True)
             )
-            lane += self.maintenance.restore_virtual_ip(node.name)  # the API's virtual IP
+            lane += self.maintenance.restore_virtual_ip(node.name)  # `run_kubeadm` moved it to another node
             lane += self.maintenance.end_node(node.name)
             lane.append(self.build.step(node.name, TidyHost.Params(), FILE_S))
             self.build.wave(lane)
@@ -76,6 +77,7 @@ class TrialMethod(KubeadmMethod):
         """Skip everything that could not be rolled back."""
         params = super().kubeadm_params(node, to)
         options = (*params.options, *_SKIP_FLAGS[params.mode])
+        # While this API server restarts, redirect its new connections to another one, if there is one.
         detour = self.options.detour and len(params.control_planes) > 1
         return msgspec.structs.replace(params, options=options, emulated=previous_minor(to), detour=detour)
 
@@ -95,7 +97,7 @@ class FinishTrialMethod(KubeadmMethod):
     def end(self, path: Sequence[Stage]) -> None:
         """Delete the trial's options."""
         super().end(path)
-        self.build.wave(*([store_options(self.build, node.name, text="")] for node in self.control_planes))
+        _store_options_on(self.build, self.control_planes, text="")
 
     def kubeadm_params(self, node: UpgradeNode, to: Version) -> UpgradeWithKubeadm.Params:
         """Leave the addons to the last control plane node."""
@@ -105,8 +107,15 @@ class FinishTrialMethod(KubeadmMethod):
         if not node.control_plane:
             return params
         outdated_nodes = [other for other in control_plane_order(self.setup.nodes) if behind(other, to)]
-        skipped = ("--skip-phases=addon",) if node in outdated_nodes[:-1] else ()
+        other_nodes_follow = node in outdated_nodes[:-1]
+        skipped = ("--skip-phases=addon",) if other_nodes_follow else ()
         return msgspec.structs.replace(params, options=(*params.options, *skipped), emulated=_NO_EMULATION)
+
+
+def _store_options_on(build: PlanBuilder, nodes: Sequence[UpgradeNode], text: str) -> None:
+    """Add a wave that writes the trial's options to these nodes. An empty text deletes them."""
+    lanes = [[store_options(build, node.name, text)] for node in nodes]
+    build.wave(*lanes)
 
 
 def previous_minor(version: Version) -> str:

@@ -5,7 +5,6 @@ The data check starts a temporary API server of the new version on a copy of etc
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Collection
 from dataclasses import replace
 from pathlib import Path
@@ -32,7 +31,7 @@ FIND_IMAGE = define("next image", script(__file__, "find_image.sh"), 60.0)
 #: Leaves nothing behind, so a dry run may run it.
 TRY_DATA = define("try data", script(__file__, "try_data.sh"), 1800.0)
 #: The flags that decide which objects a server reads and accepts. Others may contain secrets, and stay on the host.
-_TRIED_FLAGS = (
+_FORWARDED_FLAGS = (
     "--feature-gates=",
     "--runtime-config=",
     "--service-cluster-ip-range=",
@@ -58,34 +57,29 @@ def with_tried_data(
         say(f"Checking that {version} can read a copy of the data (on {node})")
         try:
             if binary:
-                tried = _try_binary(app, node, version, binary)
+                result = _try_binary(app, node, version, binary)
             else:
-                tried = _try_image(app, upgrade, node, version, say, fetch=fetch)
+                result = _try_image(app, upgrade, node, version, say, fetch=fetch)
         except HostError as err:
-            tried = facts.not_tried(version, node, _without_script_text(err))
-        results.append(facts.without_known(tried, results))
-    findings = [finding for tried in results for finding in facts.findings(tried)]
+            result = facts.not_tried(version, node, str(err))
+        results.append(facts.without_known(result, results))
+    findings = [finding for result in results for finding in facts.findings(result)]
     return replace(upgrade.with_findings(findings, accept), tried_data=tuple(results))
 
 
-def _without_script_text(err: HostError) -> str:
-    """Return the error's message without the beginning of the shell script that it quotes."""
-    return re.sub(r"`sh -c .*?…`", "a script", str(err))
-
-
 def _node_and_binary(plan: Plan, version: str) -> tuple[str, Path | None]:
-    """Return the first control plane node to get a version, and for a service its binary."""
-    # A kubeadm plan puts the etcd leader last, so the check runs on a follower if there is one.
+    """Return the first control plane node to get a version, and the kube-apiserver binary if it runs under systemd."""
     for step in plan.steps_of(StageFiles.Params):
         for binary in step.params.programs:
             if (binary.name, binary.version) == (API_SERVER, version):
                 return step.node, Path(binary.path)
-    pulling = (
+    # A kubeadm plan puts the etcd leader last, so the check runs on a follower if there is one.
+    nodes_that_pull_images = (
         step.node
         for step in plan.steps_of(PrefetchPackages.Params)
         if step.params.images and step.params.version == version
     )
-    return next(pulling, ""), None
+    return next(nodes_that_pull_images, ""), None
 
 
 def _try_binary(app: Connection, node: str, version: str, binary: Path) -> TriedData:
@@ -111,17 +105,18 @@ def _try_image(
             why = f"a dry run does not pull the image, but `{check}` does"
             return facts.not_tried(version, node, why)
         say(f"Pulling the {version} images on {node}")
-        if why := _fetch(app, upgrade.plan, node, version, image):
-            return facts.not_tried(version, node, f"could not pull the images: {why}")
+        pull_error = _pull_image(app, upgrade.plan, node, version, image)
+        if pull_error:
+            return facts.not_tried(version, node, f"could not pull the images: {pull_error}")
     encryption_config = recovery_set.encryption_config_path(manifest)
     kms_socket_script = recovery_set.kms_socket_script(manifest)
-    flags = [flag for flag in upgrade.next_server_flags.get(node, ()) if flag.startswith(_TRIED_FLAGS)]
+    flags = [flag for flag in upgrade.next_server_flags.get(node, ()) if flag.startswith(_FORWARDED_FLAGS)]
     return facts.parse_data_check(
         version, node, app.reader.ask(node, TRY_DATA, image, encryption_config, kms_socket_script, *flags)
     )
 
 
-def _fetch(app: Connection, plan: Plan, node: str, version: str, image: str) -> str:
+def _pull_image(app: Connection, plan: Plan, node: str, version: str, image: str) -> str:
     """Get an image as the upgrade would: from an archive of `--files`, else the registry. Return why that failed."""
     host = app.host(node)
     if archive := _archive_with(plan, node, image):

@@ -89,9 +89,6 @@ class _Verdict(NamedTuple):
     causes: tuple[RejectionCause, ...]  # each becomes one problem
 
 
-_NOTHING_TO_REPORT = _Verdict(check="", causes=())
-
-
 class _StatusCause(msgspec.Struct):
     field: str = ""
     message: str = ""
@@ -110,18 +107,14 @@ class _FailureStatus(msgspec.Struct):
 class Rejection:
     """Why an API server did not accept an object."""
 
-    request: str  # `update` or `create`; `unserved` if the server has no such kind
+    request: str  # `update` or `create`; "" if none was sent
     status: int  # of HTTP
     causes: tuple[RejectionCause, ...]
+    is_unserved: bool  # the server does not serve the object's kind, so no request was sent
 
     @property
-    def is_unserved(self) -> bool:
-        """Whether no request was sent, because the server does not serve the object's kind."""
-        return self.request == "unserved"
-
-    @property
-    def invalid(self) -> bool:
-        """Whether the server read the object and rejected it."""
+    def failed_validation(self) -> bool:
+        """Whether the server could read the object, but did not accept its contents."""
         return self.status in (400, 403, 422)
 
     @property
@@ -134,7 +127,7 @@ class Rejection:
     @property
     def is_conclusive(self) -> bool:
         """Whether the response is about the object, and not about the state of the server."""
-        return self.invalid or self.unreadable or self.is_unserved
+        return self.failed_validation or self.unreadable or self.is_unserved
 
 
 def not_tried(version: str, node: str, why: str) -> TriedData:
@@ -149,75 +142,100 @@ def parse_data_check(version: str, node: str, answer: str) -> TriedData:
     finished_servers = {section.fields[0] for section in parts.get("asked", ())}
     if _NEW_SERVER not in finished_servers:
         return not_tried(version, node, _failure(parts))
-    unready_servers = {section.fields[0] for section in parts.get("unready", ())}
+    # It prints `unready SERVER` if the server did not register all CRDs and API groups in time.
+    servers_with_incomplete_discovery = {section.fields[0] for section in parts.get("unready", ())}
     new_rejections = dict(map(_parse_rejection, parts.get(_NEW_SERVER, ())))
     current_rejections = dict(map(_parse_rejection, parts.get(_CURRENT_SERVER, ())))
     object_count, etcd_prefix = parts["objects"][0].fields
     problems = []
     for key, rejection in new_rejections.items():
         verdict = _classify(rejection, current_rejections.get(key), is_pod=key.startswith("pods/"))
-        check, causes = _mark_inconclusive(
+        if verdict is None:
+            continue
+        verdict = _mark_inconclusive(
             verdict,
-            kind_may_be_undiscovered=rejection.is_unserved and _NEW_SERVER in unready_servers,
+            kind_may_be_undiscovered=rejection.is_unserved and _NEW_SERVER in servers_with_incomplete_discovery,
             was_compared=_CURRENT_SERVER in finished_servers,
         )
-        identity = parse_key(f"{ROOT}{key}".encode())
-        problems += [
-            ObjectProblem(
-                check=check,
-                kind=identity.kind,
-                namespace=identity.namespace,
-                name=identity.name,
-                key=etcd_prefix + key,
-                field=field,
-                message=_safe_line(text, identity.kind),
-            )
-            for field, text in causes
-        ]
+        problems += _problems_of(key, verdict, etcd_prefix)
     return TriedData(version, node, objects=int(object_count), failure="", problems=problems)
+
+
+def _problems_of(key: str, verdict: _Verdict, etcd_prefix: str) -> list[ObjectProblem]:
+    identity = parse_key(f"{ROOT}{key}".encode())
+    return [
+        ObjectProblem(
+            check=verdict.check,
+            kind=identity.kind,
+            namespace=identity.namespace,
+            name=identity.name,
+            key=etcd_prefix + key,
+            field=field,
+            message=_safe_line(text, identity.kind),
+        )
+        for field, text in verdict.causes
+    ]
 
 
 def _mark_inconclusive(verdict: _Verdict, *, kind_may_be_undiscovered: bool, was_compared: bool) -> _Verdict:
     """Turn a verdict into NOT_TRIED if one of the two servers did not do all of its work."""
-    if verdict.causes and kind_may_be_undiscovered:
+    if kind_may_be_undiscovered:
         return _Verdict(NOT_TRIED, (RejectionCause("", "the server did not list all of its kinds"),))
     if not was_compared:  # the copy may be at fault, or the current version may reject the object too
         return _Verdict(NOT_TRIED, _with_remark(verdict.causes, "could not compare with the current version"))
     return verdict
 
 
-def _classify(new: Rejection, current: Rejection | None, *, is_pod: bool) -> _Verdict:
-    """Judge a rejection by the new server. `current` is None if the current server accepted the object."""
-    if new.is_unserved:
+def _classify(new_rejection: Rejection, current_rejection: Rejection | None, *, is_pod: bool) -> _Verdict | None:
+    """Judge a rejection by the new server. Return None if there is nothing to report.
+
+    `current_rejection` is None if the current server accepted the object.
+    """
+    if new_rejection.is_unserved:
         # Keys that no server has a kind for are left over from removed kinds, or belong to aggregated APIs.
-        if current and current.is_unserved:
-            return _NOTHING_TO_REPORT
+        if current_rejection and current_rejection.is_unserved:
+            return None
         return _Verdict(UNREADABLE, (RejectionCause("", "this version does not serve the kind"),))
-    if not new.is_conclusive:
-        return _Verdict(NOT_TRIED, new.causes)
-    if current and not current.is_conclusive:
-        return _Verdict(NOT_TRIED, current.causes)
-    if new.request == "create":
-        # Many stored objects never could be created as they are, such as Pods with ephemeral containers. Fields are
-        # compared, because versions phrase their messages differently.
-        already_rejected = {field for field, _ in current.causes} if current and current.request == "create" else set()
-        causes = tuple(cause for cause in new.causes if cause.field not in already_rejected)
-        # A drain evicts each Pod, and its controller has to create it again.
-        check = REFUSED if is_pod else NOT_CREATABLE
-        return _Verdict(check, causes)
-    return _classify_update(new, current)
+    if not new_rejection.is_conclusive:
+        return _Verdict(NOT_TRIED, new_rejection.causes)
+    if current_rejection and not current_rejection.is_conclusive:
+        return _Verdict(NOT_TRIED, current_rejection.causes)
+    if new_rejection.request == "create":
+        return _classify_create(new_rejection, current_rejection, is_pod=is_pod)
+    return _classify_update(new_rejection, current_rejection)
 
 
-def _classify_update(new: Rejection, current: Rejection | None) -> _Verdict:
-    """Like `_classify`, for an object that the new server cannot read or rejects as it is stored."""
-    if new.unreadable and current and current.is_unserved:
-        return _Verdict(UNREADABLE, _with_remark(new.causes, "only etcdctl can access it"))
-    already_unreadable = current is not None and current.unreadable
-    already_invalid = current is not None and current.request == "update" and current.invalid
-    if already_unreadable or (already_invalid and new.invalid):
-        return _Verdict(DAMAGED, new.causes)
-    check = REFUSED if new.invalid else UNREADABLE
-    return _Verdict(check, new.causes)
+def _classify_create(new_rejection: Rejection, current_rejection: Rejection | None, *, is_pod: bool) -> _Verdict | None:
+    """Judge an object that the new server serves, but would not create. Only newly rejected fields count."""
+    # Many stored objects never could be created as they are, such as Pods with ephemeral containers. Fields are
+    # compared, because versions phrase their messages differently.
+    known_causes = current_rejection.causes if current_rejection and current_rejection.request == "create" else ()
+    known_fields = {cause.field for cause in known_causes}
+    causes = tuple(cause for cause in new_rejection.causes if cause.field not in known_fields)
+    # A drain evicts each Pod, and its controller has to create it again.
+    check = REFUSED if is_pod else NOT_CREATABLE
+    return _Verdict(check, causes) if causes else None
+
+
+def _classify_update(new_rejection: Rejection, current_rejection: Rejection | None) -> _Verdict:
+    """Judge an object that the new server does not accept as it is stored.
+
+    new server         current server                    finding
+    unreadable         unreadable                        DAMAGED
+    unreadable         anything else                     UNREADABLE
+    fails validation   unreadable, or fails validation   DAMAGED
+    fails validation   anything else                     REFUSED
+    """
+    if new_rejection.unreadable and current_rejection and current_rejection.is_unserved:
+        return _Verdict(UNREADABLE, _with_remark(new_rejection.causes, "only etcdctl can access it"))
+    already_unreadable = current_rejection is not None and current_rejection.unreadable
+    already_invalid = (
+        current_rejection is not None and current_rejection.request == "update" and current_rejection.failed_validation
+    )
+    if already_unreadable or (already_invalid and new_rejection.failed_validation):
+        return _Verdict(DAMAGED, new_rejection.causes)
+    check = REFUSED if new_rejection.failed_validation else UNREADABLE
+    return _Verdict(check, new_rejection.causes)
 
 
 def _with_remark(causes: Sequence[RejectionCause], remark: str) -> tuple[RejectionCause, ...]:
@@ -234,7 +252,13 @@ def _parse_rejection(section: Section) -> tuple[str, Rejection]:
     listed = status.details.causes if status.details else []
     causes = tuple(dict.fromkeys(RejectionCause(cause.field, cause.message) for cause in listed if cause.field))
     general_cause = RejectionCause("", status.message or f"the server returned HTTP {code}")
-    return key, Rejection(request, int(code), causes or (general_cause,))
+    is_unserved = request == "unserved"
+    return key, Rejection(
+        request="" if is_unserved else request,
+        status=int(code),
+        causes=causes or (general_cause,),
+        is_unserved=is_unserved,
+    )
 
 
 def _safe_line(message: str, kind: str = "") -> str:
@@ -279,11 +303,11 @@ def findings(tried: TriedData) -> Iterator[Finding]:
         return
     text = f"{tried.version} was checked against a copy of {count(tried.objects, 'object')}"
     yield Finding(TRIED, Severity.NOTE, tried.node, text, remedy="")
-    for check, (severity, text, remedy) in _FINDINGS.items():
+    for check, (severity, text_template, remedy_template) in _FINDINGS.items():
         if problems := [problem for problem in tried.problems if problem.check == check]:
             objects = count(len({problem.key for problem in problems}), "object")
-            message = text.format(version=tried.version, objects=objects)
-            yield Finding(check, severity, CLUSTER, message, remedy.format(help=HELP), _detail(problems))
+            message = text_template.format(version=tried.version, objects=objects)
+            yield Finding(check, severity, CLUSTER, message, remedy_template.format(help=HELP), _detail(problems))
 
 
 def _detail(problems: Sequence[ObjectProblem]) -> str:

@@ -111,7 +111,7 @@ def test_blocked_upgrade_skips_the_data_check(run, apps):
 
 
 def too_slow():
-    raise CommandTimedOut("cp-2: `sh -c '# Have a new…` did not end within 1800 s", remedy="")
+    raise CommandTimedOut("cp-2: a script did not end within 1800 s", remedy="")
 
 
 @pytest.mark.parametrize(
