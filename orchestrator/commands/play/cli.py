@@ -52,6 +52,8 @@ from orchestrator.output.text import columns, count
 _WHEN_SUFFIXES = {"ok": "", "always": ", even after a failure", "failed": ", only after a failure"}
 #: Exit codes of a dry run that found no problem.
 _DRY_RUN_OK = (0, WORK_NEEDED)
+#: The fixed JSON outcome of undoing a playbook. Only the text lists the nodes that are still cordoned.
+_UNDO_OUTCOME = "as it was found"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -205,9 +207,10 @@ def _continue_earlier_run(earlier: runs.RunSummary, common: Common, *, quiet: bo
     app = create_app(common, quiet=quiet, live=False)
     if earlier.state == "finished":
         say(f"Run {earlier.id} had already finished.")
+        app.resume(earlier.id)  # runs no step, but raises if the journal is unreadable
     else:
         say(f"Resuming run {earlier.id}")
-    resume(app, earlier.id, app.resume)  # for a finished run, this only reads the journal
+        resume(app, earlier.id, resume_run=app.resume)
 
 
 def _start_new_run(
@@ -263,7 +266,7 @@ def handle_failure(app: App, plan: Plan, err: OrchestratorError, *, quiet: bool)
 
 
 def resume(app: App, run: str, resume_run: Callable[[str], RunOutcome]) -> RunOutcome:
-    """Resume the run of a playbook with `resume_run`. If it fails again, do what `play` does."""
+    """Resume a playbook with `resume_run`. If it fails again, run its failure steps (`RunKind.resume_wrapper`)."""
     try:
         return resume_run(run)
     except OrchestratorError as err:
@@ -273,16 +276,18 @@ def resume(app: App, run: str, resume_run: Callable[[str], RunOutcome]) -> RunOu
 
 
 def resume_rollout(_app: App, run: str, _resume_run: object) -> NoReturn:
-    """Resume a rollout: call the command that started it again."""
+    """Resume a rollout: call the command that started it again.
+
+    `orchestrator resume` calls this with the arguments of a `RunKind.resume_wrapper`; see feature.py.
+    """
     args = journal.read(runs.directory(run)).meta["command"]
     raise typer.Exit(root_command()(args=args, standalone_mode=False) or 0)
 
 
 def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
-    """Return the result of undoing a playbook: the JSON outcome, and the text."""
-    json_outcome = "as it was found"
+    """Return the JSON outcome and the text that `orchestrator undo` shows for a playbook; see feature.py."""
     if not outcome.previews:
-        return json_outcome, ""
+        return _UNDO_OUTCOME, ""
     verb = "was" if app.settings.dry_run is DryRun.NONE else "would be"
     if all(isinstance(preview.decision, Done) for preview in outcome.previews):
         summary = f"Nothing {verb} undone"
@@ -292,8 +297,8 @@ def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
         summary = f"{step_name} {verb} undone; installed packages stay"
     cordoned = cordoned_by_commands(app, outcome.plan.undone_run)
     if cordoned:
-        return json_outcome, "\n  ".join([f"{summary}. Still cordoned:", *cordoned])
-    return json_outcome, f"{summary}. Finished steps are not reverted."
+        return _UNDO_OUTCOME, "\n  ".join([f"{summary}. Still cordoned:", *cordoned])
+    return _UNDO_OUTCOME, f"{summary}. Finished steps are not reverted."
 
 
 def cordoned_by_commands(app: App, playbook_run: str) -> list[str]:
@@ -340,7 +345,7 @@ def _command(app: App, playbook: Playbook, task: Task, args: tuple[str, ...]) ->
         connection=tuple(inherited_flags),
         asks="--yes" in supported_flags,
         can_be_quiet="--quiet" in supported_flags,
-        reverts_etcd=args[:2] == ("etcd", "restore"),  # including the run lock
+        reverts_etcd=args[:2] == ("etcd", "restore"),  # this also reverts the run lock, which is stored in etcd
     )
 
 

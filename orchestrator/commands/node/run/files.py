@@ -16,8 +16,8 @@ from orchestrator.maintenance.packages.files.checksums import digest
 
 _BYTE_ORDER_MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _HEAD_BYTES = 256
-#: A character that needs no shell, and that no command can contain.
-_MASK = "\0"
+#: Replaces a variable while a command is split into words. It is not shell syntax, and no command can contain it.
+_VARIABLE_PLACEHOLDER = "\0"
 #: Matches `./NAME`, unless it is the end of a longer path.
 _RELATIVE = re.compile(r"(?<![\w./])\./([\w.-]+)")
 
@@ -34,33 +34,35 @@ def read_command(text: str, variables: Variables) -> CommandArguments:
 
     Raise ValueError if a quote is not closed.
     """
-    argv = command_argv(text)
-    return _parse_program_with_variables(text, variables) or CommandArguments(argv, on_host(argv))
+    argv = command_argv(text)  # first, because it checks the quotes
+    if with_variables := _parse_program_with_variables(text, variables):
+        return with_variables
+    return CommandArguments(local_argv=argv, host_argv=on_host(argv))
 
 
 def _parse_program_with_variables(text: str, variables: Variables) -> CommandArguments | None:
     """Parse a command that needs a shell only for the variables in its arguments. Return None for any other.
 
-    As `sh -ec TEXT`, `bin/install.sh $version` would hide the script that has to be copied. With its variables masked,
-    it splits into plain words. The host's shell then gets `./install.sh $version`.
+    `command_argv` turns `bin/install.sh $version` into `sh -ec '...'`, so argv[0] is no longer the script to copy.
+    Mask the variables to find it. The host's shell then gets `./install.sh $version`.
     """
     masked = _mask_variables(text, variables)
     has_variables = masked != text
     if not has_variables or needs_shell(masked):
         return None
     masked_argv = command_argv(masked)
-    program_is_variable = _MASK in masked_argv[0]
+    program_is_variable = _VARIABLE_PLACEHOLDER in masked_argv[0]
     if program_is_variable:
         return None
     host_program = shlex.quote(on_host(masked_argv)[0])
-    arguments = FIRST_WORD.sub("", text, count=1)
-    return CommandArguments(local_argv=masked_argv, host_argv=command_argv(host_program + arguments))
+    text_after_program = FIRST_WORD.sub("", text, count=1)
+    return CommandArguments(local_argv=masked_argv, host_argv=command_argv(host_program + text_after_program))
 
 
 def _mask_variables(text: str, variables: Variables) -> str:
-    """Replace `${NAME}` and `$NAME` with `_MASK`, for each variable of the playbook."""
+    """Replace `${NAME}` and `$NAME` with `_VARIABLE_PLACEHOLDER`, for each variable of the playbook."""
     for name, _ in variables:
-        text = re.sub(rf"\$\{{{name}\}}|\${name}\b", _MASK, text)
+        text = re.sub(rf"\$\{{{name}\}}|\${name}\b", _VARIABLE_PLACEHOLDER, text)
     return text
 
 

@@ -36,6 +36,7 @@ from orchestrator.commands.play.rollout.record import (
     journal_location,
     locked_record,
 )
+from orchestrator.commands.play.rollout.round_state import RoundState
 from orchestrator.commands.play.rollout.schema import RolloutResult, RolloutRow
 from orchestrator.commands.play.rollout.sharing import SharedRecords, find_key
 from orchestrator.commands.play.rollout.stages import StageRunner
@@ -59,9 +60,8 @@ _MIN_PAUSE_S = 1.0
 _MAX_PAUSE_S = 60.0
 #: How often a pause checks for a request to stop.
 _STOP_POLL_S = 0.2
-#: Stands in for the digest of an error that ended the previous call before it could open the record. Any non-empty
-#: text makes the `on-end` hook report the recovery.
-_EARLY_REFUSAL = "input"
+#: Marks the previous call as refused if the digest of its error is unknown. Any non-empty text would do.
+_PLACEHOLDER_REFUSAL_DIGEST = "input"
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,11 +90,11 @@ def roll_out(request: RolloutRequest, common: Common, ports: RolloutPorts) -> in
         rollout = replace(rollout, key=find_key(rollout, ports.open_cluster))
     if common.dry_run is not DryRunChoice.NONE:
         return _RolloutCall(rollout, fleet, RecordFile(rollout.key), request, common, ports).preview(risks)
-    if line := command_line.process.line:
-        line.reports_own_result = True  # a rollout runs the `on-end` hook and writes its metrics itself
+    if invocation := command_line.process.line:
+        invocation.reports_own_result = True  # a rollout runs the `on-end` hook and writes its metrics itself
     with locked_record(rollout.key) as file:
-        if line:
-            _move_early_refusal(line, file.record)
+        if invocation:
+            _move_early_refusal(invocation, file.record)
         call = _RolloutCall(rollout, fleet, file, request, common, ports)
         try:
             call.load_records()
@@ -106,11 +106,14 @@ def roll_out(request: RolloutRequest, common: Common, ports: RolloutPorts) -> in
             raise
 
 
-def _move_early_refusal(line: command_line.CommandLine, rollout_record: RolloutRecord) -> None:
-    """If the previous call was refused before it could open the record, move that fact into the record."""
-    was_refused = forget_refusal(line)
+def _move_early_refusal(invocation: command_line.CommandLine, rollout_record: RolloutRecord) -> None:
+    """Make the `on-end` hook report the recovery if the previous call could not even read its input.
+
+    That call had no record to write to, so the CLI stored its refusal in a separate file, which is deleted here.
+    """
+    was_refused = forget_refusal(invocation)
     if was_refused:
-        rollout_record.refusal = _EARLY_REFUSAL
+        rollout_record.refusal = _PLACEHOLDER_REFUSAL_DIGEST
 
 
 def _check_request(fleet: Fleet, request: RolloutRequest) -> None:
@@ -162,13 +165,13 @@ def _title(playbook: Path, request: RolloutRequest) -> str:
 
 def _continue_command(playbook: str, fleet_file: Path, request: RolloutRequest, common: Common) -> tuple[str, ...]:
     """Return the command line with which `resume` continues the rollout."""
-    line = command_line.process.line
+    invocation = command_line.process.line
     options = {
         "--fleet": fleet_file,
         "--rollout": request.label,
         "--on": request.on,
         "--kubeconfig": common.kubeconfig.absolute() if common.kubeconfig else None,
-        "--config": line.settings_file if line else None,
+        "--config": invocation.settings_file if invocation else None,
         "--window": common.window,
         "--metrics-file": request.metrics_file.absolute() if request.metrics_file else None,
     }
@@ -279,7 +282,7 @@ class _RolloutCall:
             )
         identities = self._dry_run_clusters(new, verbose=self.common.verbose)
         prepare.refuse_duplicates(planned | identities)
-        # With no record here and an unreadable one there, another machine may already have run the playbook.
+        # If there is no local record and the cluster's copy is unreadable, another machine may have run the playbook.
         if unreadable := self.shared.errors.keys() - self.file.record.clusters.keys():
             name = min(unreadable)
             raise Refused(f"cannot read the records in {name}: {self.shared.errors[name]}", remedy="try again")
@@ -290,7 +293,7 @@ class _RolloutCall:
         return identities
 
     def carry_out(self) -> int:
-        """Advance the rollout, and again for up to `--wait` while it only has to wait or is unhealthy."""
+        """Advance the rollout. While it is waiting or unhealthy, repeat until `--wait` has passed."""
         clock = self.ports.clock
         meta = {
             "owner": self._owner,
@@ -338,20 +341,18 @@ class _RolloutCall:
         self, rollout_journal: journal.Journal, stop: Stop, retried: Sequence[str]
     ) -> tuple[RolloutStatus, output.RolloutVerdict]:
         """Do what is due, and record and announce the result."""
-        status = StageRunner(
+        log = self._logger(quiet=self.request.quiet)
+        round_state = RoundState(
             rollout=self.rollout,
-            executor=self.executor,
             file=self.file,
             shared=self.shared,
-            journal=rollout_journal,
             sample_health=self.ports.sample_health,
             clock=self.ports.clock,
             stop=stop,
-            retried=retried,
-            log=self._logger(quiet=self.request.quiet),
             journal_location=journal_location(self.rollout),
-            owner=self._owner,
-        ).advance()
+            retried=retried,
+        )
+        status = StageRunner(round_state, self.executor, rollout_journal, log=log, owner=self._owner).advance()
         result = output.verdict(self.rollout, status, stopped=stop.soft)
         rows = output.rows_of(self.rollout, status, self.file.record.clusters)
         self._record_states(status, rows, result.state)
@@ -368,8 +369,9 @@ class _RolloutCall:
             if row.name in status.owned_elsewhere:  # the process that owns the run records its state
                 continue
             cluster_record.state = row.state
+            # Do not store a run's error: it may quote a secret.
             has_run_error = bool(status.runs[row.name].why)
-            cluster_record.why = "" if has_run_error else row.why  # the error of a run may quote a secret
+            cluster_record.why = "" if has_run_error else row.why
 
     def report_refusal(self, err: OrchestratorError) -> None:
         """Report an error that ended the call to the metrics file and the `on-end` hook."""
@@ -380,8 +382,7 @@ class _RolloutCall:
         notifications.notify_refusal(self.rollout, self.file.record, verdict)
         # Tell other machines that the hook knows about this error. A failure to do so must not hide `err`.
         with suppress(OrchestratorError):
-            readable_with_record = self.shared.seen.keys() & self.file.record.last_synced.keys()
-            self.shared.exchange(readable_with_record)
+            self.shared.exchange_with_synced_clusters()
 
     def _write_metrics(self, state: str) -> None:
         if path := self.request.metrics_file:

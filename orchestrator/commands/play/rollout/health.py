@@ -44,13 +44,20 @@ class HealthSample:
         return [*self.problems, *(_watchdog_key(check) for check, firing in self.watchdogs.items() if firing)]
 
     def without_recovered(self, keys_before_run: Collection[str]) -> list[str]:
-        """Drop the keys of problems that are gone. Alerts stay: they disappear for a while if an exporter moves."""
-        keys = (self.renamed.get(key, key) for key in keys_before_run)
-        return [key for key in keys if key in self.problems or self._is_alert(key)]
+        """Return the keys in their current spelling, without those of problems that are gone.
 
-    def _is_alert(self, key: str) -> bool:
+        All keys of an alert check stay, including its Watchdog's: alerts disappear for a while if an exporter moves.
+        """
+        current_keys = (self.renamed.get(key, key) for key in keys_before_run)
+        return [key for key in current_keys if key in self.problems or self._is_of_alert_check(key)]
+
+    @property
+    def _alert_checks(self) -> Collection[str]:
+        return self.watchdogs.keys()
+
+    def _is_of_alert_check(self, key: str) -> bool:
         check, _, _ = key.partition(": ")
-        return check in self.watchdogs
+        return check in self._alert_checks
 
     def regressions(self, baseline: ClusterHealth | None, accepted: Collection[str] = ()) -> list[str]:
         """Describe what has become worse since the `baseline` from before the run, unless it is `accepted`."""
@@ -66,17 +73,18 @@ class HealthSample:
         failures = []
         for key, text in self.problems.items():
             source = _source_of(key)
-            if key not in recorded:
-                if self._counts_new_problem(source, accepted):
-                    failures.append(text)
-            elif not ignores_preexisting and _counts_preexisting_problem(key, accepted):
+            is_new = key not in recorded
+            if is_new and self._counts_new_problem(source, accepted):
+                failures.append(text)
+            if is_new or ignores_preexisting:
+                continue
+            if _counts_preexisting_problem(key, accepted):
                 failures.append(f"{text} (already before its run; to ignore that: {accept_flag(UNHEALTHY, source)})")
         return names([*self.errors, *failures, *self._silent_watchdogs(recorded)], MAX_PROBLEMS)
 
     def _counts_new_problem(self, source: str, accepted: Collection[str]) -> bool:
         """Accepting an alert check only covers the alerts from before the run. Other sources are accepted entirely."""
-        is_alert_check = source in self.watchdogs
-        return is_alert_check or source not in accepted
+        return source in self._alert_checks or source not in accepted
 
     def _silent_watchdogs(self, keys_before_run: Collection[str]) -> list[str]:
         """Describe each check whose Watchdog fired before the run, and no longer does."""
@@ -85,7 +93,10 @@ class HealthSample:
 
 
 def _counts_preexisting_problem(key: str, accepted: Collection[str]) -> bool:
-    """Excuse a node that was already down. A check that was already failing cannot show that the run did no harm."""
+    """Return whether a problem from before the run fails the soak: never for a node; for a check, unless accepted.
+
+    A check that was already failing cannot show that the run did no harm.
+    """
     return not key.startswith("node/") and _source_of(key) not in accepted
 
 

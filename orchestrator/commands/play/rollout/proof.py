@@ -28,9 +28,9 @@ class FinishedCluster(NamedTuple):
     record: ClusterRecord  # what its run received
 
 
-def variable_digests(cluster: RolloutCluster, key: str) -> dict[str, str]:
-    """Return what the record of a rollout keeps instead of the values, which may be secret."""
-    return {name: digest_of(key, name, value) for name, value in cluster.environment.items()}
+def variable_digests(cluster: RolloutCluster, rollout_key: str) -> dict[str, str]:
+    """Return digests, salted with `rollout_key`. The record keeps these, because the values may be secret."""
+    return {name: digest_of(rollout_key, name, value) for name, value in cluster.environment.items()}
 
 
 def lowest_kubelet_version(sample: HealthSample, *, created_until: float) -> Version | None:
@@ -45,13 +45,14 @@ def why_version_lost(cluster: RolloutCluster, record: ClusterRecord, sample: Hea
 
 
 def _why_server_version_lost(cluster: RolloutCluster, record: ClusterRecord, sample: HealthSample) -> str:
-    expected_text = record.version or record.target_version
+    version_after_run = record.version  # "" until it has been sampled
+    expected_text = version_after_run or record.target_version
     expected = versions.parse(expected_text)
     server = versions.parse(sample.version)
     if server is None or expected is None:
         return ""
     # The target may lack a patch number, so it is only a minimum. The version seen after an upgrade is exact.
-    was_observed_after_upgrade = bool(cluster.upgrade_to_by_step and record.version)
+    was_observed_after_upgrade = bool(cluster.upgrade_to_by_step and version_after_run)
     if server < expected or (was_observed_after_upgrade and server != expected):
         return f"it runs {server}, not {expected_text}"
     return ""
@@ -66,16 +67,16 @@ def _why_kubelet_version_lost(record: ClusterRecord, sample: HealthSample) -> st
 
 
 def why_variable_unproven(
-    cluster: RolloutCluster, record: ClusterRecord, finished: Sequence[FinishedCluster], key: str
+    cluster: RolloutCluster, record: ClusterRecord, finished: Sequence[FinishedCluster], rollout_key: str
 ) -> str:
     """Return why an edit gives the cluster a value that no other has tried.
 
     Values that already differed when the rollout began, such as a region, are intended.
     """
-    accepted = accepted_subjects(record.accepted, VARIABLE_CHANGED)
     if not finished:
         return ""
-    for name, digest in variable_digests(cluster, key).items():
+    accepted = accepted_subjects(record.accepted, VARIABLE_CHANGED)
+    for name, digest in variable_digests(cluster, rollout_key).items():
         if name in accepted:
             continue
         is_proven = any(other.cluster.environment.get(name) == cluster.environment[name] for other in finished)
@@ -83,7 +84,8 @@ def why_variable_unproven(
             continue
         initial_digest = record.first_variables.get(name)
         was_edited = digest != initial_digest
-        # For example, both began with `chart: 1`, but the canary was edited and has only tried `chart: 2`.
+        # An unedited value is also unproven if a finished cluster began with the same one, but ran with another:
+        # both began with `chart: 1`, but the canary was edited and has only tried `chart: 2`.
         shared_initial_value = any(other.record.first_variables.get(name) == initial_digest for other in finished)
         if was_edited or shared_initial_value:
             flag = accept_flag(VARIABLE_CHANGED, name)
@@ -109,19 +111,19 @@ def proven_version(cluster: RolloutCluster, running_text: str, finished: Sequenc
     running = versions.parse(running_text)
     if not cluster.upgrade_to_by_step or running is None:
         return None
-    proven = sorted(filter(None, (versions.parse(other.record.version) for other in finished)))
+    proven = list(filter(None, (versions.parse(other.record.version) for other in finished)))
     requested_text = requested_version(cluster)
     requested = versions.parse(requested_text)
     if requested and _has_patch_number(requested_text):
         return requested if requested in proven else None
-    # Without `to`: the next minor version, or else the current one.
-    minors = [requested.minor] if requested else [running.minor + 1, running.minor]
-    fitting = [version for minor in minors for version in proven if version.minor == minor]
-    if not fitting:
-        return None
-    if fitting[0].major_minor == running.major_minor:
-        return max(fitting[0], running)  # a cluster that already has a later patch release keeps it
-    return fitting[0]
+    # Without `to`, prefer the next minor version. If no finished cluster has that, stay on the current one.
+    preferred_minors = [requested.minor] if requested else [running.minor + 1, running.minor]
+    for minor in preferred_minors:
+        lowest = min((version for version in proven if version.minor == minor), default=None)
+        if lowest is not None:
+            has_later_patch = running.major_minor == lowest.major_minor and running > lowest
+            return running if has_later_patch else lowest
+    return None
 
 
 def _has_patch_number(version_text: str) -> bool:
@@ -156,13 +158,18 @@ def peer_choosing_patch(cluster: RolloutCluster, record: ClusterRecord, peers: M
 
 def with_attempt_and_version(cluster: RolloutCluster, record: ClusterRecord) -> RolloutCluster:
     """Return the cluster with its attempt, and with its exact version in place of a minor version."""
+    pins = _version_pins(cluster, record.target_version)
+    return replace(cluster, variables={**cluster.variables, **pins}, attempt=record.attempt)
+
+
+def _version_pins(cluster: RolloutCluster, target: str) -> dict[str, str]:
+    """Return the variables that make the playbook install `target`. `stepN.to` overrides the `to` of step N."""
     requested = requested_version(cluster)
+    if not target or target == requested:
+        return {}
     if requested:
         steps = [number for number, to in cluster.upgrade_to_by_step.items() if to == requested]
     else:
         # Without `to`, each upgrade goes one minor version further, so only the last one reaches the target.
         steps = list(cluster.upgrade_to_by_step)[-1:]
-    needs_pin = record.target_version and record.target_version != requested
-    # The variable `stepN.to` overrides the option `to` of step N.
-    pins = {f"step{number}.to": record.target_version for number in steps} if needs_pin else {}
-    return replace(cluster, variables={**cluster.variables, **pins}, attempt=record.attempt)
+    return {f"step{number}.to": target for number in steps}

@@ -24,7 +24,8 @@ from orchestrator.commands.play.rollout.record import ClusterRecord, RecordFile
 from orchestrator.decoding import decoder
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import ApiForbidden, FactUnreadable
-from orchestrator.kube.records import Records, RecordStore
+from orchestrator.kube.records import Records as Entries
+from orchestrator.kube.records import RecordStore as EntryStore
 from orchestrator.maintenance.fleet.marks import RolloutMark, marks_in, with_mark
 from orchestrator.maintenance.fleet.model import FleetCluster
 from orchestrator.maintenance.holds.local import local_hold
@@ -32,9 +33,11 @@ from orchestrator.maintenance.holds.model import OperatorDecision, blocking_deci
 from orchestrator.maintenance.verification.facts import ClusterHealth
 
 #: Connects to a cluster, and yields its identity and the store of its entries.
-OpenCluster = Callable[[FleetCluster], AbstractContextManager[tuple[str, RecordStore]]]
+OpenCluster = Callable[[FleetCluster], AbstractContextManager[tuple[str, EntryStore]]]
 #: A compressed record that is larger than this is shared without its baseline.
 _MAX_RECORD_BYTES = 90_000
+#: A machine claims a run by writing these fields before it starts the run.
+_CLAIM_FIELDS = frozenset({"start_attempted", "journal_location", "attempt"})
 
 
 def record_in(mark: RolloutMark) -> ClusterRecord:
@@ -82,12 +85,15 @@ def merge(base: ClusterRecord | None, ours: ClusterRecord, theirs: ClusterRecord
 
     `base` is what the cluster had stored at the last exchange. A later attempt wins as a whole, and so does the
     machine that claimed the run first. If the cluster has lost progress, ours wins. Otherwise, merge field by field.
+
+    If the record of a finished run has vanished or regressed, etcd was restored, so the change is marked as reverted.
     """
     base = base or ClusterRecord(identity=ours.identity)
     if theirs is None:
         # A record may only disappear after the rollout has finished, to make room for others.
-        must_exist = base.finished and ours.finished and base.rollout_state != "finished"
-        return _as_reverted(ours) if must_exist else ours
+        may_be_pruned = base.rollout_state == "finished"
+        run_had_finished = base.finished and ours.finished
+        return _as_reverted(ours) if run_had_finished and not may_be_pruned else ours
     if ours.attempt != theirs.attempt:  # one side has started the cluster over
         return max(ours, theirs, key=lambda record: record.attempt)
     if _has_lost_progress(base, theirs):
@@ -108,8 +114,9 @@ def _has_lost_progress(base: ClusterRecord, theirs: ClusterRecord) -> bool:
 
 
 def _was_claimed_elsewhere_first(base: ClusterRecord, ours: ClusterRecord, theirs: ClusterRecord) -> bool:
+    """Return whether both machines set out to start the run. Their claim is already stored, so it was first."""
     started_elsewhere = theirs.start_attempted and theirs.journal_location != ours.journal_location
-    claimed_here = bool(_changes(base, ours).keys() & {"start_attempted", "journal_location", "attempt"})
+    claimed_here = bool(_changes(base, ours).keys() & _CLAIM_FIELDS)
     return started_elsewhere and claimed_here
 
 
@@ -124,7 +131,7 @@ def _merge_fields(base: ClusterRecord, ours: ClusterRecord, theirs: ClusterRecor
 class _MergeResult(NamedTuple):
     theirs: ClusterRecord | None  # what the cluster had stored
     merged: ClusterRecord | None  # None if neither side has a record
-    to_store: Records  # all of the cluster's entries, with `merged` and the latest hold
+    to_store: Entries  # all of the cluster's entries, with `merged` and the latest hold
 
 
 class SharedRecords:
@@ -138,14 +145,20 @@ class SharedRecords:
         self._open_cluster = open_cluster
         self._wall = wall
         self._mutex = threading.Lock()
-        self.seen: dict[str, Records] = {}  # cluster -> all of its entries, as last read
+        self._entries_by_cluster: dict[str, Entries] = {}  # as last read
         self.errors: dict[str, str] = {}  # cluster -> why the last exchange failed
         self.forbidden: set[str] = set()  # the clusters whose records RBAC has never let us use; not errors
+
+    def entries_of(self, name: str) -> Entries:
+        """Return a cluster's entries as they were last read; empty if they never were."""
+        return self._entries_by_cluster.get(name, {})
 
     def hold(self) -> OperatorDecision | None:
         """Return the latest `hold`, `continue` or `abandon` of the rollout."""
         key = self._rollout.key
-        return latest([local_hold(key), *(decision_for(entries, key) for entries in list(self.seen.values()))])
+        return latest(
+            [local_hold(key), *(decision_for(entries, key) for entries in list(self._entries_by_cluster.values()))]
+        )
 
     def unrepaired_baseline(self, name: str) -> ClusterHealth | None:
         """Return the cluster's health before the previous rollout, if that never finished and may have left damage."""
@@ -159,7 +172,7 @@ class SharedRecords:
         """Return why a finished cluster no longer has the change, according to its records; "" if it has."""
         cluster_record = self._file.record.clusters[name]
         playbook = _playbook_of(self._rollout.key)
-        if abandonment := blocking_decision(self.seen.get(name, {}), cluster_record.run):
+        if abandonment := blocking_decision(self.entries_of(name), cluster_record.run):
             return f"its run was {abandonment}"
         for mark in self._other_marks(name):
             if _playbook_of(mark.key) == playbook:
@@ -176,7 +189,7 @@ class SharedRecords:
         identity = self._file.record.clusters[name].identity
         return [
             mark
-            for mark in marks_in(self.seen.get(name, {}))
+            for mark in marks_in(self.entries_of(name))
             if mark.cluster_uid == identity and mark.key != self._rollout.key
         ]
 
@@ -189,6 +202,10 @@ class SharedRecords:
         self._exchange_all(names, writes=True)
         self._file.save()
 
+    def exchange_with_synced_clusters(self) -> None:
+        """Exchange records only with the clusters that this call could read, and that already store one."""
+        self.exchange(self._entries_by_cluster.keys() & self._file.record.last_synced.keys())
+
     def publish(self) -> None:
         """Write the records that have changed, and pass on a hold that only some clusters know about."""
         rollout_record = self._file.record
@@ -199,7 +216,9 @@ class SharedRecords:
             if rollout_record.clusters.get(name) != rollout_record.last_synced.get(name)
         ]
         unaware = [
-            name for name, entries in list(self.seen.items()) if decision_for(entries, self._rollout.key) != hold
+            name
+            for name, entries in list(self._entries_by_cluster.items())
+            if decision_for(entries, self._rollout.key) != hold
         ]
         self.exchange({*changed, *unaware} - self.forbidden - self.errors.keys())
 
@@ -220,10 +239,9 @@ class SharedRecords:
         with self._open_cluster(self._rollout.clusters[name].entry) as (identity, store):
             if ours and ours.identity != identity:
                 why = "its context leads to another cluster than at the start"
-                raise FactUnreadable(
-                    why if ours.start_attempted else f"{why}; if it was rebuilt: --retry {name}",
-                    remedy="check its context",
-                )
+                if not ours.start_attempted:
+                    why += f"; if it was rebuilt: --retry {name}"
+                raise FactUnreadable(why, remedy="check its context")
             if writes:
                 result = self._merge_and_store(name, identity, ours, store)
             else:
@@ -242,22 +260,20 @@ class SharedRecords:
             for field, value in _changes(ours, merged).items():
                 setattr(cluster_record, field, value)
 
-    def _merge_and_store(
-        self, name: str, identity: str, ours: ClusterRecord | None, store: RecordStore
-    ) -> _MergeResult:
+    def _merge_and_store(self, name: str, identity: str, ours: ClusterRecord | None, store: EntryStore) -> _MergeResult:
         results: list[_MergeResult] = []  # after a conflict, the store calls `merge_into` again
 
-        def merge_into(entries: Records) -> Records:
+        def merge_into(entries: Entries) -> Entries:
             result = self._merge_entries(name, identity, ours, entries)
             results.append(result)
             return result.to_store
 
-        self.seen[name] = store.update(merge_into)
+        self._entries_by_cluster[name] = store.update(merge_into)
         return results[-1]
 
-    def _merge_entries(self, name: str, identity: str, ours: ClusterRecord | None, entries: Records) -> _MergeResult:
+    def _merge_entries(self, name: str, identity: str, ours: ClusterRecord | None, entries: Entries) -> _MergeResult:
         """Remember the `entries` that were just read from the cluster, and merge `ours` with them."""
-        self.seen[name] = entries  # first, so that `self.hold()` includes this cluster's hold
+        self._entries_by_cluster[name] = entries  # first, so that `self.hold()` includes this cluster's hold
         marks = (mark for mark in marks_in(entries) if mark.key == self._rollout.key and mark.cluster_uid == identity)
         theirs = next(map(record_in, marks), None)
         base = self._file.record.last_synced.get(name)
