@@ -79,8 +79,10 @@ class ClusterCopy:
         return versions
 
     def match_versions(self, nodes: Iterable[str]) -> None:
-        """Upgrade these control plane nodes from the version of the node image to that of their packages."""
-        # The rehearsed upgrade only checks manifests and addons if kubeadm and the API server have the same version.
+        """Upgrade these control plane nodes from the version of the node image to that of their packages.
+
+        Otherwise the rehearsed upgrade would skip its manifest and addon checks, which need both versions to match.
+        """
         cluster_version = ""
         for name in sorted(nodes, key=lambda name: version_key(self._plan.nodes[name].version)):
             version = self._plan.nodes[name].version
@@ -90,9 +92,10 @@ class ClusterCopy:
 
     def set_flags(self) -> None:
         """Copy the control plane flags: those in kubeadm's configuration, and manual edits of the manifests."""
-        # It is always found: the kubeconfig of a new kind cluster has admin rights.
-        config = self._api.get_or_none(KUBEADM_CONFIG) or {}
-        changed = production.with_kubeadm_extra_args(config["data"]["ClusterConfiguration"], self._original.arguments)
+        config_map = self._api.get_or_none(KUBEADM_CONFIG)
+        assert config_map is not None  # noqa: S101  kind runs kubeadm, and its kubeconfig has admin rights
+        configuration = config_map["data"]["ClusterConfiguration"]
+        changed = production.with_kubeadm_extra_args(configuration, self._original.arguments)
         self._api.merge(KUBEADM_CONFIG, {"data": {"ClusterConfiguration": changed}})
         for name, node in self._plan.nodes.items():
             for component, flags in node.flags.items():
@@ -119,10 +122,8 @@ class ClusterCopy:
             spec = {"taints": node.taints, "unschedulable": node.cordoned}
             self._api.merge(f"/api/v1/nodes/{name}", {"metadata": {"labels": node.labels}, "spec": spec})
         image = self._placeholder_image()
-        objects = [
-            *self._original.budgets,
-            *(self._plan.renamed(_with_image(each, image)) for each in self._plan.applications),
-        ]
+        workloads = [_with_image(workload, image) for workload in self._plan.applications]
+        objects = [*self._original.budgets, *self._plan.with_copy_node_names(workloads)]
         for namespace in dict.fromkeys(each["metadata"]["namespace"] for each in objects):
             self._api.create_if_missing("/api/v1/namespaces", {"metadata": {"name": namespace}})
         for each in objects:

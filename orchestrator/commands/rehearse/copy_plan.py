@@ -30,12 +30,12 @@ class CopyPlan:
         versions = (node.version for node in self.nodes.values() if node.control_plane)
         return min(versions, key=version_key)
 
-    def renamed(self, value: Any) -> Any:
+    def with_copy_node_names(self, value: Any) -> Any:
         """Return a JSON value with real node names replaced by those of the copy."""
         if isinstance(value, dict):
-            return {key: self.renamed(each) for key, each in value.items()}
+            return {key: self.with_copy_node_names(each) for key, each in value.items()}
         if isinstance(value, (list, tuple)):
-            return [self.renamed(each) for each in value]
+            return [self.with_copy_node_names(each) for each in value]
         return self.copy_by_node.get(value, value) if isinstance(value, str) else value
 
 

@@ -36,8 +36,7 @@ class KindCluster:
         self.kubeconfig = directory / "kubeconfig"
         self._settings = directory / "kind.json"
         self._engine = container_engine()
-        # The engine of a CI job is often another container. Source: kind 0.33 `kubeadm/config.go`: the API server's
-        # certificate is for localhost.
+        # The host of a remote Docker daemon, as in CI; empty if it is local.
         self._remote_engine_host = urlsplit(os.environ.get("DOCKER_HOST", "")).hostname or ""
 
     def check(self) -> None:
@@ -86,10 +85,17 @@ class KindCluster:
                 created, "kind could not create the copy", "\n".join(self.host_problems(len(roles))) or upgrade_hint
             )
         if self._remote_engine_host:
-            # Connect to the engine's host, but verify the certificate as localhost's.
-            text = self.kubeconfig.read_text(encoding="utf-8")
-            server = f"tls-server-name: localhost\n    server: https://{self._remote_engine_host}:"
-            self.kubeconfig.write_text(text.replace(f"server: https://{_ALL_INTERFACES}:", server), encoding="utf-8")
+            self._point_kubeconfig_at_remote_engine()
+
+    def _point_kubeconfig_at_remote_engine(self) -> None:
+        """Connect to the engine's host, but verify the certificate as localhost's."""
+        # Source: kind 0.33 `kubeadm/config.go`: the API server's certificate is for localhost.
+        indent = "    "  # of a cluster's fields in the kubeconfig that kind writes
+        local_server = f"server: https://{_ALL_INTERFACES}:"
+        remote_server = f"server: https://{self._remote_engine_host}:"
+        text = self.kubeconfig.read_text(encoding="utf-8")
+        text = text.replace(local_server, f"tls-server-name: localhost\n{indent}{remote_server}")
+        self.kubeconfig.write_text(text, encoding="utf-8")
 
     def host_problems(self, nodes: int, inotify_limit: Path = _INOTIFY_LIMIT, cgroups: Path = _CGROUPS) -> list[str]:
         """Return the reasons why this number of nodes may not start on this machine, each with its fix."""
@@ -119,7 +125,7 @@ class KindCluster:
         self._execute(node, _INSTALL, repository, version, what=f"install Kubernetes {version}")
 
     def upgrade(self, node: str, version: str, *, first: bool) -> None:
-        """Run `kubeadm upgrade` on a control plane node. The `first` one of a version also sets the cluster's."""
+        """Upgrade a control plane node. With `first`, run `kubeadm upgrade apply`; otherwise `kubeadm upgrade node`."""
         mode = "apply" if first else "node"
         self._execute(node, _MATCH_VERSION, mode, f"v{version}", what=f"upgrade the control plane to {version}")
 

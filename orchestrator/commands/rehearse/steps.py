@@ -54,7 +54,7 @@ def steps_for_copy(
     """Return the playbook steps for the copy, and a description of everything that was left out.
 
     In `tasks`, flags have their primary names, and positional arguments have an empty key. `flags_of` returns the flags
-    that a command accepts. `backup_directory` replaces all backup destinations.
+    that a command accepts, with their leading `--`. `backup_directory` replaces all backup destinations.
     """
     steps = []
     left_out = []
@@ -65,10 +65,7 @@ def steps_for_copy(
         dropped = _dropped_flags(task, copy_by_node)
         left_out += [f"`{flag}` of `{task.command}`" for flag in dropped]
         flags = {flag: _values_for_copy(task, flag, copy_by_node) for flag in task.flags if flag not in dropped}
-        for flag in DESTINATION_FLAGS:
-            has_explicit_destination = flag in flags and task.command.startswith(_BACKUP_COMMANDS)
-            if has_explicit_destination or _has_default_destination(task.command, flag, flags_of):
-                flags[flag] = [backup_directory]
+        flags |= {flag: [backup_directory] for flag in DESTINATION_FLAGS if _uses_destination(task, flag, flags_of)}
         steps.append({"name": task.name, task.command: flags, "when": task.when})
     return steps, left_out
 
@@ -85,9 +82,10 @@ def _rename_nodes(text: str, copy_by_node: Mapping[str, str]) -> str:
     return _WORD.sub(lambda word: copy_by_node.get(word[0], word[0]), text)
 
 
-def _has_default_destination(command: str, flag: str, flags_of: Callable[[str], frozenset[str]]) -> bool:
-    """Whether this is an etcd command that uses a destination even if the step omits the flag."""
-    return command.startswith("etcd ") and f"--{flag}" in flags_of(command)
+def _uses_destination(task: Task, flag: str, flags_of: Callable[[str], frozenset[str]]) -> bool:
+    """Whether the step sets this flag to a backup destination, or is an etcd command that has a default for it."""
+    is_explicit = flag in task.flags and task.command.startswith(_BACKUP_COMMANDS)
+    return is_explicit or (task.command.startswith("etcd ") and f"--{flag}" in flags_of(task.command))
 
 
 def _dropped_flags(task: Task, copy_by_node: Mapping[str, str]) -> list[str]:
@@ -95,7 +93,7 @@ def _dropped_flags(task: Task, copy_by_node: Mapping[str, str]) -> list[str]:
     dropped = []
     for flag, values in task.flags.items():
         texts = {value.text for value in values}
-        is_other_host = flag in HOST_FLAGS and not texts <= copy_by_node.keys()
+        is_other_host = flag in HOST_FLAGS and bool(texts.difference(copy_by_node))
         needs_machines = flag == "strategy" and "replace" in texts  # the copy's workers are upgraded in place
         if flag in DROPPED_FLAGS or is_other_host or needs_machines:
             dropped.append(flag)
@@ -106,7 +104,7 @@ def _why_left_out(task: Task, copy_by_node: Mapping[str, str]) -> str:
     """Return why a step cannot run on the copy, or ""."""
     if task.shell:
         return "it runs a shell command"
-    if "confirm" in task.flags:  # the old spelling of `etcd cleanup`
+    if "confirm" in task.flags:  # `etcd restore|replace-member --confirm RUN` is the old `etcd cleanup RUN`
         return _NOT_ON_COPY["etcd cleanup"]
     return _NOT_ON_COPY.get(task.command) or _why_uses_real_backup(task, copy_by_node)
 
@@ -121,6 +119,7 @@ def _why_uses_real_backup(task: Task, copy_by_node: Mapping[str, str]) -> str:
     if task.command == "resources export" and arguments:
         return "it would overwrite an export of the real cluster"
     hosts = {argument.partition(":")[0] for argument in arguments if ":" in argument}  # HOST:/path, or a URL
-    if task.command.startswith(_BACKUP_COMMANDS) and not hosts <= copy_by_node.keys():
+    hosts_without_copy = hosts.difference(copy_by_node)
+    if task.command.startswith(_BACKUP_COMMANDS) and hosts_without_copy:
         return "it reads a backup from another machine"
     return ""

@@ -1,6 +1,6 @@
 """Exports at backup destinations: list them, find one, open it, and delete old ones.
 
-They are in the join_url `exports`, which the snapshot commands ignore: `NAME.tar.zst`, with `.age` if it is
+They are in the subdirectory `exports`, which the snapshot commands ignore: `NAME.tar.zst`, with `.age` if it is
 encrypted, and the record `NAME.json`.
 """
 
@@ -53,8 +53,8 @@ class ExportRecord(msgspec.Struct, frozen=True, kw_only=True):
     tool: str = ""  # the version of orchestrator that wrote it
 
     @property
-    def series(self) -> str:
-        """The export's options. Retention only compares exports with the same options, ignoring exclusions."""
+    def retention_group(self) -> str:
+        """A key for the exports that retention compares: those with the same options, ignoring exclusions."""
         return json.dumps([{**self.selection, "excluded": None}, self.raw, self.secrets], sort_keys=True)
 
 
@@ -84,7 +84,7 @@ class ExportCatalogue:
 
 def open_store(repository: Repository, url: str) -> Store:
     """Open the directory of exports at a destination."""
-    repository.store(url)  # refuses a URL that is not valid, which the join_url may hide
+    repository.store(url)  # validate it first: with the subdirectory, an invalid URL can look valid
     return repository.store(join_url(url, _DIRECTORY))
 
 
@@ -186,18 +186,28 @@ def open_export(
 
     `source` is a local file or directory, and otherwise the name of an export at a destination, as for `_find`.
     """
-    # An empty source is never looked up: as a prefix, it would match every stored export.
-    is_local = not source or "/" in source or Path(source).exists()
-    if is_local and not source.endswith(f"{ARCHIVE_SUFFIX}.age"):
+    is_local = _is_local(source)
+    is_encrypted_archive = source.endswith(f"{ARCHIVE_SUFFIX}.age")
+    if is_local and not is_encrypted_archive:
         yield Path(source)
         return
     with temp_directory() as directory:
-        path = Path(source) if is_local else _fetch(app, source, destinations, identities, directory)
-        if path.suffix == ".age":
-            encrypted = path
-            path = directory / encrypted.stem
-            encryption.unpack(encrypted, path, compressed=False, identities=identities)
-        yield path
+        archive = Path(source) if is_local else _fetch(app, source, destinations, identities, directory)
+        yield _decrypt_if_needed(archive, identities, directory)
+
+
+def _is_local(source: str) -> bool:
+    if not source:  # never look it up: as a prefix, it would match every stored export
+        return True
+    return "/" in source or Path(source).exists()
+
+
+def _decrypt_if_needed(archive: Path, identities: Sequence[Path], directory: Path) -> Path:
+    if archive.suffix != ".age":
+        return archive
+    decrypted = directory / archive.stem
+    encryption.unpack(archive, decrypted, compressed=False, identities=identities)
+    return decrypted
 
 
 def _fetch(
@@ -228,7 +238,7 @@ def prune(store: Store, new: ExportRecord, policy: retention.RetentionPolicy, no
     exports = [
         export
         for export in _read_store(store).exports
-        if (export.record.cluster_id, export.record.series) == (new.cluster_id, new.series)
+        if (export.record.cluster_id, export.record.retention_group) == (new.cluster_id, new.retention_group)
     ]
     good = {export.record.name for export in exports if export.record.complete and not export.problem}
     decisions = retention.evaluate(

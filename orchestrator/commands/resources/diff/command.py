@@ -17,7 +17,12 @@ from orchestrator.commands.resources.export.selection import ExportSelection
 from orchestrator.errors import ApiError, BadUsage
 from orchestrator.maintenance.exports.compare import LEFT_OUT as VALUES_LEFT_OUT
 from orchestrator.maintenance.exports.compare import Difference, ObjectKey, compare, implied_namespaces, key_of
-from orchestrator.maintenance.exports.layout import ENCRYPTED_SECRET_SUFFIX, OMITTED_SECRET_SUFFIX, parse_path
+from orchestrator.maintenance.exports.layout import (
+    ENCRYPTED_SECRET_SUFFIX,
+    OMITTED_SECRET_SUFFIX,
+    ObjectPath,
+    parse_path,
+)
 from orchestrator.maintenance.exports.read_export import Export, read_export
 from orchestrator.output.text import count
 
@@ -28,10 +33,13 @@ def diff(before: Path, after: Path) -> Difference:
     new = read_export(after)
     difference = compare(_objects(old), _objects(new))
     notes = list(_notes(old, new))
-    # Handwritten manifests often leave the namespace to `kubectl -n`.
-    if namespaces := implied_namespaces(difference):
-        difference = compare(_with_namespaces(_objects(old), namespaces), _with_namespaces(_objects(new), namespaces))
-        notes.append(f"{count(len(namespaces), 'object')} without a namespace matched by kind and name")
+    # Handwritten manifests often leave the namespace to `kubectl -n`. Compare again, with each such object in the
+    # namespace of its counterpart.
+    if namespace_by_object := implied_namespaces(difference):
+        old_objects = _with_namespaces(_objects(old), namespace_by_object)
+        new_objects = _with_namespaces(_objects(new), namespace_by_object)
+        difference = compare(old_objects, new_objects)
+        notes.append(f"{count(len(namespace_by_object), 'object')} without a namespace matched by kind and name")
     return replace(difference, notes=tuple(notes))
 
 
@@ -63,11 +71,11 @@ def diff_live(app: Connection, before: Path) -> Difference:
 
 
 def _with_namespaces(
-    manifests: Iterable[dict[str, Any]], namespaces: Mapping[ObjectKey, str]
+    manifests: Iterable[dict[str, Any]], namespace_by_object: Mapping[ObjectKey, str]
 ) -> Iterator[dict[str, Any]]:
-    """Yield manifests, with the namespaces of objects that have none."""
+    """Fill in missing namespaces."""
     for manifest in manifests:
-        namespace = namespaces.get(key_of(manifest))
+        namespace = namespace_by_object.get(key_of(manifest))
         yield {**manifest, "metadata": {**manifest["metadata"], "namespace": namespace}} if namespace else manifest
 
 
@@ -89,11 +97,15 @@ def _objects(source: Export) -> Iterator[dict[str, Any]]:
         for exported in source.objects_of(path, content):
             yield exported.manifest
         ref = parse_path(path)
-        # These suffixes mark a Secret whose values were omitted or encrypted.
-        if ref and path.endswith((OMITTED_SECRET_SUFFIX, ENCRYPTED_SECRET_SUFFIX)):
-            if path.endswith(OMITTED_SECRET_SUFFIX):
-                outline = yaml.safe_load(content)
-            else:
-                outline = {"encrypted": source.index.get("encrypted", {}).get(path)}
-            metadata = {"name": ref.name, "namespace": ref.namespace}
-            yield {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, VALUES_LEFT_OUT: outline}
+        if ref and path.endswith(OMITTED_SECRET_SUFFIX):
+            type_and_keys = yaml.safe_load(content)
+            yield _placeholder_secret(ref, type_and_keys)
+        elif ref and path.endswith(ENCRYPTED_SECRET_SUFFIX):
+            fingerprint = source.index.get("encrypted", {}).get(path)
+            yield _placeholder_secret(ref, {"encrypted": fingerprint})
+
+
+def _placeholder_secret(ref: ObjectPath, substitute: object) -> dict[str, Any]:
+    """Return a Secret in which `substitute` is compared instead of the values."""
+    metadata = {"name": ref.name, "namespace": ref.namespace}
+    return {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, VALUES_LEFT_OUT: substitute}

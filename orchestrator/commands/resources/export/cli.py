@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated
 
@@ -76,23 +77,25 @@ def export(
     Without DIR, the command stores one archive at each destination, encrypted if you pass --recipient.
     """
     _check_flags(target, selector)
-    encrypts_secrets = secrets is exports.SecretValues.ENCRYPTED
-    stores_archive = target is None
-    recipients = resolve_recipients(recipient or ()) if encrypts_secrets or stores_archive else ()
-    if encrypts_secrets and not recipients:
+    if target:
+        secrets = secrets or exports.SecretValues.OMIT
+        recipients = resolve_recipients(recipient or ()) if secrets is exports.SecretValues.ENCRYPTED else ()
+    else:  # a stored archive is encrypted as a whole, so it can contain Secret values by default
+        recipients = resolve_recipients(recipient or ())
+        secrets = secrets or (exports.SecretValues.ENCRYPTED if recipients else exports.SecretValues.OMIT)
+    if secrets is exports.SecretValues.ENCRYPTED and not recipients:
         raise BadUsage(
             "--secrets=encrypted requires --recipient", remedy="add --recipient with an age or SSH public key"
         )
-    encrypts_archive = stores_archive and bool(recipients)
-    default_secrets = exports.SecretValues.ENCRYPTED if encrypts_archive else exports.SecretValues.OMIT
     options = exports.ExportOptions(
         target=target or Path(),  # without one, `export_to` sets the path
         selection=ExportSelection(split_commas(namespace), split_commas(kind), split_commas(exclude), selector),
         raw=raw,
-        secrets=secrets or default_secrets,
+        secrets=secrets,
         recipients=recipients,
-        encrypt=encryptor(recipients) if recipients else bytes,  # `bytes` leaves the content as it is
     )
+    if recipients:
+        options = replace(options, encrypt=encryptor(recipients))
     app = create_app(common, retry_timeout_s=repository.RETRY_TIMEOUT_S)
     failures: list[OrchestratorError] = []
     if target:
@@ -121,5 +124,6 @@ def _check_flags(target: Path | None, selector: str) -> None:
 
 def _is_on_command_line(option: str) -> bool:
     """Whether an option is on the command line, and not only in the environment."""
-    line = command_line.process.line
-    return bool(line and line.typed and line.typed.value_of(option))
+    invocation = command_line.process.line
+    typed_arguments = invocation.typed if invocation else None
+    return bool(typed_arguments and typed_arguments.value_of(option))

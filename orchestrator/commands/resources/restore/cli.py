@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated, Any
+from typing import Annotated, Any, NamedTuple
 
 import typer
 
@@ -16,12 +16,19 @@ from orchestrator.cli.output import warn, write_stderr
 from orchestrator.commands.resources.repository import open_export
 from orchestrator.commands.resources.restore import command as restores
 from orchestrator.commands.resources.restore import output as texts
+from orchestrator.commands.resources.restore.options import Existing, ResourceRestoreOptions
 from orchestrator.commands.resources.restore.records import Records, Result
 from orchestrator.commands.resources.restore.selection import RestoreSelection
 from orchestrator.commands.resources.restore.steps import FinishRestore
 from orchestrator.errors import BadUsage
 from orchestrator.maintenance.backup_store.encryption import decryptor
 from orchestrator.operations import App, RunOutcome
+
+
+class _RestoreReport(NamedTuple):
+    json_fields: dict[str, Any]
+    text: str
+    exit_code: int
 
 
 @command(
@@ -54,11 +61,11 @@ def restore(
         typer.Option("--rename", metavar="OLD=NEW", help="Restore a namespace under another name. Can be repeated."),
     ] = None,
     existing: Annotated[
-        restores.Existing,
+        Existing,
         typer.Option(
             "--existing", metavar="ACTION", help="What to do with existing objects: skip, update or recreate."
         ),
-    ] = restores.Existing.SKIP,
+    ] = Existing.SKIP,
     identity: Identity = None,
     destinations: From = None,
     *,
@@ -73,7 +80,7 @@ def restore(
     new_names = _parse_renames(split_commas(rename))
     app = create_app(common)
     with open_export(app, source, destinations or (), identity or ()) as path:
-        options = restores.ResourceRestoreOptions(
+        options = ResourceRestoreOptions(
             source=path,
             selection=selection,
             namespace_renames=new_names,
@@ -94,9 +101,10 @@ def restore(
 
     # If no run started, as in a dry run, the only results are those of the preparation.
     json_fields, text, exit_code = run_result(app, outcome) if outcome.run else _summarize(prepared.results)
-    is_partial = exit_code == PARTIAL
-    json_outcome = "restored in part" if is_partial else "restored"
-    text_outcome = "partly restored" if is_partial else ""  # by default, the same as in JSON
+    if exit_code == PARTIAL:
+        json_outcome, text_outcome = "restored in part", "partly restored"  # scripts rely on the JSON wording
+    else:
+        json_outcome, text_outcome = "restored", ""  # the text uses the same word
     perform.finish(
         app, outcome, common.output, json_outcome, json_fields=json_fields, footer=text, text_outcome=text_outcome
     )
@@ -104,20 +112,21 @@ def restore(
         raise typer.Exit(exit_code)
 
 
-def run_result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:
-    """Return what a run adds to its result: as JSON, as text, and the exit code."""
+def run_result(app: App, outcome: RunOutcome, *, shown: bool = True) -> _RestoreReport:
+    """Return what a run adds to its result. `orchestrator resume` calls this too; see feature.py."""
     del shown  # the results are read even if they are not shown, because they decide the exit code
     finish = next(outcome.plan.steps_of(FinishRestore.Params))
-    return _summarize(Records(app.reader, finish.params.plan).results())
+    plan_name = finish.params.plan
+    return _summarize(Records(app.reader, plan_name).results())
 
 
-def _summarize(results: Sequence[Result]) -> tuple[dict[str, Any], str, int]:
+def _summarize(results: Sequence[Result]) -> _RestoreReport:
     failed = any(result.outcome == "failed" for result in results)
-    return {"resources": texts.documents(results)}, texts.text(results), PARTIAL if failed else 0
+    return _RestoreReport({"resources": texts.documents(results)}, texts.text(results), PARTIAL if failed else 0)
 
 
 def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
-    """Return the result of undoing a run, as a word and as text: what remains, and how to delete it."""
+    """Return the JSON outcome and the text for `orchestrator undo`: what remains, and how to delete it."""
     steps = [preview.step for preview in outcome.previews]
     if not steps:
         return "ended", ""

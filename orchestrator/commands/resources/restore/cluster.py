@@ -24,14 +24,14 @@ class TargetCluster:
         self._api = api
         self._served = frozenset(self.kinds)  # before `add_kinds` adds those of the export
         self._unavailable = discovery.failed  # API version -> why the cluster does not serve it now
-        # A kind whose CRD or APIService is not restored -> the value of --kind that would restore that.
+        # (group, kind) -> `customresourcedefinitions` or `apiservices`, if the object that defines it is not selected.
         self._skipped_definitions: dict[tuple[str, str], str] = {}
         self._metadata_cache: dict[tuple[str, str], dict[str, dict[str, Any]]] = {}
         self._dependents: dict[str, dict[str, str]] = {}
 
     @property
     def namespaces(self) -> Mapping[str, Mapping[str, Any]]:
-        """The namespaces that exist, like `existing_metadata`."""
+        """The name of each existing namespace -> its metadata."""
         return self.existing_metadata(self.kinds["", "Namespace"], namespace="")
 
     @property
@@ -52,22 +52,24 @@ class TargetCluster:
         namespaced = "namespace" in manifest["metadata"]
         return ResourceType(group, version, kind.lower(), kind, namespaced=namespaced, verbs=frozenset())
 
-    def add_kinds(self, definition: Mapping[str, Any], index: Mapping[str, Any], *, restored: bool) -> None:
-        """Add the kinds that the cluster serves because of an object, if that is a CRD or an APIService.
+    def add_kinds(self, definition: Mapping[str, Any], index: Mapping[str, Any], *, will_be_restored: bool) -> None:
+        """Register the kinds that a CRD or APIService of the export defines. Ignore any other object.
 
         The index of the export has the kinds of aggregated APIs.
         """
         for resource in _kinds_defined_by(definition, index):
             key = resource.group, resource.kind
             self.kinds.setdefault(key, resource)
-            if not restored:
+            if not will_be_restored:
                 self._skipped_definitions[key] = self.kind_of(definition).name
 
     def is_kind_added_by_restore(self, manifest: Mapping[str, Any]) -> bool:
         """Whether the cluster will only serve an object's kind once this run has restored its CRD or APIService."""
         resource = self.kind_of(manifest)
         key = resource.group, resource.kind
-        return key in self.kinds and key not in self._served and key not in self._skipped_definitions
+        is_only_defined_by_export = key in self.kinds and key not in self._served
+        is_definition_skipped = key in self._skipped_definitions
+        return is_only_defined_by_export and not is_definition_skipped
 
     def why_not_served(self, manifest: Mapping[str, Any]) -> str | None:
         """Return why the cluster does not serve an object's kind now; None if it does."""

@@ -44,22 +44,21 @@ def choose_volume(claim: Mapping[str, Any], storage: Storage | None) -> ClaimOut
     `storage` is what the cluster has, and what is restored with the claim; None if this user may not see that.
     """
     # Source: kubernetes, `pkg/controller/volume/persistentvolume/pv_controller.go`, syncUnboundClaim: a claim that
-    # names a volume waits for that one, forever if necessary.
+    # names a volume waits for that one, forever if necessary. So volumeName is only kept if that PV is usable.
     spec = claim.get("spec") or {}
-    name = spec.get("volumeName", "")
+    volume_name = spec.get("volumeName", "")
     if storage is None:
-        return ClaimOutcome(why_lost=f"no permission to read volume {name}" if name else "")
-    why_lost = ""
-    if name:
-        volume = storage.volumes.get(name)
-        why_lost = _why_lost(name, volume, claim["metadata"])
-        if volume and not why_lost:
-            return ClaimOutcome(volume=name, claim_ref_uid=(volume["spec"].get("claimRef") or {}).get("uid", ""))
-    return ClaimOutcome(why_lost=why_lost, why_pending=_why_pending(spec, storage))
+        return ClaimOutcome(why_lost=f"no permission to read volume {volume_name}" if volume_name else "")
+    if not volume_name:
+        return ClaimOutcome(why_pending=_why_pending(spec, storage))
+    if why_lost := _why_lost(volume_name, storage.volumes.get(volume_name), claim["metadata"]):
+        return ClaimOutcome(why_lost=why_lost, why_pending=_why_pending(spec, storage))
+    claim_ref = storage.volumes[volume_name]["spec"].get("claimRef") or {}
+    return ClaimOutcome(volume=volume_name, claim_ref_uid=claim_ref.get("uid", ""))
 
 
 def why_unbound(claim: Mapping[str, Any], storage: Storage | None) -> str:
-    """Return why an existing PVC remains unbound, or "". Its volume cannot be changed."""
+    """Return why an existing PVC remains unbound, or "". spec.volumeName is immutable, so the fix is a new PVC."""
     phase = (claim.get("status") or {}).get("phase")
     if phase == "Lost":
         return f"its volume was deleted{_RECREATE_HINT}"
@@ -80,8 +79,8 @@ def _why_lost(name: str, volume: Mapping[str, Any] | None, metadata: Mapping[str
     bound_to = claim_ref.get("namespace"), claim_ref.get("name")
     if claim_ref and bound_to != (metadata.get("namespace"), metadata["name"]):
         return f"volume {name} is bound to PVC {claim_ref.get('namespace')}/{claim_ref.get('name')}"
-    # This PVC is not bound, so a UID in claimRef counts as that of a deleted PVC with the same name. Without Retain,
-    # its disk is deleted, now or at the next attempt.
+    # This PVC is not bound, so a UID in claimRef still points to a deleted PVC with the same name. Unless the policy
+    # is Retain, the PV controller will delete the volume.
     is_reclaimed = claim_ref.get("uid") and spec.get("persistentVolumeReclaimPolicy") != "Retain"
     return f"volume {name} is being deleted" if is_reclaimed or "deletionTimestamp" in volume["metadata"] else ""
 

@@ -20,6 +20,7 @@ class Notes:
 
     def __init__(self, records: Records) -> None:
         self.harmful: dict[str, list[str]] = {}  # the harm that objects would do -> their titles
+        self.rejections: list[str] = []  # a line for each object that keeps the restore from starting
         self._titles_by_heading: dict[str, list[str]] = {}
         self._records = records
 
@@ -27,6 +28,10 @@ class Notes:
         """Count an object that is skipped because it would do harm."""
         self.harmful.setdefault(harm, []).append(title)
         self._records.report(Result(BEFORE_RUN, title, "left out", harm))
+
+    def reject(self, title: str, why: str) -> None:
+        """Note that the API server would reject an object."""
+        self.rejections.append(f"  {title}: {why}")
 
     def report_failure(self, title: str, why: str) -> None:
         """Count an object as failed before the run, for example because neither the export nor the cluster has it."""

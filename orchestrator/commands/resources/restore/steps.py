@@ -44,6 +44,12 @@ _OBJECT_PREFIX = re.compile(r'failed to [\w ]+ \([^)]*\)( to proper version)?: |
 _QUOTED_VALUE = re.compile(r", got .*", re.DOTALL)
 
 
+def _records_of(reader: ClusterReader, step: Step[Any]) -> Records:
+    """Return the local files of the step's restore: the copies of its objects, and their results."""
+    plan_name = step.params.plan
+    return Records(reader, plan_name)
+
+
 class ApplyObjects(Converge):
     """Apply the objects of a wave, a few at a time. The result of each is stored, so that a resume skips it."""
 
@@ -57,7 +63,7 @@ class ApplyObjects(Converge):
         NEEDS_CONFIRMATION = True  # the step can lose data, so the user has to confirm the plan
         ON_NODE = False
 
-        objects: int
+        objects: int  # how many the wave has
         existing: str  # what to do with objects that exist: `skip`, `update` or `recreate`
 
     class Facts(StepFacts, frozen=True, kw_only=True):
@@ -65,7 +71,7 @@ class ApplyObjects(Converge):
         copies: bool  # this machine still has the objects
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        records = Records(reader, step.params.plan)
+        records = _records_of(reader, step)
         done = sum(result.wave == step.node for result in records.results())
         return self.Facts(done=done, copies=records.has_copies())
 
@@ -81,7 +87,7 @@ class ApplyObjects(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Apply what has no result yet. Rejected objects are retried when the others are done."""
-        records = Records(writer, step.params.plan)
+        records = _records_of(writer, step)
         api = writer.objects()
         finished = {result.title for result in records.results() if result.wave == step.node}
         remaining = (entry for entry in records.entries(step.node) if entry.title not in finished)
@@ -149,10 +155,11 @@ class _WaveApplier:
 
 
 def describe_refusal(err: ApiError) -> str:
-    """Return the API server's message, without a value of the wrong type, which may belong to a Secret."""
+    """Return the API server's message without the object's name, and without a quoted value, which may be secret."""
     _what_failed, _, message = str(err).partition(": ")  # an ApiError reads `WHAT FAILED: MESSAGE`
+    reason = _OBJECT_PREFIX.sub("", message, count=1)
     # Source: `sigs.k8s.io/structured-merge-diff`, typed/validate.go: `expected string, got ...`.
-    return _QUOTED_VALUE.sub("", _OBJECT_PREFIX.sub("", message, count=1))
+    return _QUOTED_VALUE.sub("", reason)
 
 
 def restore_object(api: ApiObjects, entry: Entry, existing: str) -> str:
@@ -207,7 +214,8 @@ def _read_section(api: ApiObjects, entry: Entry, name: str) -> dict[str, Any]:
 
 def _free_volume(api: ApiObjects, entry: Entry) -> None:
     """Make a deleted PVC's volume available to the new PVC."""
-    # Source: component-helpers, `storage/volume/pv_helpers.go`, IsVolumeBoundToClaim: without a UID, the name counts.
+    # Source: component-helpers, `storage/volume/pv_helpers.go`, IsVolumeBoundToClaim: a claimRef without a UID matches
+    # any PVC with that namespace and name.
     volume = api.get_or_none(entry.volume_path)
     if volume and (volume["spec"].get("claimRef") or {}).get("uid") == entry.deleted_claim_uid:
         precondition = {"resourceVersion": volume["metadata"]["resourceVersion"]}  # refused if somebody else was faster
@@ -228,7 +236,7 @@ class _CopiesStep(Converge):
         copies: bool  # this machine still has the objects
 
     def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
-        return self.Facts(copies=Records(reader, step.params.plan).has_copies())
+        return self.Facts(copies=_records_of(reader, step).has_copies())
 
     def decide(self, facts: Facts, step: Step[Any], history: History) -> Decision:
         """Done when there are no copies."""
@@ -252,10 +260,10 @@ class FinishRestore(_CopiesStep):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: _CopiesStep.Facts, run: StepContext) -> None:
         """Set the owners, report the PVCs that stay Pending, and delete the copies."""
-        records = Records(writer, step.params.plan)
+        records = _records_of(writer, step)
         api = writer.objects()
         claims = []
-        for entry in _new_entries(records, current_wave=step.node):
+        for entry in _new_entries(records, finish_wave=step.node):
             run.raise_if_stopping()
             if entry.owners:
                 why = _set_owners(api, entry)
@@ -271,11 +279,12 @@ class FinishRestore(_CopiesStep):
         records.delete_copies()
 
 
-def _new_entries(records: Records, *, current_wave: str) -> Iterator[Entry]:
-    """Yield the objects that the run has created, except those that `current_wave` handled before a resume."""
+def _new_entries(records: Records, *, finish_wave: str) -> Iterator[Entry]:
+    """Yield the objects that the run has created, except those that `FinishRestore` handled before a resume."""
     results = records.results()
     created = {result.title for result in results if result.outcome in ("created", "recreated")}
-    remaining = created - {result.title for result in results if result.wave == current_wave}
+    already_finished = {result.title for result in results if result.wave == finish_wave}
+    remaining = created - already_finished
     for wave in dict.fromkeys(result.wave for result in results):
         yield from (entry for entry in records.entries(wave) if entry.title in remaining)
 
@@ -324,4 +333,4 @@ class DiscardCopies(_CopiesStep):
         """Like `FinishRestore.Params`, for the restore that is being undone."""
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: _CopiesStep.Facts, run: StepContext) -> None:
-        Records(writer, step.params.plan).delete_copies()
+        _records_of(writer, step).delete_copies()

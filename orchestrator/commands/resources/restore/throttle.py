@@ -25,11 +25,11 @@ class Throttle:
 
     def attempt_all(self, entries: Sequence[Entry], send: Callable[[Entry], T]) -> Iterator[Outcome[Entry, T]]:
         """Yield the outcomes in order. An object that timed out among others is sent again on its own."""
-        first_pass = parallel.attempt_all(
-            entries, lambda entry: self._send_unless_overloaded(entry, send), at_once=AT_ONCE
+        first_attempts = parallel.run_all(
+            range(len(entries)), lambda index: self._send_unless_overloaded(entries[index], send), at_once=AT_ONCE
         )
-        outcomes = [result.value for result in first_pass]  # nothing was raised: `_send_one` catches the errors
-        for entry, outcome in zip(entries, outcomes, strict=True):
+        for index, entry in enumerate(entries):
+            outcome = first_attempts[index]  # None if it was not sent
             if outcome is None or _is_timeout(outcome.error):
                 yield self._send_one(entry, send)
             else:

@@ -33,7 +33,7 @@ def test_every_node_maps_to_a_copy_of_its_type():
     assert copy.copy_by_node["hdd2"] == "copy-worker2"
     assert copy.copy_by_node["tape0"] in ("copy-worker", "copy-worker2")
     terms = {"affinity": [{"values": ["ssd1", "other"]}], "number": 1}
-    assert copy.renamed(terms) == {"affinity": [{"values": ["copy-worker", "other"]}], "number": 1}
+    assert copy.with_copy_node_names(terms) == {"affinity": [{"values": ["copy-worker", "other"]}], "number": 1}
 
 
 def test_there_is_at_least_one_node_of_each_role():

@@ -1,0 +1,116 @@
+"""Find volumes for restored PVCs, and report the classes that restored objects need but will not have."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from msgspec import structs
+
+from orchestrator.commands.resources.restore.cluster import TargetCluster
+from orchestrator.commands.resources.restore.needs import (
+    ClaimOutcome,
+    ClassReference,
+    Storage,
+    choose_volume,
+    needed_classes,
+    why_unbound,
+)
+from orchestrator.commands.resources.restore.notes import Notes
+from orchestrator.commands.resources.restore.records import Entry
+from orchestrator.commands.resources.restore.safety import RECREATED_BY_OWNER
+from orchestrator.commands.resources.restore.source import cluster_scoped_title
+from orchestrator.errors import ApiForbidden
+from orchestrator.kube.discovery import ResourceType
+from orchestrator.kube.objects import ApiObjects
+
+_VOLUMES = "persistentvolumes"
+_STORAGE_CLASSES = "storageclasses.storage.k8s.io"
+
+
+@dataclass(slots=True)
+class RestoreDependencies:
+    """What the restored objects provide and need. Pass all of them to `add` before calling the other methods."""
+
+    api: ApiObjects
+    cluster: TargetCluster
+    notes: Notes
+    volumes: dict[str, Mapping[str, Any]] = field(default_factory=dict)  # by name
+    storage_classes: dict[str, Mapping[str, Any]] = field(default_factory=dict)  # by name
+    class_users: dict[ClassReference, str] = field(default_factory=dict)  # class -> an object that needs it
+
+    def add(self, resource: ResourceType, manifest: Mapping[str, Any], entry: Entry) -> None:
+        """Remember the storage that an object provides, and the classes that it needs."""
+        if resource.full_name == _VOLUMES:
+            self.volumes[manifest["metadata"]["name"]] = manifest
+        elif resource.full_name == _STORAGE_CLASSES:
+            self.storage_classes[manifest["metadata"]["name"]] = manifest
+        if not entry.existed:
+            self.class_users |= dict.fromkeys(needed_classes(manifest), entry.title)
+
+    def assign_volumes(self, claims: list[Entry]) -> Iterator[Entry]:
+        """Yield the PVCs; new ones with the volume that they will get."""
+        if not claims:
+            return
+        try:
+            volumes = {**self.cluster.full_objects("", "PersistentVolume"), **self.volumes}
+            classes = {**self.cluster.full_objects("storage.k8s.io", "StorageClass"), **self.storage_classes}
+            storage = Storage(volumes, classes)
+        except ApiForbidden:  # a user of a single namespace
+            storage = None
+        for entry in claims:
+            if entry.existed:
+                if why := why_unbound(self.api.get_or_none(entry.path) or {}, storage):
+                    self.notes.add("existing PVCs without a volume", f"{entry.title} ({why})")
+                    self.notes.report_failure(entry.title, f"the PVC has no volume: {why}")
+                yield entry
+                continue
+            outcome = choose_volume(entry.manifest, storage)
+            owner_recreates_it = any(owner.controller for owner in entry.owners)
+            if not outcome.volume and owner_recreates_it:
+                self.notes.leave_out(entry.title, RECREATED_BY_OWNER)
+            else:
+                yield self._with_volume(entry, outcome)
+
+    def _with_volume(self, claim: Entry, outcome: ClaimOutcome) -> Entry:
+        """Return a new PVC with its old volume or without any, and add a note about it."""
+        manifest = claim.manifest
+        if outcome.volume:
+            self.notes.add("PVCs that get their volume and data back", f"{claim.title} ({outcome.volume})")
+        else:
+            spec = {key: value for key, value in (manifest.get("spec") or {}).items() if key != "volumeName"}
+            manifest = {**manifest, "spec": spec}
+        if outcome.why_pending:
+            self.notes.add("PVCs that get no volume and stay Pending", f"{claim.title} ({outcome.why_pending})")
+        elif outcome.why_lost:
+            self.notes.add("PVCs that get a new, empty volume", f"{claim.title} ({outcome.why_lost})")
+        volume = f"/api/v1/persistentvolumes/{outcome.volume}" if outcome.volume else ""
+        return structs.replace(
+            claim,
+            manifest=manifest,
+            volume_path=volume,
+            deleted_claim_uid=outcome.claim_ref_uid,
+            why_pending=outcome.why_pending,
+        )
+
+    def report_missing_classes(self, restored_titles: Collection[str]) -> None:
+        """Report classes that pods need, and that neither the cluster nor the restore has."""
+        for (group, kind, name), needed_by in self.class_users.items():
+            resource = self.cluster.kinds.get((group, kind))
+            if resource is None:
+                continue
+            title = cluster_scoped_title(resource, name)
+            if title in restored_titles or self._may_exist(resource, name):
+                continue
+            self.notes.add(
+                "classes missing from the cluster (restore them first with --kind)", f"{title} for {needed_by}"
+            )
+            self.notes.report_failure(title, f"{needed_by} needs it, but the cluster does not have it")
+
+    def _may_exist(self, resource: ResourceType, name: str) -> bool:
+        """Return whether a cluster-scoped object exists, or this user is not allowed to find out."""
+        try:
+            return name in self.cluster.existing_metadata(resource, namespace="")
+        except ApiForbidden:
+            return True

@@ -1,0 +1,29 @@
+"""The options of `resources restore`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum
+from pathlib import Path
+
+from orchestrator.commands.resources.restore.selection import RestoreSelection
+
+
+class Existing(StrEnum):
+    """What to do with objects that exist."""
+
+    SKIP = "skip"
+    UPDATE = "update"
+    RECREATE = "recreate"
+
+
+@dataclass(frozen=True, slots=True)
+class ResourceRestoreOptions:
+    """What to restore, and how."""
+
+    source: Path
+    selection: RestoreSelection = field(default_factory=RestoreSelection)
+    namespace_renames: Mapping[str, str] = field(default_factory=dict)  # --rename: old namespace -> new namespace
+    existing: Existing = Existing.SKIP
+    decrypt: Callable[[bytes], bytes] | None = None  # for encrypted Secrets
