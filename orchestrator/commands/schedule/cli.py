@@ -72,7 +72,7 @@ def install(
         str,
         typer.Option("--at", metavar="TIMES", help=f"When to run: '{EXAMPLE}', 'sat,sun 22:30', or OnCalendar syntax."),
     ],
-    values: Variables = None,
+    variables: Variables = None,
     metrics_file: MetricsFile = None,
     dry_run: Annotated[
         DryRunChoice,
@@ -87,23 +87,28 @@ def install(
     your crontab. An existing schedule for the same playbook is replaced.
     """
     path = playbooks.playbook_path(playbook)
-    parsed, _ = playbooks.read_playbook(path, playbooks.given_variables(values or ()))
+    parsed, _ = playbooks.read_playbook(path, playbooks.given_variables(variables or ()))
     choice = kubeconfigs.choose(str(kubeconfig) if kubeconfig else None, context)
     playbooks.check_cluster(choice, parsed, path)
     if metrics_file:
         check_output_file(metrics_file)
     is_built_in = path == playbooks.built_in_playbooks().get(playbook)
-    name = playbook if is_built_in else os.path.abspath(path)  # noqa: PTH100  it also removes `..`
-    flags = [f"--context={choice.context}"] if choice.context else []
-    flags += [f"--var={text}" for text in values or ()]
-    if metrics_file:
-        flags.append(f"--metrics-file={metrics_file.absolute()}")
+    name_or_path = playbook if is_built_in else os.path.abspath(path)  # noqa: PTH100  it also removes `..`
+    argv = _play_argv(name_or_path, choice.context, variables or (), metrics_file)
     environment = _job_environment(choice.files, named_settings(ctx))
     refuse_cache(Path(sys.prefix))
-    # -P: a directory `orchestrator` in the working directory is not the program.
-    argv = (sys.executable, "-P", "-m", "orchestrator", "play", name, *flags, WAIT_FOR_LOCK, "--yes", "--quiet")
-    job = Job(playbook=name, at=at, argv=argv, directory=str(Path.cwd()), environment=environment)
+    job = Job(playbook=name_or_path, at=at, argv=argv, directory=str(Path.cwd()), environment=environment)
     _install_job(job, dry_run)
+
+
+def _play_argv(playbook: str, context: str, variables: Sequence[str], metrics_file: Path | None) -> tuple[str, ...]:
+    """Return the command line that the scheduler runs."""
+    flags = [f"--context={context}"] if context else []
+    flags += [f"--var={text}" for text in variables]
+    if metrics_file:
+        flags.append(f"--metrics-file={metrics_file.absolute()}")
+    # -P: a directory `orchestrator` in the working directory is not the program.
+    return (sys.executable, "-P", "-m", "orchestrator", "play", playbook, *flags, WAIT_FOR_LOCK, "--yes", "--quiet")
 
 
 def _job_environment(kubeconfig_files: Sequence[Path], settings: Path | None) -> dict[str, str]:
@@ -169,7 +174,7 @@ def manifest(
             "--storage-class", metavar="NAME", help="StorageClass of the PVC.", show_default="the default class"
         ),
     ] = "",
-    values: Variables = None,
+    variables: Variables = None,
     kubeconfig: Kubeconfig = None,
     context: Context = None,
 ) -> None:
@@ -178,7 +183,7 @@ def manifest(
     Nothing is sent to the cluster: pipe the output to `kubectl apply -f -`.
     """
     path = playbooks.playbook_path(playbook)
-    parsed, commands = playbooks.read_playbook(path, playbooks.given_variables(values or ()))
+    parsed, commands = playbooks.read_playbook(path, playbooks.given_variables(variables or ()))
     choice = kubeconfigs.choose(str(kubeconfig) if kubeconfig else None, context)
     playbooks.check_cluster(choice, parsed, path)
     times = parse_weekly(at)
@@ -188,15 +193,15 @@ def manifest(
         raise BadUsage(f'invalid --time-zone "{time_zone}"', remedy="for example --time-zone Europe/Berlin")
     settings = LocalSettings.read(named_settings(ctx))
     root = ctx.find_root().command
-    # A playbook may identify its cluster by URL. The pod uses another URL, so make this one the cluster's name:
-    # then the playbook's `cluster:` check still passes in the pod.
+    # A playbook may identify its cluster by URL. The pod connects to kubernetes.default.svc, so use the playbook's URL
+    # as the cluster's name in its kubeconfig. Then the playbook's `cluster:` check still passes.
     cluster_name = parsed.cluster if "://" in parsed.cluster else choice.cluster
     context_name = choice.context or choice.cluster
     job = PodJob(
         playbook=path.name,
         text=read_text(path, kind="playbook", remedy=""),
         commands=tuple(_with_drain_settings(args, settings, root) for args in commands.values()),
-        variables=tuple(values or ()),
+        variables=tuple(variables or ()),
         times=times,
         time_zone=time_zone,
         image=image,
@@ -289,7 +294,7 @@ def _uses_ssh(root: Any, args: Sequence[str]) -> bool:
 
 
 def _with_drain_settings(args: tuple[str, ...], settings: LocalSettings, root: Any) -> tuple[str, ...]:
-    """Turn drain settings into flags, unless the step sets them itself. The pod's permissions follow from flags."""
+    """Turn drain settings into flags, unless the step sets them. This only serves to compute the RBAC rules."""
     click_command, command_words = find_command(root, args)
     given = {arg.partition("=")[0] for arg in args}
     flags = []

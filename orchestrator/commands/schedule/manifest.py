@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import PurePath
 from typing import Any
@@ -26,6 +26,7 @@ from orchestrator.maintenance.in_cluster.pod import (
     pod_spec,
 )
 from orchestrator.output.manifests import as_yaml
+from orchestrator.text import bare_node_name
 
 #: The Secret with `id_ed25519`, `known_hosts` and `config`, as in `~/.ssh`.
 SSH_SECRET = "orchestrator-ssh"  # noqa: S105  the name of a Secret, not a secret
@@ -90,6 +91,8 @@ def manifests(job: PodJob) -> tuple[dict[str, Any], ...]:
 
     The namespace is not among them: `kubectl delete -f` would delete everything in it.
     """
+    for args in job.commands:
+        _refuse_self_eviction(args)
     drained = _drained_nodes(job.commands)
     metadata = {"name": job.name, "namespace": job.namespace}
     return (
@@ -123,24 +126,32 @@ def manifests(job: PodJob) -> tuple[dict[str, Any], ...]:
     )
 
 
+def _refuse_self_eviction(args: tuple[str, ...]) -> None:
+    """Refuse a command that could kill the pod that runs it, on whichever node that is."""
+    remedy = f"schedule it on a machine outside the cluster: {suggest.orchestrator('schedule install --help')}"
+    if command := _matching_command(args, _KILL_THEIR_POD):
+        raise Refused(f"`{' '.join(command)}` cannot run in the cluster: it {_KILL_THEIR_POD[command]}", remedy=remedy)
+    command = _matching_command(args, _DRAIN_SELECTED_NODES)
+    if command and any(arg == "--all" or arg.startswith("--selector") for arg in args):
+        raise Refused(
+            f"`{' '.join(command)}` with --all or a selector could evict its own pod",
+            remedy=f"name the nodes, or {remedy}",
+        )
+
+
 def _drained_nodes(commands: Sequence[tuple[str, ...]]) -> tuple[str, ...]:
     """Return the nodes that the playbook drains. Its pod may run on none of them."""
-    remedy = f"schedule it on a machine outside the cluster: {suggest.orchestrator('schedule install --help')}"
     drained: list[str] = []
     for args in commands:
-        for command, why in _KILL_THEIR_POD.items():
-            if args[: len(command)] == command:
-                raise Refused(f"`{' '.join(command)}` cannot run in the cluster: it {why}", remedy=remedy)
-        for command in _DRAIN_SELECTED_NODES:
-            if args[: len(command)] != command:
-                continue
-            if any(arg == "--all" or arg.startswith("--selector") for arg in args):
-                raise Refused(
-                    f"`{' '.join(command)}` with --all or a selector could evict its own pod",
-                    remedy=f"name the nodes, or {remedy}",
-                )
-            drained += [re.sub(r"^nodes?/", "", name) for name in args[len(command) :] if not name.startswith("--")]
+        if command := _matching_command(args, _DRAIN_SELECTED_NODES):
+            # A playbook passes each option as one word, `--name=value`, so all other words are nodes.
+            arguments = args[len(command) :]
+            drained += [bare_node_name(word) for word in arguments if not word.startswith("--")]
     return tuple(dict.fromkeys(drained))
+
+
+def _matching_command(args: tuple[str, ...], commands: Iterable[tuple[str, ...]]) -> tuple[str, ...] | None:
+    return next((command for command in commands if args[: len(command)] == command), None)
 
 
 def _roles(job: PodJob) -> Iterator[dict[str, Any]]:
@@ -218,7 +229,7 @@ def _environment(job: PodJob) -> dict[str, str]:
 
 
 def _avoid_nodes(nodes: Sequence[str]) -> dict[str, Any]:
-    """Keep the pod off these nodes. If they are all workers, it runs on a control plane node."""
+    """Keep the pod off these nodes. If no worker is left, it may run on a control plane node."""
     # Source: Kubernetes API, NodeSelectorTerm: `matchFields` accepts one value each.
     fields = [{"key": "metadata.name", "operator": "NotIn", "values": [node]} for node in nodes]
     terms = {"nodeSelectorTerms": [{"matchFields": fields}]}

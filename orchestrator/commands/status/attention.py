@@ -51,14 +51,14 @@ def findings(overview: Overview) -> Mapping[FindingKind, tuple[str, ...]]:
     return {
         FindingKind.NODE_NOT_READY: tuple(state.node.name for state in overview.nodes if not state.node.ready),
         FindingKind.NODE_CORDONED: tuple(state.node.name for state in overview.nodes if state.cordon),
-        FindingKind.NODE_TAKES_NO_PODS: tuple(state.node.name for state in overview.nodes if state.blocking_taints),
+        FindingKind.NODE_TAKES_NO_PODS: tuple(state.node.name for state in overview.nodes if state.system_taints_text),
         FindingKind.KUBELET_NOT_SUPPORTED: tuple(
             state.node.name for state in overview.nodes if state.skew in unsupported
         ),
         FindingKind.ETCD_NOT_HEALTHY: (overview.etcd.health.value,) if unhealthy else (),
         # An operator opens an `on_demand` PDB during a drain.
         FindingKind.BUDGET_ALLOWS_NO_EVICTION: tuple(
-            pdb.budget.key for pdb in overview.blocking_budgets if not pdb.on_demand
+            pdb.budget.key for pdb in overview.blocking_budgets if not pdb.opened_by_operator
         ),
         FindingKind.BUDGETS_OVERLAP: tuple(
             f"{overlap.namespace}/{'+'.join(overlap.budgets)}" for overlap in overview.overlapping

@@ -39,12 +39,13 @@ def status(app: Connection, checks: Iterable[HealthCheck] = (), *, with_backup: 
     server_flags = info.server_settings() if api_servers else []
     trial = trial_in_pods(server_flags)  # an upgrade in which the new control plane still emulates the old version
     detached = control_plane.detached_api_servers(reader, nodes, api_servers, server_flags)
-    cluster_overview = replace(cluster_overview, detached_api_servers=detached)
+    checks_addons = bool(api_servers) and not trial  # a trial keeps the old add-ons on purpose
     cluster_overview = replace(
-        cluster_overview, etcd_looks_empty=control_plane.looks_empty(cluster_overview, api_servers)
+        cluster_overview,
+        detached_api_servers=detached,
+        etcd_looks_empty=control_plane.looks_empty(cluster_overview, api_servers),
+        outdated_addons=control_plane.old_addons(reader, cluster_overview) if checks_addons else None,
     )
-    if api_servers and not trial:  # a trial keeps the old add-ons on purpose
-        cluster_overview = replace(cluster_overview, outdated_addons=control_plane.old_addons(reader, cluster_overview))
 
     read_at = app.clock.wall()
     cluster_overview = _with_pod_events(reader, cluster_overview)
@@ -147,9 +148,15 @@ def with_hosts(app: Connection, report: StatusReport) -> StatusReport:
         return parse_reboot(app.read_client.ask(node.name, REBOOT))
 
     _ = app.pool  # create the SSH pool before the threads start, so that a passphrase is asked for once
-    answers = attempt_all([each.node for each in report.overview.nodes], ask)
-    reboots = {each.item.name: each.value or RebootNeed(required=None, unknown=str(each.error)) for each in answers}
-    reachable = [each.item.name for each in answers if each.value]
+    reboots = {}
+    reachable = []
+    for outcome in attempt_all([state.node for state in report.overview.nodes], ask):
+        name = outcome.item.name
+        if outcome.value:
+            reboots[name] = outcome.value
+            reachable.append(name)
+        else:
+            reboots[name] = RebootNeed(required=None, unknown=str(outcome.error))
     states = unfinished.with_hosts(app, report.unfinished, reachable)
     return replace(
         report, overview=control_plane.with_strays(app, report.overview, reachable), reboots=reboots, unfinished=states

@@ -42,8 +42,8 @@ def labeled_lines(records: Records) -> Iterator[tuple[str, str]]:
         yield "maintenance", f"{hold}. To lift the hold: `{hold.continue_command}`"
     for rollout in open_rollouts(records):
         rollout_hold = blocking_decision(records, rollout.name)
-        rollout_state = str(rollout_hold) if rollout_hold else _state(rollout)
-        yield "rollout", printable_line(f"{rollout.name}: {rollout_state}; {_state_of_this_cluster(rollout)}")
+        description = str(rollout_hold) if rollout_hold else _describe_rollout_state(rollout)
+        yield "rollout", printable_line(f"{rollout.name}: {description}; {_state_of_this_cluster(rollout)}")
 
 
 def _state_of_this_cluster(rollout: RolloutShape) -> str:
@@ -59,12 +59,15 @@ def _state_of_this_cluster(rollout: RolloutShape) -> str:
 def summary(hold: HoldShape | None, rollouts: Sequence[RolloutShape]) -> str:
     """Describe the hold and the rollouts in a few words, for a row of the fleet table."""
     parts = [f"held by {hold.by}"] if hold else []
-    parts += [f"rollout {rollout.name}: {_state(rollout)}" for rollout in rollouts]
+    parts += [f"rollout {rollout.name}: {_describe_rollout_state(rollout)}" for rollout in rollouts]
     return printable_line("; ".join(parts))
 
 
-def _state(rollout: RolloutShape) -> str:
+def _describe_rollout_state(rollout: RolloutShape) -> str:
     if rollout.hold:
         return "held"
-    # Without a hold, a recorded state of `held` means that the hold was lifted after the rollout's last call.
-    return {"approval": "needs approval", "held": "continued"}.get(rollout.rollout_state, rollout.rollout_state)
+    if rollout.rollout_state == "held":  # the hold was lifted after its `play` command last ran
+        return "continued"
+    if rollout.rollout_state == "approval":
+        return "needs approval"
+    return rollout.rollout_state

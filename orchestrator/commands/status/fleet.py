@@ -38,7 +38,7 @@ def show_fleet(clusters: Sequence[FleetCluster], common: Common, *, check: bool)
             exit_code=Refused.exit_code if check and problems else 0,
             error="",
             version=report.overview.server_version,
-            summary=output.summary(report.overview),
+            summary=output.object_counts(report.overview),
             attention="; ".join(filter(None, (*map(str, report.unfinished), problems))),
             run=report.lock_holder,
             hold=decisions.cluster_hold(report.records),

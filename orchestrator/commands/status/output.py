@@ -66,7 +66,7 @@ def status(result: StatusReport, *, verbose: bool = False, everything: bool = Fa
     if verbose or everything:
         sections |= _details(overview, max_rows, wide=wide)
         footer = f"For etcd's version, endpoints and certificates: {suggest.orchestrator('etcd status')}"
-    lines = _summary_lines(result)
+    lines = _header_lines(result)
     if not attention and not result.unfinished:
         lines += ["", ALL_CLEAR]
     for title, section in sections.items():
@@ -75,14 +75,14 @@ def status(result: StatusReport, *, verbose: bool = False, everything: bool = Fa
     return "\n".join([*lines, "", footer])
 
 
-def _summary_lines(result: StatusReport) -> list[str]:
+def _header_lines(result: StatusReport) -> list[str]:
     lines: list[str] = []
-    for label, text in _summary_fields(result):
+    for label, text in _header_fields(result):
         lines += wrap_to_terminal(label.ljust(_LABEL_WIDTH) + text, _LABEL_WIDTH)
     return lines
 
 
-def _summary_fields(result: StatusReport) -> Iterator[tuple[str, str]]:
+def _header_fields(result: StatusReport) -> Iterator[tuple[str, str]]:
     """Yield the label and the text of each line at the top of the screen."""
     overview = result.overview
     at = result.at
@@ -140,7 +140,7 @@ def _backup_line(last: NewestBackup, at: float) -> str:
 
 
 def _nodes_line(overview: Overview) -> str:
-    counts = summary(overview)
+    counts = object_counts(overview)
     parts = [f"{counts.ready} Ready"]
     if counts.nodes > counts.ready:
         parts.append(f"{counts.nodes - counts.ready} NotReady")
@@ -167,7 +167,7 @@ def _kubelet_versions(overview: Overview) -> str:
 
 
 def _applications_line(overview: Overview) -> str:
-    counts = summary(overview)
+    counts = object_counts(overview)
     hosts = {node for application in overview.applications for node, _ in application.nodes}
     text = f"{counts.applications} on {count(len(hosts), 'node')}"
     if counts.system_applications:
@@ -218,9 +218,8 @@ def _credentials(credentials: Credentials, at: float) -> str:
 
 
 def _attention(overview: Overview, stopped_runs: Mapping[str, str], at: float, max_rows: int | None) -> list[str]:
-    # `never`: the PDB can never allow an eviction. `on_demand`: its operator opens it during a drain.
-    permanent_first = sorted(overview.blocking_budgets, key=lambda pdb: not pdb.never)
-    blocking = [_blocking_line(pdb) for pdb in permanent_first if not pdb.on_demand]
+    permanent_first = sorted(overview.blocking_budgets, key=lambda pdb: pdb.never, reverse=True)
+    blocking = [_blocking_line(pdb) for pdb in permanent_first if not pdb.opened_by_operator]
     overlapping = [
         f"PDBs {' and '.join(overlap.budgets)} in {overlap.namespace} overlap,"
         f" so {count(len(overlap.pods), 'pod')} cannot be evicted ({names(overlap.pods)})"
@@ -233,7 +232,7 @@ def _attention(overview: Overview, stopped_runs: Mapping[str, str], at: float, m
         if pod.move
     ]
     is_etcd_unhealthy = overview.etcd.health in (EtcdHealth.DEGRADED, EtcdHealth.FAILING)
-    kinds = (
+    line_groups = (
         list(_control_plane_problems(overview)),
         list(_node_problems(overview.nodes, stopped_runs, at)),
         [f"etcd is {overview.etcd.health.value}"] if is_etcd_unhealthy else [],
@@ -244,7 +243,7 @@ def _attention(overview: Overview, stopped_runs: Mapping[str, str], at: float, m
         [_unready_line(pod, at) for pod in overview.unready],
         left_behind,
     )
-    return [line for kind in kinds for line in limited(kind, max_rows)]
+    return [line for group in line_groups for line in limited(group, max_rows)]
 
 
 def _blocking_line(pdb: BlockingBudget) -> str:
@@ -286,9 +285,9 @@ def _node_problems(nodes: Iterable[NodeState], stopped_runs: Mapping[str, str], 
             yield f"node {name} was left out of load balancers. To return it: {suggest.orchestrator('uncordon', name)}"
         if any(taint.key == CLUSTER_STOPPED for taint in state.node.taints):
             yield f"node {name} was stopped with the cluster. To start it: {suggest.orchestrator('cluster start')}"
-        elif state.blocking_taints:
-            text = f"node {name} is Ready, but unschedulable: taint {state.blocking_taints}"
-            if OUT_OF_SERVICE in state.blocking_taints:
+        elif state.system_taints_text:
+            text = f"node {name} is Ready, but unschedulable: taint {state.system_taints_text}"
+            if OUT_OF_SERVICE in state.system_taints_text:
                 text += f". To return it to service: {suggest.orchestrator('node found', name)}"
             yield text
         if state.skew in (Skew.NEWER, Skew.TOO_OLD):
@@ -313,13 +312,15 @@ def _is_or_has_been(description: str, since: float | None, at: float) -> str:
 
 
 def _unready_line(pod: Pod, at: float) -> str:
-    where = f" on {pod.node}" if pod.node else " (no node)"
-    why = unready_why(pod)
-    shows_message = pod.waiting_message and pod.deleting_since is None
-    message = f": {shorten(pod.waiting_message, _MAX_MESSAGE)}" if shows_message else ""
-    since = unready_since(pod)
-    age = "" if since is None else f"; began {short_duration(at - since)} ago"
-    return f"pod {pod.key}{where} is not ready" + (f" ({why}{message})" if why else "") + age
+    where = f"on {pod.node}" if pod.node else "(no node)"
+    text = f"pod {pod.key} {where} is not ready"
+    if why := unready_why(pod):
+        if pod.waiting_message and pod.deleting_since is None:
+            why += f": {shorten(pod.waiting_message, _MAX_MESSAGE)}"
+        text += f" ({why})"
+    if (since := unready_since(pod)) is not None:
+        text += f"; began {short_duration(at - since)} ago"
+    return text
 
 
 def _missing_line(missing: MissingPods) -> str:
@@ -330,10 +331,14 @@ def _missing_line(missing: MissingPods) -> str:
 
 
 def _nodes_table(nodes: Sequence[NodeState], at: float, max_rows: int | None, *, wide: bool) -> list[str]:
-    shown, rest = _notable_first(nodes, lambda n: not n.node.ready or n.cordon or n.skew is not Skew.WITHIN, max_rows)
+    shown, overflow_lines = _notable_first(nodes, _needs_attention, max_rows)
     header = ("NAME", "ROLES", "STATUS", "SINCE", "KUBELET", "PODS", "APPS", "SCHEDULABLE")
     optional = ("APPS", "SINCE", "PODS", "ROLES", "KUBELET")
-    return columns(header, (_node_row(n, at) for n in shown), optional=optional, wide=wide) + rest
+    return columns(header, (_node_row(n, at) for n in shown), optional=optional, wide=wide) + overflow_lines
+
+
+def _needs_attention(state: NodeState) -> bool:
+    return not state.node.ready or state.cordon is not None or state.skew is not Skew.WITHIN
 
 
 def _node_row(state: NodeState, at: float) -> tuple[str, ...]:
@@ -363,7 +368,7 @@ _PLACEMENTS = {
     PlacementReason.DAEMON_SET: "DaemonSet that tolerates the taint",
     PlacementReason.TOLERATES: "toleration for the taint",
     PlacementReason.NO_TAINT: "the node is not tainted",
-    PlacementReason.DESPITE: "no toleration; older than the taint, or bound without the scheduler",
+    PlacementReason.NO_TOLERATION: "no toleration; older than the taint, or bound without the scheduler",
 }
 
 
@@ -375,11 +380,11 @@ def _placements(nodes: Iterable[NodeState]) -> Iterator[str]:
 
 
 def _applications_table(applications: Sequence[Application], max_rows: int | None, *, wide: bool) -> list[str]:
-    shown, rest = _notable_first(applications, _lacks_ready_pods, max_rows)
+    shown, overflow_lines = _notable_first(applications, _lacks_ready_pods, max_rows)
     if not shown:
         return []
     header = ("NAMESPACE", "NAME", "KIND", "READY", "ON NODES")
-    return columns(header, map(_application_row, shown), optional=("KIND",), wide=wide) + rest
+    return columns(header, map(_application_row, shown), optional=("KIND",), wide=wide) + overflow_lines
 
 
 def _application_row(application: Application) -> tuple[str, ...]:
@@ -398,7 +403,7 @@ def _ready(application: Application) -> str:
 
 
 def _notable_first(
-    items: Sequence[T], notable: Callable[[T], object], max_rows: int | None
+    items: Sequence[T], notable: Callable[[T], bool], max_rows: int | None
 ) -> tuple[Sequence[T], list[str]]:
     """Return at most `max_rows` items, the notable ones first, and a line that counts the rest."""
     if max_rows is None or len(items) <= max_rows:
@@ -420,11 +425,19 @@ def cluster_status(status: StatusReport) -> schema.ClusterStatus:
         schema.ClusterStatus,
         read_at=iso(status.at),
         server=schema.ServerShape(status.server, status.context, overview.server_version),
-        summary=summary(overview),
+        summary=object_counts(overview),
         nodes=[_node(n, (status.reboots or {}).get(n.node.name)) for n in overview.nodes],
         applications=[_application(application) for application in overview.applications],
         budgets=[
-            build(schema.BudgetShape, pdb, pdb.budget, unready_pods=pdb.unready) for pdb in overview.blocking_budgets
+            build(
+                schema.BudgetShape,
+                pdb,
+                pdb.budget,
+                unready_pods=pdb.unready,
+                never=pdb.never,
+                on_demand=pdb.opened_by_operator,
+            )
+            for pdb in overview.blocking_budgets
         ],
         overlapping_budgets=overview.overlapping,
         unready_pods=[_unready(pod) for pod in overview.unready],
@@ -459,8 +472,8 @@ def cluster_status(status: StatusReport) -> schema.ClusterStatus:
     )
 
 
-def summary(overview: Overview) -> schema.Summary:
-    """Return the summary of an overview."""
+def object_counts(overview: Overview) -> schema.Summary:
+    """Count the nodes, applications and pods."""
     return schema.Summary(
         nodes=len(overview.nodes),
         ready=sum(n.node.ready for n in overview.nodes),

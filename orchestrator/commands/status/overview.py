@@ -18,7 +18,7 @@ from orchestrator.kube.versions import Skew
 from orchestrator.kube.workloads import Application, Owners, applications
 from orchestrator.maintenance.components.addons import OutdatedAddons
 from orchestrator.maintenance.custom_checks.model import CheckResult
-from orchestrator.maintenance.drain_rules.budgets import reword_for_missing_pods, why_closed
+from orchestrator.maintenance.drain_rules.budgets import ClosedBudget, reword_for_missing_pods, why_closed
 from orchestrator.maintenance.drain_rules.placement import REPELLING, NodeCordon, blocking_taints, cordon_of, obstacles
 from orchestrator.maintenance.forecast.facts import ClusterFacts
 from orchestrator.maintenance.forecast.lookup import Lookup
@@ -26,6 +26,10 @@ from orchestrator.maintenance.forecast.on_demand import opens_on_demand
 
 #: Moving a pod takes minutes. A pod that was detached from its ReplicaSet longer ago was left behind.
 _MAX_MOVE_S = 900.0
+#: A namespace, a label key and its value. The last two are "" for a selector without matchLabels.
+_Label = tuple[str, str, str]
+_NO_LABEL = ("", "")
+_PdbIndex = Mapping[_Label, list[Budget]]
 
 
 class PlacementReason(StrEnum):
@@ -35,7 +39,7 @@ class PlacementReason(StrEnum):
     DAEMON_SET = "of a DaemonSet, tolerates the taint"
     TOLERATES = "tolerates the taint"
     NO_TAINT = "no taint keeps pods away from this node"
-    DESPITE = "does not tolerate the taint: was there before it, or was bound without the scheduler"
+    NO_TOLERATION = "does not tolerate the taint: was there before it, or was bound without the scheduler"
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +62,8 @@ class NodeState:
     applications: int  # the number of applications with a pod here, including DaemonSets
     why_empty: str  # why only DaemonSet pods and static pods run here; "" if others do
     placements: tuple[Placement, ...]  # why its pods run here; only for control plane nodes
-    blocking_taints: str = ""  # the taint with which Kubernetes keeps pods off this Ready node, or ""
+    #: The taints with which Kubernetes or `cluster stop` keeps pods off this Ready node, such as for disk pressure.
+    system_taints_text: str = ""
 
     @property
     def takes_workloads(self) -> bool:
@@ -79,7 +84,7 @@ class BlockingBudget:
     why: str  # the reason, with the PDB's numbers
     never: bool  # as configured, the PDB can never allow an eviction
     unready: tuple[str, ...]  # the keys of its unready pods
-    on_demand: bool = False  # an operator opens it after a cordon, so it needs no attention
+    opened_by_operator: bool = False  # an operator opens it after a cordon, so it needs no attention
 
 
 @dataclass(frozen=True, slots=True)
@@ -217,9 +222,12 @@ def overview(
     sorted_nodes = sorted(nodes, key=lambda n: n.name)
     all_applications = applications(active_pods, all_workloads, owners)
     missing = _missing_pods(all_applications, now)
-    lacking_pods = {each.application.identity for each in missing}
-    under_replicated = [pod for pod in active_pods if owners.identity(pod) in lacking_pods]
-    blocking_budgets, overlapping = _pdb_problems(tuple(budgets), active_pods, under_replicated)
+    under_replicated_apps = {each.application.identity for each in missing}
+    pods_of_under_replicated_apps = [pod for pod in active_pods if owners.identity(pod) in under_replicated_apps]
+    all_budgets = tuple(budgets)
+    pdb_index = _index_by_label(all_budgets)
+    unready = tuple(sorted((pod for pod in active_pods if not pod.ready), key=lambda pod: pod.key))
+    blocking_budgets = _blocking_budgets(all_budgets, pdb_index, unready, pods_of_under_replicated_apps)
     return Overview(
         server_version=server_version,
         nodes=tuple(_node(n, by_node.get(n.name, []), owners, server_version, now) for n in sorted_nodes),
@@ -227,8 +235,8 @@ def overview(
         static_pods=sum(p.mirror for p in active_pods),
         finished_pods=len(all_pods) - len(active_pods),
         blocking_budgets=_mark_opened_by_operator(blocking_budgets, all_pods, all_workloads),
-        overlapping=overlapping,
-        unready=tuple(sorted((p for p in active_pods if not p.ready), key=lambda p: p.key)),
+        overlapping=_overlaps(active_pods, pdb_index),
+        unready=unready,
         etcd=_etcd(active_pods, sorted_nodes, api_check_passes=etcd_answers),
         left_behind=tuple(p for p in active_pods if p.move and now - p.move.at > _MAX_MOVE_S),
         missing=missing,
@@ -256,7 +264,7 @@ def _node(node: Node, pods: Sequence[Pod], owners: Owners, server_version: str, 
         applications=len({owners.identity(p) for p in pods if not p.mirror}),
         why_empty=_why_empty(pods, node_obstacles),
         placements=_placements(node, pods) if node.control_plane else (),
-        blocking_taints=blocking_taints(node, now),
+        system_taints_text=blocking_taints(node, now),
     )
 
 
@@ -291,35 +299,39 @@ def _why_here(pod: Pod, taints: Sequence[Taint]) -> PlacementReason:
         return PlacementReason.NO_TAINT
     tolerates_all = all(any(t.covers(taint) for t in pod.tolerations) for taint in taints)
     if not tolerates_all:
-        return PlacementReason.DESPITE
+        return PlacementReason.NO_TOLERATION
     return PlacementReason.DAEMON_SET if _of_daemon_set(pod) else PlacementReason.TOLERATES
 
 
-def _pdb_problems(
-    budgets: Sequence[Budget], pods: Iterable[Pod], under_replicated: Sequence[Pod]
-) -> tuple[tuple[BlockingBudget, ...], tuple[Overlap, ...]]:
-    """Find PDBs that allow no eviction, and pods with several PDBs.
-
-    `under_replicated` are the existing pods of the workloads that have fewer pods than desired.
-    """
-    index = _index_by_label(budgets)
-    unready: dict[str, list[str]] = defaultdict(list)
-    pods_by_overlap: dict[tuple[str, tuple[str, ...]], list[str]] = defaultdict(list)
+def _overlaps(pods: Iterable[Pod], index: _PdbIndex) -> tuple[Overlap, ...]:
+    """Group the pods that have several PDBs by their namespace and those PDBs."""
+    groups: dict[tuple[str, tuple[str, ...]], list[str]] = defaultdict(list)
     for pod in pods:
         covering = _pdbs_selecting(pod, index)
         if len(covering) > 1:
-            pods_by_overlap[pod.namespace, tuple(sorted(b.name for b in covering))].append(pod.key)
-        if not pod.ready:
-            for budget in covering:
-                unready[budget.key].append(pod.key)
-    pdbs_lacking_pods = {budget.key for pod in under_replicated for budget in _pdbs_selecting(pod, index)}
+            pdb_names = tuple(sorted(budget.name for budget in covering))
+            groups[pod.namespace, pdb_names].append(pod.key)
+    return tuple(
+        Overlap(namespace, pdb_names, pods=tuple(sorted(pod_keys)))
+        for (namespace, pdb_names), pod_keys in sorted(groups.items())
+    )
+
+
+def _blocking_budgets(
+    budgets: Iterable[Budget], index: _PdbIndex, unready: Iterable[Pod], pods_of_under_replicated_apps: Iterable[Pod]
+) -> list[BlockingBudget]:
+    """Find the PDBs that allow no eviction."""
+    unready_by_pdb: dict[str, list[str]] = defaultdict(list)
+    for pod in unready:
+        for budget in _pdbs_selecting(pod, index):
+            unready_by_pdb[budget.key].append(pod.key)
+    pdbs_lacking_pods = {budget.key for pod in pods_of_under_replicated_apps for budget in _pdbs_selecting(pod, index)}
     blocking_budgets = []
     for budget in sorted(budgets, key=lambda budget: budget.key):
-        unready_pods = tuple(sorted(unready[budget.key]))
+        unready_pods = tuple(unready_by_pdb[budget.key])
         if blocking := _explain_blocking(budget, unready_pods, lacks_pods=budget.key in pdbs_lacking_pods):
             blocking_budgets.append(blocking)
-    overlapping = (Overlap(ns, names, tuple(sorted(keys))) for (ns, names), keys in sorted(pods_by_overlap.items()))
-    return tuple(blocking_budgets), tuple(overlapping)
+    return blocking_budgets
 
 
 def _mark_opened_by_operator(
@@ -331,17 +343,12 @@ def _mark_opened_by_operator(
     lookup = Lookup(ClusterFacts(nodes=(), pods=pods, workloads=workloads))
     why = "its operator opens it during a drain"
     return tuple(
-        replace(each, why=why, never=False, on_demand=True) if opens_on_demand(lookup, each.budget) else each
+        replace(each, why=why, never=False, opened_by_operator=True) if opens_on_demand(lookup, each.budget) else each
         for each in blocking
     )
 
 
-#: A namespace, a label key and its value. The last two are "" for a selector without matchLabels.
-_Label = tuple[str, str, str]
-_NO_LABEL = ("", "")
-
-
-def _index_by_label(budgets: Iterable[Budget]) -> Mapping[_Label, list[Budget]]:
+def _index_by_label(budgets: Iterable[Budget]) -> _PdbIndex:
     """Index PDBs by namespace and one of their labels, so that each pod is compared with only a few."""
     index: dict[_Label, list[Budget]] = defaultdict(list)
     for budget in budgets:
@@ -351,7 +358,7 @@ def _index_by_label(budgets: Iterable[Budget]) -> Mapping[_Label, list[Budget]]:
     return dict(index)
 
 
-def _pdbs_selecting(pod: Pod, index: Mapping[_Label, list[Budget]]) -> list[Budget]:
+def _pdbs_selecting(pod: Pod, index: _PdbIndex) -> list[Budget]:
     """Return the PDBs that select a pod."""
     candidates: list[Budget] = []
     for key, value in [_NO_LABEL, *pod.labels.items()]:
@@ -364,13 +371,18 @@ def _explain_blocking(budget: Budget, unready: tuple[str, ...], *, lacks_pods: b
     closed_budget = why_closed(budget)
     if closed_budget is None:
         return None
-    # A PDB can look permanently closed only because pods are missing. `reword_for_missing_pods` rewords that reason.
-    reason = reword_for_missing_pods(closed_budget.why) if lacks_pods else closed_budget.why
-    is_due_to_missing_pods = reason != closed_budget.why
-    is_permanent = closed_budget.is_permanent and not is_due_to_missing_pods
+    if lacks_pods:
+        closed_budget = _blame_missing_pods(closed_budget)
     can_evict_unready = budget.always_allow_unhealthy and unready
-    why = f"{reason}; unready pods can still be evicted" if can_evict_unready else reason
-    return BlockingBudget(budget, why, never=is_permanent, unready=unready)
+    note = "; unready pods can still be evicted" if can_evict_unready else ""
+    return BlockingBudget(budget, closed_budget.why + note, never=closed_budget.is_permanent, unready=unready)
+
+
+def _blame_missing_pods(closed_budget: ClosedBudget) -> ClosedBudget:
+    """Make "never allows an eviction" a temporary reason: the PDB opens once its pods exist. Keep any other reason."""
+    temporary = ClosedBudget(reword_for_missing_pods(closed_budget.why))
+    has_other_reason = temporary.why == closed_budget.why
+    return closed_budget if has_other_reason else temporary
 
 
 def _etcd(pods: Iterable[Pod], nodes: Sequence[Node], *, api_check_passes: bool | None) -> EtcdOverview:

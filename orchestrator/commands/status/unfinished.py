@@ -1,4 +1,4 @@
-"""Find a cluster's unfinished states for `status`, with or without SSH."""
+"""Find unfinished work for `status`, with or without SSH: an interrupted restore, a CA replacement or a trial."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from orchestrator.kube.model import Node, Pod
 from orchestrator.kube.server_info import ServerInfo
 
 #: The kinds of runs that stop components -> the step that stops them.
-_STOPPING = {"restore": "restore.stop", "replace-member": "member.stop"}
+_STOP_ACTION_BY_KIND = {"restore": "restore.stop", "replace-member": "member.stop"}
 
 
 def without_hosts(
@@ -50,31 +50,34 @@ def _interrupted_restores(app: Connection) -> Iterator[UnfinishedWork]:
     Someone may have repaired the hosts by hand, and `resume` would then restore an old snapshot. So `resume` is only
     suggested once the hosts confirm the state.
     """
-    stopping_runs = [run for kind in _STOPPING for run in _runs_of_cluster(app, kind)]
-    last_restored_at = max((run.started for run in stopping_runs if _is_successful_restore(run)), default=0.0)
-    for run in stopping_runs:
-        if _has_stopped_components(run) and run.started > last_restored_at and _is_interrupted(run):
+    etcd_repairs = [contents for kind in _STOP_ACTION_BY_KIND for contents in _runs_of_cluster(app, kind)]
+    last_restored_at = max(
+        (contents.started for contents in etcd_repairs if _is_successful_restore(contents)), default=0.0
+    )
+    for contents in etcd_repairs:
+        if _has_stopped_components(contents) and contents.started > last_restored_at and _is_interrupted(contents):
             check = f"{suggest.orchestrator('status --hosts')}    # shows whether they are still stopped"
-            yield replace(facts.restoring(run.run), remedies=(check,))
+            yield replace(facts.restoring(contents.run), remedies=(check,))
 
 
-def _is_successful_restore(run: journal.Contents) -> bool:
-    return run.plan.kind == "restore" and run.last == "ended"  # the journal of an undone run ends with `released`
+def _is_successful_restore(contents: journal.Contents) -> bool:
+    succeeded = contents.last == "ended"  # the last record; that of an undone run is `released`
+    return contents.plan.kind == "restore" and succeeded
 
 
-def _has_stopped_components(run: journal.Contents) -> bool:
-    stop_action = _STOPPING[run.plan.kind]
-    return any(step.action == stop_action and step.id in run.history for step in run.plan.steps())
+def _has_stopped_components(contents: journal.Contents) -> bool:
+    stop_action = _STOP_ACTION_BY_KIND[contents.plan.kind]
+    return any(step.action == stop_action and step.id in contents.history for step in contents.plan.steps())
 
 
-def _is_interrupted(run: journal.Contents) -> bool:
+def _is_interrupted(contents: journal.Contents) -> bool:
     """Return whether the run has work left, and no process is doing it."""
-    return not run.ended and not journal.locked(runs.directory(run.run))
+    return not contents.ended and not journal.locked(runs.directory(contents.run))
 
 
 def _runs_of_cluster(app: Connection, kind: str) -> Iterator[journal.Contents]:
     for directory in runs.root().glob(f"{kind}-*"):
         with contextlib.suppress(BadUsage, FactUnreadable):  # `doctor` reports damaged journals
-            run = journal.read(directory)
-            if is_of_cluster(run, app.session):
-                yield run
+            contents = journal.read(directory)
+            if is_of_cluster(contents, app.session):
+                yield contents

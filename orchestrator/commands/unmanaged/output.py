@@ -1,7 +1,7 @@
 """The result of `unmanaged`, as text and as JSON.
 
-An entry's kind is `custom` if a custom controller owns the pod. Its `drain`, `forced` and `lost` are the consequences
-of a drain, of a drain with --force, and of losing the node.
+An entry's kind is `custom` if a custom controller owns the pod. Its `drain`, `forced` and `on_node_loss` are the
+consequences of a drain, of a drain with --force, and of losing the node.
 """
 
 from __future__ import annotations
@@ -19,20 +19,21 @@ from orchestrator.text import names
 def text(result: UnmanagedResult, *, wide: bool = False) -> str:
     """Format the result of `unmanaged`. Static pods are only counted."""
     where = f" on {names(result.nodes)}" if result.nodes else ""
-    pods = [entry for entry in result.pods if entry.kind != "static"]
-    static_count = len(result.pods) - len(pods)
-    checked = count(result.checked - static_count, "pod")
-    if pods:
-        lines = [f"Unmanaged pods{where}: {len(pods)} of {checked}", "", *_unmanaged_table(pods, wide=wide), ""]
+    listed_pods = [entry for entry in result.pods if entry.kind != "static"]
+    static_count = len(result.pods) - len(listed_pods)
+    non_static_count = result.checked - static_count
+    if listed_pods:
+        heading = f"Unmanaged pods{where}: {len(listed_pods)} of {count(non_static_count, 'pod')}"
+        lines = [heading, "", *_unmanaged_table(listed_pods, wide=wide), ""]
     else:
-        lines = [f"No unmanaged pods{where} ({checked} checked)."]
+        lines = [f"No unmanaged pods{where} ({count(non_static_count, 'pod')} checked)."]
     if static_count:
         lines.append(f"Not listed: {count(static_count, 'static pod')}, which the kubelet manages.")
-    nodes = sorted({entry.pod.node for entry in pods if entry.pod.node})
+    nodes = sorted({entry.pod.node for entry in listed_pods if entry.pod.node})
     if nodes:
         cordon = suggest.orchestrator("cordon", nodes[0] if len(nodes) == 1 else "NODE")
         lines.append(f"To keep unmanaged pods, cordon instead of draining: {cordon}")
-    elif result.checked > static_count:
+    elif non_static_count > 0:
         forecast = suggest.orchestrator("forecast", *(result.nodes or ["NODE"]))
         lines.append(f"A drain can still interrupt Jobs or delete local data. To check: {forecast}")
     return "\n".join(lines).rstrip()

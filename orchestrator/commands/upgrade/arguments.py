@@ -31,7 +31,7 @@ from orchestrator.text import bare_node_name
 MIN_KUBEADM_TIMEOUT_S = 60.0
 
 
-def upgrade_options(
+def plan_or_apply_options(
     app: App, flags: UpgradeFlags, selection: NodeSelection, machines: MachineFlags, drains: DrainFlags, *, trial: bool
 ) -> UpgradeOptions:
     """Return the options of `upgrade plan` and `upgrade apply`."""
@@ -45,18 +45,18 @@ def upgrade_options(
 def _refuse_flags_in_trial(flags: UpgradeFlags, options: UpgradeOptions, selection: NodeSelection) -> None:
     """Refuse the arguments that only apply once `upgrade finish` upgrades the nodes."""
     host_update_flag = "--os-packages" if flags.os_packages else "--reboot"
-    is_given_by_argument = {
-        "--nodes": bool(options.nodes),
-        "a node name": bool(selection.nodes),
-        "--canary": bool(options.canary),
-        "--soak": bool(options.soak_s),
-        "--selector": bool(selection.selector),
-        "--skip-node": bool(selection.skip_nodes),
-        host_update_flag: bool(options.host_updates),
-        f"--strategy {flags.strategy}": flags.strategy != "rolling",
-        f"--pause-after {flags.pause_after}": flags.pause_after not in ("", "first-control-plane"),
-    }
-    for argument, is_given in is_given_by_argument.items():
+    node_only_arguments = [
+        ("--nodes", bool(options.nodes)),
+        ("a node name", bool(selection.nodes)),
+        ("--canary", bool(options.canary)),
+        ("--soak", bool(options.soak_s)),
+        ("--selector", bool(selection.selector)),
+        ("--skip-node", bool(selection.skip_nodes)),
+        (host_update_flag, bool(options.host_updates)),
+        (f"--strategy {flags.strategy}", flags.strategy != "rolling"),
+        (f"--pause-after {flags.pause_after}", flags.pause_after not in ("", "first-control-plane")),
+    ]
+    for argument, is_given in node_only_arguments:
         if is_given:
             raise BadUsage(
                 f"{argument} cannot be used with --trial, which upgrades only the control plane",
@@ -70,10 +70,14 @@ def select_nodes(app: App, options: UpgradeOptions, selection: NodeSelection) ->
         # An unset shell variable must not turn the upgrade of one node into an upgrade of all.
         raise BadUsage("a node name is empty", remedy="pass node names, or none to upgrade all nodes")
     named = _node_names([*(selection.nodes or ()), *options.nodes])  # the arguments, and --nodes
-    combined_selection = replace(selection, nodes=list(named))
-    combined_selection.check(required=False)
+    _check_one_way_of_selecting(selection, named)
     nodes = selection.resolve(app) if selection.selector else named
     return replace(options, nodes=nodes, skipped=_node_names(selection.skip_nodes or []))
+
+
+def _check_one_way_of_selecting(selection: NodeSelection, named: tuple[str, ...]) -> None:
+    """Refuse names together with a selector, including the names of --nodes, which `selection` does not contain."""
+    replace(selection, nodes=list(named)).check(required=False)
 
 
 def _is_blank(argument: str) -> bool:

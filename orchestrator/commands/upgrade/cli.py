@@ -24,15 +24,16 @@ from orchestrator.cli.output import discard, say, show
 from orchestrator.cli.upgrade_flags import Detour, FinishFlags, OnTrial, TryData, UpgradeFlags
 from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.upgrade import command as upgrades
-from orchestrator.commands.upgrade import output as report
-from orchestrator.commands.upgrade import result, summary
-from orchestrator.commands.upgrade.arguments import read_options, select_nodes, upgrade_options
+from orchestrator.commands.upgrade import output as upgrade_output
+from orchestrator.commands.upgrade import summary as screens
+from orchestrator.commands.upgrade.arguments import plan_or_apply_options, read_options, select_nodes
 from orchestrator.commands.upgrade.fleet import show_fleet
 from orchestrator.commands.upgrade.kept_flags import with_checked_flags
 from orchestrator.commands.upgrade.managed import check_through_api
 from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions
 from orchestrator.commands.upgrade.preflight.edits import KEEP_EDITS
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
+from orchestrator.commands.upgrade.result import FROM_VERSION, last_lines
 from orchestrator.commands.upgrade.try_data.command import with_tried_data
 from orchestrator.engine import runs
 from orchestrator.errors import HostError, ManagedElsewhere, Refused
@@ -75,7 +76,7 @@ def plan(
         show_fleet(fleet_flags.clusters(common), common)
         return
     app = create_app(common, dry_run=DryRun.CLIENT)
-    options = upgrade_options(app, flags, selection, machines, drains, trial=trial)
+    options = plan_or_apply_options(app, flags, selection, machines, drains, trial=trial)
     try:
         prepared = upgrades.prepare(app, options, say)
     except ManagedElsewhere:
@@ -90,7 +91,7 @@ def plan(
     if try_data:
         prepared = _try_new_versions(app, prepared, options, say, pull_images=True)
     past_durations = _past_durations()
-    text = summary.plan_screen(
+    text = screens.plan_screen(
         prepared,
         past_durations,
         app.cluster_label,
@@ -100,7 +101,7 @@ def plan(
     )
     if common.output.for_people:
         say("")
-    show(common.output, report.document(prepared, past_durations), text)
+    show(common.output, upgrade_output.document(prepared, past_durations), text)
     if prepared.blocking_findings:
         if hint := _resume_hint(app):
             say(hint)
@@ -123,9 +124,8 @@ def _past_durations() -> Durations:
 
 def _apply_command(prepared: PreparedUpgrade, options: UpgradeOptions) -> suggest.Suggestion:
     """Return the `upgrade apply` that carries out this plan: with the same options, and pinned to its version."""
-    kept = [
-        argument for argument in typed_arguments() if argument.option not in DISPLAY_OPTIONS
-    ]  # without -o, -v and such
+    # Leave out options such as -o and -v.
+    kept = [argument for argument in typed_arguments() if argument.option not in DISPLAY_OPTIONS]
     args = [word for argument in kept for word in argument.args]
     if prepared.hops and not options.to:
         final_version = prepared.hops[-1].to
@@ -166,7 +166,7 @@ def apply(
     """
     metadata = run_metrics.write_on_exit(metrics_file, common, command="upgrade apply")
     app = create_app(common, quiet=quiet)
-    options = upgrade_options(app, flags, selection, machines, drains, trial=trial)
+    options = plan_or_apply_options(app, flags, selection, machines, drains, trial=trial)
     options = replace(options, detour=redirect_api_clients)
     _upgrade(app, options, common.output, metadata, try_data=try_data)
 
@@ -209,13 +209,12 @@ def _upgrade(
 ) -> None:
     """Run the preflight checks, ask for confirmation, and upgrade."""
     log = discard if app.settings.quiet else say
-    verbose = app.settings.verbose
     dry_run = app.settings.dry_run is not DryRun.NONE
     prepared = upgrades.prepare(app, options, log, _confirm_key if has_terminal() else None)
-    for line in summary.trial_status(prepared, app.clock.wall()):
+    for line in screens.trial_status(prepared, app.clock.wall()):
         log(line)
     if prepared.blocked_by_trial:
-        worst_finding = prepared.findings[0]
+        worst_finding = prepared.findings[0]  # they are sorted by severity
         raise Refused(f"{worst_finding.text}; nothing was changed", remedy=worst_finding.remedy)
     if try_data and not prepared.blocking_findings:
         prepared = _try_new_versions(app, prepared, options, log, pull_images=not dry_run)
@@ -224,17 +223,21 @@ def _upgrade(
     if text := findings_to_show(app, prepared.findings, prepared.accepted):
         say(f"\n{text}")
     if prepared.has_nothing_to_do:
-        log(summary.nothing_to_do(prepared))
-        overview = ""
+        log(screens.nothing_to_do(prepared))
+        confirmation = ""
     else:
-        past_durations = _past_durations()
-        overview = f"\n{summary.confirmation(prepared, past_durations, app.cluster_label, verbose=verbose)}\n"
-    if overview and dry_run:  # otherwise, the confirmation shows it
-        log(overview)
-    run_metadata = {**(metadata or {}), result.FROM_VERSION: str(prepared.current)}
+        confirmation = _confirmation_text(app, prepared)
+    if confirmation and dry_run:  # otherwise, the prompt shows it
+        log(confirmation)
+    run_metadata = {**(metadata or {}), FROM_VERSION: str(prepared.current)}
     # Even with nothing to do: the result document and the exit code come from the outcome.
-    outcome = perform.run_plan(app, prepared.plan, summary=overview, metadata=run_metadata)
-    perform.finish(app, outcome, output, "upgraded", result_text=_last_lines(app, outcome))
+    outcome = perform.run_plan(app, prepared.plan, summary=confirmation, metadata=run_metadata)
+    perform.finish(app, outcome, output, "upgraded", result_text=_result_text(app, outcome))
+
+
+def _confirmation_text(app: App, prepared: PreparedUpgrade) -> str:
+    text = screens.confirmation(prepared, _past_durations(), app.cluster_label, verbose=app.settings.verbose)
+    return f"\n{text}\n"
 
 
 def _refusal(app: App, prepared: PreparedUpgrade) -> Refused:
@@ -250,13 +253,13 @@ def _refusal(app: App, prepared: PreparedUpgrade) -> Refused:
     return Refused(why, remedy=remedy, with_flags=flags)
 
 
-def _last_lines(app: App, outcome: RunOutcome) -> str:
-    return result.last_lines(outcome.run, app.cluster_label, app.reader) if outcome.run else ""
+def _result_text(app: App, outcome: RunOutcome) -> str:
+    return last_lines(outcome.run, app.cluster_label, app.reader) if outcome.run else ""
 
 
 def after_resume(app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:
     """Return what `resume` adds to its result: no JSON fields, the last lines, and exit code 0."""
-    return {}, _last_lines(app, outcome) if shown else "", 0
+    return {}, _result_text(app, outcome) if shown else "", 0
 
 
 def _confirm_key(text: str) -> bool:

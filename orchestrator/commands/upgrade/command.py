@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from orchestrator.cluster.connection import Connection, DryRun
 from orchestrator.cluster.facts.services import API_SERVER, ETCD, ClusterServices
@@ -19,7 +19,7 @@ from orchestrator.commands.upgrade.situation import select_hosts, survey_hosts
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.managed import check_kubeadm_upgrades
 from orchestrator.maintenance.api_address.survey import find_address
-from orchestrator.maintenance.findings import worst_first
+from orchestrator.maintenance.findings import Finding, worst_first
 from orchestrator.maintenance.host_updates.command import check_hosts, resolve_strategy
 from orchestrator.maintenance.host_updates.options import RebootPolicy
 from orchestrator.maintenance.rolling.command import read_safeguards
@@ -32,6 +32,14 @@ _COMMANDS = {
     TrialPhase.BEGIN: "upgrade apply --trial",
     TrialPhase.FINISH: "upgrade finish",
 }
+
+
+@dataclass(frozen=True, slots=True)
+class _RequestedHosts:
+    """The hosts that the command line selects."""
+
+    names: tuple[str, ...]  # as for `UpgradeOptions.nodes`: empty for all hosts
+    nodes: tuple[str, ...]  # the Kubernetes nodes that this amounts to
 
 
 def prepare(
@@ -51,20 +59,17 @@ def prepare(
     check_kubeadm_upgrades(nodes)
     node_names = tuple(node.name for node in nodes)
     control_planes = [node.name for node in nodes if node.control_plane]
-    requested_hosts = _requested_hosts(options, node_names, control_planes)
-    selected_nodes = _selected_nodes(node_names, requested_hosts, with_files=bool(options.files))
+    requested = _resolve_request(options, node_names, control_planes)
     app.machines.add_nodes(nodes)
     refuse_unfinished(
         app.reader, _COMMANDS[options.trial_phase], control_planes, nodes, reported_by_caller=_REPORTED_AS_FINDINGS
     )
 
-    reboots = options.host_updates is not None and options.host_updates.policy is not RebootPolicy.NEVER
-    rebooting = selected_nodes if reboots else ()
-    # Before the survey, because other work on the hosts would change what it reads.
-    host_findings = check_hosts(app, selected_nodes, options.accept, say, rebooting=rebooting, require_reachable=False)
-    at_once = len(selected_nodes) if options.strategy == "all-at-once" else options.max_unavailable
-    unfinished = unfinished_run("upgrade", app.session.server)
-    safeguards = read_safeguards(app.reader, options.settings, nodes, max_unavailable=at_once, unfinished=unfinished)
+    # This comes before the survey, which would otherwise read hosts that are still changing.
+    host_findings = _wait_for_idle_hosts(app, requested.nodes, options, say)
+    at_once = len(requested.nodes) if options.strategy == "all-at-once" else options.max_unavailable
+    earlier_run = unfinished_run("upgrade", app.session.server)
+    safeguards = read_safeguards(app.reader, options.settings, nodes, max_unavailable=at_once, unfinished=earlier_run)
 
     say(f"Checking {count(len(nodes), 'host')}")
     survey = survey_hosts(app, nodes)
@@ -72,15 +77,36 @@ def prepare(
     inputs = UpgradeInputs(
         app=app, survey=survey, services=systemd_services, host_findings=host_findings, log=say, confirm_key=confirm_key
     )
+    non_node_hosts = _non_node_hosts(systemd_services, node_names)
     if options.skipped:
-        requested_hosts = _with_non_node_hosts(requested_hosts, options, node_names, systemd_services)
-    resolved = replace(options, nodes=requested_hosts, safeguards=safeguards)
+        _check_hosts_exist(options.skipped, known=(*node_names, *non_node_hosts))
+    hosts = requested.names + _implied_by_skipping(options, non_node_hosts)
+    resolved = replace(options, nodes=hosts, safeguards=safeguards)
     if _api_servers_run_under_systemd(systemd_services):
         return _prepare_systemd_cluster(inputs, resolved)
-    return prepare_kubeadm(inputs, resolved, selected_nodes)
+    return prepare_kubeadm(inputs, resolved, requested.nodes)
 
 
-def _requested_hosts(options: UpgradeOptions, known: Sequence[str], control_planes: Sequence[str]) -> tuple[str, ...]:
+def _wait_for_idle_hosts(
+    app: Connection, nodes: Sequence[str], options: UpgradeOptions, say: Callable[[str], None]
+) -> tuple[Finding, ...]:
+    """Give other work on the hosts time to finish. Report what is still running, and what a reboot would break."""
+    reboots = options.host_updates is not None and options.host_updates.policy is not RebootPolicy.NEVER
+    return check_hosts(app, nodes, options.accept, say, rebooting=nodes if reboots else (), require_reachable=False)
+
+
+def _resolve_request(
+    options: UpgradeOptions, node_names: tuple[str, ...], control_planes: Sequence[str]
+) -> _RequestedHosts:
+    names = _requested_names(options, node_names, control_planes)
+    if options.files and names:
+        # --files also upgrades systemd services, such as an external etcd, whose hosts need not be nodes. Those are
+        # discovered later, so reject no name yet.
+        return _RequestedHosts(names, nodes=tuple(name for name in node_names if name in names))
+    return _RequestedHosts(names, nodes=select_hosts(node_names, names))
+
+
+def _requested_names(options: UpgradeOptions, known: Sequence[str], control_planes: Sequence[str]) -> tuple[str, ...]:
     """Apply `--skip-node`, and add the control plane nodes that `upgrade finish` always includes. () means all."""
     if not options.nodes and not options.skipped:
         return ()
@@ -97,28 +123,11 @@ def _requested_hosts(options: UpgradeOptions, known: Sequence[str], control_plan
     return tuple(dict.fromkeys(nodes))
 
 
-def _selected_nodes(
-    node_names: tuple[str, ...], requested_hosts: Sequence[str], *, with_files: bool
-) -> tuple[str, ...]:
-    """Return the nodes among the requested hosts, or all nodes if none was requested."""
-    if with_files and requested_hosts:
-        # With --files, a name may be a host that is not a node. Those are discovered later, so reject no name yet.
-        return tuple(name for name in node_names if name in requested_hosts)
-    return select_hosts(node_names, requested_hosts)
-
-
-def _with_non_node_hosts(
-    requested_hosts: tuple[str, ...],
-    options: UpgradeOptions,
-    node_names: Sequence[str],
-    systemd_services: ClusterServices,
-) -> tuple[str, ...]:
-    """Check `--skip-node` against all hosts. On its own, it selects all others, even those that are not nodes."""
-    non_nodes = _non_node_hosts(systemd_services, node_names)
-    _check_hosts_exist(options.skipped, known=(*node_names, *non_nodes))
-    if options.nodes:
-        return requested_hosts
-    return requested_hosts + tuple(name for name in non_nodes if name not in options.skipped)
+def _implied_by_skipping(options: UpgradeOptions, non_node_hosts: Sequence[str]) -> tuple[str, ...]:
+    """Return the hosts to add if `--skip-node` is the only selection: it selects all other hosts, not only nodes."""
+    if options.nodes or not options.skipped:
+        return ()
+    return tuple(name for name in non_node_hosts if name not in options.skipped)
 
 
 def _api_servers_run_under_systemd(systemd_services: ClusterServices) -> bool:
@@ -147,12 +156,12 @@ def _prepare_systemd_cluster(inputs: UpgradeInputs, options: UpgradeOptions) -> 
         )
     app = inputs.app
     selected = [node.name for node in inputs.survey.nodes if not options.nodes or node.name in options.nodes]
-    api_server_units_by_host = inputs.services.units_by_host(API_SERVER)
-    workers = [name for name in selected if name not in api_server_units_by_host]
+    systemd_api_hosts = inputs.services.units_by_host(API_SERVER).keys()
+    workers = [name for name in selected if name not in systemd_api_hosts]
     options, why = resolve_strategy(options, inputs.survey.nodes, len(workers))
-    api_server_hosts = inputs.services.hosts_of(API_SERVER)  # including those with a static pod
-    if len(api_server_hosts) > 1:
-        options = replace(options, api_address=find_address(app.reader, api_server_hosts, app.session.server))
+    all_api_hosts = inputs.services.hosts_of(API_SERVER)  # including those with a static pod
+    if len(all_api_hosts) > 1:
+        options = replace(options, api_address=find_address(app.reader, all_api_hosts, app.session.server))
     upgrade = systemd_upgrade.prepare(app, options, inputs.survey, inputs.services, inputs.host_findings, inputs.log)
     findings = worst_first([*upgrade.findings, *options.safeguards.findings_for(upgrade.plan)])
     return PreparedUpgrade(

@@ -47,9 +47,16 @@ class _ComparedNode:
 
 
 def read_edits(
-    reader: ClusterReader, hosts: Sequence[HostFacts], configuration: str, path: UpgradePath, patches_dir: str
+    reader: ClusterReader,
+    hosts: Sequence[HostFacts],
+    cluster_configuration_yaml: str,
+    upgrade_path: UpgradePath,
+    patches_dir: str,
 ) -> ClusterEdits:
-    """Compare the hosts that are upgraded, and the addons if a control plane node is among them."""
+    """Compare the hosts that are upgraded with what kubeadm would write.
+
+    If a control plane node is among them, also compare the addons, and give kubeadm's health check Job a dry run.
+    """
     kubelet_config = reader.component_configuration("kubelet")
     by_name = {host.node: host for host in hosts}
     nodes = run_all(by_name, lambda name: _compare_node(reader, by_name[name], kubelet_config or "", patches_dir))
@@ -62,8 +69,8 @@ def read_edits(
         return edits
     oldest = min(references, key=lambda each: each.kubeadm_version)  # the closest to the addons' version
     try:
-        with_addons = _with_addons(reader, edits, oldest, configuration, path)
-        return replace(with_addons, rejected_job=_try_health_check_job(reader, oldest.host, configuration))
+        with_addons = _with_addons(reader, edits, oldest, cluster_configuration_yaml, upgrade_path)
+        return replace(with_addons, rejected_job=_try_health_check_job(reader, oldest.host, cluster_configuration_yaml))
     except (FactUnreadable, HostError) as err:
         return replace(edits, addons=FoundEdits(problem=str(err)))
 
@@ -81,7 +88,7 @@ def _compare_node(reader: ClusterReader, host: HostFacts, kubelet_config: str, p
         pod_edits = survey.compare_static_pods(kubeadm, files)
     except (FactUnreadable, HostError) as err:
         return _ComparedNode(FoundEdits(problem=str(err), remedy=err.remedy))
-    edits = pod_edits | kubelet_edits  # in the order in which they are listed
+    edits = pod_edits | kubelet_edits  # static pod edits are shown first
     if edits.problem:
         return _ComparedNode(edits)
     return _ComparedNode(edits, _AddonReference(host, kubeadm, kubeadm_version, files.user_patches))
@@ -99,36 +106,40 @@ def _unusable_kubeadm(host: HostFacts) -> FoundEdits:
 
 
 def _with_addons(
-    reader: ClusterReader, edits: ClusterEdits, reference: _AddonReference, configuration: str, path: UpgradePath
+    reader: ClusterReader,
+    edits: ClusterEdits,
+    reference: _AddonReference,
+    cluster_configuration_yaml: str,
+    upgrade_path: UpgradePath,
 ) -> ClusterEdits:
     """Add how CoreDNS and kube-proxy differ from what kubeadm would install."""
     node = reference.host.node
-    addons = queries.read_addons(reader, node)
+    addons = queries.read_addons(reader, node)  # None for an absent addon; no key for an unreadable one
     installed = {name: addon for name, addon in addons.items() if addon}
     absent = [name for name, addon in addons.items() if addon is None]
     unreadable = sorted(ADDON_SECTIONS.keys() - addons.keys())
 
     # An addon that is disabled for kubeadm may still be installed: Kubespray brings its own CoreDNS.
-    disabled = {name for name, section in ADDON_SECTIONS.items() if disables(configuration, section)}
-    kubeadm_skips_disabled = all(hop.to.major_minor >= _SKIPS_DISABLED_SINCE for hop in path)
+    disabled = {name for name, section in ADDON_SECTIONS.items() if disables(cluster_configuration_yaml, section)}
+    kubeadm_skips_disabled = all(hop.to.major_minor >= _SKIPS_DISABLED_SINCE for hop in upgrade_path)
     skipped = disabled if kubeadm_skips_disabled else set()
     overwritten = {name: addon for name, addon in installed.items() if name not in skipped}
 
-    comparison, rejected = survey.compare_addons(reference.kubeadm, overwritten, reference.user_patches)
+    comparison, rejected_by_api_server = survey.compare_addons(reference.kubeadm, overwritten, reference.user_patches)
     if unreadable:
         comparison = replace(comparison, problem=f"kubectl on {node} cannot read {' and '.join(unreadable)}")
     return replace(
         edits,
         addons=comparison,
         absent_addons=tuple(name for name in absent if name not in disabled),
-        rejected_addons=rejected,
+        rejected_addons=rejected_by_api_server,
     )
 
 
-def _try_health_check_job(reader: ClusterReader, host: HostFacts, configuration: str) -> str:
+def _try_health_check_job(reader: ClusterReader, host: HostFacts, cluster_configuration_yaml: str) -> str:
     """Return why the API server would reject the Job that kubeadm uses as a health check; "" if it accepts it."""
     # Source: kubeadm 1.37, `phases/upgrade/health.go`, `createJob`. The Job controller creates the pod.
-    repository = (load_configuration(configuration) or {}).get("imageRepository") or _IMAGE_REPOSITORY
+    repository = (load_configuration(cluster_configuration_yaml) or {}).get("imageRepository") or _IMAGE_REPOSITORY
     tag = newest_pause_tag(host.images)
     name = "upgrade-health-check"
     metadata = {"name": f"{name}-0", "namespace": "kube-system"}

@@ -1,4 +1,4 @@
-"""Check the flags that `--keep-edits` keeps with the new binaries, whose images the data check has pulled."""
+"""Check that the new binaries accept the flags preserved by `--keep-edits`. `--try-data` has pulled their images."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 
 
 def with_checked_flags(reader: ClusterReader, upgrade: PreparedUpgrade, accept: Collection[str]) -> PreparedUpgrade:
-    """Report each flag that a new version does not know. The preflight only has a list of the usual ones."""
+    """Report each flag that a new version rejects. The preflight only has a fixed list of well-known removed flags."""
     findings = _check_all_versions(reader, upgrade) if upgrade.kept_flags else []
     return upgrade.with_findings(findings, accept)
 

@@ -39,6 +39,8 @@ from orchestrator.maintenance.rolling.steps import TidyHost
 
 KUBELET_PACKAGES = ("kubelet", "kubectl")
 ALL_PACKAGES = ("kubeadm", *KUBELET_PACKAGES)
+#: The label of the check that a kubelet watches the restarted API server again. Journals store it in step IDs.
+_KUBELET_RECONNECTED = "followed"
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,8 +76,22 @@ class KubeadmSetup:
     add_first_steps: Callable[[PlanBuilder], None] = lambda _: None
 
 
+@dataclass(slots=True)
+class _PlannedSoFar:
+    """The kubeadm steps that the plan has for the current version. A worker may get them a wave before its drain."""
+
+    installed_on: set[str] = field(default_factory=set)
+    ran_on: set[str] = field(default_factory=set)
+    upgrade_step_ids: dict[str, str] = field(default_factory=dict)  # control plane node -> its `kubeadm upgrade`
+
+
 class KubeadmMethod(UpgradeMethod):
-    """Upgrades a cluster whose control plane runs as kubeadm's static pods."""
+    """Upgrades a cluster whose control plane runs as kubeadm's static pods.
+
+    The planner calls `begin`; then, for each version, `prepare`, `upgrade_control_plane`, and `upgrade_workers` for
+    each batch; and finally `end`. They add waves to `self.build`, a `PlanBuilder`. `self.maintenance` creates the
+    steps that all node maintenance shares: drains, hooks and health checks.
+    """
 
     def __init__(self, setup: KubeadmSetup, options: UpgradeOptions) -> None:
         names = [node.name for node in setup.nodes if node.control_plane]
@@ -87,25 +103,22 @@ class KubeadmMethod(UpgradeMethod):
         self._unplanned_os_work = {
             n.name: n.os_work for n in setup.nodes if n.selected and n.os_work and not n.os_work.idle
         }
-        # What the plan has done so far for the current version:
-        self._has_kubeadm: set[str] = set()
-        self._ran_kubeadm: set[str] = set()
-        self._kubeadm_step_ids: dict[str, str] = {}  # control plane node -> the ID of its `kubeadm upgrade`
+        self._planned = _PlannedSoFar()
 
     def begin(self, path: Sequence[Stage]) -> None:
-        """Add the steps that the setup asks for."""
+        """Refuse an upgrade without any node, and add the setup's first steps."""
         if path and not any(node.selected for node in self.setup.nodes) and not self.setup.replacements:
             remedy = "pass node names, or none to upgrade all nodes"
             raise BadUsage("no node is selected for the upgrade", remedy=remedy)
         self.setup.add_first_steps(self.build)
 
     def workers_behind(self, to: Version) -> list[str]:
-        """Leave out workers that an earlier run upgraded, so that they are not drained again."""
+        """Return the selected workers that are older than `to`. The others are not drained again."""
         return [node.name for node in self.setup.nodes if not node.control_plane and node.selected and behind(node, to)]
 
     def prepare(self, to: Version, workers: Sequence[str]) -> None:
         """Take an etcd snapshot, and download packages and images."""
-        self._reset_version_progress()
+        self._planned = _PlannedSoFar()
         upgraded = [*self.control_planes, *(self.nodes[name] for name in workers)]
         if not upgraded:
             return
@@ -118,11 +131,6 @@ class KubeadmMethod(UpgradeMethod):
         names = {node.name for node in upgraded}
         lanes += [self._send_files(node, to) for node in self.setup.nodes if node.name not in names]
         self.build.wave(*lanes)
-
-    def _reset_version_progress(self) -> None:
-        self._has_kubeadm = set()
-        self._ran_kubeadm = set()
-        self._kubeadm_step_ids = {}
 
     def upgrade_control_plane(self, to: Version, first_workers: Sequence[str]) -> None:
         """Upgrade the static pods and the kubelet of each control plane node."""
@@ -152,8 +160,8 @@ class KubeadmMethod(UpgradeMethod):
         """Upgrade the static pods of a control plane node, and then its kubelet, unless that is deferred."""
         steps = [*self.run_kubeadm(node, to), *self._wait_for_control_plane(node, to)]
         if self._has_deferred_kubelet(node, to):
-            return steps + self._end_without_drain(node)
-        return steps + self._finish_node(node, to)
+            return steps + self._restore_ip_and_run_hook(node)
+        return steps + self._upgrade_kubelet_and_tidy(node, to)
 
     def upgrade_workers(self, to: Version, workers: Sequence[str], next_workers: Sequence[str]) -> None:
         """Upgrade the workers. Meanwhile, the next ones do everything that needs no drain."""
@@ -163,7 +171,7 @@ class KubeadmMethod(UpgradeMethod):
             lane += self.install_kubeadm(node, to)
             lane += self.run_kubeadm(node, to)
             lane.append(self._gate(node, "api-ready", checks=("api",)))
-            lane += self._finish_node(node, to)
+            lane += self._upgrade_kubelet_and_tidy(node, to)
             lanes.append(lane)
         early_workers = self._workers_to_prepare_early(next_workers)
         lanes += [[*self.install_kubeadm(node, to), *self.run_kubeadm(node, to)] for node in early_workers]
@@ -173,7 +181,7 @@ class KubeadmMethod(UpgradeMethod):
         """Update the OS of the nodes that the upgrade did not drain, then replace workers."""
         maintenance = replace(self.maintenance, reason="operating system updates")
         hosts = os_updates.in_order(self._unplanned_os_work.values())
-        os_updates.add_download_wave(maintenance, hosts, order=hosts)
+        os_updates.add_download_wave(maintenance, hosts, order=hosts)  # all download; the first ones also install
         os_updates.add_maintenance_waves(maintenance, hosts)
         if self.setup.replacements:  # kubelets must not be newer than API servers, so this comes last
             self._replace_workers(path[-1].to)
@@ -189,9 +197,9 @@ class KubeadmMethod(UpgradeMethod):
 
     def install_kubeadm(self, node: UpgradeNode, to: Version) -> Steps:
         """Install the new kubeadm, unless an earlier wave does."""
-        if node.name in self._has_kubeadm:
+        if node.name in self._planned.installed_on:
             return []
-        self._has_kubeadm.add(node.name)
+        self._planned.installed_on.add(node.name)
         steps: Steps = []
         if node.packages:
             steps.append(self.build.step(node.name, SetPackageRepository.Params(minor=minor(to)), FILE_S))
@@ -204,9 +212,9 @@ class KubeadmMethod(UpgradeMethod):
         """Run `kubeadm upgrade`, unless an earlier wave does. On a worker, it upgrades the kubelet's configuration."""
         # The kubelet reads the configuration when it starts. The old kubelet ignores new settings. Source: Kubernetes
         # 1.36, `pkg/kubelet/kubeletconfig/util/codec`: v1beta1 falls back to lenient decoding.
-        if node.name in self._ran_kubeadm:
+        if node.name in self._planned.ran_on:
             return []
-        self._ran_kubeadm.add(node.name)
+        self._planned.ran_on.add(node.name)
         steps: Steps = []
         if self._writes_patches(node):
             write = WritePatches.Params(
@@ -221,7 +229,7 @@ class KubeadmMethod(UpgradeMethod):
         timeout_s = self.options.kubeadm_timeout_s + KUBEADM_EXTRA_S
         steps.append(self.build.step(node.name, self.kubeadm_params(node, to), timeout_s))
         if node.control_plane:
-            self._kubeadm_step_ids[node.name] = steps[-1].id
+            self._planned.upgrade_step_ids[node.name] = steps[-1].id
         if node.edits:
             steps.append(self.build.step(node.name, VerifyEdits.Params(edits=node.edits), FILE_S))
         return steps
@@ -256,7 +264,7 @@ class KubeadmMethod(UpgradeMethod):
             accept=accept,
             options=tuple(flags),
             control_planes=self.maintenance.control_planes,
-            after=dict(self._kubeadm_step_ids),  # the control plane nodes that must be upgraded before this step
+            after=dict(self._planned.upgrade_step_ids),  # the control plane nodes that must be upgraded first
             install_step_id=self.build.latest(node.name, InstallPackages.Params),
             close_connections=self.options.close_connections,
             limit_s=self.options.kubeadm_timeout_s,
@@ -289,8 +297,11 @@ class KubeadmMethod(UpgradeMethod):
             checks = ("components", "api", "etcd")
             steps.append(self._gate(node, "static-pods", checks=checks, version=version, api_must_stay_up=True))
         # A kubelet that lost its watch with the API server's restart terminates no pods: a drain would hang.
+        # The gate gets the drain's parameters, so that it only checks the API if there are no pods to evict.
         drain = msgspec.to_builtins(self.options.drain_params)
-        steps.append(self._gate(node, "followed", checks=("api", "leaders", "watches"), version=version, drain=drain))
+        steps.append(
+            self._gate(node, _KUBELET_RECONNECTED, checks=("api", "leaders", "watches"), version=version, drain=drain)
+        )
         return steps
 
     def _upgrade_deferred_kubelet(self, node: UpgradeNode, to: Version) -> Steps:
@@ -299,34 +310,34 @@ class KubeadmMethod(UpgradeMethod):
             self.maintenance.baseline(node.name),
             *self.maintenance.begin_node(node.name),
             *self.maintenance.release_virtual_ip(node.name),
-            *self._finish_node(node, to),
+            *self._upgrade_kubelet_and_tidy(node, to),
         ]
 
-    def _finish_node(self, node: UpgradeNode, to: Version) -> Steps:
-        """Upgrade the kubelet if the node is outdated, and clean up the host."""
+    def _upgrade_kubelet_and_tidy(self, node: UpgradeNode, to: Version) -> Steps:
+        """If the node is outdated, drain it and upgrade its kubelet. Then clean up the host."""
         tidy = self.build.step(node.name, TidyHost.Params(), FILE_S)
         if behind(node, to):
-            return [*self._upgrade_kubelet(node, to), tidy]
+            return [*self._drain_and_upgrade_kubelet(node, to), tidy]
         # No later health check would see the pods of the new addons.
         gates = [self._gate(node, "addons", checks=("daemons", "api"))] if self.setup.outdated_addons else []
-        return [*gates, *self._end_without_drain(node), tidy]
+        return [*gates, *self._restore_ip_and_run_hook(node), tidy]
 
-    def _end_without_drain(self, node: UpgradeNode) -> Steps:
+    def _restore_ip_and_run_hook(self, node: UpgradeNode) -> Steps:
         """Let the node hold the API's virtual IP again, and run the user's `--after-node` hook."""
         return [*self.maintenance.restore_virtual_ip(node.name), *self.options.hooks.after_steps(self.build, node.name)]
 
-    def _upgrade_kubelet(self, node: UpgradeNode, to: Version) -> Steps:
+    def _drain_and_upgrade_kubelet(self, node: UpgradeNode, to: Version) -> Steps:
         """Drain the node, upgrade its kubelet and its OS, and put it back into service."""
         name, version = node.name, str(to)
         maintenance = self.maintenance
-        os_work = self._unplanned_os_work.pop(name, HostTask(name, reboot=False))
+        os_work = self._unplanned_os_work.pop(name, HostTask(name, reboot=False))  # only in its first drain
 
         def while_drained(drain: Step[DrainParams]) -> Steps:
             kubelet = UpgradeKubelet.Params(
                 version=version,
                 packages=KUBELET_PACKAGES,
                 control_planes=maintenance.control_planes,
-                after=dict(self._kubeadm_step_ids),
+                after=dict(self._planned.upgrade_step_ids),
                 drain=drain.params,
                 drain_step_id=drain.id,
                 close_connections=self.options.close_connections,
@@ -379,12 +390,9 @@ class KubeadmMethod(UpgradeMethod):
 
     def _earlier_run_applied(self, to: Version) -> bool:
         """Return whether an earlier run finished `kubeadm upgrade apply`."""
-        # Then kubeadm's configuration has the new version. kubeadm writes it before addons and kubelet settings, so
-        # one control plane node has to be fully upgraded, too. Source: kubeadm 1.36, `cmd/upgrade/apply.go`, the
-        # order of phases.
-        configuration = self.setup.configuration
-        upgraded_configuration = with_version(configuration, str(to))
-        has_version = bool(configuration) and configuration == upgraded_configuration
+        # kubeadm stores the new version before it upgrades the addons and the kubelet settings, so check all three.
+        # Source: kubeadm 1.36, `cmd/upgrade/apply.go`, the order of phases.
+        has_version = _is_configured_for(self.setup.configuration, to)
         has_upgraded_node = any(node.control_plane and not behind(node, to) for node in self.setup.nodes)
         return has_version and has_upgraded_node and not self.setup.outdated_addons
 
@@ -399,6 +407,11 @@ class KubeadmMethod(UpgradeMethod):
             )
             self.pause_if_requested("first-worker", batch.nodes[0])
             self.soak(batch.canaries_to_soak)
+
+
+def _is_configured_for(configuration: str, version: Version) -> bool:
+    """Return whether a ClusterConfiguration needs no change of its `kubernetesVersion`."""
+    return bool(configuration) and with_version(configuration, str(version)) == configuration
 
 
 def behind(node: UpgradeNode, to: Version) -> bool:

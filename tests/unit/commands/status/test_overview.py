@@ -245,7 +245,7 @@ def test_pods_on_a_control_plane_are_there_for_a_reason():
         (PlacementReason.STATIC, ("kube-system/etcd-n1",)),
         (PlacementReason.DAEMON_SET, ("shop/agent-1",)),
         (PlacementReason.TOLERATES, ("shop/dns-1",)),
-        (PlacementReason.DESPITE, ("shop/web-1",)),
+        (PlacementReason.NO_TOLERATION, ("shop/web-1",)),
     ]
 
 
