@@ -43,8 +43,8 @@ from orchestrator.shell import command_line, script
 BOOT = define("boot", script(__file__, "boot.sh"), 30.0)
 #: Releases this host's leader Leases, so that other nodes take over at once. Then runs `systemctl reboot ARGUMENTS`.
 #: Source: kube-scheduler releases its Lease on exit (`ReleaseOnCancel`). kube-controller-manager does so only with
-#: ControllerManagerReleaseLeaderElectionLockOnExit, which is off in 1.36 to 1.38, so the script clears the holder,
-#: `HOSTNAME_UUID`. client-go's leader election takes a Lease without a holder at once.
+#: ControllerManagerReleaseLeaderElectionLockOnExit, which is off in 1.36 to 1.38, so the script clears holderIdentity
+#: if it is this host's `<hostname>_<uuid>`. client-go's leader election takes a Lease without a holder at once.
 _REBOOT_SCRIPT = script(__file__, "reboot.sh")
 _IGNORE_INHIBITORS = "-i"
 
@@ -132,7 +132,7 @@ class Reboot(Converge):
         return facts if step.params.before_join else self._with_api_facts(reader, step, facts)
 
     def _with_api_facts(self, reader: ClusterReader, step: Step[Any], facts: Facts) -> Facts:
-        """Add why the API server does not see the node Ready in this boot, its running containers, and its cordon."""
+        """Add the node's readiness problem, container IDs and cordon state from the API."""
         try:
             pods = {pod.key: list(pod.containers) for pod in reader.pods_on(step.node).pods if pod.containers}
             node = reader.node(step.node)
@@ -188,7 +188,7 @@ class Reboot(Converge):
         """Reboot, unless an earlier attempt did, and wait for the node."""
         if step.node in step.params.control_planes:
             run.emit("step.progress", api_down=True)
-        before = run.first_facts(facts)
+        before = run.first_facts(facts)  # from before the first attempt
         is_reboot_pending = facts.boot == before.boot
         if is_reboot_pending:
             self._reboot(writer, step, run)
@@ -198,7 +198,7 @@ class Reboot(Converge):
             decision = self._compare(before, self.probe(writer, step), step)
             return "" if isinstance(decision, Done) else decision.why
 
-        # After a timeout, the runner's own `probe` and `decide` report why the node is not back.
+        # Wait for the node. After a timeout, the runner's own `probe` and `decide` report why the node is not back.
         problem_after_polling(run, why_not_back, step.timeout_s or math.inf)
 
     def _reboot(self, writer: ClusterWriter, step: Step[Params], run: StepContext) -> None:

@@ -126,10 +126,10 @@ def prepare(app: Connection, options: AddOptions, say: Callable[[str], None]) ->
     cluster = _read_cluster(reader, source_node, options.role)
     existing_control_plane = None
     if options.role == planner.CONTROL_PLANE:
-        existing_control_plane = _check_control_plane(reader, control_planes, source_node, version)
+        existing_control_plane = _read_existing_control_plane(reader, control_planes, source_node, version)
 
     files = ReleaseFiles(options.files, say)
-    checked = _check_and_register_hosts(app, options, plan_name, nodes, cluster, _parse_version(version))
+    checked = _check_hosts(app, options, plan_name, nodes, cluster, _parse_version(version), source_node=source_node)
     machines = [with_files(machine, files, version) for machine in checked.machines]
     request = planner.AddRequest(version, control_planes, options.labels, options.taints, options.accept)
     plan = planner.add_nodes(plan_name, machines, request)
@@ -139,7 +139,7 @@ def prepare(app: Connection, options: AddOptions, say: Callable[[str], None]) ->
     return _with_control_plane_notes(reader, addition, existing_control_plane, machines, nodes=nodes, cluster=cluster)
 
 
-def _check_control_plane(
+def _read_existing_control_plane(
     reader: ClusterReader, control_planes: tuple[str, ...], source_node: str, version: str
 ) -> _ExistingControlPlane:
     data_warnings = _misplaced_data_warnings(reader, control_planes)
@@ -217,8 +217,10 @@ def read_workers(
 ) -> list[planner.NewMachine]:
     """Check the hosts that will become workers of the cluster with these nodes. Raise the same errors as `prepare`."""
     _check_options(options)
-    cluster = _read_cluster(app.reader, find_source_node(app.reader, nodes).name, options.role)
-    return _check_and_register_hosts(app, options, plan_name, nodes, cluster, _parse_version(version)).machines
+    source_node = find_source_node(app.reader, nodes).name
+    cluster = _read_cluster(app.reader, source_node, options.role)
+    checked = _check_hosts(app, options, plan_name, nodes, cluster, _parse_version(version), source_node=source_node)
+    return checked.machines
 
 
 def with_files(machine: planner.NewMachine, files: ReleaseFiles, version: str) -> planner.NewMachine:
@@ -247,7 +249,8 @@ def _check_options(options: AddOptions) -> None:
 
 
 def check_accepted(names: Sequence[str]) -> None:
-    """Refuse values of --accept that cannot be the name of a kubeadm check. The drain's own names are allowed."""
+    """Refuse values of --accept that cannot be the name of a kubeadm check."""
+    # The `replace` strategy also passes the accepted risks of its drains, which `kubeadm_checks` leaves out.
     _check_form("--accept", planner.kubeadm_checks(names), _PREFLIGHT_CHECK, "SystemVerification")
 
 
@@ -299,23 +302,25 @@ def _configuration(reader: ClusterReader) -> dict[str, object]:
     return configuration if isinstance(configuration, dict) else {}
 
 
-def _check_and_register_hosts(
+def _check_hosts(
     app: Connection,
     options: AddOptions,
     plan_name: str,
     nodes: Sequence[Node],
     cluster: ClusterToJoin,
     version: Version,
+    *,
+    source_node: str,
 ) -> _CheckedHosts:
-    """Check the hosts, register them under their node names, and return them with warnings."""
+    """Refuse unsuitable hosts, and return the machines. Afterwards, queries can address them by their node names."""
     reader = app.reader
     hosts = tuple(dict.fromkeys(options.hosts))
     names_taken = [node.name for node in nodes]
     if already_nodes := [host for host in hosts if host in names_taken]:
         raise Refused(f"{', '.join(already_nodes)}: already a node of the cluster", remedy=suggest.kubectl("get nodes"))
-    # Queries address hosts by node name. Until its hostname is known, a host is registered under its SSH destination.
-    app.machines.add_nodes([node_at_destination(host, host) for host in hosts])
-    source_node = next(node.name for node in nodes if node.control_plane and node.ready)
+    # Queries address hosts by node name. Until its hostname is known, a host goes by its SSH destination.
+    remember_ssh_destinations = app.machines.add_nodes
+    remember_ssh_destinations([node_at_destination(host, host) for host in hosts])
     api_port = read_api_port(reader, source_node)
     needs = NodeRequirements(
         version,
@@ -337,24 +342,25 @@ def _check_and_register_hosts(
         )
         for host, state in states.items()
     ]
-    app.machines.add_nodes([node_at_destination(machine.name, machine.host, machine.address) for machine in machines])
-    return _CheckedHosts(machines, _host_warnings(app, states, needs, cluster, source_node))
-
-
-def _host_warnings(
-    app: Connection, states: Mapping[str, HostState], needs: NodeRequirements, cluster: ClusterToJoin, source_node: str
-) -> tuple[str, ...]:
-    """Warn about repository keys, SELinux and IP families. Refuse if a host could not get the packages at all."""
-    warnings: list[str] = []
+    remember_ssh_destinations(
+        [node_at_destination(machine.name, machine.host, machine.address) for machine in machines]
+    )
+    key_warnings: tuple[str, ...] = ()
     if not needs.installs_binaries:
-        warnings += _check_package_source(app.reader, source_node, needs.version, states, app.clock.wall())
+        key_warnings = _check_package_source(reader, source_node, version, states, app.clock.wall())
+    warnings = (
+        *key_warnings,
+        *_selinux_warnings(states, source_node, cluster),
+        *_single_stack_warnings(reader, list(states), source_node, cluster),
+    )
+    return _CheckedHosts(machines, warnings)
+
+
+def _selinux_warnings(states: Mapping[str, HostState], source_node: str, cluster: ClusterToJoin) -> list[str]:
     enforcing = [host for host, state in states.items() if state.enforcing]
-    if enforcing and not cluster.enforcing:
-        warnings.append(
-            f"SELinux becomes permissive on {', '.join(enforcing)}, because {source_node} does not enforce it"
-        )
-    warnings += _single_stack_warnings(app.reader, list(states), source_node, cluster)
-    return tuple(warnings)
+    if cluster.enforcing or not enforcing:
+        return []
+    return [f"SELinux becomes permissive on {', '.join(enforcing)}, because {source_node} does not enforce it"]
 
 
 def _refuse_unsuitable_hosts(
@@ -450,24 +456,17 @@ def _read_clock_offset_s(app: Connection, host: str) -> float:
 def _check_package_source(
     reader: ClusterReader, source_node: str, version: Version, states: Mapping[str, HostState], now: float
 ) -> tuple[str, ...]:
-    """Hosts whose own repositories lack the version get a copy of the source node's repository. Check that one.
+    """Check the source node's repository, which is copied to the hosts whose own repositories lack the version.
 
     Refuse if they cannot install the version from it. Return a warning if its signing key expires soon.
     """
     minor_version = minor(version)
-
-    def offers_version(name: str) -> bool:
-        if states[name].package_manager == DNF.name:  # a new machine has no package lists yet
-            return version in parse_available(reader.ask(name, DNF.offers, minor_version)).versions
-        apt_versions = states[name].offered_kubeadm_versions
-        return bool(fnmatch.filter(apt_versions, pattern(version)))
-
-    without_repository = [name for name, is_offered in run_all(list(states), offers_version).items() if not is_offered]
-    if not without_repository:
+    lacking_version = _hosts_lacking_version(reader, states, version)
+    if not lacking_version:
         return ()
     source_facts = host_facts(reader, source_node)
     package_manager = source_facts.install_method
-    if incompatible := [name for name in without_repository if states[name].package_manager != package_manager]:
+    if incompatible := [name for name in lacking_version if states[name].package_manager != package_manager]:
         installation = "was installed without packages" if package_manager == FILES.name else f"uses {package_manager}"
         raise Refused(
             f"no repository on {', '.join(incompatible)} has Kubernetes {version}, and {source_node} {installation}",
@@ -477,17 +476,27 @@ def _check_package_source(
     if available.error:
         finding = unusable_repository(source_facts, minor_version, available, Severity.ERROR)
         raise Refused(
-            f"{', '.join(without_repository)} would get the packages of {source_node}: {finding.text}",
+            f"{', '.join(lacking_version)} would get the packages of {source_node}: {finding.text}",
             remedy=finding.remedy,
         )
     if version not in available.versions:
         raise Refused(
-            f"{version} is not in the package repository of {source_node} or of {', '.join(without_repository)}",
+            f"{version} is not in the package repository of {source_node} or of {', '.join(lacking_version)}",
             remedy=f"add a repository with {version} to these hosts, or upgrade first: "
             f"{suggest.orchestrator('upgrade plan')}",
         )
     expiring = expiring_keys(source_facts, available.key_expiry_by_file, minor_version, now)
     return tuple(f"{source_node}: {f.text}, and new nodes get this key. To renew it: {f.remedy}" for f in expiring)
+
+
+def _hosts_lacking_version(reader: ClusterReader, states: Mapping[str, HostState], version: Version) -> list[str]:
+    def offers_version(host: str) -> bool:
+        if states[host].package_manager == DNF.name:  # a new machine has no package lists yet
+            return version in parse_available(reader.ask(host, DNF.offers, minor(version))).versions
+        apt_versions = states[host].offered_kubeadm_versions
+        return bool(fnmatch.filter(apt_versions, pattern(version)))
+
+    return [host for host, is_offered in run_all(list(states), offers_version).items() if not is_offered]
 
 
 def _is_address_of(node: Node, host: str | None) -> bool:

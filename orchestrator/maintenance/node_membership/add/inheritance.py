@@ -35,15 +35,21 @@ def read_inheritance(reader: ClusterReader, peers: Sequence[str], host: str, add
     """Return what the host with this address gets from the control plane nodes `peers`."""
     inventories = run_all(peers, lambda node: read_inventory(reader, node))
     pods_by_peer = {node: {pod.pod_name: pod for pod in inventory.pods} for node, inventory in inventories.items()}
-    pods, skipped_pods = _adapt_static_pods(reader, peers, pods_by_peer, host, address)
+    manifest_by_file_name, skipped_pods = _adapt_static_pods(reader, peers, pods_by_peer, host, address)
 
-    source_inventory = inventories[peers[0]]
-    copied = [pod for pod in source_inventory.pods if posixpath.basename(pod.path) in pods]
-    # Mounts outside /etc/kubernetes may be host-specific, so copy only those that the new host lacks.
-    mounted_paths = take_inventory(copied, reader.layout(peers[0]).pki).pod_mount_paths
+    source_node = peers[0]
+    source_inventory = inventories[source_node]
+    copied_pods = [pod for pod in source_inventory.pods if posixpath.basename(pod.path) in manifest_by_file_name]
+    files = (*source_inventory.config_paths, *_missing_mounts(reader, copied_pods, source_node, host))
+    return Inheritance(manifest_by_file_name, files, source_inventory.directories, skipped_pods)
+
+
+def _missing_mounts(reader: ClusterReader, pods: Sequence[Manifest], source_node: str, host: str) -> list[str]:
+    """Return the paths that the pods mount, and that the new host lacks. Those that it has may be host-specific."""
+    inventory_of_pods = take_inventory(pods, pki=reader.layout(source_node).pki)
+    mounted_paths = inventory_of_pods.pod_mount_paths
     present = list_paths(reader, host, mounted_paths).existing
-    files = (*source_inventory.config_paths, *(path for path in mounted_paths if path not in present))
-    return Inheritance(pods, files, source_inventory.directories, skipped_pods)
+    return [path for path in mounted_paths if path not in present]
 
 
 def _adapt_static_pods(
@@ -61,6 +67,7 @@ def _adapt_static_pods(
     manifests = {}
     skipped = {}
     for name, pod in all_pods.items():
+        # Comparing the peers' manifests shows whether all of them run the pod, and what is specific to each node.
         address_and_pod_by_peer = {node: (peer_addresses[node], pods_by_peer[node].get(name)) for node in peers}
         manifest, why_not_adaptable = manifest_for_new_node(address_and_pod_by_peer, address)
         why_skipped = why_not_adaptable or _interface_problem(reader, host, pod)

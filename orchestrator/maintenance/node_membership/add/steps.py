@@ -68,14 +68,14 @@ from orchestrator.shell import invocation, script
 from orchestrator.transport.locate import network_address
 
 SHORT_S = 60.0
-#: How often a booting host is checked. One check waits up to 20 s.
+#: How many times a booting host is checked. One check waits up to 20 s.
 MAX_BOOT_CHECKS = 15
 
 CLAIM = script(__file__, "claim_machine.sh")
 PREPARE = script(__file__, "prepare.sh")
 JOIN = script(__file__, "join.sh")
 UNDO = script(__file__, "undo.sh")
-#: These run on a control plane node.
+#: These run on a control plane node. Both token scripts can also delete a Node object.
 SETTINGS = script(__file__, "collect_settings.sh")
 CERTIFICATES = script(__file__, "collect_certificates.sh")
 CREATE_TOKEN = script(__file__, "create_token.sh")
@@ -152,14 +152,14 @@ class PrepareMachine(Converge):
             _claim(writer, step)
             _copy_cluster_settings(writer, step)
         done = _run_to_end(writer, step, command, run)
-        _check_passwords(step, done)
+        _raise_if_apt_needs_password(step, done)
         check_result(writer.host(step.node), done, remedy=_installation_hint(step.node, facts.family, done))
 
 
 def _installation_command(step: Step[PrepareMachine.Params]) -> Sequence[str]:
     version = target_version(step)
     if step.params.files:
-        # The script's `version` selects the packages. Without one, it installs none, and only needs the `release`.
+        # `version` is a pattern for packages, and none are installed. `release` is the version of the binaries.
         return invocation(PREPARE, plan=step.params.plan, version="", release=str(version))
     return invocation(PREPARE, plan=step.params.plan, version=pattern(version))
 
@@ -168,8 +168,13 @@ def _copy_cluster_settings(writer: ClusterWriter, step: Step[PrepareMachine.Para
     """Pack the source node's settings, and put the archive where the installation script expects it."""
     params = step.params
     cluster = _read_cluster(writer, step)
-    has_trait = {"files": params.files, "cgroupfs": cluster.cgroupfs, "swap": cluster.allows_swap}
-    traits = [name for name in has_trait if has_trait[name]]
+    traits = []
+    if params.files:
+        traits.append("files")  # the host gets binaries instead of packages
+    if cluster.cgroupfs:
+        traits.append("cgroupfs")  # the kubelets use this cgroup driver
+    if cluster.allows_swap:
+        traits.append("swap")  # the kubelets tolerate swap
     collect = invocation(SETTINGS, minor=minor(target_version(step)), traits=traits)
     archive = run_command(writer, params.source_node, collect, timeout_s=SHORT_S, private=True).stdout
     _write(writer, step, f"/var/lib/orchestrator/{params.plan}/added/cluster.tar", archive)
@@ -206,7 +211,7 @@ def _check_machine(reader: ClusterReader, step: Step[PrepareMachine.Params]) -> 
     params = step.params
     cluster = _read_cluster(reader, step)
     port = read_api_port(reader, params.source_node)
-    # Only the join step knows which checks the user accepted. So let these two pass here: kubeadm runs them then.
+    # Skip the cgroup and port checks: --accept is not known in this step, and `kubeadm join` repeats both.
     needs = NodeRequirements(
         target_version(step),
         params.control_plane,
@@ -219,7 +224,7 @@ def _check_machine(reader: ClusterReader, step: Step[PrepareMachine.Params]) -> 
         raise Refused(f"{step.node}: {problem.text}", remedy=problem.remedy)
 
 
-def _check_passwords(step: Step[PrepareMachine.Params], done: Completed) -> None:
+def _raise_if_apt_needs_password(step: Step[PrepareMachine.Params], done: Completed) -> None:
     """Raise an error with the apt source that requires a password. Passwords are not copied from other hosts."""
     # Source: apt_auth.conf(5).
     output = b"\n".join((done.stdout, done.stderr)).decode(errors="replace")
@@ -525,7 +530,8 @@ class UndoMachine(Converge):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked while the node runs workloads."""
-        owns_node = _owns_node(facts, recorded(history, step.id, self.Facts) or facts)
+        initial_facts = recorded(history, step.id, self.Facts) or facts
+        owns_node = _owns_node(facts, initial_facts)
         has_leftovers = facts.claimed or facts.token_exists or (owns_node and facts.node_exists)
         if not has_leftovers:
             return Done("the host is clean")
@@ -545,18 +551,19 @@ class UndoMachine(Converge):
         argv = invocation(UNDO, plan=step.params.plan)
         remedy = f"fix that on {step.node}, then try again"
         run_command(writer, step.node, argv, timeout_s=timeout_s, remedy=remedy)
-        if _owns_node(facts, run.first_facts(facts)):
+        initial_facts = run.first_facts(facts)
+        if _owns_node(facts, initial_facts):
             # The Node object goes last, when no kubelet is left that could register it again.
-            _delete_node(writer, step)
+            _delete_token_and_node(writer, step)
 
 
-def _owns_node(facts: UndoMachine.Facts, first: UndoMachine.Facts) -> bool:
+def _owns_node(facts: UndoMachine.Facts, initial_facts: UndoMachine.Facts) -> bool:
     """Return whether the Node object is from this join.
 
-    Cleaning the host removes its `joining` marker, so the facts from before the `first` attempt count too.
+    Cleaning the host removes its `joining` marker, so the facts from before the first attempt count too.
     """
-    is_same_node = facts.node_exists and facts.node_uid == first.node_uid
-    return facts.joining or (first.joining and is_same_node)
+    is_same_node = facts.node_exists and facts.node_uid == initial_facts.node_uid
+    return facts.joining or (initial_facts.joining and is_same_node)
 
 
 def _needs_eviction(pod: Pod) -> bool:
@@ -615,7 +622,6 @@ def _delete_token(writer: ClusterWriter, step: Step[Any]) -> None:
     run_command(writer, step.params.source_node, argv, timeout_s=SHORT_S)
 
 
-def _delete_node(writer: ClusterWriter, step: Step[Any]) -> None:
-    """Delete the Node object, and the token if it still exists."""
+def _delete_token_and_node(writer: ClusterWriter, step: Step[Any]) -> None:
     argv = invocation(DELETE_TOKEN, token_id=token_id(step), delete_node=step.node)
     run_command(writer, step.params.source_node, argv, timeout_s=SHORT_S)

@@ -1,8 +1,4 @@
-"""Prepare `node remove`: check that the cluster works without the nodes, and build the plan.
-
-If the API has a virtual IP, its `holders` have it now. Its `manager_by_node` maps each node that could take
-it to the program that would move it there, such as keepalived.
-"""
+"""Prepare `node remove`: check that the cluster works without the nodes, and build the plan."""
 
 from __future__ import annotations
 
@@ -116,7 +112,7 @@ def prepare(
         members = members_by_node.get(name, [])
         return RemoveTarget(
             name,
-            member=name if name in members_by_node else "",
+            member=name if members else "",
             peers=tuple(url for member in members for url in member.peer_urls),
             member_ids=tuple(member.hex_id for member in members),
             reachable=not unreachable,
@@ -207,9 +203,10 @@ def _members_to_remove(etcd: EtcdFacts, nodes: Sequence[Node]) -> dict[str, list
 
 
 def _refuse_last_holder(address: ApiAddress | None, removed: Sequence[str]) -> None:
-    """Refuse if no remaining node could hold the API's address."""
+    """Refuse if no remaining node could hold the API's virtual IP."""
     if address is None:
         return
+    # The nodes that have the address now, and those to which kube-vip or keepalived could move it.
     candidates = dict.fromkeys((*address.holders, *address.manager_by_node))
     unmanaged = [node for node in address.holders if node in removed and node not in address.manager_by_node]
     if unmanaged:
@@ -312,8 +309,8 @@ def _refuse_unfenced(reader: ClusterReader, node: Node) -> None:
     """Refuse an unreachable host that was not marked as lost: without its Node object, its pods start elsewhere."""
     if out_of_service(node):  # the taint that `node lost` sets
         return
-    would_be_evicted = leaving(reader.pods_on(node.name).pods)
-    if pods := [pod for pod in would_be_evicted if _restarts_elsewhere(pod)]:
+    evicted_by_taint = leaving(reader.pods_on(node.name).pods)
+    if pods := [pod for pod in evicted_by_taint if _restarts_elsewhere(pod)]:
         raise Refused(
             f"{node.name} may still be running, and its {count(len(pods), 'pod')} would start a second time elsewhere",
             remedy=f"turn its power off, run `{suggest.orchestrator('node lost', node.name, '--fenced')}`, and try "
@@ -332,18 +329,14 @@ def _refuse_unschedulable_pods(
 
     This is stricter than the forecast, which does not block if there is an autoscaler or another scheduler.
     """
-    staying_names = {other.name for other in staying}
-    removed_names = [other.name for other in read_nodes(reader) if other.name not in staying_names]
-    cordon_the_others = NodeStage(cordoned=tuple(name for name in removed_names if name != node.name))
-    drain_this_node = drain_stages([[node.name]], removed=True)
-    forecast = survey(reader, (cordon_the_others, *drain_this_node), request.flags, now).forecast
+    forecast = survey(reader, _simulated_removal(reader, node, staying), request.flags, now).forecast
     accepted = {*request.flags.accepted_risks}
     accepts_all_blocked = Verdict.BLOCKED in accepted  # `--accept ApplicationsAtRisk=blocked`
     unschedulable = []
     for workload in forecast.applications:
         is_accepted = accepts_all_blocked or workload.name in accepted
         if not is_accepted:
-            # An impact is one evicted pod. Cordons, taints or selectors can exclude it.
+            # An impact is one evicted pod. Cordons, taints or selectors can exclude it from every remaining node.
             unschedulable += [impact.name for impact in workload.impacts if impact.excluded_from_all_nodes]
     if unschedulable:
         raise Refused(
@@ -354,3 +347,12 @@ def _refuse_unschedulable_pods(
             "to remove it anyway, run:",
             with_flags=[accept_flag(AT_RISK, "blocked")],
         )
+
+
+def _simulated_removal(reader: ClusterReader, node: Node, staying: Sequence[Node]) -> tuple[NodeStage, ...]:
+    """Return what the forecast simulates: cordon the other nodes that are removed, and then drain this one."""
+    staying_names = {other.name for other in staying}
+    removed_names = [other.name for other in read_nodes(reader) if other.name not in staying_names]
+    cordon_the_others = NodeStage(cordoned=tuple(name for name in removed_names if name != node.name))
+    only_batch = [node.name]
+    return cordon_the_others, *drain_stages([only_batch], removed=True)

@@ -75,7 +75,7 @@ def remove_steps(
 ) -> Iterator[Step[Any]]:
     """Return the steps that take a node out of the cluster. Create `build` with `PlanBuilder(plan=NAME)`.
 
-    `leaving` are all the nodes that the plan removes.
+    `leaving` are all the nodes that the plan removes; by default, only this one.
     """
     # Source: kubeadm's documentation, "Remove the node": drain, reset, delete the node. `kubeadm reset` also removes
     # the etcd member, but continues if that fails, and does not check the quorum. So the member is removed first.
@@ -90,7 +90,7 @@ def remove_steps(
         drain_id = build.latest(name, DrainParams)
         yield build.step(name, WaitForVolumes.Params(), GRACE_S + PATCH_TIMEOUT_S)
         yield from await_interrupted(build, name, request.flags, cordoned=True)
-        yield from handover.hand_over(build, name, request.api_address, leaving=(name, *leaving))
+        yield from handover.hand_over(build, name, request.api_address, leaving=leaving or (name,))
     yield from _leave_etcd_and_reset(build, target, request, drain_id)
     yield from _delete_node_with_hook(build, name, request.hooks)
     yield from _checks_after_removal(build, target, request)
@@ -121,8 +121,7 @@ def _leave_etcd_and_reset(
 ) -> Iterator[Step[Any]]:
     name = target.name
     has_etcd_member = bool(target.member_ids)
-    # keepalived must never take the API's address back, but a node that an undo returns to service still needs it.
-    # So it is disabled right after the first step that cannot be undone: leaving etcd, or else the reset.
+    # An undo needs keepalived, so disable it only after the first irreversible step: leaving etcd, or else the reset.
     has_keepalived = request.api_address is not None and name in request.api_address.configured_nodes
     if has_etcd_member:
         leave = LeaveEtcd.Params(
@@ -175,7 +174,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     end_drains(build, plan, history)
     etcd_removals = {step.node: step.params for step in plan.steps_of(LeaveEtcd.Params) if step.id in history}
     reset_step_ids = {step.node: step.id for step in plan.steps_of(ResetHost.Params) if step.id in history}
-    was_cordoned = {
+    cordoned_before_run = {
         step.node: was_unschedulable(history, step.id) for step in plan.steps_of(Cordon.Params) if step.id in history
     }
     started = {step.node for step in plan.steps() if step.id in history}
@@ -185,7 +184,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
             continue
         member_ids = etcd_removals[node].old_ids if node in etcd_removals else ()
         params = ReturnNode.Params(
-            found_unschedulable=was_cordoned.get(node, False),
+            found_unschedulable=cordoned_before_run.get(node, False),
             member_ids=member_ids,
             reset_step_id=reset_step_ids.get(node, ""),
             # Before a reachable node leaves etcd, its kubelet is stopped.

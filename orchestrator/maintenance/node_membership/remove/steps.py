@@ -48,8 +48,9 @@ LEFTOVERS = define("left", script(__file__, "list_left.sh"), 30.0)
 SERVER = define("kubelet-server", script(__file__, "kubelet_server.sh"), 30.0)
 #: Exists as long as the host is joined. Source: kubeadm's documentation, "Implementation details".
 KUBELET_KUBECONFIG = "/etc/kubernetes/kubelet.conf"
-#: Stops the API server before its etcd member is removed, so that it does not keep clients waiting. A kubelet would
-#: start it again. Source: kube-apiserver, on SIGTERM, leaves the endpoints of the Service `kubernetes`.
+#: Stops the API server before its etcd member is removed, so that it does not keep clients waiting. Also stops the
+#: kubelet, which would restart it.
+#: Source: kube-apiserver, on SIGTERM, leaves the endpoints of the Service `kubernetes`.
 STOP_API_SERVER = script(__file__, "stop_api_server.sh")
 START_KUBELET = ("systemctl", "start", "kubelet")
 RESET = script(__file__, "reset_host.sh")
@@ -78,6 +79,7 @@ def check_api_servers(reader: ClusterReader, names: Sequence[str]) -> ApiServers
 
     outcomes = attempt_all(names, read_problem)
     reachable = [outcome.item for outcome in outcomes if not outcome.error]
+    # The error of the connection to the host, or else its API server's problem.
     problems = {outcome.item: outcome.error or outcome.value for outcome in outcomes}
     one_works = any(not problem for problem in problems.values())
     if one_works:
@@ -121,7 +123,7 @@ class LeaveEtcd(MemberListStep):
         next_leader: str = msgspec.field(default="", name="heir")  # the ID of the member that should lead next
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        step = _with_current_peers(reader, step)
+        step = _with_current_control_planes(reader, step)
         planned_ids = step.params.old_ids
         _, etcd = first_responding_member_list(reader, step.params.others)
         return self.Facts(
@@ -133,6 +135,9 @@ class LeaveEtcd(MemberListStep):
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
+        return self._decide_removal(facts, step)
+
+    def _decide_removal(self, facts: Facts, step: Step[Params]) -> Decision:
         """Blocked if the remaining members would have no healthy majority, or no API server would work."""
         if blocked := blocked_if_no_quorum(facts):
             return blocked
@@ -150,7 +155,7 @@ class LeaveEtcd(MemberListStep):
         return Needed(f"{lead}remove member {', '.join(still_listed_ids)}", again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        step = _with_current_peers(writer, step)
+        step = _with_current_control_planes(writer, step)
         if facts.is_leader:
             run.guard()
             # Only the leader can transfer leadership.
@@ -161,8 +166,7 @@ class LeaveEtcd(MemberListStep):
         facts = self.probe(writer, step)
         if facts.is_leader:
             return  # the transfer has not taken effect yet; the runner applies the step again
-        is_still_safe = isinstance(self.decide(facts, step, History()), Needed)
-        if not is_still_safe:
+        if not isinstance(self._decide_removal(facts, step), Needed):  # no longer safe, or already done
             return
         if not step.params.unreachable:
             run.guard()
@@ -182,7 +186,7 @@ def _next_leader(etcd: EtcdFacts, removed_ids: Sequence[str]) -> str:
     return voters[most_current.id].hex_id
 
 
-def _with_current_peers(reader: ClusterReader, step: Step[LeaveEtcd.Params]) -> Step[LeaveEtcd.Params]:
+def _with_current_control_planes(reader: ClusterReader, step: Step[LeaveEtcd.Params]) -> Step[LeaveEtcd.Params]:
     """Return the step with the cluster's current control plane nodes, because some may have joined or left."""
     others = _other_control_planes(reader, step.node)
     return replace(step, params=msgspec.structs.replace(step.params, others=others))
@@ -339,7 +343,7 @@ class ReturnNode(Converge):
     label = "return to service"
 
     class Params(UndoCordon.Params, frozen=True):
-        """What the run cannot undo: the IDs of the node's member, and of the step that resets the host."""
+        """What the removal had started, so that `probe` can tell whether it is reversible."""
 
         SHOWS_DONE_REASON = True  # the reason of Done, such as "cannot be undone", becomes the node's result
 
@@ -350,7 +354,7 @@ class ReturnNode(Converge):
         may_have_stopped_keepalived: bool = msgspec.field(name="keepalived", default=False)
 
     class Facts(CordonFacts, frozen=True, kw_only=True):
-        removed_part: str = msgspec.field(default="", name="lost")  # what the run has irreversibly removed
+        why_irreversible: str = msgspec.field(default="", name="lost")  # what is gone, and what to do next
         kubelet_stopped: bool = msgspec.field(name="halted", default=False)
         keepalived_stopped: bool = msgspec.field(name="paused", default=False)
 
@@ -360,19 +364,20 @@ class ReturnNode(Converge):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         if why := _why_irreversible(reader, step):
-            return self.Facts(removed_part=why)
-        halted = step.params.may_have_stopped_kubelet and "halted" in sections(reader.ask(step.node, LEFTOVERS))
-        paused = step.params.may_have_stopped_keepalived and read_addresses(reader, step.node).keepalived_paused
+            return self.Facts(why_irreversible=why)
+        params = step.params
+        kubelet_stopped = params.may_have_stopped_kubelet and "halted" in sections(reader.ask(step.node, LEFTOVERS))
+        keepalived_stopped = params.may_have_stopped_keepalived and read_addresses(reader, step.node).keepalived_paused
         return self.Facts(
             **msgspec.structs.asdict(self._cordon.probe(reader, step)),
-            kubelet_stopped=halted,
-            keepalived_stopped=paused,
+            kubelet_stopped=kubelet_stopped,
+            keepalived_stopped=keepalived_stopped,
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Leave a partly removed node alone."""
-        if facts.removed_part:
-            return Done(f"cannot be undone: {facts.removed_part}")
+        if facts.why_irreversible:
+            return Done(f"cannot be undone: {facts.why_irreversible}")
         if facts.kubelet_stopped:
             return Needed("start the kubelet, which that run stopped")
         if facts.keepalived_stopped:
@@ -389,6 +394,7 @@ class ReturnNode(Converge):
             run.guard()
             start_keepalived(writer, step.node)
             facts = self.probe(writer, step)
+        # With the services running again, only the cordon can be left to undo.
         needs_uncordon = isinstance(self.decide(facts, step, History()), Needed)
         if needs_uncordon:
             self._cordon.apply(writer, step, facts, run)

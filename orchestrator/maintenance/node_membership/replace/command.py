@@ -21,13 +21,13 @@ from orchestrator.transport.locate import network_address
 
 def find_machines(
     app: Connection,
-    old: Sequence[Node],
-    machines: Machines,
+    old_nodes: Sequence[Node],
+    provisioning: Machines,
     suffix: str,
     request: AddRequest,
     *,
     plan_name: str,
-    nodes: Sequence[Node],
+    nodes: Sequence[Node],  # of the whole cluster
     files: ReleaseFiles | None = None,
 ) -> tuple[Replacement, ...]:
     """Return the new machine for each old worker. Check that prepared hosts can become nodes.
@@ -35,18 +35,17 @@ def find_machines(
     The names of created machines end with `suffix`. `request` applies to all new workers. With `files`, they get
     binaries instead of packages; a created machine gets those for the old machine's architecture.
     """
-    names = new_names([node.name for node in old], machines, suffix)
+    hosts = new_names([node.name for node in old_nodes], provisioning, suffix)
     file_locations = files.locations if files else ()
-    if machines.create:  # the user's command that creates a machine; without one, the hosts already exist
-        old_by_new_name = dict(zip(names, old, strict=True))
-        _refuse_before_creating(app, old_by_new_name, nodes)
-        new = [
-            _machine_to_create(app, name, node, needs_architecture=bool(file_locations))
-            for name, node in zip(names, old, strict=True)
+    if provisioning.create:  # the user's command will create the hosts under these names
+        _refuse_before_creating(app, dict(zip(hosts, old_nodes, strict=True)), nodes)
+        new_machines = [
+            _machine_to_create(app, host, node, needs_architecture=bool(file_locations))
+            for host, node in zip(hosts, old_nodes, strict=True)
         ]
-    else:
-        options = AddOptions(names, WORKER, accept=request.accept, files=file_locations)
-        new = read_workers(app, options, plan_name, nodes, request.version) if names else []
+    else:  # the hosts already exist, at these SSH destinations
+        options = AddOptions(hosts=hosts, role=WORKER, accept=request.accept, files=file_locations)
+        new_machines = read_workers(app, options, plan_name, nodes, request.version) if hosts else []
     return tuple(
         Replacement(
             old=node.name,
@@ -56,7 +55,7 @@ def find_machines(
             address=network_address(node),
             provider=node.provider_id,
         )
-        for node, machine in zip(old, new, strict=True)
+        for node, machine in zip(old_nodes, new_machines, strict=True)
     )
 
 

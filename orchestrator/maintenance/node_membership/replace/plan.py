@@ -20,6 +20,9 @@ from orchestrator.maintenance.rolling.steps import TidyHost
 
 #: Seconds for the checks around a user command.
 COMMAND_EXTRA_S = 60.0
+#: Names of health conditions.
+_WORKLOADS_READY = "owners"
+_PDBS_HEALTHY = "budgets"
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,9 +42,9 @@ def _no_update(_: add.NewMachine) -> Iterable[Step[Any]]:
 
 
 def replace_batch(
-    steps: MaintenanceSteps,
+    maintenance: MaintenanceSteps,
     batch: Sequence[Replacement],
-    machines: Machines,
+    provisioning: Machines,
     request: add.AddRequest,
     update: Callable[[add.NewMachine], Iterable[Step[Any]]] = _no_update,
 ) -> None:
@@ -50,62 +53,66 @@ def replace_batch(
     `request` applies to all new workers. `update` returns the steps that come before a machine joins.
     """
     # A wave starts when the one before has succeeded: no old worker is touched before all new ones are Ready.
-    steps.build.wave(*(_join(steps, replacement, machines, request, update) for replacement in batch))
+    maintenance.build.wave(*(_join(maintenance, replacement, provisioning, request, update) for replacement in batch))
     new_node_names = tuple(replacement.new.name for replacement in batch)
-    steps.build.wave(*(_leave(steps, replacement, machines, request, new_node_names) for replacement in batch))
+    maintenance.build.wave(
+        *(_leave(maintenance, replacement, provisioning, request, new_node_names) for replacement in batch)
+    )
 
 
 def _join(
-    steps: MaintenanceSteps,
+    maintenance: MaintenanceSteps,
     replacement: Replacement,
-    machines: Machines,
+    provisioning: Machines,
     request: add.AddRequest,
     update: Callable[[add.NewMachine], Iterable[Step[Any]]],
 ) -> Iterator[Step[Any]]:
     """Create the machine if necessary, and make it a node with the labels and taints of the old worker."""
-    if machines.create:
+    if provisioning.create:
         create = CreateMachine.Params(
-            argv=machines.create,
-            run_timeout_s=machines.timeout_s,
-            variables=machines.variables,
+            argv=provisioning.create,
+            run_timeout_s=provisioning.timeout_s,
+            variables=provisioning.variables,
             replaces=replacement.old,
             version=request.version,
         )
-        yield steps.build.step(replacement.new.name, create, machines.timeout_s + COMMAND_EXTRA_S)
+        yield maintenance.build.step(replacement.new.name, create, provisioning.timeout_s + COMMAND_EXTRA_S)
     yield from update(replacement.new)
     yield from add.prepare_and_join_steps(
-        steps.build, replacement.new, replace(request, labels=replacement.labels, taints=replacement.taints)
+        maintenance.build, replacement.new, replace(request, labels=replacement.labels, taints=replacement.taints)
     )
 
 
 def _leave(
-    steps: MaintenanceSteps,
+    maintenance: MaintenanceSteps,
     replacement: Replacement,
-    machines: Machines,
+    provisioning: Machines,
     request: add.AddRequest,
     new_node_names: tuple[str, ...],
 ) -> Iterator[Step[Any]]:
     """Drain the old worker, wait until its workloads are ready elsewhere, and only then remove it."""
-    options = steps.options
+    options = maintenance.options
     removal = remove.RemoveRequest(
         options.owner, options.drain_params, options.drain_timeout_s, options.hooks, options.safeguards
     )
-    yield steps.baseline(replacement.old)
+    yield maintenance.baseline(replacement.old)
     # The old worker is reset only after its workloads and PDBs have recovered, and the pods on the new ones respond.
-    checks = ("owners", "budgets")
-    settled = steps.gate(replacement.old, "settled", *checks, version=request.version, serving=new_node_names)
-    removal_steps = remove.remove_steps(steps.build, remove.RemoveTarget(replacement.old), removal)
+    id_suffix = "settled"
+    settled = maintenance.gate(
+        replacement.old, id_suffix, _WORKLOADS_READY, _PDBS_HEALTHY, version=request.version, serving=new_node_names
+    )
+    removal_steps = remove.remove_steps(maintenance.build, remove.RemoveTarget(replacement.old), removal)
     yield from _insert_after_drain(removal_steps, settled)
-    if machines.destroy:
+    if provisioning.destroy:
         destroy = DestroyMachine.Params(
-            argv=machines.destroy,
-            run_timeout_s=machines.timeout_s,
-            variables=machines.variables,
-            removed=steps.build.latest(replacement.old, DeleteNode.Params),
+            argv=provisioning.destroy,
+            run_timeout_s=provisioning.timeout_s,
+            variables=provisioning.variables,
+            removed=maintenance.build.latest(replacement.old, DeleteNode.Params),
             address=replacement.address,
             provider=replacement.provider,
         )
-        yield steps.build.step(replacement.old, destroy, machines.timeout_s + COMMAND_EXTRA_S)
+        yield maintenance.build.step(replacement.old, destroy, provisioning.timeout_s + COMMAND_EXTRA_S)
 
 
 def _insert_after_drain(steps: Iterable[Step[Any]], inserted: Step[Any]) -> Iterator[Step[Any]]:
@@ -120,12 +127,13 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     old = {step.node for step in plan.steps_of(DeleteNode.Params)}
     new = {step.node for step in plan.steps_of(PrepareMachine.Params)}
     joined = {step.node for step in plan.steps_of(TidyHost.Params) if step.id in history}  # the last step of a lane
-    updated_in_place = set(plan.nodes()) - old - new
+    updated_in_place = set(plan.nodes()) - old - new  # such as control plane nodes: only workers are replaced
     parts = (
         cordons.undo(run, _lanes_of(plan, updated_in_place), history),
         remove.undo(run, _lanes_of(plan, old), history),
         add.undo(run, _lanes_of(plan, new - joined), history),
     )
+    # Journals call an undo `release`.
     return Plan("release", f"release {run}", tuple(wave for part in parts for wave in part.waves))
 
 

@@ -24,32 +24,40 @@ MAX_FILES = 100_000
 
 
 def cached(key: str, fill: Callable[[Path], None]) -> Path:
-    """Return the directory of a checksum or an image ID. `fill` writes its files, unless it is there already."""
+    """Return the cache directory for `key`, a checksum or an image ID. On a cache miss, `fill` writes its files."""
     root = user_directory("XDG_CACHE_HOME", ".cache") / "files"
     hex_digest = key.rpartition(":")[2]
     entry = root / hex_digest[:32]
     try:
         if entry.is_dir():
-            os.utime(entry)
+            os.utime(entry)  # marks it as used
             return entry
         root.mkdir(mode=0o700, parents=True, exist_ok=True)
-        for old in root.iterdir():
-            with contextlib.suppress(FileNotFoundError):  # another process was faster
-                if time.time() - old.stat().st_mtime > KEPT_S:
-                    shutil.rmtree(old, ignore_errors=True)
-        with tempfile.TemporaryDirectory(dir=root, prefix="part-") as part:
-            files = Path(part, "files")
-            files.mkdir()
-            fill(files)
-            try:
-                files.rename(entry)
-            except OSError:
-                if not entry.is_dir():  # otherwise, another process has filled it meanwhile
-                    raise
+        _delete_unused_entries(root)
+        _fill_atomically(entry, fill)
     except OSError as err:
         text = f"cannot write to {root}: {err.strerror or err}"
         raise BadUsage(text, remedy="free up space there, or set XDG_CACHE_HOME to another directory") from err
     return entry
+
+
+def _delete_unused_entries(root: Path) -> None:
+    for entry in root.iterdir():
+        with contextlib.suppress(FileNotFoundError):  # another process was faster
+            if time.time() - entry.stat().st_mtime > KEPT_S:
+                shutil.rmtree(entry, ignore_errors=True)
+
+
+def _fill_atomically(entry: Path, fill: Callable[[Path], None]) -> None:
+    with tempfile.TemporaryDirectory(dir=entry.parent, prefix="part-") as part:
+        files = Path(part, "files")
+        files.mkdir()
+        fill(files)
+        try:
+            files.rename(entry)
+        except OSError:
+            if not entry.is_dir():  # otherwise, another process has filled it meanwhile
+                raise
 
 
 def unpack(archive: Path, shown_as: str, into: Path) -> None:

@@ -49,9 +49,8 @@ class FoundFile:
 def read_directory(root: Path, *, trusted: bool = False, origin_path: str = "") -> Iterator[FoundFile]:
     """Find binaries and image archives, including those in release archives.
 
-    `trusted` files need no checksums. Versions and architectures are read from paths. An unpacked archive is in a
-    directory that is named by its hash, so pass the archive's original path as `origin_path`, to be read instead of
-    `root`.
+    `trusted` files need no checksums. Versions and architectures are parsed from the files' paths. A cache
+    directory's name has neither, so for an unpacked archive, they are parsed from the archive's `origin_path`.
     """
     seen = 0
     for directory, directories, names in os.walk(root):
@@ -64,8 +63,8 @@ def read_directory(root: Path, *, trusted: bool = False, origin_path: str = "") 
             if name.endswith(ARCHIVES) and name.startswith(("kubernetes", "etcd")):
                 yield from read_archive(path, root)
             elif (name in BINARIES or name.endswith(".tar")) and path.is_file():
-                labeled_path = f"{origin_path or root.resolve().name}/{path.relative_to(root)}"
-                if file := _identify(path, root, labeled_path, trusted=trusted):
+                original_path = f"{origin_path or root.resolve().name}/{path.relative_to(root)}"
+                if file := _identify(path, root, original_path, trusted=trusted):
                     yield file
 
 
@@ -80,19 +79,19 @@ def read_archive(path: Path, root: Path) -> Iterator[FoundFile]:
     return read_directory(unpacked, trusted=True, origin_path=origin_path)
 
 
-def _identify(path: Path, root: Path, labeled_path: str, *, trusted: bool) -> FoundFile | None:
+def _identify(path: Path, root: Path, original_path: str, *, trusted: bool) -> FoundFile | None:
     """Read a file's version and architecture. Return None if it is neither an image archive nor a Linux binary."""
     header = _read_header(path)
     checksum_root = None if trusted else root
     # A file's name may have an image's own version, as in `coredns-v1.12.1.tar`, so only the directories are searched.
-    directories = labeled_path.rpartition("/")[0]
+    directories = original_path.rpartition("/")[0]
     if path.name in ETCD_BINARIES:
         version = version_in(directories, path.name)
     else:
         version = _read_version_file(path, root) or _kubernetes_version_in(directories)
 
     if path.suffix == ".tar":
-        return FoundFile("", version, architecture_in(labeled_path), path, checksum_root)
+        return FoundFile("", version, architecture_in(original_path), path, checksum_root)
     if architecture := architecture_of(header):
         return FoundFile(path.name, version, architecture, path, checksum_root)
     return None
