@@ -129,7 +129,7 @@ def run_job(
     If the step has run its job before, a success is returned as it is, and a failed job runs again.
 
     `restart`: run it again even after a success.
-    `once`: if it failed and no caller has seen that yet, return the failure instead of running it again.
+    `once`: if the job failed while orchestrator was disconnected, return that failure instead of running it again.
     `timeout_s`: by default, the step's timeout.
     """
 

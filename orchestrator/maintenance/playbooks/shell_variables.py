@@ -32,27 +32,31 @@ _SAFE_PATH = re.compile(r"[\w./+@ -]+")
 _SHELL_SYNTAX = re.compile(r"""[`$;|<>"'\\\n]|&(?!\w)|(?:^| )~""")
 #: What is special even in double quotes: `${NAME}`, an escaped character, `$(` and `$((`.
 _EXPANSIONS = r"(?P<reference>\$\{\s*\w+\s*\})|\\.|\$\(\(?"
-_QUOTED_TOKEN = re.compile(rf"{_EXPANSIONS}|.", re.DOTALL)
+_EXPANSION_OR_CHARACTER = re.compile(rf"{_EXPANSIONS}|.", re.DOTALL)
 _COMMAND_START = r"(?:^|(?<=[\n;&|(]))[ \t]*"
-_WORD_END = r"(?![^\s;&|)])"
+_WORD_START = r"(?:^|(?<=[\s;&|(]))"
+_WORD_END = r"(?=[\s;&|)]|\Z)"
 #: `sh -c ` or `/usr/bin/bash -e -xc `.
 _SHELL_DASH_C = r"(?:/usr)?(?:/bin/)?(?:ba|da)?sh(?:[ ]+-\w+)*[ ]+-\w*c[ ]+"
 #: `EOF`, `'EOF'`, `"EOF"` or `\EOF`.
 _DELIMITER = r"""(?:'[^']*'|"[^"\\]*"|\\.|[^\s;&|<>()'"\\])+"""
-_UNQUOTED_TOKEN = re.compile(
+_INNER_SHELL = rf"(?P<shell>{_COMMAND_START}{_SHELL_DASH_C})'(?P<script>[^']*)'{_WORD_END}"
+_HERE_DOCUMENT_OPENING = rf"(?P<redirection><<-?)[ \t]*(?P<delimiter>{_DELIMITER})"
+#: The outermost named group, which a match reports as `lastgroup`, is the kind of token.
+_CODE_TOKEN = re.compile(
     rf"""{_EXPANSIONS}
-    | (?P<shell>{_COMMAND_START}{_SHELL_DASH_C}) '(?P<script>[^']*)' {_WORD_END}  # sh -c 'echo hello'
-    | '(?P<literal>[^']*)'                                                        # 'hello'
-    | <<<                                                                         # a here-string
-    | (?P<redirection><<-?) [ \t]* (?P<delimiter>{_DELIMITER})                    # <<EOF
-    | (?P<case>case(?=\s[^\n]{{1,200}}\sin\b))                                    # the first word of: case $x in
+    | (?P<inner_shell>{_INNER_SHELL})              # sh -c 'echo hello'
+    | (?P<single_quoted>'[^']*')                   # 'hello'
+    | <<<                                          # a here-string
+    | (?P<here_document>{_HERE_DOCUMENT_OPENING})  # <<EOF
+    | (?P<case>case(?=\s[^\n]{{1,200}}\sin\b))     # the first word of: case $x in
     | \w+ | .""",
     re.DOTALL | re.VERBOSE,
 )
 #: `#` only starts a comment at the beginning of a word.
-_COMMENT = re.compile(r"(?<![^\s;&|(])#[^\n]*")
+_COMMENT = re.compile(rf"{_WORD_START}#[^\n]*")
 #: Text in a plain program call, but syntax to a shell.
-_ESCAPED_IN_ARGUMENTS = frozenset("#&()?*")
+_ESCAPED_IN_PLAIN_CALL = frozenset("#&()?*")
 _HERE_DOCUMENT = "<<"
 _ARITHMETIC = "$(("
 #: Each token that opens a nested construct, and the one that closes it.
@@ -67,16 +71,20 @@ def is_one_variable(text: str) -> bool:
 
 
 def rewrite_for_shell(text: str, variables: Mapping[str, str]) -> tuple[str, list[str]]:
-    """Return the command for a shell that has the variables in its environment, and its mistakes."""
+    """Return the command for a shell that has the variables in its environment, and its mistakes.
+
+    A plain program call, such as `curl URL`, normally runs without a shell. With a variable it needs one, so its
+    special characters are escaped.
+    """
     assigned = _assigned_names(text)
     mistakes = _describe_unknown_variables(text, variables, assigned)
     without_references = _REFERENCE.sub("x", text)  # any ordinary word will do
-    is_argument_list = not needs_shell(without_references)
-    if is_argument_list:
+    is_plain_call = not needs_shell(without_references)
+    if is_plain_call:
         text = _fill_in_program_path(text, variables)
     if _REFERENCE.search(text):
         rewriter = _Rewriter(variables, shadowed=MACHINE_VARIABLES | assigned, mistakes=mistakes)
-        text = rewriter.rewrite(text, is_argument_list=is_argument_list)
+        text = rewriter.rewrite(text, is_plain_call=is_plain_call)
     return text, mistakes
 
 
@@ -134,16 +142,18 @@ class _Scanner:
 
     @property
     def in_code(self) -> bool:
-        in_arithmetic = _ARITHMETIC in self._nesting[-3:]  # directly, or up to two parentheses deep
+        """Whether `#`, `'` and `<<` are shell syntax here. In quotes they are text; in arithmetic, `<<` is a shift."""
+        innermost_constructs = self._nesting[-3:]  # enough for two levels of parentheses: `$(( ((1 << 2) + 1) * 3 ))`
+        in_arithmetic = _ARITHMETIC in innermost_constructs
         return not self.in_quotes and not in_arithmetic
 
     def read_token(self, *, allow_comments: bool) -> re.Match[str]:
         if not self.in_code:
-            pattern = _QUOTED_TOKEN
+            pattern = _EXPANSION_OR_CHARACTER
         elif allow_comments and _COMMENT.match(self._text, self._position):
             pattern = _COMMENT
         else:
-            pattern = _UNQUOTED_TOKEN
+            pattern = _CODE_TOKEN
         token = pattern.match(self._text, self._position)
         assert token is not None  # noqa: S101  both token patterns match any character
         self._position = token.end()
@@ -183,21 +193,21 @@ class _Rewriter:
     """Rewrites each `${NAME}` to suit the quoting around it, and appends to `mistakes`."""
 
     variables: Mapping[str, str]
-    shadowed: frozenset[str]  # names that have another value in the shell
+    shadowed: frozenset[str]  # names that the script assigns, or that orchestrator sets for machine commands
     mistakes: list[str]
 
-    def rewrite(self, text: str, *, inside: str = "", is_argument_list: bool = False) -> str:
-        """Rewrite a script. With `is_argument_list`, it is only a program call, in which `#` and `&` are text.
+    def rewrite(self, text: str, *, inside: str = "", is_plain_call: bool = False) -> str:
+        """Rewrite a script. With `is_plain_call`, it is only a program call, in which `#` and `&` are text.
 
         `inside` is the construct that encloses the text; "" at the top level.
         """
         scanner = _Scanner(text, inside)
         lines = []
         while not scanner.at_end:
-            lines.append(self._rewrite_line(scanner, is_argument_list=is_argument_list))
+            lines.append(self._rewrite_line(scanner, is_plain_call=is_plain_call))
         return "".join(lines)
 
-    def _rewrite_line(self, scanner: _Scanner, *, is_argument_list: bool) -> str:
+    def _rewrite_line(self, scanner: _Scanner, *, is_plain_call: bool) -> str:
         """Rewrite up to the next unquoted newline, and then the here-documents that this line has opened."""
         pieces: list[str] = []
         openings: dict[int, re.Match[str]] = {}  # each `<<EOF`, by its index in `pieces`
@@ -205,11 +215,11 @@ class _Rewriter:
         while not line_ended:
             if scanner.at_end:
                 return "".join(pieces)
-            token = scanner.read_token(allow_comments=not is_argument_list)
-            if is_argument_list and scanner.in_code and token.group() in _ESCAPED_IN_ARGUMENTS:
+            token = scanner.read_token(allow_comments=not is_plain_call)
+            if is_plain_call and scanner.in_code and token.group() in _ESCAPED_IN_PLAIN_CALL:
                 pieces.append("\\" + token.group())
                 continue
-            if token.lastgroup == "delimiter":
+            if token.lastgroup == "here_document":
                 openings[len(pieces)] = token
             pieces.append(self._rewrite_token(token, is_quoted=scanner.in_quotes))
             scanner.update_nesting(token)
@@ -229,12 +239,12 @@ class _Rewriter:
                 if not is_quoted:
                     self._report_ambiguous_value(name)
                 return self._reference(name)
-            case "script" if is_one_variable(token["script"]):
+            case "inner_shell" if is_one_variable(token["script"]):
                 # In `sh -c '${CMD}'`, the value is the script, so the outer shell has to expand it.
                 return self._rewrite_single_quoted(text)
-            case "script":
+            case "inner_shell":
                 return f"{token['shell']}'{self.rewrite(token['script'])}'"  # the inner shell has the variables, too
-            case "literal":
+            case "single_quoted":
                 return self._rewrite_single_quoted(text)
             case _:
                 return text
@@ -250,6 +260,7 @@ class _Rewriter:
             )
 
     def _rewrite_single_quoted(self, text: str) -> str:
+        # '${X}' becomes ''"${X}"'', and then "${X}".
         quoted = _REFERENCE.sub(self._between_single_quotes, text)
         return quoted.replace("''", "") or "''"  # drop empty pairs of quotes, but keep an empty argument
 

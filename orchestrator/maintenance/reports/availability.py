@@ -6,7 +6,9 @@ The events are named `availability.*`, and stored in `events.jsonl` in the run's
 - `watched`: a kind was listed, at first or after a gap. The event contains all its current shortages.
 - `unwatched`: the watch of a kind broke.
 - `below`, `back`: a workload or PDB has too few Ready pods, or has recovered.
-- `moving`, `moved`: a drain begins or stops moving a pod. All others come from `AvailabilityRecorder`.
+- `moving`, `moved`: a drain begins or stops moving a pod.
+
+The drain emits `moving` and `moved`; `AvailabilityRecorder` emits the rest.
 """
 
 from __future__ import annotations
@@ -167,7 +169,10 @@ class _Timeline:
                 workload.recover(at)
         for name, counts in listed.items():
             workload = self._find_or_add(kind, name)
-            if kind in self._kinds_never_listed and not workload.is_degraded:
+            is_first_list = kind in self._kinds_never_listed
+            # After a resume, a shortage that the earlier process saw begin still counts as the run's.
+            predates_run = is_first_list and not workload.is_degraded
+            if predates_run:
                 workload.ready_at_start = counts["ready"]
             workload.record_shortage(counts, at)
         self._kinds_never_listed.discard(kind)
@@ -175,6 +180,14 @@ class _Timeline:
 
     def _find_or_add(self, kind: str, name: str) -> _DegradedWorkload:
         return self.workloads.setdefault((kind, name), _DegradedWorkload())
+
+
+@dataclass(slots=True)
+class _CountedPod:
+    """A moving pod that is added to its Deployment's Ready count."""
+
+    deployment: str
+    is_replaced: bool = False  # its replacement is Ready, but the Deployment's status does not show that yet
 
 
 class _MovingPods:
@@ -185,65 +198,68 @@ class _MovingPods:
     """
 
     def __init__(self) -> None:
-        self._deployment_of: dict[str, str] = {}  # by moving pod
-        self._replaced_pods: set[str] = set()  # the replacement is Ready, but the Deployment's status may lag behind
+        self._counted: dict[str, _CountedPod] = {}  # by pod
         self._shortages: dict[str, Mapping[str, Any]] = {}  # Deployment -> its last `below` event, until it recovers
 
     def correct(self, event: Mapping[str, Any]) -> list[Mapping[str, Any]]:
         """Record an event, and return the events that the timeline should get instead."""
         match event:
             case {"event": "availability.moving", "pod": pod, "deployment": str(deployment)}:
-                self._deployment_of[pod] = deployment
+                self._counted.setdefault(pod, _CountedPod(deployment))
                 return [event, *self._recount(deployment, event["at"])]
-            case {"event": "availability.moved", "pod": pod} if pod in self._deployment_of:
+            case {"event": "availability.moved", "pod": pod} if pod in self._counted:
                 return [event, *self._finish_move(pod, event)]
             case {"event": "availability.below", "kind": "Deployment", "name": str(deployment)}:
                 self._record_shortage(deployment, event)
-                return self._recount(deployment, event["at"])
+                return self._recount(deployment, event["at"])  # replaces the event, which lacks the moving pods
             case {"event": "availability.back", "kind": "Deployment", "name": str(deployment)}:
                 self._record_recovery(deployment)
+                return [event]
             case {"event": "availability.watched", "kind": "Deployment"}:
                 still_below = {counts["name"] for counts in event["below"]}
                 for recovered in self._shortages.keys() - still_below:
                     self._record_recovery(recovered)
+                return [event]
             case _:
-                pass
-        return [event]
+                return [event]
 
     def _recount(self, deployment: str, at: str) -> list[Mapping[str, Any]]:
         """Return a `below` or `back` event that counts the moving pods as Ready; none if there is no shortage."""
         shortage = self._shortages.get(deployment)
         if shortage is None:
             return []
-        moving_pods = list(self._deployment_of.values()).count(deployment)
+        moving_pods = sum(counted.deployment == deployment for counted in self._counted.values())
         ready = shortage["ready"] + moving_pods
         name = "availability.back" if ready >= shortage["wanted"] else "availability.below"
         return [{**shortage, "event": name, "at": at, "ready": ready}]
 
     def _finish_move(self, pod: str, event: Mapping[str, Any]) -> list[Mapping[str, Any]]:
-        """Stop counting a pod, and return the recount of its Deployment."""
-        deployment = self._deployment_of[pod]
-        if event.get("replaced") and deployment in self._shortages:
-            self._replaced_pods.add(pod)
-        if pod in self._replaced_pods:
-            return []  # it stands for its replacement until the Deployment reports that one
-        del self._deployment_of[pod]
-        return self._recount(deployment, event["at"])
+        """Stop counting a pod and return the recount, unless its Deployment does not report the replacement yet."""
+        counted = self._counted[pod]
+        status_lags_behind = event.get("replaced") and counted.deployment in self._shortages
+        is_repeated_event = counted.is_replaced
+        if status_lags_behind or is_repeated_event:
+            counted.is_replaced = True
+            return []
+        del self._counted[pod]
+        return self._recount(counted.deployment, event["at"])
 
     def _record_shortage(self, deployment: str, event: Mapping[str, Any]) -> None:
         previous = self._shortages.get(deployment)
         replaced = self._replaced_pods_of(deployment)
         if replaced and previous and event["ready"] > previous["ready"]:  # it now counts one replacement
-            del self._deployment_of[replaced[0]]
+            del self._counted[replaced[0]]
         self._shortages[deployment] = event
 
     def _record_recovery(self, deployment: str) -> None:
         self._shortages.pop(deployment, None)
         for pod in self._replaced_pods_of(deployment):
-            del self._deployment_of[pod]
+            del self._counted[pod]
 
     def _replaced_pods_of(self, deployment: str) -> list[str]:
-        return [pod for pod in self._replaced_pods if self._deployment_of.get(pod) == deployment]
+        return [
+            pod for pod, counted in self._counted.items() if counted.is_replaced and counted.deployment == deployment
+        ]
 
 
 def _replay(events: Iterable[Mapping[str, Any]]) -> _Timeline:

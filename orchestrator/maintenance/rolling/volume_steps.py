@@ -40,8 +40,8 @@ class AwaitDetach(Wait):
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         attached: list[str] = []  # by their PVC, if it is known
-        #: False if waiting may be futile: they may belong to pods that stay, or no node can run the CSI controller.
-        should_detach: bool = msgspec.field(name="expected", default=False)
+        #: False if waiting may be futile: the volumes may belong to pods that stay, or the CSI controller cannot run.
+        detach_expected: bool = msgspec.field(name="expected", default=False)
         waited_s: float = 0.0
 
     def __init__(self, tools: Tools | None = None) -> None:
@@ -61,12 +61,10 @@ class AwaitDetach(Wait):
         staying_pods = (pod for pod in reader.pods_on(step.node).pods if not pod.finished)
         pvcs_in_use = {f"{pod.namespace}/{pvc}" for pod in staying_pods for pvc in pod.claims}
         remaining = [volume for volume in attached if pvc_by_attachment.get(volume) not in pvcs_in_use]
-        # An unidentified volume may belong to a pod that stays.
-        has_identified_volume = any(volume in pvc_by_attachment for volume in remaining)
-        in_grace_period = waited_s < GRACE_S  # the step waits anyway, so there is no need to list the nodes
+        identified = [volume for volume in remaining if volume in pvc_by_attachment]
         return self.Facts(
             attached=[pvc_by_attachment.get(volume, volume) for volume in remaining],
-            should_detach=has_identified_volume and (in_grace_period or _csi_controller_can_run(reader)),
+            detach_expected=_is_detach_expected(reader, identified, waited_s),
             waited_s=waited_s,
         )
 
@@ -74,7 +72,7 @@ class AwaitDetach(Wait):
         if not facts.attached:
             return Done("no volume is left to detach")
         why = f"still attached: {names(facts.attached)}"
-        must_detach = facts.should_detach and not step.params.accepted
+        must_detach = facts.detach_expected and not step.params.accepted
         if facts.waited_s < GRACE_S or must_detach:
             return Needed(why)
         return Done(f"continuing after {elapsed(GRACE_S)}; {why}")
@@ -102,7 +100,12 @@ def _pvc_by_attachment(reader: ClusterReader) -> dict[str, str]:
         return {}
 
 
-def _csi_controller_can_run(reader: ClusterReader) -> bool:
+def _is_detach_expected(reader: ClusterReader, identified_volumes: list[str], waited_s: float) -> bool:
+    if not identified_volumes:
+        return False  # an unidentified volume may belong to a pod that stays
+    if waited_s < GRACE_S:
+        return True  # the step waits anyway, so save the request below
+    # The CSI controller detaches volumes, and needs a node to run on.
     return any(map(_takes_workloads, reader.nodes()))
 
 

@@ -45,7 +45,7 @@ def read_node_image(image: str, say: Callable[[str], None], architecture: str = 
     node_image = _NodeImage(engine=engine, name=image, foreign_architecture=architecture, say=say)
     image_id = node_image.find_or_pull()
     directory = cached(node_image.cache_key(image_id), lambda into: node_image.export(image_id, into))
-    # Versions are read from the files' paths. The label replaces the cache directory's name in them.
+    # Versions are parsed from paths, so `origin_path` keeps the cache directory's name out of them.
     files = list(read_directory(directory, trusted=True, origin_path="."))
     # Only binaries show their architecture. The image archives have the same one.
     binary_architecture = next((file.architecture for file in files if not file.is_image_archive), "")
