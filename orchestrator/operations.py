@@ -1,13 +1,15 @@
 """Run, resume and undo plans, for all commands that change a cluster.
 
 A run locks the cluster with a Lease in the API. If it cannot rely on the API server, its lock is on a node's disk.
+A run that only interrupts the API server holds both locks.
 """
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
+from enum import StrEnum
 from functools import cached_property, partial
 from typing import Any
 
@@ -19,7 +21,7 @@ from orchestrator.engine import runs
 from orchestrator.engine.actions import Action, Actions, Tools
 from orchestrator.engine.event_log import EventLog
 from orchestrator.engine.events import Event, Sink
-from orchestrator.engine.journal import Journal, read
+from orchestrator.engine.journal import Contents, Journal, read
 from orchestrator.engine.lease import Lease, LeaseStore, in_thread
 from orchestrator.engine.plan import Blocked, Decision, Done, Lane, Plan, display_title
 from orchestrator.engine.runner import Preview, execute, preview, with_typed_params
@@ -49,6 +51,14 @@ class RunOutcome:
     previews: tuple[Preview, ...]  # the decision about each step before the run
     kept_open: str = ""  # the run that `undo` left open, because none of its changes can be undone
     took_s: float = 0.0  # from the confirmation to the end of the run
+
+
+class _LockLocation(StrEnum):
+    """The values of a step's `LOCK_LOCATION`."""
+
+    API = "api"  # a Lease
+    HOST = "host"  # a node's disk
+    BOTH = "both"  # a node's disk, and also a Lease while the API server responds
 
 
 class App(Connection):
@@ -92,7 +102,7 @@ class App(Connection):
         if precheck := run_kind(plan.kind).precheck:
             decisions.extend(load(precheck)(self, plan))
         _refuse_blocked(decisions)
-        needed = any(not isinstance(p.decision, Done) for p in previews)
+        needed = _has_work(previews)
         if dry:
             return RunOutcome(WORK_NEEDED if needed else DONE, plan, run="", previews=previews)
         if not needed:
@@ -162,9 +172,9 @@ class App(Connection):
             self.use_cluster_of_run(stored)
             with runs.open_journal(stored.run, self.clock.wall) as journal:
                 self._execute(journal, resumed=True)
-            if undone := stored.plan.undone_run:
-                with Journal.open(runs.directory(undone), self.clock.wall) as journal:
-                    journal.mark(_UNDONE)
+            if original_run := stored.plan.undone_run:  # the resumed run is an undo: close the run that it reverted
+                with Journal.open(runs.directory(original_run), self.clock.wall) as original_journal:
+                    original_journal.mark(_UNDONE)
         return RunOutcome(DONE, stored.plan, stored.run, previews=(), took_s=self.clock.now() - began)
 
     def undo(
@@ -195,58 +205,55 @@ class App(Connection):
             plan = plan_undo(stored.run, stored.plan, stored.history)
         if self.settings.dry_run is DryRun.NONE and (unfinished_undo := runs.unfinished(plan)):
             return self.resume(unfinished_undo)
-        owner_exited = runs.owner_process_dead(stored.run)  # must be checked before this process opens the journal
+        # Ask before opening the journal: that takes its file lock, which makes the run look alive.
+        owner_exited = runs.owner_process_dead(stored.run)
         with runs.open_journal(stored.run, self.clock.wall) as journal:
             self._dead_run = stored.run if owner_exited else None
             outcome = self.perform(plan, on_preview=on_preview, on_ready=lambda: on_ready(plan))
-            nothing_to_undo = all(isinstance(each.decision, Done) for each in outcome.previews)
-            changes_stay = has_begun_work(stored) and not undoes_everything(stored.plan.kind, plan)
-            may_be_resumed = not stored.ended and not abandon
-            if nothing_to_undo and changes_stay and may_be_resumed:
+            if not abandon and _must_stay_open(stored, outcome):
                 return replace(outcome, kept_open=stored.run)
             if self.settings.dry_run is DryRun.NONE:
                 journal.mark(_UNDONE)
-                if nothing_to_undo:
+                if not _has_work(outcome.previews):  # otherwise, `perform` has announced it
                     announce_undo(self, stored.run)
         return outcome
+
+    def _has_process_exited(self, run: str) -> bool:
+        """Return whether a run's lock can be taken over at once. For the run that is undone, use `undo`'s answer."""
+        return run == self._dead_run or runs.owner_process_dead(run)
 
     def _execute(self, journal: Journal, *, resumed: bool) -> None:
         self.started_journal = self.started_journal or journal
         plan = with_typed_params(journal.plan, self.actions)
         directory = runs.directory(journal.run)
         sink = EventLog(directory, self.sink, self.clock)
-        recording = self.writer.recording(directory, journal, sink)
+        record_host_commands = self.writer.recording(directory, journal, sink)
         with (
-            recording,
+            record_host_commands,
             self._record_availability(plan, sink),
             stopping(lambda stop: self._say(stopping_text(stop))) as stop,
+            _rollback_hint_on_error(plan, journal),
+            self._hold_api_lock_too(plan, journal.run),
         ):
-            try:
-                with self._hold_api_lock_too(plan, journal.run):
-                    execute(
-                        plan,
-                        self.writer,
-                        self.actions,
-                        journal=journal,
-                        leases=self._lock(plan),
-                        holder=self.owner,
-                        clock=self.clock,
-                        sink=sink,
-                        stop=stop,
-                        resumed=resumed,
-                        why_window_closed=self._window_check(plan, journal),
-                        check_hold=partial(HoldGate(self, plan, journal.run).check_lane, journal),
-                        why_obsolete=self._obsolete_check(plan, journal),
-                        has_process_exited=lambda run: run == self._dead_run or runs.owner_process_dead(run),
-                        would_undo=would_undo,
-                        cluster=self.cluster_label,
-                        start_thread=self._start_thread,
-                    )
-            except OrchestratorError as err:
-                rollback_hint = run_kind(plan.kind).rollback_hint
-                if rollback_hint and (hint := load(rollback_hint)(plan, journal.history, err)):
-                    err.remedy = f"{err.remedy}\n{hint}"
-                raise
+            execute(
+                plan,
+                self.writer,
+                self.actions,
+                journal=journal,
+                leases=self._lock(plan),
+                holder=self.owner,
+                clock=self.clock,
+                sink=sink,
+                stop=stop,
+                resumed=resumed,
+                why_window_closed=self._window_check(plan, journal),
+                check_hold=partial(HoldGate(self, plan, journal.run).check_lane, journal),
+                why_obsolete=self._obsolete_check(plan, journal),
+                has_process_exited=self._has_process_exited,
+                would_undo=would_undo,
+                cluster=self.cluster_label,
+                start_thread=self._start_thread,
+            )
         if stop.soft:  # a request to stop, such as Ctrl-C, came too late
             interruption = Interrupted(
                 f"run {journal.run} was asked to stop, but had already finished its last step",
@@ -267,7 +274,7 @@ class App(Connection):
         return AvailabilityRecorder(self.session, sink)
 
     def _lock(self, plan: Plan) -> LeaseStore:
-        if _lock_location(plan) == "api":
+        if _lock_location(plan) is _LockLocation.API:
             return self._api_lock(plan)
 
         # The first node by name, so that every process with these nodes looks for the lock on the same host.
@@ -276,12 +283,35 @@ class App(Connection):
 
     def _api_lock(self, plan: Plan) -> LeaseStore:
         """Return the cluster's Lease; in a playbook, the one that the playbook's run holds."""
-        run, _ = runs.playbook_step()
-        if run:
-            return ChildCommandLeaseStore(KubeLeases(self.session, self.clock), run)
+        parent_playbook_run, _ = runs.playbook_step()
+        if parent_playbook_run:
+            return ChildCommandLeaseStore(KubeLeases(self.session, self.clock), parent_playbook_run)
         if plan.kind == "play":  # the playbook's own run
             return PlaybookLease(self.session, self.clock)
         return KubeLeases(self.session, self.clock)
+
+    def _hold_api_lock_too(self, plan: Plan, run: str) -> contextlib.AbstractContextManager[None]:
+        """Also hold the Lease if the API server responds, because other runs only check the Lease."""
+        if _lock_location(plan) is not _LockLocation.BOTH:
+            return contextlib.nullcontext()
+
+        # A restore reverts etcd, including the Lease. Plans that choose their lock node, such as backups, do not.
+        may_revert_etcd = not _explicit_lock_node(plan)
+        store = self._api_lock(plan)
+        sink = FilteredSink(self.sink)
+        lease = Lease(
+            store,
+            self.owner,
+            run,
+            self.clock,
+            sink,
+            start_thread=self._start_thread,
+            reverts_etcd=may_revert_etcd,
+            has_process_exited=runs.owner_process_dead,
+            title=display_title(plan.title),
+        )
+        is_undo = bool(plan.undone_run)  # an undo continues even if another run holds the Lease
+        return hold_api_lock_too(store, lease, run, self.sink, fail_if_held=not is_undo)
 
     def _window_check(self, plan: Plan, journal: Journal) -> Callable[[Lane], str]:
         """Return a function that says why the maintenance window keeps work from starting on a node, if it does."""
@@ -308,29 +338,6 @@ class App(Connection):
 
         return partial(why_obsolete, self.writer, plan, journal)
 
-    def _hold_api_lock_too(self, plan: Plan, run: str) -> contextlib.AbstractContextManager[None]:
-        """Also hold the Lease if the API server responds, because other runs only check the Lease."""
-        if _lock_location(plan) != "both":
-            return contextlib.nullcontext()
-
-        # A restore reverts etcd, including the Lease. Plans that choose their lock node, such as backups, do not.
-        may_revert_etcd = not _explicit_lock_node(plan)
-        store = self._api_lock(plan)
-        sink = FilteredSink(self.sink)
-        lease = Lease(
-            store,
-            self.owner,
-            run,
-            self.clock,
-            sink,
-            start_thread=self._start_thread,
-            reverts_etcd=may_revert_etcd,
-            has_process_exited=runs.owner_process_dead,
-            title=display_title(plan.title),
-        )
-        is_undo = bool(plan.undone_run)  # an undo continues even if another run holds the Lease
-        return hold_api_lock_too(store, lease, run, self.sink, fail_if_held=not is_undo)
-
     def needs_confirmation(self, plan: Plan) -> bool:
         """Return whether the user must confirm the plan: it changes several nodes, or can lose data."""
         must_type_cluster_name = any(step.params.cluster_name for step in plan.steps())
@@ -353,19 +360,42 @@ class App(Connection):
             raise Refused(f"{title}: not confirmed; nothing was changed", remedy=remedy)
 
 
+def _has_work(previews: Iterable[Preview]) -> bool:
+    return any(not isinstance(each.decision, Done) for each in previews)
+
+
+def _must_stay_open(original: Contents, undo: RunOutcome) -> bool:
+    """Return whether an unfinished run has made changes, none of which the undo could revert."""
+    if original.ended or _has_work(undo.previews):
+        return False
+    return has_begun_work(original) and not undoes_everything(original.plan.kind, undo.plan)
+
+
+@contextlib.contextmanager
+def _rollback_hint_on_error(plan: Plan, journal: Journal) -> Iterator[None]:
+    """Add to an error's remedy how to roll back, if this kind of run has such a hint."""
+    try:
+        yield
+    except OrchestratorError as err:
+        rollback_hint = run_kind(plan.kind).rollback_hint
+        if rollback_hint and (hint := load(rollback_hint)(plan, journal.history, err)):
+            err.remedy = f"{err.remedy}\n{hint}"
+        raise
+
+
 def _explicit_lock_node(plan: Plan) -> str:
     """Return the node that a step has chosen for the run's lock, or ""."""
     return next((step.params.lock_node for step in plan.steps() if step.params.lock_node), "")
 
 
-def _lock_location(plan: Plan) -> str:
-    """Return where the run's lock has to be: `api`, `host` or `both`."""
-    if _explicit_lock_node(plan):
-        return "both"
-    required_locations = {step.params.LOCK_LOCATION for step in plan.steps()}
-    if "host" in required_locations or any(step.params.without_api for step in plan.steps()):
-        return "host"
-    return "both" if "both" in required_locations else "api"
+def _lock_location(plan: Plan) -> _LockLocation:
+    if _explicit_lock_node(plan):  # the API may be up for a part of such a run, as in `cluster stop`
+        return _LockLocation.BOTH
+    required = {step.params.LOCK_LOCATION for step in plan.steps()}
+    api_cannot_store_lease = _LockLocation.HOST in required or any(step.params.without_api for step in plan.steps())
+    if api_cannot_store_lease:
+        return _LockLocation.HOST
+    return _LockLocation.BOTH if _LockLocation.BOTH in required else _LockLocation.API
 
 
 def _ignores_budgets(plan: Plan) -> bool:

@@ -26,18 +26,18 @@ _BASELINE = "cluster.baseline"
 _UNDO_CHILD_RUN = "playbook.release"
 
 
-def plan_undo(run: str, plan: Plan, history: History) -> Plan:
-    """Return the plan that undoes what `run` has done so far."""
+def plan_undo(run_id: str, plan: Plan, history: History) -> Plan:
+    """Return the plan that undoes what `run_id` has done so far."""
     planner = run_kind(plan.kind).undo
     if not planner:
         raise Refused(
-            f"run {run} ({display_title(plan.title)}) cannot be undone",
-            remedy=f"to finish it: {suggest.orchestrator('resume', run)}",
+            f"run {run_id} ({display_title(plan.title)}) cannot be undone",
+            remedy=f"to finish it: {suggest.orchestrator('resume', run_id)}",
         )
-    return _plan_with(planner, run, plan, history)
+    return _plan_with(planner, run_id, plan, history)
 
 
-def plan_abandon(run: str, plan: Plan, history: History) -> Plan:
+def plan_abandon(run_id: str, plan: Plan, history: History) -> Plan:
     """Return the plan of `undo --abandon`, which is the normal undo if that is possible.
 
     - The kind of run has no planner: only delete its probe pods.
@@ -46,99 +46,106 @@ def plan_abandon(run: str, plan: Plan, history: History) -> Plan:
     """
     kind = run_kind(plan.kind)
     if not kind.undo:
-        return Plan("release", f"release {run}", remove_probes(run, plan, history))
+        return Plan("release", f"release {run_id}", remove_probes(run_id, plan, history))
     try:
-        return plan_undo(run, plan, history)
+        return plan_undo(run_id, plan, history)
     except Refused:
         if not kind.takes_nodes_out_of_service:
             raise
-    return _plan_with(_UNCORDON_PLANNER, run, plan, history)
+    return _plan_with(_UNCORDON_PLANNER, run_id, plan, history)
 
 
-def _plan_with(planner: str, run: str, plan: Plan, history: History) -> Plan:
+def _plan_with(planner: str, run_id: str, plan: Plan, history: History) -> Plan:
     """Call the named planner. Every undo also restores package holds, and deletes leftover probe pods."""
-    undo_plan: Plan = load(planner)(run, plan, history)
+    undo_plan: Plan = load(planner)(run_id, plan, history)
     return replace(
-        undo_plan, waves=(*undo_plan.waves, *hold_again(run, plan, history), *remove_probes(run, plan, history))
+        undo_plan, waves=(*undo_plan.waves, *hold_again(run_id, plan, history), *remove_probes(run_id, plan, history))
     )
 
 
-def undoes_everything(kind: str, undo_plan: Plan) -> bool:
+def undoes_everything(kind_name: str, undo_plan: Plan) -> bool:
     """Return whether this plan covers all changes that a run of this kind makes."""
-    declared = run_kind(kind)
-    if declared.keeps_versions:  # the nodes return to service, but what was installed stays
+    kind = run_kind(kind_name)
+    if kind.keeps_versions:  # the nodes return to service, but what was installed stays
         return False
-    has_own_planner = declared.undo != _UNCORDON_PLANNER
+    has_own_planner = kind.undo != _UNCORDON_PLANNER
     if has_own_planner:
         return True
-    # The default planner only knows about cordons. If it finds any, they were the run's work, as in a drain.
-    # If it finds none, the run did some other work, which stays.
+    # The default plan only reverts cordons, package holds and probe pods. If it is empty, the run did some other
+    # work, which stays. Otherwise, these count as the run's work, as in a drain.
     return bool(undo_plan.waves)
 
 
-def has_begun_work(run: Contents) -> bool:
+def has_begun_work(contents: Contents) -> bool:
     """Return whether a run has got further than recording its baseline."""
-    return any(step.id in run.history and step.action != _BASELINE for step in run.plan.steps())
+    return any(step.id in contents.history and step.action != _BASELINE for step in contents.plan.steps())
 
 
-def would_undo(run: str) -> bool:
+def would_undo(run_id: str) -> bool:
     """Return whether undoing a run would change anything, according to its journal.
 
     This chooses the hint below a run's error. A damaged journal must not hide that error, so it leads to a guess.
     """
     try:
-        contents = journal.read(runs.directory(run))
+        contents = journal.read(runs.directory(run_id))
     except OrchestratorError:  # unreadable: go by whether this kind of run has a planner
-        return bool(run_kind(runs.kind_of(run)).undo)
+        return bool(run_kind(runs.kind_of(run_id)).undo)
     try:
-        undo_plan = plan_undo(run, contents.plan, contents.history)
+        undo_plan = plan_undo(run_id, contents.plan, contents.history)
     except OrchestratorError:  # the undo would be refused
         return False
     except KeyError:  # there is a planner, but the journal lacks a fact for it
         return True
     if any(step.action == _UNDO_CHILD_RUN for step in undo_plan.steps()):
-        return any(would_undo(child.id) for child in runs.listing() if child.playbook == run and child.open)
+        return any(would_undo(child.id) for child in runs.listing() if child.playbook == run_id and child.open)
     nodes_to_undo = {step.node for step in undo_plan.steps()}
     if run_kind(contents.plan.kind).keeps_versions:
+        # Such an undo only uncordons, so nodes that are back in service need nothing.
         back_in_service = {node for node, cordoned in _still_cordoned_by_node(contents).items() if not cordoned}
         nodes_to_undo -= back_in_service
     return bool(nodes_to_undo)
 
 
-def has_only_irreversible_changes(run: str) -> bool:
+def has_only_irreversible_changes(run_id: str) -> bool:
     """Return whether the run has made changes, and `undo` would revert none of them.
 
     Raise Refused if the run is past the point at which it can be undone or abandoned.
     """
-    contents = journal.read(runs.directory(run))
-    if not has_begun_work(contents) or would_undo(run):
+    contents = journal.read(runs.directory(run_id))
+    if not has_begun_work(contents) or would_undo(run_id):
         return False
     if not run_kind(contents.plan.kind).undo:
         return True
-    undo_plan = plan_undo(run, contents.plan, contents.history)  # may raise Refused
+    # The undo would do nothing: either nothing is left to revert, or the planner does not cover this kind of change.
+    undo_plan = plan_undo(run_id, contents.plan, contents.history)  # may raise Refused
     return not undoes_everything(contents.plan.kind, undo_plan)
 
 
-def _still_cordoned_by_node(run: Contents) -> dict[str, bool]:
+def _still_cordoned_by_node(contents: Contents) -> dict[str, bool]:
     """Return each node that the run began to cordon, and whether the run has left it cordoned."""
     is_cordoned = {}
-    for step in run.plan.steps():
-        if step.id in run.history and step.action in (_CORDON, _UNCORDON):
-            was_uncordoned = step.action == _UNCORDON and step.id in run.done
+    for step in contents.plan.steps():
+        if step.id in contents.history and step.action in (_CORDON, _UNCORDON):
+            was_uncordoned = step.action == _UNCORDON and step.id in contents.done
             is_cordoned[step.node] = not was_uncordoned
     return is_cordoned
 
 
-def next_commands(run: str) -> list[tuple[str, str]]:
+def next_commands(run_id: str) -> list[tuple[str, str]]:
     """Return a label and a command for each thing that can be done with a stopped run."""
-    commands = [("To continue", suggest.orchestrator("resume", run))]
-    kind = run_kind(runs.kind_of(run))
-    if would_undo(run):
+    commands = [("To continue", suggest.orchestrator("resume", run_id))]
+    kind = run_kind(runs.kind_of(run_id))
+    if would_undo(run_id):
         label = "To undo the cordons (the nodes keep their versions)" if kind.keeps_versions else "To undo"
-        commands.append((label, suggest.orchestrator("undo", run)))
-    elif kind.takes_nodes_out_of_service and any(_still_cordoned_by_node(journal.read(runs.directory(run))).values()):
-        commands.append(("To give up and only uncordon the nodes", suggest.orchestrator("undo", run, "--abandon")))
+        commands.append((label, suggest.orchestrator("undo", run_id)))
+    elif kind.takes_nodes_out_of_service and _has_cordoned_nodes(run_id):
+        commands.append(("To give up and only uncordon the nodes", suggest.orchestrator("undo", run_id, "--abandon")))
     return [(label, str(command)) for label, command in commands]
+
+
+def _has_cordoned_nodes(run_id: str) -> bool:
+    contents = journal.read(runs.directory(run_id))
+    return any(_still_cordoned_by_node(contents).values())
 
 
 def aligned(commands: Iterable[tuple[str, str]]) -> list[str]:

@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, NamedTuple
 
 from orchestrator.errors import SnapshotInvalid
 
@@ -222,6 +222,11 @@ class Leaf:
     pairs: list[_Element]  # sorted by key
 
 
+class _ChildPage(NamedTuple):
+    number: int
+    first_key: bytes
+
+
 class Walk:
     """Reads a database once: each page may be read at most once."""
 
@@ -242,9 +247,10 @@ class Walk:
             for flags, name, start, stop in leaf.pairs:
                 if flags != _BUCKET:
                     raise self.invalid(leaf.number, f"has flags {flags:#x} for {name[:32]!r}, which must be a bucket")
-                # An inline bucket takes at most a quarter of a page.
-                if not _BUCKET_HEADER_BYTES <= stop - start <= self.meta.page_size_bytes:
-                    raise self.invalid(leaf.number, f"has {stop - start} bytes for bucket {name[:32]!r}")
+                value_bytes = stop - start
+                # An inline bucket takes at most a quarter of a page, so one page is a safe upper bound.
+                if not _BUCKET_HEADER_BYTES <= value_bytes <= self.meta.page_size_bytes:
+                    raise self.invalid(leaf.number, f"has {value_bytes} bytes for bucket {name[:32]!r}")
                 if len(buckets) >= MAX_BUCKETS:
                     raise self.invalid(leaf.number, f"has more than {MAX_BUCKETS} buckets; etcd has ten")
                 (root,) = struct.unpack_from("<Q", leaf.body, start)
@@ -282,20 +288,23 @@ class Walk:
             if flags == _LEAF:
                 leaf = Leaf(number, body, self._parse_elements(number, body, count))
                 if leaf.pairs:
-                    self._check_range(number, leaf.pairs, low, high)
+                    _, first_key, _, _ = leaf.pairs[0]
+                    _, last_key, _, _ = leaf.pairs[-1]
+                    self._check_range(number, first_key, last_key, low=low, high=high)
                 yield leaf
                 continue
-            children = self._parse_elements(number, body, count, branch=True)
-            self._check_range(number, children, low, high)
+            children = self._parse_children(number, body, count)
+            self._check_range(number, children[0].first_key, children[-1].first_key, low=low, high=high)
             # Each child's range ends at the first key of the next one. The first child must end up on top.
             upper_bound = high
-            for page, first_key, _, _ in reversed(children):
+            for page, first_key in reversed(children):
                 stack.append((page, first_key, upper_bound, depth + 1))
                 upper_bound = first_key
 
-    def _check_range(self, number: int, elements: list[_Element], low: bytes, high: bytes | None) -> None:
-        _, first, _, _ = elements[0]
-        _, last, _, _ = elements[-1]
+    def _parse_children(self, number: int, body: bytes, count: int) -> list[_ChildPage]:
+        return [_ChildPage(page, key) for page, key, _, _ in self._parse_elements(number, body, count, branch=True)]
+
+    def _check_range(self, number: int, first: bytes, last: bytes, *, low: bytes, high: bytes | None) -> None:
         if first < low:
             raise self.invalid(number, f"begins with key {first[:32].hex()}, below its parent's {low[:32].hex()}")
         if high is not None and last >= high:
@@ -304,7 +313,7 @@ class Walk:
     def _visit_page(self, number: int) -> tuple[int, int, bytes]:
         """Return flags, count and bytes of a branch or leaf page, with its overflow pages."""
         size = self.meta.page_size_bytes
-        self._check_unvisited(number, pages=1)
+        self._check_in_file_and_unvisited(number, pages=1)
         body = self._source.read(number * size, size)
         claimed_number, flags, count, overflow = _HEADER.unpack_from(body)
         if claimed_number != number:
@@ -315,7 +324,7 @@ class Walk:
             total_bytes = (overflow + 1) * size
             if total_bytes > (MAX_LEAF_BYTES if flags == _LEAF else MAX_BRANCH_BYTES):
                 raise self.invalid(number, f"has {total_bytes} bytes, more than an etcd page can have")
-            self._check_unvisited(number, overflow + 1)
+            self._check_in_file_and_unvisited(number, overflow + 1)
             body = self._source.read(number * size, total_bytes)
         self._mark_visited(number, overflow + 1)
         return flags, count, body
@@ -323,11 +332,12 @@ class Walk:
     def _mark_visited(self, number: int, pages: int) -> None:
         self._page_states[number : number + pages] = bytes([_VISITED]) * pages
 
-    def _check_unvisited(self, number: int, pages: int) -> None:
+    def _check_in_file_and_unvisited(self, number: int, pages: int) -> None:
         top = self.meta.high_water
         if number < _META_PAGES or number + pages > top:
             raise self.invalid(number, f"(length {pages}) is outside pages 2 to {top - 1} of this file")
-        if self._page_states.count(_UNVISITED, number, number + pages) != pages:
+        all_unvisited = self._page_states.count(_UNVISITED, number, number + pages) == pages
+        if not all_unvisited:
             state = "free" if _FREE in self._page_states[number : number + pages] else "referenced twice"
             raise self.invalid(number, f"(length {pages}) is in use and {state}")
 
@@ -339,12 +349,12 @@ class Walk:
         noun, nouns = ("child", "children") if branch else ("pair", "pairs")
         element_offset = _HEADER.size
         size = len(body)
-        used_until = element_offset + _ELEMENT_BYTES * count
+        previous_end = element_offset + _ELEMENT_BYTES * count
         if branch and not count:
             raise self.invalid(number, "has 0 children")
-        if used_until > size:
+        if previous_end > size:
             raise self.invalid(number, f"has {count} {nouns}, too many for its {size} bytes")
-        table = memoryview(body)[element_offset:used_until]
+        table = memoryview(body)[element_offset:previous_end]
         rows: Iterator[tuple[int, int, int, int]]
         if branch:
             # Shaped like a leaf's rows, so that one loop checks both: the child replaces the flags, with no value.
@@ -354,18 +364,18 @@ class Walk:
         previous_key = b""
         elements: list[_Element] = []
         for flags_or_child, position, key_size, value_size in rows:
-            start = element_offset + position
-            value_start = start + key_size
-            stop = value_start + value_size
-            if start < used_until or stop > size or key_size > MAX_KEY_BYTES:
-                extent = f"at bytes {start} to {stop}, not in {used_until} to {size}"
+            key_start = element_offset + position  # `position` is relative to the element's own row in the table
+            value_start = key_start + key_size
+            value_end = value_start + value_size
+            if key_start < previous_end or value_end > size or key_size > MAX_KEY_BYTES:
+                extent = f"at bytes {key_start} to {value_end}, not in {previous_end} to {size}"
                 raise self.invalid(number, f"has {noun} {len(elements)} {extent}")
-            key = body[start:value_start]
+            key = body[key_start:value_start]
             if key <= previous_key:
                 raise self.invalid(number, f"has key {key[:32].hex()} after {previous_key[:32].hex()}: out of order")
-            elements.append((flags_or_child, key, value_start, stop))
+            elements.append((flags_or_child, key, value_start, value_end))
             previous_key = key
-            used_until = stop
+            previous_end = value_end
             element_offset += _ELEMENT_BYTES
         return elements
 
@@ -382,13 +392,13 @@ class Walk:
     def _visit_freelist_page(self, number: int) -> tuple[int, int]:
         """Check the page's header. Return the file offsets at which its list of page numbers starts and ends."""
         size = self.meta.page_size_bytes
-        self._check_unvisited(number, pages=1)
+        self._check_in_file_and_unvisited(number, pages=1)
         claimed_number, flags, count, overflow = _HEADER.unpack(self._source.read(number * size, _HEADER.size))
         if claimed_number != number or flags != _FREELIST:
             problem = f"has flags {flags:#x} and claims to be page {claimed_number}, but must be the free list"
             raise self.invalid(number, problem)
         pages = overflow + 1
-        self._check_unvisited(number, pages)
+        self._check_in_file_and_unvisited(number, pages)
         list_start = number * size + _HEADER.size
         # Source: bbolt: if the count is 65535, the first entry holds the real count.
         if count == 0xFFFF:

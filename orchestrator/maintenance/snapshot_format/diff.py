@@ -6,7 +6,7 @@ import contextlib
 import sqlite3
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
@@ -54,6 +54,22 @@ class Change(msgspec.Struct, frozen=True, gc=False):
 # ---- compare --------------------------------------------------------------------------------------------------
 
 
+#: Revision 0 means that a side lacks the key. A key counts as changed unless both sides have it, and agree.
+_CREATE_TABLE = (
+    "CREATE TABLE object (key BLOB PRIMARY KEY, before DEFAULT 0, after DEFAULT 0, fingerprint,"
+    " changed DEFAULT 1) WITHOUT ROWID"
+)
+_INSERT_OLD = "INSERT INTO object (key, before, fingerprint) VALUES (?, max(1, ?), ?)"
+_MERGE_NEW = (
+    "INSERT INTO object (key, after, fingerprint) VALUES (?, max(1, ?), ?)"
+    " ON CONFLICT DO UPDATE SET after = excluded.after, changed = {changed_if}"
+)
+#: The conditions for `changed_if`. `excluded` is SQLite's name for the new row.
+_VALUE_DIFFERS = "excluded.fingerprint != fingerprint"
+_REVISION_INCREASED = "excluded.fingerprint > fingerprint"
+_SELECT_CHANGED = "SELECT key, before, after FROM object WHERE changed ORDER BY sort_key(key), key"
+
+
 def compare(before: Path, after: Path, *, trailer: bool = True) -> Iterator[Change]:
     """Compare two snapshots. Return the changes by kind, namespace and name.
 
@@ -63,7 +79,7 @@ def compare(before: Path, after: Path, *, trailer: bool = True) -> Iterator[Chan
     """
     old = ((entry.key, entry.mod_revision, hash(entry.value)) for entry in entries(before))
     new = ((entry.key, entry.mod_revision, hash(entry.value)) for entry in entries(after, trailer=trailer))
-    return _changes(old, new, changed_if="!=", root=find_root(before))
+    return _changes(old, new, changed_if=_VALUE_DIFFERS, root=find_root(before))
 
 
 def compare_live(before: Path, live: Iterable[LiveKey]) -> Iterator[Change]:
@@ -74,32 +90,21 @@ def compare_live(before: Path, live: Iterable[LiveKey]) -> Iterator[Change]:
     """
     old = ((entry.key, entry.mod_revision, entry.mod_revision) for entry in entries(before, prefix=b"/"))
     new = ((entry.key, entry.mod_revision, entry.mod_revision) for entry in live)
-    return _changes(old, new, changed_if="<", root=find_root(before))
+    return _changes(old, new, changed_if=_REVISION_INCREASED, root=find_root(before))
 
 
-def _changes(old: _Rows, new: _Rows, changed_if: Literal["!=", "<"], root: str) -> Iterator[Change]:
+def _changes(old: _Rows, new: _Rows, changed_if: str, root: str) -> Iterator[Change]:
     """Compare the keys in a database on disk, because their number is unbounded."""
-    # Source: SQLite: a database without a name becomes a file in `$TMPDIR` or `/var/tmp` once it outgrows its cache.
-    # Nobody else can open it.
-    # Revision 0 means that a side lacks the key, so a key that exists gets at least 1.
-    insert_old = "INSERT INTO object (key, before, fingerprint) VALUES (?, max(1, ?), ?)"
-    # Every key starts as changed. If both sides have it, their fingerprints decide. `excluded` is the new side's row.
-    merge_new = (
-        "INSERT INTO object (key, after, fingerprint) VALUES (?, max(1, ?), ?)"  # noqa: S608  the operator is a literal
-        f" ON CONFLICT DO UPDATE SET after = excluded.after, changed = fingerprint {changed_if} excluded.fingerprint"
-    )
     try:
+        # Source: SQLite: a database without a name becomes a file in `$TMPDIR` or `/var/tmp` once it outgrows its
+        # cache. Nobody else can open it.
         with contextlib.closing(sqlite3.connect("")) as database:
             database.create_function("sort_key", 1, lambda key: _sort_key(key, root), deterministic=True)
             database.execute(f"PRAGMA cache_size = -{_CACHE_KIB}")
-            database.execute(
-                "CREATE TABLE object (key BLOB PRIMARY KEY, before DEFAULT 0, after DEFAULT 0, fingerprint,"
-                " changed DEFAULT 1) WITHOUT ROWID"
-            )
-            database.executemany(insert_old, old)
-            database.executemany(merge_new, new)
-            changed = "SELECT key, before, after FROM object WHERE changed ORDER BY sort_key(key), key"
-            for key, before, after in database.execute(changed):
+            database.execute(_CREATE_TABLE)
+            database.executemany(_INSERT_OLD, old)
+            database.executemany(_MERGE_NEW.format(changed_if=changed_if), new)
+            for key, before, after in database.execute(_SELECT_CHANGED):
                 yield Change(parse_key(key, root), before, after)
     except sqlite3.Error as err:
         raise BackupError(
@@ -207,9 +212,9 @@ class _GroupKey(NamedTuple):
 def summarize(changes: Iterable[Change], before: str, revision: int) -> RestoreDiff:
     """Count the changes from the old state to the restored one."""
     counts: dict[_GroupKey, int] = {}
-    names: dict[_GroupKey, list[str]] = {}
+    example_names: dict[_GroupKey, list[str]] = {}
     # Kind -> outcome -> names.
-    tracked_names: dict[str, dict[str, list[str]]] = {"Node": {}, "PersistentVolume": {}}
+    node_and_volume_names: dict[str, dict[str, list[str]]] = {"Node": {}, "PersistentVolume": {}}
     routine = 0
     for change in changes:
         kind = change.key.kind
@@ -222,11 +227,11 @@ def summarize(changes: Iterable[Change], before: str, revision: int) -> RestoreD
         group = _GroupKey(outcome, kind, change.key.namespace)
         counts[group] = counts.get(group, 0) + 1
         if counts[group] <= _NAMES_PER_GROUP:
-            names.setdefault(group, []).append(change.key.name)
-        if kind in tracked_names and outcome != DIFFERENT:
-            tracked = tracked_names[kind].setdefault(outcome, [])
-            if len(tracked) < MAX_NAMES:
-                tracked.append(change.key.name)
+            example_names.setdefault(group, []).append(change.key.name)
+        if kind in node_and_volume_names and outcome != DIFFERENT:
+            same_outcome = node_and_volume_names[kind].setdefault(outcome, [])
+            if len(same_outcome) < MAX_NAMES:
+                same_outcome.append(change.key.name)
     order = (LOST, BACK, DIFFERENT)
     groups = sorted(counts, key=lambda group: (order.index(group.outcome), group.kind, group.namespace))
     return RestoreDiff(
@@ -238,13 +243,13 @@ def summarize(changes: Iterable[Change], before: str, revision: int) -> RestoreD
                 kind=group.kind,
                 namespace=group.namespace,
                 objects=counts[group],
-                names=tuple(names[group]),
+                names=tuple(example_names[group]),
             )
             for group in groups
         ),
         routine=routine,
-        nodes={outcome: tuple(names) for outcome, names in tracked_names["Node"].items()},
-        volumes={outcome: tuple(names) for outcome, names in tracked_names["PersistentVolume"].items()},
+        nodes={outcome: tuple(names) for outcome, names in node_and_volume_names["Node"].items()},
+        volumes={outcome: tuple(names) for outcome, names in node_and_volume_names["PersistentVolume"].items()},
     )
 
 

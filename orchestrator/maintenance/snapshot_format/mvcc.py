@@ -1,6 +1,6 @@
 """Read etcd's keys: the database has one record for each change of a key, and the last one is the live one.
 
-In the bucket `key`, a record is stored under its revision, and has the key that a client knows inside. To find the last
+The bucket named `key` maps each revision to a record, which contains the client's key and value. To find the last
 record of each key, keys are replaced by 64-bit hashes, which takes about ten bytes of memory per record. Two live keys
 collide in about one of ten million databases of two million keys.
 
@@ -25,6 +25,11 @@ MAX_PREFIX_BYTES = 512
 #: Per message. etcd's messages have at most six; unlimited fields could exhaust memory.
 MAX_FIELDS = 64
 
+#: Offsets in a stored revision: the main part, `_`, the sub part, and an optional mark.
+_MAIN_AT = 0
+_SEPARATOR_AT = 8
+_SUB_AT = 9
+_MARK_AT = 17
 _REVISION_BYTES = 17
 _TOMBSTONE_BYTES = 18
 _SEPARATOR = ord("_")
@@ -59,14 +64,14 @@ def parse_revision(revision: bytes) -> int:
     # Both parts are signed, so a first byte above 0x7F would make them negative.
     if (
         len(revision) not in {_REVISION_BYTES, _TOMBSTONE_BYTES}
-        or revision[8] != _SEPARATOR
-        or revision[0] > 0x7F
-        or revision[9] > 0x7F
+        or revision[_SEPARATOR_AT] != _SEPARATOR
+        or revision[_MAIN_AT] > 0x7F
+        or revision[_SUB_AT] > 0x7F
     ):
         raise ValueError(f"{revision[:32].hex()} is not a revision")
-    if len(revision) == _TOMBSTONE_BYTES and revision[17] != _TOMBSTONE_MARK:
+    if len(revision) == _TOMBSTONE_BYTES and revision[_MARK_AT] != _TOMBSTONE_MARK:
         raise ValueError(f"{revision.hex()} is a revision with an unknown mark")
-    return int.from_bytes(revision[:8], "big")
+    return int.from_bytes(revision[:_SEPARATOR_AT], "big")
 
 
 def fields(body: bytes, offset: int, stop: int) -> list[tuple[int, int, int]]:
@@ -253,10 +258,10 @@ def live(walk: Walk, bucket: Bucket, is_newest: bytearray) -> Iterator[KeyValue]
 
 
 def _entry(body: bytes, offset: int, stop: int) -> KeyValue:
-    spans = {tag: (start, end) for tag, start, end in fields(body, offset, stop)}
-    key_start, key_end = spans.get(_KEY, (0, 0))
-    value_start, value_end = spans.get(_VALUE, (0, 0))
-    mod_revision, _ = spans.get(_MOD_REVISION, (0, 0))
+    by_tag = {tag: (start, end) for tag, start, end in fields(body, offset, stop)}
+    key_start, key_end = by_tag.get(_KEY, (0, 0))
+    value_start, value_end = by_tag.get(_VALUE, (0, 0))
+    mod_revision, _ = by_tag.get(_MOD_REVISION, (0, 0))  # a varint holds its value, not offsets
     return KeyValue(body[key_start:key_end], body[value_start:value_end], signed(mod_revision))
 
 

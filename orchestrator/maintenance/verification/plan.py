@@ -28,6 +28,8 @@ from orchestrator.maintenance.verification.steps import ProbeNode, RecordBaselin
 REMOVE_NODE = "remove.node"
 _PAUSE = "run.pause"
 _CHANGE_COMPONENTS = frozenset({"kubeadm.upgrade", "kubeadm.rollback", "kubelet.upgrade", "service.switch"})
+#: The health condition that waits for the step's own node.
+_NODE_READY = "node"
 #: The first of these sends requests or pods to a node again.
 _BACK_IN_SERVICE = (RejoinBalancers.name, UncordonAfterMaintenance.name)
 
@@ -48,7 +50,6 @@ def with_verification(plan: Plan, request: VerificationRequest) -> Plan:
     """Return the plan with its checks. The steps that it had keep their IDs, and it gains no nodes."""
     if not plan.nodes():
         return plan
-    first = next(plan.steps())
     if request.mode is Verification.EACH_NODE:
         waves = [*_check_earlier_run(plan, request), *_waves_with_checks(plan, request)]
     elif request.mode is Verification.BY_A_LATER_RUN:
@@ -58,9 +59,10 @@ def with_verification(plan: Plan, request: VerificationRequest) -> Plan:
         last = list(plan.steps())[-1]
         waves = [*plan.waves, _single_step_wave(_step_next_to(last, final, request))]
 
-    verified_plan = replace(plan, waves=tuple(waves))
-    cluster_checks = [step.params for step in verified_plan.steps_of(VerifyCluster.Params)]
-    baseline = _step_next_to(first, _baseline_params(plan, cluster_checks, request), request)
+    plan_without_baseline = replace(plan, waves=tuple(waves))
+    cluster_checks = [step.params for step in plan_without_baseline.steps_of(VerifyCluster.Params)]
+    first_step = next(plan.steps())
+    baseline = _step_next_to(first_step, _baseline_params(plan, cluster_checks, request), request)
     return replace(plan, waves=(_single_step_wave(baseline), *waves))
 
 
@@ -68,17 +70,14 @@ def _baseline_params(
     plan: Plan, cluster_checks: Collection[VerifyCluster.Params], request: VerificationRequest
 ) -> RecordBaseline.Params:
     """Return what to record before the run, so that the cluster checks can compare with it."""
-    nodes_to_probe: tuple[str, ...] | None
+    probes_before_run = request.mode in (Verification.EACH_NODE, Verification.AT_THE_END)
+    nodes_besides_sample: tuple[str, ...] = ()
     if request.mode is Verification.EACH_NODE:
-        nodes_to_probe = tuple(dict.fromkeys(node for check in cluster_checks for node in check.changed))
-    elif request.mode is Verification.AT_THE_END:
-        nodes_to_probe = ()  # only the sample
-    else:  # AFTER_A_REPAIR or BY_A_LATER_RUN
-        nodes_to_probe = None  # no probes at all
+        nodes_besides_sample = tuple(dict.fromkeys(node for check in cluster_checks for node in check.changed))
     gates_run_user_checks = any(step.params.custom for step in plan.steps_of(HealthGate.Params))
     return RecordBaseline.Params(
         probes_enabled=request.probes_enabled,
-        nodes_to_probe=nodes_to_probe,
+        nodes_to_probe=nodes_besides_sample if probes_before_run else None,
         probes_sample=any(check.probes_sample for check in cluster_checks),
         api_may_be_down=request.mode is not Verification.EACH_NODE,
         checks=() if gates_run_user_checks else request.checks,
@@ -102,26 +101,43 @@ def _waves_with_checks(plan: Plan, request: VerificationRequest) -> Iterator[Wav
     """Yield the plan's waves with a probe before each uncordon, and a cluster check after each batch of nodes."""
     batches = _batches(plan)
     last_control_plane_batches = _last_control_plane_batches(plan, list(batches))
-    last_batch = max(batches, default=None)
-    for number, original in enumerate(plan.waves):
-        lanes = [_with_timeouts(lane, request) for lane in original.lanes]
-        wave = Wave(tuple(_with_probe(lane, request) for lane in lanes))
+    waves = (_with_timeouts_and_probes(wave, request) for wave in plan.waves)
+    for number, wave in enumerate(waves):
         yield wave
-        steps = [step for lane in wave.lanes for step in lane.steps]
-        nodes_to_probe = batches.get(number, ())
-        if number == last_batch:  # probe the first nodes again at the end, to catch delayed faults
-            first_nodes = [node for nodes in batches.values() for node in nodes][:SAMPLE_SIZE]
-            nodes_to_probe = tuple(dict.fromkeys([*nodes_to_probe, *first_nodes]))
-        # These steps leave no node to probe, but the last check is out of date: a node is gone, or time has passed.
-        outdates_last_check = any(step.action in (REMOVE_NODE, _PAUSE, Soak.name) for step in steps)
-        if nodes_to_probe or outdates_last_check:
-            params = VerifyCluster.Params(
-                changed=nodes_to_probe,
-                probe_step_ids=tuple(step.id for step in steps if step.action == ProbeNode.name),
-                probes_sample=number in last_control_plane_batches,
-                precondition=True,  # a resumed run repeats the check
-            )
-            yield _single_step_wave(_step_next_to(steps[0], params, request))
+        changed = _changed_nodes_to_check(batches, number)
+        yield from _cluster_check_after(wave, changed, request, probes_sample=number in last_control_plane_batches)
+
+
+def _with_timeouts_and_probes(wave: Wave, request: VerificationRequest) -> Wave:
+    lanes = [_with_timeouts(lane, request) for lane in wave.lanes]
+    return Wave(tuple(_with_probe(lane, request) for lane in lanes))
+
+
+def _changed_nodes_to_check(batches: dict[int, tuple[str, ...]], wave_number: int) -> tuple[str, ...]:
+    """Return the nodes that a wave finishes. The last batch adds the run's first nodes, to catch delayed faults."""
+    finished = batches.get(wave_number, ())
+    last_batch = next(reversed(batches), None)
+    if wave_number != last_batch:
+        return finished
+    first_nodes = [node for nodes in batches.values() for node in nodes][:SAMPLE_SIZE]
+    return tuple(dict.fromkeys([*finished, *first_nodes]))
+
+
+def _cluster_check_after(
+    wave: Wave, changed: tuple[str, ...], request: VerificationRequest, *, probes_sample: bool
+) -> Iterator[Wave]:
+    """Yield a check of the whole cluster, if the wave needs one."""
+    steps = [step for lane in wave.lanes for step in lane.steps]
+    # These steps leave no node to probe, but the last check is out of date: a node is gone, or time has passed.
+    outdates_last_check = any(step.action in (REMOVE_NODE, _PAUSE, Soak.name) for step in steps)
+    if changed or outdates_last_check:
+        params = VerifyCluster.Params(
+            changed=changed,
+            probe_step_ids=tuple(step.id for step in steps if step.action == ProbeNode.name),
+            probes_sample=probes_sample,
+            precondition=True,  # a resumed run repeats the check
+        )
+        yield _single_step_wave(_step_next_to(steps[0], params, request))
 
 
 def _batches(plan: Plan) -> dict[int, tuple[str, ...]]:
@@ -135,9 +151,10 @@ def _nodes_finished_in(wave: Wave) -> tuple[str, ...]:
     for lane in wave.lanes:
         gates = [step for step in lane.steps if step.action == HealthGate.name]
         leaves_service = any(step.params.takes_node_out_of_service for step in lane.steps)
-        waits_for_own_node = any("node" in gate.params.checks for gate in gates)
+        waits_for_own_node = any(_NODE_READY in gate.params.checks for gate in gates)  # as after a join
+        changes_node = leaves_service or waits_for_own_node
         is_removed = any(step.action == REMOVE_NODE for step in lane.steps)
-        if gates and (leaves_service or waits_for_own_node) and not is_removed:
+        if gates and changes_node and not is_removed:
             changed.append(lane.node)
     return tuple(changed)
 

@@ -100,7 +100,10 @@ class RecordBaseline(RunOnce):
         run.note(notes.BASELINE, baseline)
 
     def _run_probe_pods(self, writer: ClusterWriter, params: Params, run: StepContext) -> dict[str, ProbeResult] | None:
-        """Return the probe results by node, or None. An earlier run's result is reused if its pod started."""
+        """Return the probe results by node; None if later probes will have no baseline to compare with.
+
+        An earlier run's result is reused if its pod started.
+        """
         earlier: dict[str, ProbeResult] = {}
         if params.earlier and params.earlier.probes:
             earlier = params.earlier.probes
@@ -110,11 +113,11 @@ class RecordBaseline(RunOnce):
         wanted = _nodes_to_probe(nodes, params.nodes_to_probe, with_sample=params.probes_sample)
         results = {name: result for name, result in earlier.items() if START in result.passed}
         to_probe = [node for node in nodes if node.name in wanted and node.name not in results]
-        checks = dict.fromkeys(wanted, ALL_CHECKS)
-        results |= run_probes(writer, run, to_probe, checks)
+        probe_checks = dict.fromkeys(wanted, ALL_CHECKS)
+        results |= run_probes(writer, run, to_probe, probe_checks)
         # One lost packet must not turn off a check for the whole run.
         outliers = nodes_to_retry(results)
-        results |= run_probes(writer, run, [node for node in to_probe if node.name in outliers], checks)
+        results |= run_probes(writer, run, [node for node in to_probe if node.name in outliers], probe_checks)
         return results or None
 
     def result(self, facts: StepFacts, step: Step[Any]) -> str:
@@ -126,7 +129,8 @@ def _nodes_to_probe(nodes: Sequence[Node], requested: Sequence[str], *, with_sam
     names = {node.name for node in nodes if not node.problems}.intersection(requested)
     if with_sample:
         names.update(node.name for node in sample_of(nodes))
-    elif requested and not names:  # new nodes are compared with one that exists
+    elif requested and not names:
+        # None of the requested nodes exists yet or is healthy, so probe another one as a reference.
         names.update(node.name for node in sample_of(nodes)[:1])
     return names
 
@@ -164,21 +168,21 @@ class ProbeNode(RunOnce):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: ChangedNodes, run: StepContext) -> None:
         verifier = Verifier(writer, run, self.tools)
-        if not _another_takes_pods(writer, writer.node(step.node)):
+        if not _has_other_schedulable_node(writer, writer.node(step.node)):
             return  # skip the probe: the pod network's own controllers may be Pending until this node is uncordoned
         verifier.wait_until_healthy(lambda: verifier.probe([writer.node(step.node)], cordoned=True))
 
 
-def _another_takes_pods(reader: ClusterReader, probed: Node) -> bool:
+def _has_other_schedulable_node(reader: ClusterReader, cordoned: Node) -> bool:
     first_nodes = reader.schedulable_nodes(_FIRST_NODES)
-    if any(_takes_pods_of(node, probed) for node in first_nodes):
+    if any(_can_run_pods_of(node, cordoned) for node in first_nodes):
         return True
-    return any(_takes_pods_of(node, probed) for node in reader.nodes())
+    return any(_can_run_pods_of(node, cordoned) for node in reader.nodes())
 
 
-def _takes_pods_of(node: Node, probed: Node) -> bool:
-    """Return whether pods that can run on `probed` could be scheduled on `node`."""
-    is_tolerated = all(taint.effect == "PreferNoSchedule" or taint in probed.taints for taint in node.taints)
+def _can_run_pods_of(node: Node, cordoned: Node) -> bool:
+    """Return whether pods that can run on `cordoned` could be scheduled on `node`."""
+    is_tolerated = all(taint.effect == "PreferNoSchedule" or taint in cordoned.taints for taint in node.taints)
     return is_tolerated and not node.unschedulable and not node.problems
 
 
@@ -190,9 +194,9 @@ class VerifyCluster(RunOnce):
 
     class Params(VerifyingParams, frozen=True, kw_only=True):
         changed: tuple[str, ...] = ()  # nodes that the run has changed, and that must pass a probe
-        #: The IDs of the steps that may just have probed them.
+        #: A node that passed one of these ProbeNode steps is not probed again.
         probe_step_ids: tuple[str, ...] = msgspec.field(name="probes", default=())
-        probes_sample: bool = False  # probe the whole cluster instead, because the control plane has changed
+        probes_sample: bool = False  # probe the sample instead of `changed`, because the control plane has changed
         may_lack_access: bool = False  # skip the comparison if this machine has no access to the API
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> ChangedNodes:
@@ -221,22 +225,23 @@ class VerifyCluster(RunOnce):
             # The probes come first: until a new pod works, the API may still show the state from before a restart.
             return [*problems, *verifier.compare()]
 
-        if step.params.may_lack_access and (why := _why_unreadable(writer, verifier.baseline)):
+        if step.params.may_lack_access and (why := _why_skip_comparison(writer, verifier.baseline)):
             run.note(notes.SUMMARY, HealthSummary(not_compared=why))
             return
         verifier.wait_until_healthy(check)
         run.note(notes.SUMMARY, verifier.summary)
 
 
-def _why_unreadable(reader: ClusterReader, baseline: RunBaseline) -> str:
-    """Return why this machine has no access to the API, unless that is an outage that began during the run.
+def _why_skip_comparison(reader: ClusterReader, baseline: RunBaseline) -> str:
+    """Return the error if this machine has no access to the API; "" if the cluster should be compared.
 
-    That can be normal: repairs also work without a kubeconfig, and an old kubeconfig fails once the CA is replaced.
+    A lack of access can be normal: repairs also work without a kubeconfig, and an old one fails after a CA change.
     """
     try:
         reader.schedulable_nodes(1)  # lists one node, only to test the access
     except ApiError as err:
         is_new_outage = baseline.health is not None and err.retryable
-        if not is_new_outage:
-            return str(err)
+        if is_new_outage:
+            return ""  # the comparison waits for the API
+        return str(err)
     return ""

@@ -44,24 +44,32 @@ _DEFAULT_TIMEOUT_S = 3600.0
 def run_probes(
     writer: ClusterWriter, run: StepContext, nodes: Sequence[Node], checks: Mapping[str, Collection[str]]
 ) -> dict[str, ProbeResult]:
-    """Probe nodes once, with a note in the journal for as long as the objects may exist."""
+    """Probe nodes once, with a note in the journal for as long as the objects may exist.
+
+    With no nodes, only remove the objects that an earlier attempt may have left behind.
+    """
     owner = probe_owner(run.run_id, run.step.id)
     if not nodes and not may_have_objects(run.history(), owner):
         return {}
     run.note(owner, ProbeMark(objects_may_exist=True))
-    timeout_s = run.step.timeout_s or _DEFAULT_TIMEOUT_S
-    # A pod gets a tenth of the step's timeout to start, so that slow nodes only need a longer `recovery-timeout`.
-    minimum_s = min(START_S, timeout_s)
-    pod_start_timeout_s = max(timeout_s / 10, minimum_s)
-    prober = Prober(writer, run.clock, owner, run.raise_if_stopping, pod_start_timeout_s)
-    if not nodes:
-        prober.clean_up()  # an earlier attempt may have left objects behind
-    results = prober.probe(nodes, checks)
+    start_timeout_s = _pod_start_timeout_s(run.step.timeout_s or _DEFAULT_TIMEOUT_S)
+    prober = Prober(writer, run.clock, owner, run.raise_if_stopping, start_timeout_s)
+    if nodes:
+        results = prober.probe(nodes, checks)
+    else:
+        prober.clean_up()
+        results = {}
     if prober.cleanup_warning:
         run.emit("probe.left", level="warning", why=prober.cleanup_warning)
     else:
         run.note(owner, ProbeMark(objects_may_exist=False))
     return results
+
+
+def _pod_start_timeout_s(step_timeout_s: float) -> float:
+    """Return a tenth of the step's timeout, but at least `START_S`, and at most the whole timeout."""
+    # It grows with the step's timeout, so that slow nodes only need a longer `recovery-timeout`.
+    return min(max(step_timeout_s / 10, START_S), step_timeout_s)
 
 
 class Verifier:
@@ -116,18 +124,19 @@ class Verifier:
         """Probe the nodes that have not passed yet. With `cordoned`, tolerate missing DNS or webhook pods."""
         if not self.baseline.probes_enabled:
             return []
-        before = self.baseline.probes
-        checks = self._assign_checks_or_pass(nodes)
+        baseline_probes = self.baseline.probes
+        self._pass_exempt_nodes(nodes)
+        checks = {node.name: self._required_checks(node.name) for node in nodes if node.name not in self.passed_nodes}
         regressions = []
         results = run_probes(self._writer, self._run, [node for node in nodes if node.name in checks], checks)
         self._checks_passed_on_any_node.update(check for result in results.values() for check in result.passed)
         for name, result in results.items():
             if cordoned and result.needs_workloads:
                 continue  # neither passed nor failed: DNS or webhook pods may be waiting for the uncordon
-            is_in_baseline = before is not None and name in before
+            is_in_baseline = baseline_probes is not None and name in baseline_probes
             if result.unreachable and is_in_baseline:
                 regressions.append(Regression(name, f"{name} can no longer be probed: {result.not_checked}"))
-            elif not result.failed:
+            elif not result.failed:  # it passed, or could not be probed
                 self._record_pass(name, result)
             elif self._policy_explains(result):
                 self._record_pass(
@@ -137,19 +146,18 @@ class Verifier:
                 regressions.append(Regression(name, f"{name}: {result.problem}"))
         return regressions
 
-    def _assign_checks_or_pass(self, nodes: Sequence[Node]) -> Mapping[str, Collection[str]]:
-        """Return the checks that each node still has to pass. Record a pass for the nodes that need none."""
-        before = self.baseline.probes
-        checks = {}
-        for name in (node.name for node in nodes if node.name not in self.passed_nodes):
-            required = BASIC_CHECKS if before is None else required_checks(before, name)
-            if name in self._scope.accepted:
-                self._record_pass(name, ProbeResult(not_checked="accepted"))
-            elif START in required:
-                checks[name] = required
-            else:  # the baseline does not show that a probe pod can start here, so nothing is required
-                self._record_pass(name, ProbeResult())
-        return checks
+    def _pass_exempt_nodes(self, nodes: Sequence[Node]) -> None:
+        """Record a pass for the nodes that need no probe."""
+        for node in nodes:
+            if node.name in self.passed_nodes:
+                continue
+            if node.name in self._scope.accepted:
+                self._record_pass(node.name, ProbeResult(not_checked="accepted"))
+            elif START not in self._required_checks(node.name):  # the baseline does not show that a pod can start here
+                self._record_pass(node.name, ProbeResult())
+
+    def _required_checks(self, node: str) -> Collection[str]:
+        return BASIC_CHECKS if self.baseline.probes is None else required_checks(self.baseline.probes, node)
 
     def _policy_explains(self, result: ProbeResult) -> bool:
         """Return whether a failed probe can be put down to a network policy instead of the run."""
@@ -170,10 +178,10 @@ class Verifier:
 
     def _baseline_skip_reason(self, node: str) -> str:
         """Return why the baseline makes a node's probes skip checks, or "". A new node uses any other node's reason."""
-        before = self.baseline.probes or {}
-        if node in before:
-            return why_checks_are_skipped(before[node])
-        for result in before.values():
+        baseline_probes = self.baseline.probes or {}
+        if node in baseline_probes:
+            return why_checks_are_skipped(baseline_probes[node])
+        for result in baseline_probes.values():
             if why := why_checks_are_skipped(result):
                 return why
         return ""
