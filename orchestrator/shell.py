@@ -7,7 +7,9 @@ Three kinds of lines in a script are read here:
     # Runs after: maintenance/etcd/with_member.sh  names wrappers, which prepare something, and then run this one
 
 A wrapper is a script that works like `env` or `timeout`: it has its own shell, consumes its own parameters, and runs
-the rest of its arguments as a command.
+the rest of its arguments as a command. With `$0` set to `sh`, the whole command line is:
+
+    sh -c WRAPPER sh WRAPPER_ARGUMENTS... sh -c SCRIPT sh SCRIPT_ARGUMENTS...
 """
 
 import re
@@ -16,9 +18,10 @@ from functools import cache
 from pathlib import Path
 
 _ROOT = Path(__file__).parent
+_ARG0 = "sh"
 _SOURCE = re.compile(r"^\. \./(\S+)\n", re.MULTILINE)
 _PARAMETERS = re.compile(r"^# Parameters: (.+)$", re.MULTILINE)
-_RUNS_AFTER = re.compile(r"^# Runs after: (.+)$", re.MULTILINE)
+_WRAPPERS = re.compile(r"^# Runs after: (.+)$", re.MULTILINE)
 _COMMENT_OR_BLANK = re.compile(r"^ *(#(?! Parameters: | Runs after: ).*)?\n", re.MULTILINE)
 
 
@@ -43,12 +46,12 @@ def script(module: str, *names: str) -> str:
 
 def chain(text: str) -> list[str]:
     """Return the texts of a script's wrappers, followed by its own."""
-    wrappers = " ".join(_RUNS_AFTER.findall(text)).split()
+    wrappers = " ".join(_WRAPPERS.findall(text)).split()
     return [*(script(__file__, name) for name in wrappers), text]
 
 
 def invocation(text: str, /, **values: str | Iterable[str]) -> list[str]:
-    """Return the command line that runs a script with these values of its parameters.
+    """Return the command line that runs a script with arguments that are given by name.
 
     On the host they are positional: a resumed run identifies a running job by its arguments, so these must stay the
     same across releases. An omitted optional parameter leaves no gap, so any later arguments move up.
@@ -56,7 +59,7 @@ def invocation(text: str, /, **values: str | Iterable[str]) -> list[str]:
     argv: list[str] = []
     unknown = set(values)
     for each in chain(text):
-        argv += ["sh", "-c", each, "sh"]
+        argv += ["sh", "-c", each, _ARG0]
         for parameter in parameters(each):
             is_optional = parameter.endswith(("?", "..."))
             name = parameter.removesuffix("?").removesuffix("...")
@@ -68,18 +71,20 @@ def invocation(text: str, /, **values: str | Iterable[str]) -> list[str]:
                 raise TypeError(f"the script needs the parameter {name}")
     if unknown:
         raise TypeError(f"the script has no parameter {', '.join(sorted(unknown))}")
-    return argv if values else argv[:-1]  # omit `$0` if there are no arguments, as earlier releases did
+    if not values:
+        argv.pop()  # omit the final `_ARG0`, as earlier releases did
+    return argv
 
 
 def command_line(text: str, args: Sequence[str] = ()) -> list[str]:
-    """Return the command line of a query. Each wrapper consumes as many of the arguments as it declares."""
+    """Like `invocation`, but with arguments by position. Each wrapper consumes as many as it declares."""
     argv: list[str] = []
     *wrappers, _ = chain(text)
     for wrapper in wrappers:
         count = len(parameters(wrapper))
-        argv += ["sh", "-c", wrapper, "sh", *args[:count]]
+        argv += ["sh", "-c", wrapper, _ARG0, *args[:count]]
         args = args[count:]
-    return [*argv, "sh", "-c", text, "sh", *args]
+    return [*argv, "sh", "-c", text, _ARG0, *args]
 
 
 def parameters(text: str) -> list[str]:

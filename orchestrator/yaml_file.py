@@ -36,14 +36,14 @@ _DASH_TAB = re.compile(r"(?m)^(\s*-)\t+")
 _DASHES = re.compile(r"\s*(?:-\s+)*")
 #: The end of a line whose text follows in the lines below.
 _BLOCK = re.compile(r":\s+[|>][-+0-9]*\s*(?:#.*)?$")
-#: A pattern near a syntax error -> the likely fix. The last two match unquoted values with special characters.
+#: A pattern near a syntax error -> the likely fix.
 _HINTS_BY_PATTERN = {
     r"^ *\t": "indent with spaces, not tabs",
     "^```": "remove the lines with ```",
     "\uff1a": "replace the full-width colon with `:`",
     r":\s+\{\{": "`{{ }}` is Ansible's syntax; use `${NAME}`",
-    r":\s+[^\s'\"|>&#][^'\"]*:(\s|$)": "quote the value, or put it below a line that ends with `|`",
-    r"(:|-)\s+[@`%!]": "quote the value",
+    r":\s+[^\s'\"|>&#][^'\"]*:(\s|$)": "quote the value, or put it below a line that ends with `|`",  # run: echo a: b
+    r"(:|-)\s+[@`%!]": "quote the value",  # name: @x
 }
 
 #: What PyYAML raises. ValueError: a date that does not exist. LookupError: `!!bool maybe`.
@@ -81,18 +81,19 @@ def read_text(path: Path, *, kind: str, remedy: str) -> str:
 
 
 def _clean_lines(text: str) -> Iterator[str]:
-    """Yield lines without stray spaces. Texts below `|` and `>` stay as they are, such as a here-document of `run`."""
-    block_key_column = -1  # the column of the key that opened the current block scalar; -1 outside of one
+    """Yield lines without stray spaces. Block scalars (below `|` or `>`), such as scripts, are unchanged."""
+    block_key_column: int | None = None  # the column of the key that opened the current block scalar
     for line in text.splitlines(keepends=True):
         column = len(line) - len(line.lstrip())
-        if block_key_column >= 0 and (column > block_key_column or not line.strip()):
+        is_in_block_scalar = block_key_column is not None and (column > block_key_column or not line.strip())
+        if is_in_block_scalar:
             yield line
             continue
         clean = _DASH_TAB.sub(r"\1 ", line.translate(_SPACES))
-        yield clean
         # A key begins after the indentation and the dashes of list items.
         dashes = _DASHES.match(clean)
-        block_key_column = dashes.end() if dashes and _BLOCK.search(clean) else -1
+        block_key_column = dashes.end() if dashes and _BLOCK.search(clean) else None
+        yield clean
 
 
 class _LimitExceeded(yaml.MarkedYAMLError):
@@ -111,15 +112,7 @@ class _LimitedLoader(yaml.SafeLoader):
     def compose_node(self, parent: yaml.Node | None, index: Any) -> yaml.Node | None:
         event = self.peek_event()  # type: ignore[no-untyped-call]
         if isinstance(event, yaml.AliasEvent):
-            node = super().compose_node(parent, index)
-            if event.anchor not in self._anchor_sizes:
-                self._refuse(event, f"`{event.anchor}` contains an alias of itself")
-            # PyYAML passes no index for a key, and the key as the index for its value.
-            is_mapping_key = isinstance(parent, yaml.MappingNode) and index is None
-            if is_mapping_key and not isinstance(node, yaml.ScalarNode):
-                self._refuse(event, "a key must be a single value")
-            self._count(event, *self._anchor_sizes[event.anchor])
-            return node
+            return self._compose_alias(event, parent, index)
         if event.tag and event.tag not in _STANDARD_TAGS:
             self.mistakes.append((event.start_mark.line, "YAML reads a leading `!` as a tag: put the value in quotes"))
             event.tag = None
@@ -136,6 +129,17 @@ class _LimitedLoader(yaml.SafeLoader):
         self._levels -= 1
         if event.anchor:
             self._anchor_sizes[event.anchor] = (self._nodes - nodes_before, self._bytes - bytes_before)
+        return node
+
+    def _compose_alias(self, event: Any, parent: yaml.Node | None, index: Any) -> yaml.Node | None:
+        node = super().compose_node(parent, index)
+        if event.anchor not in self._anchor_sizes:  # the anchor's own node is still being composed
+            self._refuse(event, f"`{event.anchor}` contains an alias of itself")
+        # PyYAML passes no index for a key, and the key as the index for its value.
+        is_mapping_key = isinstance(parent, yaml.MappingNode) and index is None
+        if is_mapping_key and not isinstance(node, yaml.ScalarNode):
+            self._refuse(event, "a key must be a single value")
+        self._count(event, *self._anchor_sizes[event.anchor])
         return node
 
     def _count(self, event: yaml.Event, nodes: int, size: int) -> None:
@@ -194,12 +198,12 @@ def is_blank(node: yaml.Node) -> bool:
     return isinstance(node, yaml.ScalarNode) and not node.value and not node.style
 
 
-def misplaced_variables(variables: yaml.Node | None, keys: Collection[str]) -> Iterator[Mistake]:
-    """Find `keys` that are indented too far, and so became variables. A name in quotes is meant as a variable."""
-    if not isinstance(variables, yaml.MappingNode):
+def misplaced_variables(vars_node: yaml.Node | None, top_level_keys: Collection[str]) -> Iterator[Mistake]:
+    """Find top-level keys that are indented below `vars` by mistake. A name in quotes is meant as a variable."""
+    if not isinstance(vars_node, yaml.MappingNode):
         return
-    for key, _ in variables.value:
-        if isinstance(key, yaml.ScalarNode) and key.value in keys and not key.style:
+    for key, _ in vars_node.value:
+        if isinstance(key, yaml.ScalarNode) and key.value in top_level_keys and not key.style:
             remedy = f'indent it like `vars`, or write `"{key.value}":` if you mean a variable'
             yield key.start_mark.line, f"below `vars`, `{key.value}` is only a variable: {remedy}"
 

@@ -14,9 +14,10 @@ from orchestrator.text import wrap
 #: Rows of cells. The first row is the header.
 _Table = list[tuple[str, ...]]
 
+#: Paragraphs are never wider than this, even on a wider terminal.
 WIDTH = 100
-_DEFAULT_WIDTH = 80
-_MIN_WIDTH = 20
+_DEFAULT_TERMINAL_WIDTH = 80
+_MIN_TERMINAL_WIDTH = 20
 #: The longest label, such as `hint:`, that is not worth a line of its own.
 _MAX_LABEL_WIDTH = 16
 
@@ -69,10 +70,10 @@ def terminal_width(stream: TextIO | None = None) -> int | None:
         return None
     # Source: POSIX.1-2024, 8.3: COLUMNS overrides the terminal's own width.
     with contextlib.suppress(KeyError, ValueError):
-        return max(_MIN_WIDTH, int(os.environ["COLUMNS"]))
+        return max(_MIN_TERMINAL_WIDTH, int(os.environ["COLUMNS"]))
     with contextlib.suppress(OSError, ValueError):
-        return max(_MIN_WIDTH, os.get_terminal_size(stream.fileno()).columns or _DEFAULT_WIDTH)
-    return _DEFAULT_WIDTH
+        return max(_MIN_TERMINAL_WIDTH, os.get_terminal_size(stream.fileno()).columns or _DEFAULT_TERMINAL_WIDTH)
+    return _DEFAULT_TERMINAL_WIDTH
 
 
 def wrap_long_lines(text: str, width: int | None) -> str:
@@ -83,14 +84,18 @@ def wrap_long_lines(text: str, width: int | None) -> str:
             lines.append(line)
             continue
         pieces = wrap(line, width, indent=len(line) - len(line.lstrip()) + 2)
-        has_only_a_label = len(pieces) > 1 and len(pieces[0]) <= _MAX_LABEL_WIDTH and pieces[0].endswith(":")
-        if has_only_a_label:
-            # Rejoin the label and its command, with the spacing of the original line.
-            command = pieces[1].strip()
-            command_end = line.index(command) + len(command)
-            pieces[:2] = [line[:command_end]]
-        lines += pieces
+        lines += _keep_label_with_command(line, pieces)
     return "\n".join(lines)
+
+
+def _keep_label_with_command(line: str, pieces: list[str]) -> list[str]:
+    """Undo the break in `["hint:", "  kubectl get nodes"]`, with the spacing of the original line."""
+    starts_with_lone_label = len(pieces) > 1 and len(pieces[0]) <= _MAX_LABEL_WIDTH and pieces[0].endswith(":")
+    if not starts_with_lone_label:
+        return pieces
+    command = pieces[1].strip()  # `wrap` keeps a command in one piece
+    label = line[: line.index(command)]
+    return [label + command, *pieces[2:]]
 
 
 def columns(

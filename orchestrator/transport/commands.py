@@ -56,8 +56,9 @@ _UNSET = "unset TMOUT ENV BASH_ENV CDPATH GREP_OPTIONS POSIXLY_CORRECT TAR_OPTIO
 # Source: kubernetes.io, "Installing kubeadm", without a package manager: /usr/local/bin, on Flatcar /opt/bin.
 _PATH = 'PATH="$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin:/opt/bin"; export PATH; '
 # macOS, where hooks can run, has no timeout(1). There, this process kills commands that take too long.
-# `shift 7` drops what `with_timeout` puts before the command: the locale, and `timeout -k SECONDS SECONDS`.
-_DROP_TIMEOUT_IF_MISSING = f'command -v timeout > /dev/null || {{ shift 7; set -- {" ".join(LOCALE)} "$@"; }}; '
+_TIMEOUT_PREFIX_WORDS = len((*LOCALE, "timeout", "-k", "SECONDS", "SECONDS"))  # what `with_timeout` adds
+_DROP_TIMEOUT = f'shift {_TIMEOUT_PREFIX_WORDS}; set -- {" ".join(LOCALE)} "$@"; '
+_DROP_TIMEOUT_IF_MISSING = "command -v timeout > /dev/null || { " + _DROP_TIMEOUT + "}; "
 # Runs the command between two marks on each stream. Each mark begins with \036, the ASCII record separator.
 # The command is a child of this shell, which turns death by a signal into an exit status. Otherwise sshd would send
 # `exit-signal` instead of `exit-status`.
@@ -73,9 +74,10 @@ _RUN_BETWEEN_MARKS = (
 def _boot_id_guard(boot_id: str) -> str:
     """Return a fragment that exits if the host has another boot ID, and reports that ID for `find_other_boot`."""
     report = 'echo "$0 boot $b" >&2'
-    print_mark = r'printf "\036%s[" "$0"'  # shows that neither the login shell nor a container runtime failed
+    print_mark = r'printf "\036%s[" "$0"'  # sets `CommandOutput.began`, so this is not reported as a failed start
     is_expected = f'[ "$b" = {shlex.quote(boot_id)} ]'
-    return f"b=$({_PRINT_BOOT_ID}); {is_expected} || {{ {report}; {print_mark}; exit 1; }}; unset b; "
+    abort = "{ " + f"{report}; {print_mark}; exit 1; " + "}"
+    return f"b=$({_PRINT_BOOT_ID}); {is_expected} || {abort}; unset b; "
 
 
 def with_environment(argv: Sequence[str], variables: Mapping[str, str]) -> Sequence[str]:

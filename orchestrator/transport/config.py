@@ -20,9 +20,9 @@ from orchestrator.errors import BadUsage
 from orchestrator.transport.known_hosts import SSH_PORT, known_name
 from orchestrator.transport.locate import SshLocation, format_destination, parse_destination
 from orchestrator.transport.settings import (
-    HOST,
     SYSTEM_FILE,
     USER_FILE,
+    VALID_HOST_NAME,
     SettingsReader,
     SshSettings,
     account_home,
@@ -110,24 +110,28 @@ class SshConfig:
         return (*hops, target)
 
     def _settings(self, alias: str, address: str, user: str, port: int) -> SshSettings:
-        """Return the settings of `ssh NAME` if a block matches the name, otherwise those of `ssh ADDRESS`."""
+        """Return the settings of `ssh NAME` if the name has a block or a HostName, otherwise those of `ssh ADDRESS`."""
         if not address or address == alias:
             return self._read(alias, user, port)
         # If ssh rejects the name, try the address. An invalid config file raises its error again there.
         with contextlib.suppress(BadUsage):
             by_name = self._read(alias, user, port)
-            if by_name.has_own_block or by_name.one("hostname") != alias:
+            if by_name.has_own_block or _sets_hostname(by_name, asked_for=[alias]):
                 return by_name
         return self._read(address, user, port)
 
 
+def _sets_hostname(settings: SshSettings, *, asked_for: Sequence[str]) -> bool:
+    """Return whether there is a HostName setting. Without one, ssh repeats the name that it was asked for."""
+    return settings.one("hostname") not in asked_for
+
+
 def _hop_with_fallbacks(settings: SshSettings, alias: str, addresses: Sequence[str], port: int) -> Hop:
     """Return the hop at the host's first address, with the other addresses chained to it as fallbacks."""
-    host_name = settings.one("hostname")
-    # Without a HostName setting, ssh repeats what it was asked for. Any other value overrides the given addresses.
-    if not addresses or host_name not in (alias, addresses[0]):
-        addresses = (host_name,)
+    if not addresses or _sets_hostname(settings, asked_for=[alias, addresses[0]]):
+        addresses = (settings.one("hostname"),)
     first, *others = (_hop_at(settings, alias, address.strip("[]")) for address in addresses)
+    # Each hop points to the next, so start with the last. All are the same host, and must present the same key.
     fallback = None
     for hop in reversed(others):
         fallback = replace(hop, known_hosts_name=first.known_hosts_name, fallback=fallback)
@@ -175,7 +179,12 @@ def _port(settings: SshSettings, alias: str) -> int:
 
 
 def _check_usable(settings: SshSettings, alias: str, user: str, address: str) -> None:
-    if not HOST.fullmatch(address) or not _USER.fullmatch(user) or address.startswith("-") or user.startswith("-"):
+    if (
+        not VALID_HOST_NAME.fullmatch(address)
+        or not _USER.fullmatch(user)
+        or address.startswith("-")
+        or user.startswith("-")
+    ):
         raise BadUsage(f'{alias}: invalid host or user "{user}@{address}"', remedy=f"see {alias} in ~/.ssh/config")
     if settings.yes("proxyusefdpass"):
         raise BadUsage(
@@ -235,6 +244,7 @@ def _expand(text: str, tokens: Mapping[str, str]) -> str:
 
 def _paths(text: str, tokens: Mapping[str, str]) -> tuple[Path, ...]:
     """Split a list of files. `ssh -G` separates them by spaces, without quotes, even if names have spaces."""
+    # So split only before a character that can start a path.
     return tuple(_path(file, tokens) for file in re.split(r' (?=["/~$%])', text) if file)
 
 

@@ -4,7 +4,7 @@ On the host each command has a directory, `/var/lib/orchestrator/RUN/STEP`, with
 
     argv            the command line
     run             the script that runs the command (`detached_run.sh`)
-    environment     the environment of a login, until `run` has read it: systemd knows no proxies of /etc/environment
+    environment     a login's variables, until `run` has read them: units do not inherit proxies from /etc/environment
     started         process ID, start time and boot ID of `run`; only the process that creates this file continues
     stdout, stderr  the output
     timed_out       exists if the command was killed after its timeout
@@ -53,6 +53,8 @@ KEEP_BYTES = 2 << 20
 # Exit statuses of the scripts.
 _OTHER_COMMAND = 73
 _RUNNING = 76
+
+_TIMED_OUT = "late"
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,17 +123,17 @@ def run_detached(
             stderr_offset += len(status.err)
             output.out(status.out)
             output.err(status.err)
-            if PIECE_BYTES in (len(status.out), len(status.err)):
-                continue  # more output is waiting
+            if status.may_have_more_output:
+                continue
             if status.state == "ended":
                 return Completed(tuple(argv), status.rc, output.stdout, output.stderr, clock.now() - began)
-            if status.state in ("late", "vanished", "absent") or clock.now() >= deadline:
+            if status.state in (_TIMED_OUT, "vanished", "absent") or clock.now() >= deadline:
                 raise _without_result(host, unit, status.state)
 
 
 def _without_result(host: Host, unit: Unit, state: str) -> HostError:
     """Return the error for a command that was killed, has vanished, or is still running after its timeout."""
-    if state == "late":
+    if state == _TIMED_OUT:
         return CommandTimedOut(
             f"{host.name}: the command in {unit.directory} was killed after its timeout",
             remedy=f"read {unit.directory}/stdout and stderr on {host.name}, remove the directory, and try again",
@@ -149,12 +151,13 @@ def _without_result(host: Host, unit: Unit, state: str) -> HostError:
     )
 
 
-def _after_last_script(argv: Sequence[str]) -> Sequence[str]:
+def _identifying_args(argv: Sequence[str]) -> Sequence[str]:
     """Return the arguments after the last `sh -c SCRIPT`. They identify a command even if its scripts have changed."""
-    for index in reversed(range(2, len(argv))):
-        is_multiline_script = list(argv[index - 2 : index]) == ["sh", "-c"] and "\n" in argv[index]
-        if is_multiline_script:
-            return argv[index + 1 :]
+    for start in reversed(range(len(argv) - 2)):
+        program, flag, code = argv[start : start + 3]
+        is_script_file = "\n" in code  # an inline one-liner is the command itself
+        if (program, flag) == ("sh", "-c") and is_script_file:
+            return argv[start + 3 :]
     return argv
 
 
@@ -162,14 +165,13 @@ def _start(host: Host, argv: Sequence[str], unit: Unit, timeout_s: float) -> Com
     run_args = shlex.join([unit.directory, str(int(timeout_s)), *commands.with_timeout(argv, timeout_s=timeout_s)])
     run_script = f"#!/bin/sh\nset -- {run_args}\n{script(__file__, 'detached_run.sh')}".encode()
     digest = hashlib.sha256(run_script).hexdigest()
-    identifying_args = _after_last_script(argv)
     args = [
         unit.directory,
         unit.name,
-        shlex.join(argv),
-        digest,
+        shlex.join(argv),  # saved in the file `argv`
+        digest,  # detects a script that arrives damaged
         "yes" if unit.systemd else "no",
-        shlex.join(identifying_args),
+        shlex.join(_identifying_args(argv)),  # an existing file `argv` must end with these
     ]
     start = command_line(script(__file__, "detached_start.sh"), args)
     done = host.run(start, stdin=run_script, timeout_s=ASK_S, repeatable=True)
@@ -195,6 +197,10 @@ class _JobStatus:
     rc: int  # -1 unless the state is `ended`
     out: bytes
     err: bytes
+
+    @property
+    def may_have_more_output(self) -> bool:
+        return len(self.out) == PIECE_BYTES or len(self.err) == PIECE_BYTES
 
 
 def _read(

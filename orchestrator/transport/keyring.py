@@ -43,45 +43,45 @@ class Keyring:
         # Source: ssh_config(5), IdentitiesOnly, IdentityFile and CertificateFile; sshconnect2.c, `pubkey_prepare`.
         certificates = _certificates(hop)
         configured = {_public_half(path) for path in hop.key_files} | {c.key_blob for c in certificates}
-        offered: set[bytes] = set()  # public keys and certificates
+        offers = _KeyOffers(certificates)
         with _agent_keys(hop.agent) as keys:
             configured_first = sorted(keys, key=lambda key: key.blob not in configured)
             for key in configured_first:
                 if key.blob in configured or not hop.identities_only:
                     name = f"{HostKey(key.get_name(), key.blob)} of the agent"
-                    yield from _offer_once(name, key, key.blob, certificates, offered)
-        for path, key_or_error in self._keys_in_files(hop.key_files, offered):
+                    yield from offers.offer_once(name, key, key.blob)
+        for path, key_or_error in self._keys_in_files(hop.key_files, offers):
             if isinstance(key_or_error, HostAuthFailed):
                 yield str(path), key_or_error
             else:
-                own_key = copy.copy(key_or_error)  # threads share the loaded key, and `_offer_once` changes it
-                yield from _offer_once(str(path), own_key, own_key.asbytes(), certificates, offered)
+                own_key = copy.copy(key_or_error)  # threads share the loaded key, and `offer_once` changes it
+                yield from offers.offer_once(str(path), own_key, own_key.asbytes())
 
     def _keys_in_files(
-        self, paths: Iterable[Path], offered: set[bytes]
+        self, paths: Iterable[Path], offers: _KeyOffers
     ) -> Iterator[tuple[Path, paramiko.PKey | HostAuthFailed]]:
         """Yield each file with its key or its error. Files that need a passphrase come last."""
-        locked: list[Path] = []
+        needing_passphrase: list[Path] = []
+        key_or_error: paramiko.PKey | HostAuthFailed | None
         for path in paths:
-            # `offered` grows while this runs, so no passphrase is requested for a copy of a key that was just offered.
-            if not os.path.exists(path) or _public_half(path) in offered:  # noqa: PTH110  Path.exists can raise
+            # Do not ask for the passphrase of a key that the agent or an earlier file has already provided.
+            if not os.path.exists(path) or _public_half(path) in offers.offered:  # noqa: PTH110  Path.exists can raise
                 continue
             try:
                 key_or_error = self._load(path)
             except HostAuthFailed as err:
                 key_or_error = err
             if key_or_error is None:
-                locked.append(path)
+                needing_passphrase.append(path)
             else:
                 yield path, key_or_error
-        for path in locked:
+        for path in needing_passphrase:
             try:
-                key_or_error = self._unlock(path)
+                yield path, self._unlock(path)
             except HostAuthFailed as err:
-                key_or_error = err
-            yield path, key_or_error
+                yield path, err
 
-    def _load(self, path: Path, passphrase: bytes = b"") -> Any | None:
+    def _load(self, path: Path, passphrase: bytes = b"") -> paramiko.PKey | None:
         """Return the key in a file; None if the passphrase is missing or wrong."""
         # Source: cryptography raises TypeError for a key with a passphrase, ValueError for a wrong passphrase.
         with self._mutex:
@@ -123,32 +123,39 @@ def _certificates(hop: Hop) -> list[paramiko.PublicBlob]:
     return [certificate for certificate in map(_read_public, paths) if certificate]
 
 
-def _offer_once(
-    name: str, key: Any, blob: bytes, certificates: Sequence[paramiko.PublicBlob], offered: set[bytes]
-) -> Iterator[tuple[str, Any]]:
-    """Yield a key with each of its certificates, then alone, and add each to `offered`. Skip repeats.
+class _KeyOffers:
+    """Makes sure that one login offers each key and each certificate only once."""
 
-    Each item is the same key object with another `public_blob`, so use it before asking for the next.
-    """
-    for certificate in certificates:
-        if _certifies(certificate, blob) and certificate.key_blob not in offered:
-            offered.add(certificate.key_blob)
-            key.public_blob = certificate
-            yield f"{name} with its certificate", key
-    if blob not in offered:
-        offered.add(blob)
-        # An agent's RSA key may itself be a certificate, which paramiko drops unless `public_blob` is set.
-        # Source: paramiko 5.1 `AgentKey.asbytes`.
-        key.public_blob = paramiko.PublicBlob.from_message(paramiko.Message(blob))
-        yield name, key
+    def __init__(self, certificates: Sequence[paramiko.PublicBlob]) -> None:
+        self._certificates = certificates
+        self.offered: set[bytes] = set()  # public keys and certificates
+
+    def offer_once(self, name: str, key: Any, blob: bytes) -> Iterator[tuple[str, Any]]:
+        """Yield a key with each of its certificates, then alone. Skip repeats.
+
+        Each item is the same key object with another `public_blob`, so use it before asking for the next.
+        """
+        for certificate in self._certificates:
+            if _certifies(certificate, blob) and certificate.key_blob not in self.offered:
+                self.offered.add(certificate.key_blob)
+                key.public_blob = certificate
+                yield f"{name} with its certificate", key
+        if blob not in self.offered:
+            self.offered.add(blob)
+            # An agent's RSA key may itself be a certificate, which paramiko drops unless `public_blob` is set.
+            # Source: paramiko 5.1 `AgentKey.asbytes`.
+            key.public_blob = paramiko.PublicBlob.from_message(paramiko.Message(blob))
+            yield name, key
 
 
 def _certifies(certificate: paramiko.PublicBlob, blob: bytes) -> bool:
     # Source: PROTOCOL.certkeys: a certificate has its type, a nonce, and then the key without the key's type.
     certificate_fields = paramiko.Message(certificate.key_blob)
     key_fields = paramiko.Message(blob)
-    if certificate_fields.get_text() == key_fields.get_text():
-        return False  # the same type: a certificate's type always differs from that of its key
+    certificate_type = certificate_fields.get_text()
+    key_type = key_fields.get_text()
+    if certificate_type == key_type:
+        return False  # a certificate's type always differs from that of its key
     certificate_fields.get_binary()  # skip the nonce
     return bool(certificate_fields.get_remainder().startswith(key_fields.get_remainder()))
 

@@ -154,7 +154,10 @@ class HostKeyVerdict(Enum):
 
 
 def evaluate_key(entries: Sequence[KnownHost], name: str, key: HostKey) -> tuple[HostKeyVerdict, tuple[KnownHost, ...]]:
-    """Return the verdict on a key, and the entries that it is based on."""
+    """Return the verdict on a key, and the entries that it is based on.
+
+    For an unknown key, these are the host's `@cert-authority` lines, which its error mentions.
+    """
     # A key of a new type counts as changed if the host has a known key. A connection asks for the known types first, so
     # the host presents another type only if it has lost the known keys.
     matching = [entry for entry in entries if entry.covers(name)]
@@ -261,26 +264,28 @@ def key_states(
 ) -> dict[HostKey, str]:
     """Return `known`, `new` or `changed` for each key that a host presents.
 
-    A login sees only one key, so `evaluate_key` calls any other type changed. Here all keys are at hand, so an
-    additional type is only new, as long as one of the stored keys still matches.
-
     Raise an error for a revoked key, and for a changed one unless `replace` is set.
     """
     stored = _stored_keys(entries, name, presented=keys)
-    outdated_kinds = {key.kind for key in stored - set(keys)}
-    all_outdated = bool(stored) and stored.isdisjoint(keys)
-    states = {}
-    for key in keys:
-        if key in stored:
-            states[key] = "known"
-        elif all_outdated or key.kind in outdated_kinds:
-            states[key] = "changed"
-        else:
-            states[key] = "new"
+    states = {key: _state_of(key, stored, presented=keys) for key in keys}
+    for key, state in states.items():
         verdict, matching_entries = evaluate_key(entries, name, key)
-        if verdict is HostKeyVerdict.REVOKED or (states[key] == "changed" and not replace):
+        if verdict is HostKeyVerdict.REVOKED or (state == "changed" and not replace):
             raise _key_error(verdict, matching_entries, alias, name, key)
     return states
+
+
+def _state_of(key: HostKey, stored: set[HostKey], presented: Sequence[HostKey]) -> str:
+    """Classify one of a host's keys. A key of an additional type is `new`, as long as a stored key still matches.
+
+    `evaluate_key` reports such a key as CHANGED, because a login does not see the host's other keys.
+    """
+    if key in stored:
+        return "known"
+    outdated = stored - set(presented)
+    all_outdated = bool(stored) and outdated == stored
+    replaces_outdated_key = any(old.kind == key.kind for old in outdated)
+    return "changed" if all_outdated or replaces_outdated_key else "new"
 
 
 def _stored_keys(entries: Sequence[KnownHost], name: str, presented: Sequence[HostKey]) -> set[HostKey]:
@@ -325,7 +330,8 @@ def _remove_name(line: str, where: str, name: str, keys: Sequence[HostKey]) -> s
     rest = [pattern for pattern in names if pattern.lower() != name]
     if entry.names.startswith(_HASHED_PREFIX) or not rest:
         return None
-    if covers(",".join(rest), name):
+    still_matches_by_wildcard = covers(",".join(rest), name)
+    if still_matches_by_wildcard:
         raise Refused(
             f"{where} has a different key for {name} on a line that covers several hosts: {entry.names}",
             remedy=f"edit that line in {where}, then try again",
@@ -333,7 +339,7 @@ def _remove_name(line: str, where: str, name: str, keys: Sequence[HostKey]) -> s
     return line.replace(entry.names, ",".join(rest), 1)
 
 
-def write_problem(path: Path | None) -> str:
+def why_cannot_store_keys(path: Path | None) -> str:
     """Return why keys cannot be stored in a file; "" if they can. Only regular files are replaced."""
     if path is None:
         return "UserKnownHostsFile is none"
@@ -362,8 +368,8 @@ def _nearest_existing_parent(path: Path) -> Path:
 
 def check_writable(alias: str, path: Path | None) -> Path:
     """Return the file for new keys of a host."""
-    if path is None or write_problem(path):
-        raise BadUsage(f"{alias}: {write_problem(path)}", remedy=_OWN_FILE_HINT)
+    if path is None or why_cannot_store_keys(path):
+        raise BadUsage(f"{alias}: {why_cannot_store_keys(path)}", remedy=_OWN_FILE_HINT)
     return path
 
 

@@ -37,11 +37,14 @@ def login_transport() -> LocalTransport:
 
 
 def is_this_machine(node: Node, *, root: Path = Path("/")) -> bool:
-    """Return whether `node` is this machine: the node has one of its addresses, and its boot ID or its name."""
-    # The kubelet's directory distinguishes the node from a container that shares its network, which needs SSH. After a
-    # reboot, the Node keeps the old boot ID until its kubelet reports.
-    if not (root / "var/lib/kubelet").is_dir() or not any(_is_local(address.address) for address in node.addresses):
+    """Return whether `node` is this machine."""
+    has_kubelet = (root / "var/lib/kubelet").is_dir()
+    if not has_kubelet:  # such as in a container that shares the node's network, which needs SSH
         return False
+    has_local_address = any(_is_local(address.address) for address in node.addresses)
+    if not has_local_address:
+        return False
+    # The name is enough, because after a reboot, the Node keeps the old boot ID until its kubelet reports.
     return node.name == platform.node().lower() or shares_kernel(node, root=root)
 
 
@@ -53,9 +56,11 @@ def shares_kernel(node: Node, *, root: Path = Path("/")) -> bool:
 
 def may_work_here(*, root: bool, ssh: bool, attended: bool, has_sudo: Callable[[], bool]) -> bool:
     """Return whether commands for this machine's node run without SSH: as root, or with sudo."""
-    # sudo works if it needs no password, or if someone can type one (`attended`). With `--ssh`, users other than root
-    # prefer SSH, for example because their key logs in as root.
-    return root or (not ssh and (attended or has_sudo()))
+    if root:
+        return True
+    if ssh:  # the user passed `--ssh`, for example because their key logs in as root
+        return False
+    return attended or has_sudo()  # someone can type sudo's password, or it needs none
 
 
 def _is_local(address: str) -> bool:

@@ -45,6 +45,15 @@ UP_S = 10.0
 NO_GREETING = "no SSH banner received"
 #: Attempts to copy a file that keeps changing.
 MAX_COPY_ATTEMPTS = 3
+_ANY_BOOT_ID = ""
+
+
+class _UnexpectedBootId(Exception):
+    """The command was not started, because the host has this boot ID instead of the expected one."""
+
+    def __init__(self, boot_id: str) -> None:
+        super().__init__(boot_id)
+        self.boot_id = boot_id
 
 
 class Transport(Protocol):
@@ -75,7 +84,7 @@ class Transport(Protocol):
 
 
 #: Called with a host and its boot ID if that is not the expected one. Raises OtherMachine for the wrong host.
-Recognize = Callable[["Machine", str], None]
+VerifyIdentity = Callable[["Machine", str], None]
 #: Returns the environment variables that a command needs on a host.
 Environment = Callable[["Machine", Sequence[str]], Mapping[str, str]]
 
@@ -90,7 +99,7 @@ class Machine:
     clock: Clock
     retry_timeout_s: float  # how long connections are retried
     boot_id: str = ""  # identifies the host at the first contact; "" accepts any host
-    recognize: Recognize | None = None  # decides about a host with a different boot ID
+    recognize: VerifyIdentity | None = None  # decides about a host with a different boot ID
     uses_sudo: bool = True  # otherwise all commands run, and all files are written, as the user who logs in
     environment: Environment | None = None
 
@@ -116,14 +125,15 @@ class Machine:
         on_line: Callable[[str], None] | None = None,
     ) -> Completed:
         sudo_mode = self.sudo() if sudo and self.uses_sudo else Sudo.NONE
-        stdin_prefix = commands.password_lines(self._password()) if sudo_mode is Sudo.PASSWORD else b""
+        stdin_prefix = commands.password_lines(self._password(self._sudo_prompt)) if sudo_mode is Sudo.PASSWORD else b""
         mark = uuid.uuid4().hex
         command = commands.with_environment(argv, self.environment(self, argv) if self.environment else {})
 
-        def attempt() -> Completed:
+        def execute(expected_boot_id: str) -> Completed:
             began = self.clock.now()
-            boot_id = "" if self._identity_confirmed else self.boot_id
-            marked_argv = commands.with_marks(command, timeout_s=timeout_s, mark=mark, sudo=sudo_mode, boot_id=boot_id)
+            marked_argv = commands.with_marks(
+                command, timeout_s=timeout_s, mark=mark, sudo=sudo_mode, boot_id=expected_boot_id
+            )
             with CommandOutput(stdout_to, on_line, marks=commands.marks(mark)) as output:
                 rc = self.transport.execute(
                     marked_argv,
@@ -133,14 +143,13 @@ class Machine:
                     repeatable=repeatable,
                 )
             if (other_boot_id := commands.find_other_boot(output.noise, mark)) is not None:
-                self._confirm_identity(other_boot_id)
-                return attempt()  # this time without the boot ID check
+                raise _UnexpectedBootId(other_boot_id)
             if not output.began:
                 raise self._not_started_error(output.noise, rc, sudo_mode)
             self._identity_confirmed = True
             return Completed(tuple(argv), rc, output.stdout, output.stderr, self.clock.now() - began)
 
-        done = retry.call(self._policy, attempt, clock=self.clock)
+        done = retry.call(self._policy, lambda: self._with_identity_check(execute), clock=self.clock)
         if commands.timed_out(done.rc, done.took_s, timeout_s):
             raise CommandTimedOut(
                 f"{self.name}: {describe_command(argv)} timed out after {timeout_s:g}s and was killed",
@@ -148,18 +157,29 @@ class Machine:
             )
         return done
 
-    def _confirm_identity(self, other_boot_id: str) -> None:
-        """Accept a host that has only rebooted. `recognize` raises OtherMachine for any other."""
+    def _with_identity_check(self, execute: Callable[[str], Completed]) -> Completed:
+        """Call `execute` with the expected boot ID. If the host has only rebooted, call it again without one."""
+        try:
+            return execute(_ANY_BOOT_ID if self._identity_confirmed else self.boot_id)
+        except _UnexpectedBootId as unexpected:
+            actual_boot_id = unexpected.boot_id
         if self.recognize:
-            unchecked_host = replace(self, boot_id="")
-            self.recognize(unchecked_host, other_boot_id)
+            self.recognize(self._without_boot_id_check(), actual_boot_id)  # raises OtherMachine for the wrong host
         self._identity_confirmed = True
+        return execute(_ANY_BOOT_ID)
+
+    def _without_boot_id_check(self) -> Machine:
+        """Return a new Machine on the same connection that accepts any host."""
+        return replace(self, boot_id=_ANY_BOOT_ID)
+
+    def _without_retries(self) -> Machine:
+        """Return a new Machine on the same connection that gives up at the first failure."""
+        return replace(self, retry_timeout_s=0.0)
 
     def ask_whether_up(self) -> Answer:
         """Run an empty command, without retries. A refused connection also proves that the machine is up."""
-        once = replace(self, retry_timeout_s=0.0)
         try:
-            once.run(["true"], timeout_s=UP_S, sudo=False, repeatable=True)
+            self._without_retries().run(["true"], timeout_s=UP_S, sudo=False, repeatable=True)
         except HostError as err:
             refused = isinstance(err.__cause__, ConnectionError | EOFError) or NO_GREETING in str(err)
             reached_sshd = not isinstance(err, HostUnreachable)  # as with a failed login
@@ -197,7 +217,7 @@ class Machine:
 
     def send(self, local: Path, path: str, *, mode: int, owner: str, timeout_s: float) -> str:
         digest = hashlib.sha256()
-        for chunk in _stdin_chunks(stdin_prefix=b"", stdin=local):
+        for chunk in _file_chunks(local):
             digest.update(chunk)
         sha256 = digest.hexdigest()
         self._write(local, path, sha256, mode, owner, timeout_s)
@@ -282,28 +302,33 @@ class Machine:
         )
 
     def _ask_until_password_works(self) -> None:
-        """Test each password with an empty command.
+        """Try the password that all hosts share. If that only works on other hosts, ask for this host's own."""
+        if not self._has_own_password:
+            rejection = self._try_passwords(self._shared_sudo_prompt)
+            if rejection is None:
+                return
+            works_on_another_host = self.secrets.was_accepted(self._shared_sudo_prompt)
+            if not works_on_another_host:
+                raise rejection
+            self.secrets.ask_once(self._host_sudo_prompt)  # ask before the test, which makes other hosts wait
+        if rejection := self._try_passwords(self._host_sudo_prompt):
+            raise rejection
 
-        After a wrong password, sudo would read a real command's stdin as further attempts.
-        """
+    def _try_passwords(self, prompt: str) -> HostAuthFailed | None:
+        """Test the answers to a prompt until one works. Return sudo's error if the user runs out of attempts."""
+        # The command is empty: after a wrong password, sudo would read a real command's stdin as further attempts.
         argv = ("sudo", "-k", "-S", "-p", "", "--", "sh", "-c", ":")
         while True:
-            prompt = self._sudo_prompt
             with self.secrets.checking(prompt), CommandOutput() as output:
-                password = self._password()
+                password = self._password(prompt)
                 stdin = iter([f"{password}\n".encode()])
                 rc = self.transport.execute(argv, stdin=stdin, output=output, deadline_s=SUDO_S, repeatable=True)
                 if rc == 0:
-                    self.secrets.accept(prompt)
-                    return
+                    self.secrets.mark_accepted(prompt)
+                    return None
             can_ask_again = self.secrets.reject(prompt, password)
-            if can_ask_again:
-                continue
-            works_on_another_host = prompt != self._host_sudo_prompt and self.secrets.accepted(prompt)
-            if not works_on_another_host:
-                raise self._sudo_error(output.stderr.decode(errors="replace"))
-            # This host has its own password. `secrets` keeps the answer, and `_has_own_password` is true from now on.
-            self.secrets.ask_once(self._host_sudo_prompt)
+            if not can_ask_again:
+                return self._sudo_error(output.stderr.decode(errors="replace"))
 
     def _sudo_error(self, message: str) -> HostAuthFailed:
         """Return the error for a message of sudo. The login shell may have printed something before."""
@@ -319,22 +344,26 @@ class Machine:
         return self.transport.user or "this user"
 
     @property
+    def _shared_sudo_prompt(self) -> str:
+        return f"sudo password for {self._user}"
+
+    @property
     def _host_sudo_prompt(self) -> str:
         return f"sudo password for {self._user} on {self.name}"
 
     @property
     def _has_own_password(self) -> bool:
-        return self.secrets.asked(self._host_sudo_prompt)
+        return self.secrets.was_asked(self._host_sudo_prompt)
 
     @property
     def _sudo_prompt(self) -> str:
         """The password prompt: shared by all hosts, until this host rejects a password that another one accepted."""
         if self._has_own_password:
             return self._host_sudo_prompt
-        return f"sudo password for {self._user}"
+        return self._shared_sudo_prompt
 
-    def _password(self) -> str:
-        if password := self.secrets.ask_once(self._sudo_prompt):
+    def _password(self, prompt: str) -> str:
+        if password := self.secrets.ask_once(prompt):
             return password
         raise HostAuthFailed(
             f"{self.name}: sudo needs a password for {self._user}, and there is no terminal to ask for it",
@@ -348,10 +377,14 @@ def _stdin_chunks(stdin_prefix: bytes, stdin: bytes | Path) -> Iterator[bytes]:
     if isinstance(stdin, bytes):
         for start in range(0, len(stdin), CHUNK_BYTES):
             yield stdin[start : start + CHUNK_BYTES]
-        return
+    else:
+        yield from _file_chunks(stdin)
+
+
+def _file_chunks(path: Path) -> Iterator[bytes]:
     # Source: fd(4) of macOS: opening /dev/fd/N duplicates the descriptor, so all readers of a decrypted snapshot would
     # share one file offset. `pread` does not use it.
-    with stdin.open("rb", buffering=0) as source:
+    with path.open("rb", buffering=0) as source:
         offset = 0
         while chunk := os.pread(source.fileno(), CHUNK_BYTES, offset):
             offset += len(chunk)

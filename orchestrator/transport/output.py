@@ -35,10 +35,9 @@ class CommandOutput:
         self._marked = (_MarkedStream(*marks), _MarkedStream(*marks)) if marks else None
         self._path = stdout_to
         self._file: IO[bytes] | None = None
-        self._stdout_head = bytearray()
-        self._stdout_tail = bytearray()
-        self._bytes_per_end = keep_bytes // 2 if keep_bytes is not None else None
-        self._omitted_bytes = 0
+        self._stdout: bytearray | _HeadTailBuffer = (
+            bytearray() if keep_bytes is None else _HeadTailBuffer(keep_bytes // 2)
+        )
         self._stderr = bytearray()
         self._lines = (_LineSplitter(on_line), _LineSplitter(on_line)) if on_line else None
         self._mutex = threading.Lock()
@@ -58,16 +57,8 @@ class CommandOutput:
         chunk = self._unwrap_and_forward(_STDOUT, chunk)
         if self._file is not None:
             self._file.write(chunk)
-        elif self._bytes_per_end is None:
-            self._stdout_head += chunk
         else:
-            first = chunk[: self._bytes_per_end - len(self._stdout_head)]
-            self._stdout_head += first
-            self._stdout_tail += chunk[len(first) :]
-            # Trim only at twice the limit, instead of for every chunk.
-            if len(self._stdout_tail) > 2 * self._bytes_per_end:
-                self._omitted_bytes += len(self._stdout_tail) - self._bytes_per_end
-                del self._stdout_tail[: -self._bytes_per_end]
+            self._stdout.extend(chunk)
 
     def err(self, chunk: bytes) -> None:
         self._stderr += self._unwrap_and_forward(_STDERR, chunk)
@@ -99,12 +90,34 @@ class CommandOutput:
     @property
     def stdout(self) -> bytes:
         """The part of stdout that is in memory, with a note about the part that is not."""
-        note = f"\n… {self._omitted_bytes} bytes …\n".encode() if self._omitted_bytes else b""
-        return bytes(self._stdout_head) + note + bytes(self._stdout_tail)
+        return bytes(self._stdout)
 
     @property
     def stderr(self) -> bytes:
         return bytes(self._stderr[-STDERR_BYTES:])
+
+
+class _HeadTailBuffer:
+    """Keeps the beginning and the end of a stream, and counts the bytes in between."""
+
+    def __init__(self, bytes_per_end: int) -> None:
+        self._bytes_per_end = bytes_per_end
+        self._head = bytearray()
+        self._tail = bytearray()
+        self._omitted_bytes = 0
+
+    def extend(self, chunk: bytes) -> None:
+        room_in_head = self._bytes_per_end - len(self._head)
+        self._head += chunk[:room_in_head]
+        self._tail += chunk[room_in_head:]
+        # Trim only at twice the limit, instead of for every chunk.
+        if len(self._tail) > 2 * self._bytes_per_end:
+            self._omitted_bytes += len(self._tail) - self._bytes_per_end
+            del self._tail[: -self._bytes_per_end]
+
+    def __bytes__(self) -> bytes:
+        note = f"\n… {self._omitted_bytes} bytes …\n".encode() if self._omitted_bytes else b""
+        return bytes(self._head) + note + bytes(self._tail)
 
 
 class _MarkedStream:
@@ -136,6 +149,7 @@ class _MarkedStream:
         consumed, found, self._buffer = self._buffer.partition(mark)
         if found:
             return consumed, True
+        # A mark's first byte occurs only once in it, so a partial mark can only begin at the last such byte.
         mark_start = consumed.rfind(mark[:1], -len(mark))
         ends_with_partial_mark = mark_start >= 0 and mark.startswith(consumed[mark_start:])
         if ends_with_partial_mark:

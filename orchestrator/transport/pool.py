@@ -11,7 +11,7 @@ from orchestrator.transport.config import Route, SshConfig
 from orchestrator.transport.keyring import Keyring
 from orchestrator.transport.local import login_transport
 from orchestrator.transport.locate import LocalLocation, Location, SshLocation
-from orchestrator.transport.machine import Environment, Machine, Recognize, Transport
+from orchestrator.transport.machine import Environment, Machine, Transport, VerifyIdentity
 from orchestrator.transport.process import ContainerTransport
 from orchestrator.transport.secrets import Secrets
 from orchestrator.transport.ssh import ConnectionPool, SshTransport
@@ -25,7 +25,7 @@ class HostPool:
     secrets: Secrets
     clock: Clock
     retry_timeout_s: float
-    recognize: Recognize | None = None  # decides about hosts whose boot ID differs from their Node's
+    recognize: VerifyIdentity | None = None  # decides about hosts whose boot ID differs from their Node's
     environment: Environment | None = None
 
     def __post_init__(self) -> None:

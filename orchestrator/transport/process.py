@@ -107,22 +107,23 @@ class ContainerTransport(ProcessTransport):
         self, argv: Sequence[str], *, stdin: Iterator[bytes], output: CommandOutput, deadline_s: float, repeatable: bool
     ) -> int:
         if shutil.which(self._engine, path=(os.environ if self._env is None else self._env).get("PATH")) is None:
-            raise self._error(f"{self._engine} is not installed on this machine", permanent=True)
+            raise self._error(f"{self._engine} is not installed on this machine", not_installed=True)
         exec_argv = (self._engine, "exec", "-i", "--user=0", self._name, *argv)
         rc = super().execute(exec_argv, stdin=stdin, output=output, deadline_s=deadline_s, repeatable=repeatable)
         if not output.began:  # the command never started, so any output ("noise") is from the container runtime
             raise self._error(output.noise or f"exit status {rc}")
         return rc
 
-    def _error(self, message: str, *, permanent: bool = False) -> HostError:
+    def _error(self, message: str, *, not_installed: bool = False) -> HostError:
         """Return the error for a command that the container runtime did not start."""
         socket = _SOCKET.search(message)
-        permanent |= socket is not None and not Path(socket[1]).exists()
-        permanent |= any(phrase in message.lower() for phrase in _PERMANENT)
+        socket_is_missing = socket is not None and not Path(socket[1]).exists()
+        is_permanent = not_installed or socket_is_missing or any(phrase in message.lower() for phrase in _PERMANENT)
+        daemon_unreachable = "connect" in message.lower()
         remedy = f"{self._engine} ps --all --filter name={self._name}"
-        if permanent or "connect" in message.lower():
+        if is_permanent or daemon_unreachable:
             remedy = f"set DOCKER_HOST to the daemon of this container (check with `{self._engine} ps`), or pass --ssh"
-        kind = HostLacks if permanent else HostUnreachable
+        kind = HostLacks if is_permanent else HostUnreachable
         return kind(f"container {self._name}: {message.splitlines()[-1][:256]}", remedy=remedy)
 
 
@@ -160,10 +161,10 @@ class _Pump:
                 now = time.monotonic()
                 if now >= self._deadline:
                     raise TimeoutError
-                ended = self._process.poll() is not None  # its last output is in the pipe already, and read next
-                events = self._selector.select(min(_CHECK_S, self._deadline - now))
-                had_output = [self._move(key.fileobj) for key, _ in events]
-                if any(had_output):
+                # Poll before reading, so that output written just before the exit is not missed.
+                ended = self._process.poll() is not None
+                had_output = self._move_ready_streams(timeout_s=min(_CHECK_S, self._deadline - now))
+                if had_output:
                     last_output = time.monotonic()
                 elif ended and time.monotonic() - last_output >= self._quiet_s:
                     break
@@ -172,18 +173,23 @@ class _Pump:
         except subprocess.TimeoutExpired as err:
             raise TimeoutError from err
 
-    def _move(self, stream: Any) -> bool:
-        """Move some bytes of a stream. Return whether there was output."""
-        is_stdin = stream not in self._readers
-        if is_stdin:
-            self._feed(stream)
-            return False
+    def _move_ready_streams(self, timeout_s: float) -> bool:
+        """Move some bytes of each stream that is ready. Return whether there was output."""
+        had_output = False
+        for key, _ in self._selector.select(timeout_s):
+            if key.events == selectors.EVENT_WRITE:
+                self._feed(key.fileobj)
+            else:
+                self._read(key.fileobj)
+                had_output = True
+        return had_output
+
+    def _read(self, stream: Any) -> None:
         if chunk := os.read(stream.fileno(), READ_BYTES):
             self._readers[stream](chunk)
         else:
             self._selector.unregister(stream)
             del self._readers[stream]
-        return True
 
     def _feed(self, stream: Any) -> None:
         """Write as much input as the pipe accepts. Close the pipe once there is nothing more to send."""
@@ -192,10 +198,13 @@ class _Pump:
             if self._unsent:
                 sent_bytes = os.write(stream.fileno(), self._unsent)
                 self._unsent = self._unsent[sent_bytes:]
-                return
+            else:
+                self._close_stdin(stream)
         except BlockingIOError:
-            return
-        except BrokenPipeError:
-            pass  # the command does not read all of its input
+            pass  # the pipe is full
+        except BrokenPipeError:  # the command does not read all of its input
+            self._close_stdin(stream)
+
+    def _close_stdin(self, stream: Any) -> None:
         self._selector.unregister(stream)
         stream.close()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 
 #: Attempts for each prompt.
 TRIES = 3
@@ -44,39 +44,44 @@ class Secrets:
                 self._shown.add(prompt)
             return self._answers[prompt] or None
 
-    def code(self, prompt: str) -> str:
+    def ask_every_time(self, prompt: str) -> str:
         """Return a one-time code; "" without a terminal."""
         with self._mutex:
             return self._ask(prompt) if self._ask else ""
 
-    def asked(self, prompt: str) -> bool:
+    def was_asked(self, prompt: str) -> bool:
         """Return whether the prompt was shown."""
         with self._mutex:
             return prompt in self._shown
 
-    def accept(self, prompt: str) -> None:
+    def mark_accepted(self, prompt: str) -> None:
         """Note that an answer was right on one host. If another host rejects it, the prompt is not shown again."""
         with self._mutex:
             self._accepted.add(prompt)
 
-    def accepted(self, prompt: str) -> bool:
+    def was_accepted(self, prompt: str) -> bool:
         with self._mutex:
             return prompt in self._accepted
 
     @contextmanager
     def checking(self, prompt: str) -> Iterator[None]:
-        """Let one host at a time check an answer until one accepts it, to tell a typo from another password."""
-        with nullcontext() if self.accepted(prompt) else self._one_host_at_a_time:
+        """Until a host accepts the answer, test it on one host at a time.
+
+        A rejection before that is a typo. After that, it means that the host has its own password.
+        """
+        if self.was_accepted(prompt):
             yield
+        else:
+            with self._one_host_at_a_time:
+                yield
 
     def reject(self, prompt: str, answer: str) -> bool:
         """Note that an answer was wrong, and return whether `ask_once` will have another one."""
-        # The last wrong answer is kept, so that the user is not asked again for each host that needs the same secret.
         with self._mutex:
             if self._answers.get(prompt) != answer:
                 return True  # another thread has already rejected this answer
             self._rejections[prompt] += 1
             if prompt in self._accepted or self._rejections[prompt] >= TRIES:
-                return False
+                return False  # keep the wrong answer, so that the user is not asked again for each host
             del self._answers[prompt]
             return True

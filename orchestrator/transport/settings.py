@@ -34,17 +34,23 @@ _DEFAULTS = {
 }
 
 # ProxyCommand passes names to a shell. Source: CVE-2023-51385, after which OpenSSH refuses shell characters in names.
-HOST = re.compile(r"[A-Za-z0-9_:%.\[\]-]+")
-_HOSTS = re.compile(r"^[ \t]*host[ \t=]+(.+)", re.IGNORECASE | re.MULTILINE)
+VALID_HOST_NAME = re.compile(r"[A-Za-z0-9_:%.\[\]-]+")
+_HOST_LINE = re.compile(r"^[ \t]*host[ \t=]+(.+)", re.IGNORECASE | re.MULTILINE)
 
 # Messages of `ssh -vvv` about blocks. Source: readconf.c, `process_config_line_depth` and `match_cfg_line`, since 6.5.
-_SPECIFIC_HOST_BLOCK = re.compile(
-    r"line \d+: (?:Applying options for (?![*?]+$)|Skipping Host block because of negated match)"
-)
-#: Such as `checking match for 'host node-*,cp-1' host cp-1 originally cp-1`.
-_MATCH_LINE = re.compile(r"checking match for '(?:.*?\bhost[\s=]+\"?(?P<patterns>[^\"'\s]+))?", re.IGNORECASE)
-#: Such as `config line 3: not matched '!host "cp-1"'`.
-_MATCH_RESULT = re.compile(r"line \d+: (?P<failed>not )?matched '(?P<negated>!?)(?:original)?host\b", re.IGNORECASE)
+#: Such as `config line 1: Applying options for cp-*`.
+_HOST_BLOCK_APPLIES = re.compile(r"line \d+: Applying options for (?P<patterns>.*)")
+_HOST_BLOCK_EXCLUDES = re.compile(r"line \d+: Skipping Host block because of negated match")
+#: A Match block is logged as its line, followed by the result of each criterion:
+#:     checking match for 'host node-*,cp-1' host cp-1 originally cp-1
+#:     config line 3: matched 'host "cp-1"'
+_MATCH_LINE = re.compile(r"checking match for '(?P<criteria>.*)", re.IGNORECASE)
+_HOST_CRITERION = re.compile(r"""\bhost[\s=]+"?(?P<patterns>[^"'\s]+)""", re.IGNORECASE)
+_MATCH_RESULT = re.compile(r"line \d+: (?P<result>(?:not )?matched '!?)(?:original)?host\b", re.IGNORECASE)
+#: The two results which mean that the name fits the patterns: `host` matched, or `!host` did not.
+_NAME_FITS = ("matched '", "not matched '!")
+#: Debug messages, the version, and the count of bad options.
+_NOT_AN_ERROR = re.compile(r"debug\d: |OpenSSH_|.*: terminating, ")
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +92,7 @@ class SettingsReader:
 
     def read(self, name: str, user: str, port: int) -> SshSettings:
         """Return the settings of a host. `user` and `port` override the files, unless they are "" and 0."""
-        if not HOST.fullmatch(name) or name.startswith("-"):
+        if not VALID_HOST_NAME.fullmatch(name) or name.startswith("-"):
             raise BadUsage(f'invalid host name "{name}"', remedy="fix the name in the command, or in ~/.ssh/config")
         overrides: list[str] = []
         if user:
@@ -95,6 +101,7 @@ class SettingsReader:
             overrides += ["-p", str(port)]
         try:
             with self._file_options() as files:
+                # `-G` prints the settings. Only the debug messages of `-vvv` show which blocks they came from.
                 done = child_process.run(
                     [self.program, "-T", "-vvv", "-G", *files, *overrides, "--", name],
                     stdin=subprocess.DEVNULL,
@@ -113,13 +120,10 @@ class SettingsReader:
             ) from err
         messages = done.stderr.splitlines()
         if done.returncode == 0:
-            values: dict[str, list[str]] = {}
-            for key, _, value in (line.partition(" ") for line in done.stdout.splitlines()):
-                values.setdefault(key.lower(), []).append(value)
-            return SshSettings(name, values, _has_own_block(messages))
+            return SshSettings(name, _parse_settings(done.stdout), _has_own_block(messages))
         if any(line.startswith("No user exists for uid") for line in messages):
             return self._read_without_ssh(name, user, port, f"ssh needs an account with a name ({messages[-1]})")
-        why = [line for line in messages if line and not re.match(r"debug\d: |OpenSSH_|.*: terminating, ", line)]
+        why = [line for line in messages if line and not _NOT_AN_ERROR.match(line)]
         raise BadUsage(
             f"invalid SSH settings: {'; '.join(why) or f'exit status {done.returncode}'}",
             remedy=f"fix the setting, then check it with `ssh -G {name}`",
@@ -174,10 +178,19 @@ class SettingsReader:
         return SshSettings(name, {**_DEFAULTS, "user": (account,), **values, **overrides}, has_own_block)
 
 
+def _parse_settings(output: str) -> dict[str, list[str]]:
+    """Parse the `KEYWORD VALUE` lines of `ssh -G`. A keyword can occur several times."""
+    values: dict[str, list[str]] = {}
+    for line in output.splitlines():
+        keyword, _, value = line.partition(" ")
+        values.setdefault(keyword.lower(), []).append(value)
+    return values
+
+
 def _host_patterns(text: str) -> list[str]:
     """Return the patterns in a config file's Host lines, without quotes and `!`."""
     # A regex finds them, because `SSHConfig.get_hostnames` fails if there is a Match line. Source: paramiko 5.1.
-    return [word.strip('"!') for words in _HOSTS.findall(text) for word in words.split()]
+    return [word.strip('"!') for words in _HOST_LINE.findall(text) for word in words.split()]
 
 
 def _has_own_block(debug_lines: Sequence[str]) -> bool:
@@ -185,25 +198,41 @@ def _has_own_block(debug_lines: Sequence[str]) -> bool:
 
     A block for all hosts does not count, unless it explicitly excludes this name.
     """
-    is_catch_all = False  # the current Match line has a pattern of only wildcards, or none
+    if any(_is_own_host_block(line) for line in debug_lines):
+        return True
+    return any(criterion.singles_out_name for criterion in _host_criteria(debug_lines))
+
+
+def _is_own_host_block(debug_line: str) -> bool:
+    if applied := _HOST_BLOCK_APPLIES.search(debug_line):
+        return not _is_only_wildcards(applied["patterns"])
+    return bool(_HOST_BLOCK_EXCLUDES.search(debug_line))
+
+
+@dataclass(frozen=True, slots=True)
+class _HostCriterion:
+    """The `host` criterion of a Match line, as ssh evaluated it for the requested name."""
+
+    patterns: Sequence[str]
+    name_fits: bool
+
+    @property
+    def singles_out_name(self) -> bool:
+        is_for_all_hosts = any(_is_only_wildcards(pattern) for pattern in self.patterns)
+        if is_for_all_hosts:
+            return not self.name_fits  # `Match host *,!cp-1`
+        return self.name_fits  # `Match host cp-1`
+
+
+def _host_criteria(debug_lines: Sequence[str]) -> Iterator[_HostCriterion]:
+    """Pair each result with the patterns of the Match line before it."""
+    patterns: list[str] = []
     for line in debug_lines:
-        if _SPECIFIC_HOST_BLOCK.search(line):
-            return True
-        if match := _MATCH_LINE.search(line):
-            is_catch_all = any(_is_only_wildcards(pattern) for pattern in (match["patterns"] or "").split(","))
-        if result := _MATCH_RESULT.search(line):
-            name_matches = _name_matches_patterns(result)
-            if name_matches and not is_catch_all:  # `Match host cp-1`
-                return True
-            if is_catch_all and not name_matches:  # `Match host *,!cp-1`
-                return True
-    return False
-
-
-def _name_matches_patterns(result: re.Match[str]) -> bool:
-    if result["negated"]:  # `Match !host cp-1` fails for the name cp-1
-        return bool(result["failed"])
-    return not result["failed"]
+        if match_line := _MATCH_LINE.search(line):
+            criterion = _HOST_CRITERION.search(match_line["criteria"])
+            patterns = criterion["patterns"].split(",") if criterion else ["*"]
+        if logged := _MATCH_RESULT.search(line):
+            yield _HostCriterion(patterns, name_fits=logged["result"].lower() in _NAME_FITS)
 
 
 def _is_only_wildcards(pattern: str) -> bool:

@@ -46,10 +46,13 @@ class SftpFiles:
 
     def stat(self, path: str, *, follow: bool = False) -> FileAttributes | None:
         stat = self._client.stat if follow else self._client.lstat
-        entry = None
-        with self._errors(missing_ok=True):
-            entry = _entry(stat(_path(path)), path)
-        return entry  # noqa: RET504  None if an error was suppressed
+        try:
+            with self._errors():
+                return _entry(stat(_path(path)), path)
+        except FileRefused as err:
+            if err.missing:
+                return None
+            raise
 
     def make_directory(self, path: str, mode: int) -> None:
         with self._errors():
@@ -75,14 +78,14 @@ class SftpFiles:
             with self._errors():
                 file.chmod(0o600)
             file.set_pipelined(True)
-            last = b""  # writing lags one piece behind, to find out which one is the last
+            pending = b""  # writing lags one piece behind, to find out which one is the last
             for piece in pieces:
                 with self._errors():
-                    file.write(last)
-                last = piece
+                    file.write(pending)
+                pending = piece
             file.set_pipelined(False)
             with self._errors():
-                file.write(last)
+                file.write(pending)
 
     def read(self, path: str, size_bytes: int) -> Generator[bytes, None, None]:
         # Reopen the file for each batch: paramiko can stop reading ahead early, and then leaks the pending requests
@@ -158,16 +161,22 @@ class _StreamSocket:
                     self._stream.send(content)
             except HostError as err:
                 self.error = err
-        if self.error is not None and threading.current_thread() is self._owner:
+        is_read_ahead_thread = threading.current_thread() is not self._owner
+        if self.error is not None and not is_read_ahead_thread:
             raise OSError(str(self.error))
         return len(content)
 
     def recv(self, max_bytes: int) -> bytes:
+        if self.error is not None:
+            raise OSError(str(self.error))
         try:
-            if self.error is None and (chunk := self._receive(max_bytes)):
-                return chunk
+            chunk = self._receive(max_bytes)
         except HostError as err:
             self.error = self.error or err
+            raise OSError(str(self.error)) from err
+        if chunk:
+            return chunk
+        # The stream has ended. Blame the server, unless the read-ahead thread has failed meanwhile.
         if self.error is None:
             self.closed_by_server = True
             self.error = HostUnreachable(
@@ -211,7 +220,9 @@ class _Client(paramiko.SFTPClient):  # type: ignore[misc]
 
     def _read_response(self, waitfor: int | None = None) -> tuple[Any, Any]:
         kind, answer = super()._read_response(waitfor)
-        return kind, _LenientMessage(answer.get_remainder()) if answer else None
+        if not answer:
+            return kind, None
+        return kind, _LenientMessage(answer.get_remainder())
 
 
 class _LenientMessage(paramiko.Message):  # type: ignore[misc]

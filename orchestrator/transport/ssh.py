@@ -81,7 +81,7 @@ class ConnectionPool:
         try:
             key = _host_key(transport)
             known_hosts.check_not_revoked(hop.revoked_keys, hop.alias, key)
-            problem = known_hosts.write_problem(hop.file_for_new_keys)  # only for the hint if the key is unknown
+            problem = known_hosts.why_cannot_store_keys(hop.file_for_new_keys)  # for the hint about an unknown key
             known_hosts.check_known(entries, hop.destination, hop.known_hosts_name, key, why_not_writable=problem)
             with self._backoff.counting_failures((route, transport.address)):
                 log_in(transport, hop, self._keyring)
@@ -97,14 +97,16 @@ class ConnectionPool:
         # Each connection asks for all types that are still missing, until the host has none of them (IncompatiblePeer).
         # The usual three keys thus take four connections, which stays below the rate limit of `ufw limit`.
         keys: dict[str, HostKey] = {}
-        with contextlib.suppress(paramiko.ssh_exception.IncompatiblePeer):
-            for _ in _ALGORITHMS:
-                transport = self._handshake(
-                    route, [kind for kind in _ALGORITHMS if kind not in keys], only_these_kinds=True
-                )
-                key = _host_key(transport)
-                transport.close()
-                keys[key.kind] = key
+        max_connections = len(_ALGORITHMS)  # even if a host keeps presenting the same type
+        for _ in range(max_connections):
+            missing_kinds = [kind for kind in _ALGORITHMS if kind not in keys]
+            try:
+                transport = self._handshake(route, missing_kinds, only_these_kinds=True)
+            except paramiko.ssh_exception.IncompatiblePeer:
+                break
+            key = _host_key(transport)
+            transport.close()
+            keys[key.kind] = key
         return tuple(keys.values())
 
     def close(self) -> None:
@@ -137,10 +139,7 @@ class ConnectionPool:
         options = transport.get_security_options()
         options.ciphers = _CIPHERS
         options.digests = _MACS
-        kinds = [kind for kind in kinds if kind in _ALGORITHMS]
-        if not only_these_kinds:
-            kinds = [*kinds, *_ALGORITHMS]
-        options.key_types = tuple(dict.fromkeys(algorithm for kind in kinds for algorithm in _ALGORITHMS[kind]))
+        options.key_types = _host_key_algorithms(kinds if only_these_kinds else [*kinds, *_ALGORITHMS])
         done = threading.Event()
         try:
             transport.start_client(event=done)
@@ -209,7 +208,7 @@ class SshTransport:
         self._transport: paramiko.Transport | None = None
         self._open_channels = 0
         self._has_run_a_command = False
-        self._mutex = threading.Condition()
+        self._condition = threading.Condition()  # guards the connection; notified when a channel closes
 
     @property
     def user(self) -> str:
@@ -224,7 +223,7 @@ class SshTransport:
         return self._transport is not None and self._transport.is_active()
 
     def close(self) -> None:
-        with self._mutex:
+        with self._condition:
             if self._transport is not None:
                 self._transport.close()
             self._transport = None
@@ -238,7 +237,8 @@ class SshTransport:
                 rc = Exchange(channel, stdin, output, deadline).run(commands.login_shell_line(argv))
             except ssh_channel.RequestRefused as err:
                 if self._has_run_a_command:  # so commands are allowed, but the host may have too many processes now
-                    raise self._handle_lost_connection(err) from err
+                    # Have it retried like a lost connection. That is always safe, because the command never started.
+                    raise self._handle_lost_connection(err, repeatable=True) from err
                 raise self._unsupported_error("ForceCommand", "does not allow commands") from err
             except BROKEN as err:
                 raise self._handle_lost_connection(err, repeatable=repeatable) from err
@@ -275,25 +275,27 @@ class SshTransport:
         # Source: sshd_config(5), MaxSessions: 10 for each connection by default. The server refuses more, and the
         # connection stays usable. A channel that was just closed may still count.
         first_channel_deadline = min(deadline, time.monotonic() + CHANNEL_S)
-        with self._mutex:
-            while True:
-                try:
-                    channel = ssh_channel.silent_after_close(self._open_channel())
-                    break
-                except paramiko.ChannelException as err:
-                    # Without an open channel, there is none to wait for, so give up sooner.
-                    give_up_at = deadline if self._open_channels else first_channel_deadline
-                    if time.monotonic() >= give_up_at:
-                        raise _unreachable(self._host, err, "it allows no more sessions: ") from err
-                    self._mutex.wait(_CHECK_S)
+        with self._condition:
+            channel = self._wait_for_channel(deadline, first_channel_deadline)
             self._open_channels += 1
         try:
             yield channel
         finally:
             ssh_channel.close_channel(channel)
-            with self._mutex:
+            with self._condition:
                 self._open_channels -= 1
-                self._mutex.notify()
+                self._condition.notify()
+
+    def _wait_for_channel(self, deadline: float, first_channel_deadline: float) -> paramiko.Channel:
+        while True:
+            try:
+                return ssh_channel.silent_after_close(self._open_channel())
+            except paramiko.ChannelException as err:
+                # Without an open channel, there is none to wait for, so give up sooner.
+                give_up_at = deadline if self._open_channels else first_channel_deadline
+                if time.monotonic() >= give_up_at:
+                    raise _unreachable(self._host, err, "it allows no more sessions: ") from err
+                self._condition.wait(_CHECK_S)
 
     def _open_channel(self) -> paramiko.Channel:
         """Open a channel. If the connection is broken, make a new one: nothing was started yet.
@@ -301,23 +303,32 @@ class SshTransport:
         Raises:
             paramiko.ChannelException: The server allows no more channels.
         """
-        while True:
-            is_new_connection = self._transport is None or not self._transport.is_active()
-            if is_new_connection:
-                self._transport = self._connections.connect(self._route)
+        if self._transport is not None and self._transport.is_active():
             try:
-                return self._transport.open_session(timeout=CHANNEL_S)  # type: ignore[union-attr]
+                return self._transport.open_session(timeout=CHANNEL_S)
             except paramiko.ChannelException:
                 raise
-            except BROKEN as err:
-                if is_new_connection:
-                    raise _unreachable(self._host, err) from err
-                self._transport.close()  # type: ignore[union-attr]
+            except BROKEN:
+                self._transport.close()
+
+        transport = self._connections.connect(self._route)
+        self._transport = transport
+        try:
+            return transport.open_session(timeout=CHANNEL_S)
+        except paramiko.ChannelException:
+            raise
+        except BROKEN as err:
+            raise _unreachable(self._host, err) from err
 
 
 def _host_key(transport: paramiko.Transport) -> HostKey:
     key = transport.get_remote_server_key()
     return HostKey(key.get_name(), key.asbytes())
+
+
+def _host_key_algorithms(kinds: Sequence[str]) -> tuple[str, ...]:
+    """Return the signature algorithms of these key types, in order. Unsupported types are skipped."""
+    return tuple(dict.fromkeys(algorithm for kind in kinds for algorithm in _ALGORITHMS.get(kind, ())))
 
 
 def _unreachable(hop: Hop, err: BaseException, where: str = "") -> HostUnreachable:

@@ -18,6 +18,8 @@ from orchestrator.transport.process import QUIET_S, READ_BYTES
 #: What paramiko raises if a connection breaks.
 BROKEN = (paramiko.SSHException, EOFError, OSError)
 _CHECK_S = 0.25
+#: After a command exits, the reader of stderr needs this long to see that the stream is quiet.
+_STDERR_DRAIN_S = QUIET_S + 2 * _CHECK_S
 _CLOSE = bytes([97])  # Source: RFC 4254, 9: SSH_MSG_CHANNEL_CLOSE
 
 
@@ -26,14 +28,14 @@ class RequestRefused(paramiko.SSHException):  # type: ignore[misc]
 
 
 @contextlib.contextmanager
-def _request(channel: paramiko.Channel, timed_out: Callable[[], bool]) -> Iterator[None]:
+def _detecting_refusal(channel: paramiko.Channel, timed_out: Callable[[], bool]) -> Iterator[None]:
     """Raise RequestRefused if the server refuses what the block asks for."""
     # Source: paramiko 5.1 `Channel._request_failed`: closes a refused channel with an EOF; `_unlink`, for a broken
     # connection, sends none. Both raise the same error.
     try:
         yield
     except paramiko.SSHException as err:
-        if channel.eof_sent and not timed_out():
+        if channel.eof_sent and not timed_out():  # our own timeout also closes the channel with an EOF
             raise RequestRefused("the server refused the request") from err
         raise
 
@@ -84,7 +86,7 @@ def open_service(channel: paramiko.Channel, service: str, silence_s: float) -> N
     timer.daemon = True
     timer.start()
     try:
-        with _request(channel, lambda: time.monotonic() >= deadline):
+        with _detecting_refusal(channel, lambda: time.monotonic() >= deadline):
             channel.invoke_subsystem(service)
     except paramiko.SSHException as err:
         if time.monotonic() >= deadline:
@@ -144,15 +146,15 @@ class Exchange:
         stderr_reader = threading.Thread(target=self._read_stderr, name="ssh-stderr", daemon=True)
         stderr_reader.start()  # also enforces the deadline, because paramiko has no timeout for the answer to `exec`
         try:
-            with _request(channel, lambda: self._timed_out):
+            with _detecting_refusal(channel, lambda: self._timed_out):
                 channel.exec_command(line)
             threading.Thread(target=self._send_stdin, name="ssh-stdin", daemon=True).start()
             self._read(channel.recv, self.output.out)
             channel.status_event.wait(max(0.0, self.deadline - time.monotonic()))
-            stderr_reader.join(QUIET_S + 2 * _CHECK_S)
+            stderr_reader.join(_STDERR_DRAIN_S)
         finally:
             channel.close()
-            stderr_reader.join(QUIET_S)
+            stderr_reader.join(QUIET_S)  # only waits for the thread to notice the close, and exit
         if self._stdin_error:  # not raised as it is, because callers take an OSError for a broken connection
             raise HostError(
                 f"cannot read the command's input: {self._stdin_error}",
@@ -164,7 +166,7 @@ class Exchange:
             raise EOFError("it was closed before the command exited")
         return int(channel.exit_status)
 
-    def _read(self, receive: Any, write: Any) -> None:
+    def _read(self, receive: Callable[[int], bytes], write: Callable[[bytes], None]) -> None:
         """Read a stream to its end, or until the command has ended and the stream is quiet.
 
         A background process can keep the stream open after its command exits.
@@ -176,7 +178,8 @@ class Exchange:
                 self._timed_out = True
                 self.channel.close()
                 return
-            ended = self.channel.status_event.is_set()  # its last output has arrived already, and is read next
+            # Check before reading, so that no output from before the exit is missed.
+            ended = self.channel.status_event.is_set()
             try:
                 chunk = receive(READ_BYTES)
             except TimeoutError:

@@ -17,6 +17,7 @@ from orchestrator.transport.ssh_channel import BROKEN
 AUTH_S = 20.0
 #: Time to type a code. Source: sshd_config(5), LoginGraceTime: 2 minutes.
 PERSON_S = 120.0
+_REFUSED_OR_BROKEN = (paramiko.AuthenticationException, *BROKEN)
 
 
 def error_text(err: BaseException) -> str:
@@ -32,7 +33,7 @@ def error_text(err: BaseException) -> str:
 
 def log_in(transport: paramiko.Transport, hop: Hop, keyring: Keyring) -> None:
     """Log in with one of the user's keys."""
-    refused: list[str] = []
+    tried: list[str] = []
     unusable: list[HostAuthFailed] = []
     last_error = ""
     with contextlib.closing(keyring.keys_for(hop)) as keys:
@@ -40,27 +41,34 @@ def log_in(transport: paramiko.Transport, hop: Hop, keyring: Keyring) -> None:
             if isinstance(key, HostAuthFailed):
                 unusable.append(key)
                 continue
-            more_methods: Sequence[str] = ()
-            transport.auth_timeout = AGENT_SIGN_S if isinstance(key, paramiko.AgentKey) else AUTH_S
             try:
-                more_methods = transport.auth_publickey(hop.user, key)
-            except paramiko.BadAuthenticationType as err:
-                raise HostAuthFailed(
-                    f"{_error_prefix(hop)}: the host does not accept keys, only {', '.join(err.allowed_types)}",
-                    remedy=f"allow keys for {hop.user}: see PubkeyAuthentication in the sshd_config of {hop.alias}",
-                ) from err
-            except BROKEN as err:  # includes paramiko's error for a refused key
+                more_methods = _try_key(transport, hop, key)
+            except _REFUSED_OR_BROKEN as err:
+                more_methods = ()
                 last_error = str(err)
-                refused.append(name)
+                tried.append(name)
             if "publickey" in more_methods:
-                refused.append(f"{name}, but a second key is required")
+                tried.append(f"{name}, but a second key is required")
             elif more_methods:
                 _answer_questions(transport, hop, keyring.secrets, more_methods)
             if transport.is_authenticated():
                 return
             if not transport.is_active() or "timeout" in last_error.lower():
                 break
-    raise _login_failed(hop, refused, unusable, last_error, closed=not transport.is_active())
+    raise _login_failed(hop, tried, unusable, last_error, closed=not transport.is_active())
+
+
+def _try_key(transport: paramiko.Transport, hop: Hop, key: paramiko.PKey) -> Sequence[str]:
+    """Offer a key. If the host accepts it, return the authentication methods that it still requires."""
+    transport.auth_timeout = AGENT_SIGN_S if isinstance(key, paramiko.AgentKey) else AUTH_S
+    try:
+        more_methods: Sequence[str] = transport.auth_publickey(hop.user, key)
+    except paramiko.BadAuthenticationType as err:
+        raise HostAuthFailed(
+            f"{_error_prefix(hop)}: the host does not accept keys, only {', '.join(err.allowed_types)}",
+            remedy=f"allow keys for {hop.user}: see PubkeyAuthentication in the sshd_config of {hop.alias}",
+        ) from err
+    return more_methods
 
 
 def _error_prefix(hop: Hop) -> str:
@@ -68,37 +76,40 @@ def _error_prefix(hop: Hop) -> str:
 
 
 def _login_failed(
-    hop: Hop, refused: Sequence[str], unusable: Sequence[HostAuthFailed], last_error: str, *, closed: bool
+    hop: Hop, tried: Sequence[str], unusable: Sequence[HostAuthFailed], last_error: str, *, closed: bool
 ) -> HostError:
-    """Return the error after all keys: `refused` by the host, or `unusable` on this machine."""
-    if closed and len(refused) <= 1:  # too few attempts to blame MaxAuthTries
+    """Return the error after all keys: `tried` on the host, or `unusable` on this machine."""
+    if closed and len(tried) <= 1:  # too few attempts to blame MaxAuthTries
         return HostUnreachable(
             f"{hop.alias} ({hop}) closed the connection during the login: {last_error}",
             remedy=f"there may be too many connections at once; check MaxStartups and the sshd log on {hop.alias}",
         )
-    if unusable and not refused:
+    if unusable and not tried:
         remedies = "\n".join(dict.fromkeys(err.remedy for err in unusable))
         return HostAuthFailed(f"{_error_prefix(hop)}: {'; '.join(map(str, unusable))}", remedy=remedies)
-    if refused:
-        tried = f"tried {', '.join(refused)}"
-    else:
-        files = f", and {hop.key_files[0]} does not exist" if hop.key_files else ""
-        tried = f"none to try: no agent has a key{files}"
-    details = [str(err) for err in unusable]
+    headline = f"{_error_prefix(hop)}: no key was accepted ({_describe_tried_keys(hop, tried)})"
+    key_problems = [str(err) for err in unusable]
     if closed:
-        details.insert(0, f"it closed the connection after {len(refused)} keys: see MaxAuthTries in its sshd_config")
-        remedy = f"set IdentityFile for {hop.alias} in ~/.ssh/config to its key, and IdentitiesOnly yes"
-    else:
-        # paramiko reports a refused key as "Authentication failed", which adds nothing.
-        says_more_than_failed = last_error and "failed" not in last_error.lower()
-        if says_more_than_failed:
-            details.insert(0, last_error)
-        remedy = (
-            f"set User and IdentityFile for {hop.alias} in ~/.ssh/config, and check `ssh-add -l`\n"
-            f"to debug: {hop.debug_command}"
+        reason = f"it closed the connection after {len(tried)} keys: see MaxAuthTries in its sshd_config"
+        return HostAuthFailed(
+            "; ".join([headline, reason, *key_problems]),
+            remedy=f"set IdentityFile for {hop.alias} in ~/.ssh/config to its key, and IdentitiesOnly yes",
         )
-    text = "; ".join([f"{_error_prefix(hop)}: no key was accepted ({tried})", *details])
-    return HostAuthFailed(text, remedy=remedy)
+    # paramiko reports a rejected key as "Authentication failed", which adds nothing.
+    if last_error and "failed" not in last_error.lower():
+        headline += f"; {last_error}"
+    return HostAuthFailed(
+        "; ".join([headline, *key_problems]),
+        remedy=f"set User and IdentityFile for {hop.alias} in ~/.ssh/config, and check `ssh-add -l`\n"
+        f"to debug: {hop.debug_command}",
+    )
+
+
+def _describe_tried_keys(hop: Hop, tried: Sequence[str]) -> str:
+    if tried:
+        return f"tried {', '.join(tried)}"
+    files = f", and {hop.key_files[0]} does not exist" if hop.key_files else ""
+    return f"none to try: no agent has a key{files}"
 
 
 def _answer_questions(transport: paramiko.Transport, hop: Hop, secrets: Secrets, methods: Sequence[str]) -> None:
@@ -107,7 +118,9 @@ def _answer_questions(transport: paramiko.Transport, hop: Hop, secrets: Secrets,
 
     def answer(title: str, instructions: str, questions: Sequence[tuple[str, bool]]) -> list[str]:
         intro = "".join(f"{text}\n" for text in (title, instructions) if text.strip())
-        return [secrets.code(f"{intro}{hop.alias}: {question.strip().rstrip(':')}") for question, _ in questions]
+        return [
+            secrets.ask_every_time(f"{intro}{hop.alias}: {question.strip().rstrip(':')}") for question, _ in questions
+        ]
 
     problem = f"{_error_prefix(hop)}: the key was accepted, but the host also requires {', '.join(methods)}"
     control_master = (
@@ -125,7 +138,9 @@ def _answer_questions(transport: paramiko.Transport, hop: Hop, secrets: Secrets,
         if "keyboard-interactive" in methods:
             transport.auth_interactive(hop.user, answer)
         else:
-            transport.auth_password(hop.user, secrets.code(f"{hop.alias}: password for {hop.user}"), fallback=False)
+            transport.auth_password(
+                hop.user, secrets.ask_every_time(f"{hop.alias}: password for {hop.user}"), fallback=False
+            )
     except BROKEN as err:
         raise HostAuthFailed(
             f"{problem}: the answer was rejected ({error_text(err)})", remedy="try again with a new code"
