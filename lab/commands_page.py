@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import typer
 
 from orchestrator.cli.help_layout import ARGUMENTS, parameter_sections
-from orchestrator.cli.main import app
+from orchestrator.cli.main import typer_app
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -38,7 +38,7 @@ Each command lists which of these it accepts.
 
 def page() -> str:
     """Return the page."""
-    root = typer.main.get_command(app)
+    root = typer.main.get_command(typer_app)
     commands = list(_commands(root, typer.Context(root, info_name="orchestrator", help_option_names=["-h", "--help"])))
     counted = Counter(option for context in commands for option in _options(context))
     common = {option: None for context in commands for option in _options(context) if counted[option] >= _COMMON}

@@ -219,7 +219,7 @@ class LeaseLost(OrchestratorError):
     """This run lost the cluster's lock."""
 
     exit_code = 21
-    unanswered: bool = False  # no API server responded. No other run is known to hold the lock
+    api_was_down: bool = False  # no API server responded. No other run is known to hold the lock
 
 
 class GoalNotReached(OrchestratorError):

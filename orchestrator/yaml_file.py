@@ -198,7 +198,7 @@ def is_blank(node: yaml.Node) -> bool:
     return isinstance(node, yaml.ScalarNode) and not node.value and not node.style
 
 
-def misplaced_variables(vars_node: yaml.Node | None, top_level_keys: Collection[str]) -> Iterator[Mistake]:
+def keys_misplaced_under_vars(vars_node: yaml.Node | None, top_level_keys: Collection[str]) -> Iterator[Mistake]:
     """Find top-level keys that are indented below `vars` by mistake. A name in quotes is meant as a variable."""
     if not isinstance(vars_node, yaml.MappingNode):
         return

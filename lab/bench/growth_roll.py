@@ -33,8 +33,8 @@ if TYPE_CHECKING:
 
 #: With `view`, the smaller cluster reads the same way as the larger one. Its lists would flatter the ratio.
 LIMITS = {
-    "view": WatchThresholds(min_largest_list=0, min_namespace_pods=500),
-    "lists": WatchThresholds(min_largest_list=sys.maxsize),
+    "view": WatchThresholds(large_cluster_objects=0, min_namespace_pods=500),
+    "lists": WatchThresholds(large_cluster_objects=sys.maxsize),
 }
 _TIMEOUT_S = 600.0
 

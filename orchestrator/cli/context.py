@@ -71,7 +71,7 @@ def _connection_settings(common: Common, **overrides: Any) -> ConnectionSettings
 def _notice_writer(progress: Sink, log_format: LogFormat) -> Callable[[str], None]:
     """Return the function that tells the user what happens after Ctrl-C."""
     if log_format is LogFormat.JSON:
-        return event_notice
+        return write_stopping_event
     return getattr(progress, "notice", notice)  # some sinks show notices themselves
 
 
@@ -104,7 +104,7 @@ def progress_sink(log_format: LogFormat, *, live: bool = True, verbose: bool = F
     return Lines(sys.stderr, verbose=verbose)
 
 
-def event_notice(text: str) -> None:
+def write_stopping_event(text: str) -> None:
     """Write the JSON event `run.stopping`. It bypasses the sink, so that a signal handler can call it."""
     event = {"event": "run.stopping", "level": "warning", "at": datetime.now(UTC).isoformat(), "why": text}
     with contextlib.suppress(OSError):  # stderr is closed

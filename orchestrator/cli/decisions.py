@@ -39,7 +39,7 @@ from orchestrator.maintenance.holds.model import (
     decision_for,
     latest,
     superseding,
-    with_hold,
+    with_decision,
 )
 from orchestrator.operations import App
 from orchestrator.text import names
@@ -168,7 +168,7 @@ def _store_cluster_decision(app: App, decision: OperatorDecision) -> list[str]:
 
     def replace_earlier_decision(current: Records) -> Records:
         earlier = decision_for(current, CLUSTER)
-        return with_hold(superseding(decision, earlier), current)
+        return with_decision(superseding(decision, earlier), current)
 
     app.records.update(replace_earlier_decision)
     return lines
@@ -211,7 +211,7 @@ def _abandon_run(app: App, decision: OperatorDecision) -> list[str]:
     undo = suggest.orchestrator("undo", decision.subject, "--abandon")
     if not _has_safe_point(decision.subject):
         raise Refused(f"run {decision.subject} has no safe point to stop at", remedy=f"once it has stopped: {undo}")
-    records = app.records.update(partial(with_hold, decision))
+    records = app.records.update(partial(with_decision, decision))
     lines = [
         f"Run {decision.subject} is abandoned, and starts no further node.",
         f"To close it and uncordon its nodes, where it ran: {undo}",
@@ -301,7 +301,7 @@ def _has_left_fleet(app: App, key: str, common: Common) -> bool:
 
 
 def _abandon_in_removed_cluster(app: App, decision: OperatorDecision) -> list[str]:
-    app.records.update(partial(with_hold, decision))
+    app.records.update(partial(with_decision, decision))
     return [
         f"Rollout {decision.subject} is abandoned only in {app.cluster_label}, which is not in its fleet file.",
         "If the fleet file lists this cluster again, or under another context, the whole rollout is abandoned.",
@@ -401,6 +401,6 @@ def _store_in_clusters(decision: OperatorDecision, clusters: Sequence[FleetClust
 
     def write(cluster: FleetCluster) -> None:
         with records_of(cluster) as store:
-            store.update(partial(with_hold, decision))
+            store.update(partial(with_decision, decision))
 
     return {outcome.item.name: outcome.error for outcome in attempt_all(clusters, write) if outcome.error}

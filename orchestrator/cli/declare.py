@@ -36,18 +36,18 @@ def command(
     *examples: str,
     output: bool = True,
     ssh: bool = False,
-    changes: bool = False,
+    makes_changes: bool = False,
     window: bool = False,
     detach: bool = False,
-    settings: bool = True,
+    reads_settings: bool = True,
     exits: Mapping[int, str | None] | None = None,
 ) -> Callable[[Callable[..., None]], typer.Typer]:
     """Make a function a command. Its parameters are the arguments and options.
 
     A parameter whose type is a dataclass stands for one option for each field. Parameters and fields with the same name
     share one option. `common: Common` holds the options that all commands have, plus `--ssh` and `--window` on request;
-    with `changes`, also `--owner`, `--dry-run` and `--yes`. Commands with `--window` take long, so they also have
-    `--detach`. With `settings`, the settings file supplies defaults.
+    with `makes_changes`, also `--owner`, `--dry-run` and `--yes`. Commands with `--window` take long, so they also have
+    `--detach`. With `reads_settings`, the settings file supplies defaults.
 
     `exits` adds to the exit codes that follow from these flags; None removes one. An option's `rich_help_panel` is its
     heading in the help, and its long names after the first are hidden aliases.
@@ -55,9 +55,9 @@ def command(
     has_option = {
         "output": output,
         "ssh": ssh,
-        "owner": changes,
-        "dry_run": changes,
-        "yes": changes,
+        "owner": makes_changes,
+        "dry_run": makes_changes,
+        "yes": makes_changes,
         "window": window,
         "detach": window or detach,
     }
@@ -66,7 +66,7 @@ def command(
         signature = inspect.signature(function, eval_str=True)
         parameters, groups = _flatten_parameters(signature, has_option)
         # `--inventory` must be last: its callback applies the default file if neither option is given.
-        settings_options = [_CONFIG, _INVENTORY] if settings else []
+        settings_options = [_CONFIG, _INVENTORY] if reads_settings else []
 
         def wrapper(**values: Any) -> None:
             if values.get("detach"):
@@ -80,7 +80,7 @@ def command(
         wrapper.__doc__ = function.__doc__
         _set_parameters(wrapper, [*parameters.values(), *settings_options])
         app = typer.Typer(add_completion=False, rich_markup_mode=None, pretty_exceptions_enable=False)
-        codes = exit_codes(cluster="kubeconfig" in parameters, ssh=ssh, changes=changes, overrides=exits or {})
+        codes = exit_codes(cluster="kubeconfig" in parameters, ssh=ssh, changes=makes_changes, overrides=exits or {})
 
         class DeclaredCommand(LaidOutCommand):
             extras = HelpExtras(examples, codes)
@@ -125,7 +125,7 @@ def settings_path() -> Path:
     return Path(named) if named else user_directory("XDG_CONFIG_HOME", ".config") / "orchestrator.yaml"
 
 
-def named_settings(context: typer.Context) -> Path | None:
+def explicit_settings_path(context: typer.Context) -> Path | None:
     """Return the settings file from the command line or the environment."""
     path: Path | None = context.meta.get(_EXPLICIT_SETTINGS_KEY)
     return path
@@ -134,7 +134,7 @@ def named_settings(context: typer.Context) -> Path | None:
 def _apply_explicit_settings(context: typer.Context, value: str | None) -> None:
     """Apply the settings file that the user chose, unless `--config` or `--inventory` has applied one already."""
     is_shell_completion = context.resilient_parsing
-    if value and not is_shell_completion and named_settings(context) is None:
+    if value and not is_shell_completion and explicit_settings_path(context) is None:
         path = Path(value)
         context.meta[_EXPLICIT_SETTINGS_KEY] = path
         _apply_settings(context, path)
@@ -153,7 +153,7 @@ def _apply_default_settings(context: typer.Context) -> None:
     """Apply the default settings file, if it exists and the user chose no other."""
     default_path = settings_path()
     is_shell_completion = context.resilient_parsing
-    if not is_shell_completion and named_settings(context) is None and default_path.exists():
+    if not is_shell_completion and explicit_settings_path(context) is None and default_path.exists():
         _apply_settings(context, default_path)
 
 
@@ -165,7 +165,7 @@ def _apply_settings(context: typer.Context, path: Path) -> None:
     line = command_line.process.line
     if line and context.parent:  # without a parent, it is a playbook step being checked
         line.settings = values
-        line.settings_file = path.absolute() if named_settings(context) else None
+        line.settings_file = path.absolute() if explicit_settings_path(context) else None
     parameter_by_variable = {str(p.envvar): str(p.name) for p in context.command.params if p.envvar}
     context.default_map = {
         parameter_by_variable[variable]: value

@@ -123,8 +123,8 @@ def maintain_hosts(
     strategy: WorkerStrategy,
     *,
     flags: MaintenanceFlags,
-    drains: DrainFlags,
-    hooks: HookFlags,
+    drain_flags: DrainFlags,
+    hook_flags: HookFlags,
     common: Common,
 ) -> None:
     """Build the plan, confirm it, and run it. Without packages or a command, nodes are only rebooted."""
@@ -134,11 +134,11 @@ def maintain_hosts(
         raise BadUsage("--soak requires --canary", remedy="choose how many nodes go first", with_flags=("--canary 1",))
     accept = _accepted(flags.accept)
     wording = _wording_for(host_options)
-    node_hooks = read_hooks(hooks)
+    node_hooks = read_hooks(hook_flags)
     health_settings = roll_settings()
     reboot_timeout_s = _parse_reboot_timeout(flags.reboot_timeout)
-    params_of_drains = drain_params(drains)
-    drain_timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None  # 0 means no timeout
+    params_of_drains = drain_params(drain_flags)
+    drain_timeout_s = duration(drain_flags.drain_timeout, "--drain-timeout") or None  # 0 means no timeout
 
     metadata = run_metrics.write_on_exit(flags.metrics_file, common, command=wording.command)
     app = create_app(common, quiet=flags.quiet)
@@ -152,7 +152,7 @@ def maintain_hosts(
         reboot_timeout_s=reboot_timeout_s,
         kind=wording.kind,
         nodes=node_selection.resolve(app),
-        hosts=host_options,
+        host_options=host_options,
         strategy=strategy.name,
         machines=strategy.machines,
         files=strategy.binary_sources,
@@ -174,7 +174,7 @@ def _parse_reboot_timeout(text: str) -> float:
 
 
 def _plan_and_run(app: App, options: SystemOptions, common: Common, metadata: dict[str, Any], *, quiet: bool) -> None:
-    wording = _wording_for(options.hosts)
+    wording = _wording_for(options.host_options)
     log = discard if quiet else say
     prepared = _read_hosts_and_plan(app, options, log)
     refuse_unaccepted(prepared.findings, options.accept, wording.noun)
@@ -189,7 +189,7 @@ def _plan_and_run(app: App, options: SystemOptions, common: Common, metadata: di
         "hosts": host_output.document(prepared.work),
         "findings": finding_list(prepared.findings, options.accept),
     }
-    text = result_text(app, prepared.work, outcome, options.hosts.command)
+    text = result_text(app, prepared.work, outcome, options.host_options.command)
     perform.finish(app, outcome, common.output, wording.json_outcome, json_fields=json_fields, result_text=text)
 
 

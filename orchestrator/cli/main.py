@@ -29,7 +29,7 @@ from orchestrator.errors import (
 if TYPE_CHECKING:
     from orchestrator.operations import App
 
-app = typer.Typer(
+typer_app = typer.Typer(
     name="orchestrator",
     cls=Group,
     help="Drain, upgrade, back up and restore Kubernetes clusters.",
@@ -51,7 +51,7 @@ def _version(value: bool) -> None:  # noqa: FBT001  typer passes it by position
         raise typer.Exit
 
 
-@app.callback()
+@typer_app.callback()
 def root(
     version: Annotated[
         bool, typer.Option("--version", help="Show the version.", callback=_version, is_eager=True)
@@ -195,7 +195,7 @@ def usage_mistake(args: Sequence[str]) -> str:
 @functools.cache
 def _command_tree() -> Any:
     """Build the tree of commands, once per process: tests run hundreds of command lines."""
-    return get_command(app)
+    return get_command(typer_app)
 
 
 def _expand_dry_run(argument: str) -> str:

@@ -6,7 +6,7 @@ from orchestrator import suggest
 from orchestrator.cli.parsed_command import ParsedCommand
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.topology import saved_hosts
-from orchestrator.cluster.unfinished.check import read_states, remedy_for
+from orchestrator.cluster.unfinished.check import read_unfinished_work, remedy_for
 from orchestrator.cluster.unfinished.facts import UnfinishedState
 from orchestrator.cluster.unfinished.table import REFUSED_IN
 from orchestrator.engine.parallel import attempt_all
@@ -38,7 +38,7 @@ def explain_outage(app: Connection, typed: ParsedCommand, err: ApiUnreachable) -
     app.machines.add_nodes(control_planes)
     attempts = attempt_all([host.name for host in control_planes], app.read_client.ask_whether_up)
     reachable_hosts = [attempt.item for attempt in attempts if attempt.value and attempt.value.alive]
-    findings = read_states(app.read_client, reachable_hosts)
+    findings = read_unfinished_work(app.read_client, reachable_hosts)
     for finding in findings:
         err.add_note(str(finding))
     if causes := [finding for finding in findings if finding.state in _WITHOUT_API]:

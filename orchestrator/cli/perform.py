@@ -244,14 +244,14 @@ def finish(
     json_fields: Mapping[str, Any] | None = None,
     result_text: str = "",
     footer: str = "",
-    text_outcome: str = "",
+    node_verb: str = "",
 ) -> None:
     """Show the result, and exit with its code. With `--dry-run=server`, first raise Refused if an eviction is denied.
 
     As JSON, the result has `json_outcome`, such as `drained`, and the additional `json_fields`.
 
     As text, it is `result_text` and then `footer`. Without a `result_text`, each node gets a line such as
-    `node/node-1 drained`, and the duration follows. `text_outcome` is that line's verb if it differs from the JSON.
+    `node/node-1 drained`, and the duration follows. `node_verb` is that line's verb if it differs from the JSON.
     """
     if app.settings.dry_run is DryRun.SERVER:
         _check_server_dry_run(app, outcome.previews)
@@ -259,7 +259,7 @@ def finish(
     if is_quiet and not _dry_run_found_work(outcome):
         _say_ignored_problems(outcome)
     else:
-        main_text = result_text or _default_result_text(app, outcome, verb=text_outcome or json_outcome)
+        main_text = result_text or _default_result_text(app, outcome, verb=node_verb or json_outcome)
         verification_fields, verification_text = verification_result(outcome)
         document = {**_document(app, outcome, json_outcome), **(json_fields or {}), **verification_fields}
         show(output, document, "\n".join(filter(None, (main_text, footer, verification_text))))

@@ -55,18 +55,18 @@ class LocalSettings:
 
     @property
     def omitted_variables(self) -> list[str]:
-        """The variables of the settings that `without_secrets` leaves out."""
+        """The variables of the settings that `for_config_map` leaves out."""
         variables = _confidential_variables(self.environment)
         if not self.is_explicit_file:
             variables |= _confidential_variables(self.file_values)
         return sorted(variables)
 
-    def with_secrets(self) -> PodSettings:
+    def for_secret(self) -> PodSettings:
         """Return all settings, for a Secret."""
         files = self._pod_files(drop_from_default_file=_LOCAL_ONLY_KEYS)
         return self._with_recipients(files, self.environment)
 
-    def without_secrets(self) -> PodSettings:
+    def for_config_map(self) -> PodSettings:
         """Return the settings for a ConfigMap and the spec of a pod. An explicit file keeps even its secrets."""
         hidden = _confidential_variables(self.environment)
         environment = {variable: value for variable, value in self.environment.items() if variable not in hidden}

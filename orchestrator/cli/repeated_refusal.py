@@ -30,7 +30,7 @@ def notify_unless_repeated(line: CommandLine, error: str, notify: Callable[[], b
             replace_file(_path(line), digest)
 
 
-def forget_refusal(line: CommandLine) -> bool:
+def pop_stored_refusal(line: CommandLine) -> bool:
     """Forget the refusal of this command line, and return whether there was one."""
     try:
         _path(line).unlink()

@@ -52,13 +52,13 @@ def write(line: command_line.CommandLine, exit_code: int) -> None:
     now = time.time()
     metrics = render(labels, ended=now, duration_s=now - target["began"], exit_code=exit_code)
     stale_unknown_context_series = _series({**labels, "context": _UNKNOWN_CONTEXT})
-    add_to_file(Path(target["file"]), metrics, without=stale_unknown_context_series)
+    update_file(Path(target["file"]), metrics, remove=stale_unknown_context_series)
 
 
 def clear_refusal(line: command_line.CommandLine) -> None:
     """Remove the series of a call that failed before its rollout began. The rollout's own would not replace them."""
     if target := _target_of(line):
-        add_to_file(Path(target["file"]), new="", without=_series(target["labels"]))
+        update_file(Path(target["file"]), add="", remove=_series(target["labels"]))
 
 
 def _target_of(line: command_line.CommandLine) -> MetricsTarget | None:
@@ -98,11 +98,11 @@ def _series(labels: Mapping[str, str]) -> set[str]:
     return series_in(render(labels, ended=0.0, duration_s=0.0, exit_code=0))
 
 
-def add_to_file(path: Path, new: str, *, without: Collection[str] = ()) -> None:
-    """Add metrics to a file that commands may share, and drop the series in `without`. A failure is only a warning."""
+def update_file(path: Path, add: str, *, remove: Collection[str] = ()) -> None:
+    """Add metrics to a file that commands may share, and drop the series in `remove`. A failure is only a warning."""
     try:
         previous = path.read_text(encoding="utf-8", errors="replace") if path.exists() else ""
-        merged = prometheus.merge(previous, new, without=without)
+        merged = prometheus.merge(previous, add, without=remove)
         if merged != previous:
             replace_file(path, merged.encode(), 0o644)
     except OSError as err:

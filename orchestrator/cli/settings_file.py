@@ -74,7 +74,7 @@ class Services(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="
 
 
 class SettingsFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="kebab"):
-    """The whole file. Each key stands for the flag of that name. `checks.settings` reads the other keys."""
+    """The whole file. Most keys stand for the flag of that name."""
 
     ssh: bool | msgspec.UnsetType = msgspec.UNSET
     owner: str | msgspec.UnsetType = msgspec.UNSET

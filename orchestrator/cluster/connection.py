@@ -24,7 +24,7 @@ from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.model import Node
 from orchestrator.output.console import notice
 from orchestrator.transport import locate, minikube
-from orchestrator.transport.local import is_this_machine, may_work_here
+from orchestrator.transport.local import can_run_locally, is_this_machine
 from orchestrator.transport.secrets import Secrets
 from orchestrator.transport.settings import local_user
 
@@ -221,8 +221,11 @@ class Connection:
         """Return how the node's host is reached: directly, if this process runs there and may work there."""
         ssh = self.settings.ssh
         attended = self._ask_secret is not None
-        if is_this_machine(node) and may_work_here(
-            root=os.geteuid() == 0, ssh=ssh, attended=attended, has_sudo=lambda: self.local_host().has_sudo()
+        if is_this_machine(node) and can_run_locally(
+            is_root=os.geteuid() == 0,
+            prefers_ssh=ssh,
+            can_prompt=attended,
+            has_sudo=lambda: self.local_host().has_sudo(),
         ):
             return locate.LocalLocation(node.name, node.boot_id)
         if ssh:

@@ -50,19 +50,19 @@ def read_service(reader: ClusterReader, host: str, component: str, unit: str) ->
 
 
 def find_services(
-    app: Connection, nodes: Sequence[Node], *, all_nodes: bool = True, api_is_up: bool = True
+    app: Connection, nodes: Sequence[Node], *, include_workers: bool = True, api_is_up: bool = True
 ) -> ClusterServices:
     """Read the services of a cluster. Afterwards, `ask` and steps reach each host by its name in the result.
 
-    Pass the complete node list. With `all_nodes=False`, a worker is only asked if it may run an API server or etcd.
-    If the API is down, the saved hosts replace the addresses that it advertises.
+    Pass the complete node list. With `include_workers=False`, a worker is only asked if it may run an API server or
+    etcd. If the API is down, the saved hosts replace the addresses that it advertises.
     """
     search = _HostSearch(app, nodes)
     configured_hosts = [check_destination(text) for text in app.settings.service_hosts]
     _check_unit_settings(app.settings.service_units)
     api_addresses = _api_server_addresses(app) if api_is_up else ()
 
-    search.ask_nodes(node for node in nodes if all_nodes or node.control_plane)
+    search.ask_nodes(node for node in nodes if include_workers or node.control_plane)
     search.ask_ssh_destinations(configured_hosts)
     saved = saved_other_hosts(app.session)
     if api_is_up:

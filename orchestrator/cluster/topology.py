@@ -30,7 +30,7 @@ class RecordedHosts:
 
     source: str  # for messages, such as `snapshot NAME`
     hosts: tuple[Node, ...]
-    certain: bool = True  # the record is known to belong to this cluster
+    is_from_this_cluster: bool = True  # the record is known to belong to this cluster
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,15 +74,17 @@ class Topology:
         """Return where things are on a host, and whether it is a container."""
         return self.app.reader.layout(name)
 
-    def services(self, *, all_nodes: bool = True) -> ClusterServices:
+    def services(self, *, include_workers: bool = True) -> ClusterServices:
         """Ask the hosts how each component runs. This also finds hosts of API servers and etcd that are not nodes.
 
-        Without `all_nodes`, only the nodes that may have an API server or etcd are asked.
+        Without `include_workers`, only the nodes that may have an API server or etcd are asked.
         """
         # A node that is missing here would be mistaken for a host that is not a node.
         saved = () if self.api_answers else inventory.saved_nodes(self.app.session)
         nodes = {node.name: node for node in (*saved, *self.via_hosts, *self.nodes)}
-        return find_services(self.app, tuple(nodes.values()), all_nodes=all_nodes, api_is_up=self.api_answers)
+        return find_services(
+            self.app, tuple(nodes.values()), include_workers=include_workers, api_is_up=self.api_answers
+        )
 
 
 def discover(app: Connection, via: Sequence[str] = (), *, retry: bool = True) -> Topology:
@@ -114,7 +116,7 @@ def discover_offline(  # noqa: PLR0911  a return for each source
     5. The newest run.
     6. `services.hosts` in the settings, unless there are `via` hosts.
     """
-    topology = only_via_hosts(app, api_error, via)
+    topology = start_offline_session(app, api_error, via)
     saved = tuple(_with_fallback_address(node) for node in inventory.saved_nodes(app.session))
     if any(node.control_plane for node in saved) or topology.other_hosts:
         return replace(topology, nodes=saved, source=SAVED)
@@ -139,7 +141,7 @@ def _with_hosts_of_run(topology: Topology, run: Contents) -> Topology:
     return replace(topology, nodes=inventory.nodes_of_run(run), source=f"run {run.run}")
 
 
-def only_via_hosts(app: Connection, api_error: ApiError, via: Sequence[str]) -> Topology:
+def start_offline_session(app: Connection, api_error: ApiError, via: Sequence[str]) -> Topology:
     """Let `app` continue offline, and return just the `via` hosts, each a name or `[USER@]HOST[:PORT]`."""
     validate_via_hosts(via)
     app.use_offline_session(api_error)
@@ -150,10 +152,10 @@ def only_via_hosts(app: Connection, api_error: ApiError, via: Sequence[str]) -> 
 
 def only_recorded(app: Connection, api_error: ApiError, record: RecordedHosts) -> Topology:
     """Return the topology of just the hosts of a snapshot that the user has chosen."""
-    return replace(only_via_hosts(app, api_error, ()), nodes=record.hosts, source=record.source)
+    return replace(start_offline_session(app, api_error, ()), nodes=record.hosts, source=record.source)
 
 
-def identifies_cluster(app: Connection, api_error: ApiError) -> bool:
+def go_offline_and_identify_cluster(app: Connection, api_error: ApiError) -> bool:
     """Let `app` continue offline, and return whether its kubeconfig still says which cluster is meant."""
     app.use_offline_session(api_error)
     return bool(app.session.server)
@@ -185,7 +187,7 @@ def find_host(app: Connection, name: str, record: RecordedHosts | None) -> tuple
     if saved := saved_hosts(app).get(name):
         return saved, SAVED
     from_run = inventory.nodes_of_runs(app.session).get(name)
-    if record and record.certain and (from_record := _find_in_record(record, name)):
+    if record and record.is_from_this_cluster and (from_record := _find_in_record(record, name)):
         return from_record
     if from_run:
         return from_run, EARLIER_RUN

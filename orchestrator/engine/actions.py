@@ -62,8 +62,8 @@ class StepContext:
     # The journal.
     before: StoredFacts = field(default_factory=dict)  # the facts before this run first applied the step
     #: Returns the journal's current history. Calling the default creates an empty one.
-    history: Callable[[], History] = History
-    note: Callable[[str, StepFacts], None] = lambda _name, _value: None  # stores a value in `history`, by name
+    read_history: Callable[[], History] = History
+    note: Callable[[str, StepFacts], None] = lambda _name, _value: None  # stores a value in the history, by name
 
     # For steps that can stop at the first request.
     #: Like `guard`, but also stops at the first request. Call this instead while the step has changed nothing yet, or
@@ -73,7 +73,7 @@ class StepContext:
     #: that have begun, and calls `raise_if_stopping`.
     is_stop_requested: Callable[[], bool] = lambda: False
     #: Returns whether SIGTERM asked to stop. Unlike Ctrl-C, it may not have reached child processes.
-    terminated: Callable[[], bool] = lambda: False
+    got_sigterm: Callable[[], bool] = lambda: False
 
     def first_facts(self, facts: F) -> F:
         """Return the step's facts as they were before this run first applied it; `facts` if this is the first time."""

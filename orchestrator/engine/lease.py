@@ -25,7 +25,7 @@ RENEW_S = 5.0
 #: Stop working this long before the lease expires, so that the current operation can finish.
 MARGIN_S = 2.0
 #: After a renewal, the next step needs no renewal for this long.
-CONFIRMED_S = 1.0
+RECENT_RENEWAL_S = 1.0
 #: The renewal thread first waits this long, so that a short run neither renews nor watches the lease.
 _RENEWAL_THREAD_DELAY_S = 1.0
 _RETRY_PAUSE_S = 1.0
@@ -144,7 +144,7 @@ class Lease:
         except ApiError as failed:
             self._emit("lease.kept", why=str(failed), until_s=self.duration_s)
 
-    def guard(self, deadline: float | None = None, clock: Clock | None = None) -> None:
+    def raise_if_lost(self, deadline: float | None = None, clock: Clock | None = None) -> None:
         """Raise LeaseLost unless this run still holds the lease. Call this before each change.
 
         If the lease may have expired (the API server was down, or a laptop slept), renew it first. A renewal with our
@@ -160,15 +160,15 @@ class Lease:
                 f"run {self.run} lost the cluster's lock: {self._why_lost}; no further change was started",
                 remedy="resume the run once no other run holds the lock",
             )
-            lost.unanswered = self._lost_to_api_outage
+            lost.api_was_down = self._lost_to_api_outage
             raise lost
 
-    def confirm(self, deadline: float | None = None, clock: Clock | None = None) -> None:
-        """Renew the lease unless that was done just now, then do the same as `guard`. Call this before each step."""
+    def renew_and_raise_if_lost(self, deadline: float | None = None, clock: Clock | None = None) -> None:
+        """Renew the lease unless that was done just now, then call `raise_if_lost`. Call this before each step."""
         # If the renewal gets no answer, the step can start while the lease is valid.
-        if not self._why_lost and self._since_renewal_s() > CONFIRMED_S:
+        if not self._why_lost and self._since_renewal_s() > RECENT_RENEWAL_S:
             self._try_renew()
-        self.guard(deadline, clock)
+        self.raise_if_lost(deadline, clock)
 
     @property
     def _valid_until(self) -> float:
@@ -270,7 +270,7 @@ class Lease:
             server_responded = self._try_renew()
             if not server_responded:
                 # Keep trying until the run ends: kubeadm waits up to 5 minutes for an API server that it replaced.
-                # `guard` limits the wait before the next change.
+                # `raise_if_lost` limits the wait before the next change.
                 self.wait(self._released, _RETRY_PAUSE_S)
 
     def _watch_until(self, end: float) -> None:
@@ -331,7 +331,7 @@ class Lease:
     def _send_renewal(self) -> None:
         """Write the record once. Mark the lease as lost if it was deleted or taken over.
 
-        An exception means "try again". A lost lease raises nothing here, because no retry can help; `guard` reports it.
+        An exception means "try again". A lost lease raises nothing, as no retry can help; `raise_if_lost` reports it.
         """
         with self._mutex:
             if self._released.is_set() or self._why_lost:

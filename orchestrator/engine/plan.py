@@ -64,7 +64,7 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     # ---- the step's place in its run --------------------------------------------------------------------------------
     plan: str = ""  # the name of the plan; files and jobs on hosts carry it
-    of_run: str = ""  # the run that this plan undoes
+    undone_run: str = msgspec.field(default="", name="of_run")  # the run that this plan undoes
     #: From this step to the end of its lane, the node is out of service.
     takes_node_out_of_service: bool = msgspec.field(default=False, name="takes_out")
     precondition: bool = False  # a resumed run repeats the step, unless the work on its node has begun
@@ -92,7 +92,7 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def is_undo(self) -> bool:
         """Whether the step belongs to a plan that undoes another run."""
-        return bool(self.of_run)
+        return bool(self.undone_run)
 
     def skipped(self, history: History) -> bool:
         """Return whether the facts that an earlier step recorded make this step unnecessary."""
@@ -183,7 +183,7 @@ class Plan:
     @property
     def undone_run(self) -> str:
         """The run that this plan undoes; "" if the plan is not an undo."""
-        return next((params.of_run for params in self._common_params() if params.of_run), "")
+        return next((params.undone_run for params in self._common_params() if params.undone_run), "")
 
     @property
     def control_planes(self) -> tuple[str, ...]:

@@ -583,8 +583,8 @@ class _Run:
             before=self.journal.history[step.id],
             raise_if_stopping=partial(self._raise_on_any_stop_or_lost_lock, deadline),
             is_stop_requested=lambda: self.stop.soft,
-            terminated=lambda: self.stop.terminated,
-            history=lambda: self.journal.history,
+            got_sigterm=lambda: self.stop.terminated,
+            read_history=lambda: self.journal.history,
             note=self.journal.note,
         )
         self._apply(action, facts, context)
@@ -633,7 +633,7 @@ class _Run:
 
     def _apply(self, action: Action, facts: StepFacts, context: StepContext) -> None:
         self._raise_on_hard_stop()
-        self.lease.confirm(context.deadline, _InterruptibleClock(self.clock, self._raise_on_hard_stop))
+        self.lease.renew_and_raise_if_lost(context.deadline, _InterruptibleClock(self.clock, self._raise_on_hard_stop))
         action.apply(self.writer, context.step, facts, context)
 
     def _raise_on_any_stop_or_lost_lock(self, deadline: float | None) -> None:
@@ -645,7 +645,7 @@ class _Run:
     def _raise_on_hard_stop_or_lost_lock(self, deadline: float | None = None) -> None:
         """Raise after the second request to stop, or if the lock is lost. Wait out API downtime until `deadline`."""
         self._raise_on_hard_stop()
-        self.lease.guard(deadline, _InterruptibleClock(self.clock, self._raise_on_hard_stop))
+        self.lease.raise_if_lost(deadline, _InterruptibleClock(self.clock, self._raise_on_hard_stop))
 
     def _raise_on_hard_stop(self) -> None:
         if self.stop.hard:

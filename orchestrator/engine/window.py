@@ -68,11 +68,11 @@ class Window:
         end = self.closes_at(now)
         if end is not None and now + needed_s <= end:
             return ""
-        opens = self.moment(self.opens_at(now))
+        opens = self.to_datetime(self.opens_at(now))
         why = "is closed" if end is None else f"closes in {elapsed(end - now)}, but {node} needs {elapsed(needed_s)}"
         return f"the maintenance window {self} {why}; it opens again on {opens:%a %Y-%m-%d %H:%M %Z}"
 
-    def moment(self, at: float) -> datetime:
+    def to_datetime(self, at: float) -> datetime:
         """Return a time in seconds since the epoch in the window's time zone."""
         return datetime.fromtimestamp(at, self.zone) if self.zone else datetime.fromtimestamp(at).astimezone()
 
@@ -81,12 +81,12 @@ class Window:
 
         The result is when the window opens instead: 03:30 for 02:30, if clocks jump from 02:00 to 03:00.
         """
-        today = self.moment(now).date()
+        today = self.to_datetime(now).date()
         for offset_days in range(366):
             day = today + timedelta(days=offset_days)
             if day.weekday() in self.days:
                 # A time that does not exist comes back changed from the round trip through a timestamp.
-                opening = self.moment(self._timestamp(day, self.opens))
+                opening = self.to_datetime(self._timestamp(day, self.opens))
                 if opening.time() != self.opens:
                     return opening
         return None
@@ -95,7 +95,7 @@ class Window:
         """Yield the windows from yesterday's on, for over two weeks, each with its beginning and end."""
         # Source: Python's documentation, `datetime.timestamp`: a time that daylight saving time skips is read with the
         # old offset. For a time that occurs twice, the first occurrence is used.
-        today = self.moment(now).date()
+        today = self.to_datetime(now).date()
         for day in (today + timedelta(days=n) for n in range(-1, _LOOKAHEAD_DAYS + 1)):
             if day.weekday() in self.days:
                 closing_day = day if self.opens < self.closes else day + timedelta(days=1)

@@ -67,9 +67,9 @@ def why_short_of_pods(reader: KubeReader, workload: Workload) -> str:
 
 def pods_in(reader: KubeReader, namespace: str, labels: Mapping[str, str] | None = None) -> tuple[Pod, ...]:
     """List the pods of a namespace: all, or those with these labels."""
-    # `pods_of` lists the pods that a PDB selects, so wrap the selector in a placeholder.
+    # `pods_covered_by` lists the pods that a PDB selects, so wrap the selector in a placeholder.
     placeholder_pdb = Budget(namespace, "", Selector(labels or {}), allowed=0, healthy=0, needed=0, expected=0)
-    return reader.pods_of(placeholder_pdb)
+    return reader.pods_covered_by(placeholder_pdb)
 
 
 def find_warnings(reader: KubeReader, pods: Iterable[Pod]) -> tuple[Cause, ...]:
@@ -93,6 +93,6 @@ def remedies(causes: Iterable[Cause]) -> list[str]:
 def newest_warning(reader: KubeReader, namespace: str, uid: str) -> str:
     """Return the newest event about an object if the event is a warning; "" without permission."""
     try:
-        return reader.warning(namespace, uid)
+        return reader.newest_warning(namespace, uid)
     except ApiError:  # forbidden or temporary; the cause is optional
         return ""

@@ -267,10 +267,10 @@ class ApiReader(ApiRequester):
         nodes, _ = self._list_converted(wire.NodeObject.fact, "/api/v1/nodes", wire.NodeObject, query, "list nodes")
         return tuple(sorted(nodes, key=lambda n: n.name))
 
-    def schedulable_nodes(self, most: int) -> tuple[Node, ...]:
+    def schedulable_nodes(self, limit: int) -> tuple[Node, ...]:
         # Source: `pkg/registry/core/node/strategy.go`: the field selector `spec.unschedulable`.
         what = "list schedulable nodes"
-        query = {"fieldSelector": "spec.unschedulable=false", "limit": str(most)}
+        query = {"fieldSelector": "spec.unschedulable=false", "limit": str(limit)}
         page = self._parse(decoder(wire.ListObject[wire.NodeObject]), self._get("/api/v1/nodes", query, what), what)
         return tuple(n.fact() for n in page.items or ())
 
@@ -356,7 +356,7 @@ class ApiReader(ApiRequester):
             return True
         return bool(self._parse(decoder(wire.ListObject[wirescheduling.NamedObject]), answer, what).items)
 
-    def connected_pods(self, namespace: str) -> frozenset[str]:
+    def ready_endpoint_pod_uids(self, namespace: str) -> frozenset[str]:
         path = f"/apis/discovery.k8s.io/v1/namespaces/{quote(namespace)}/endpointslices"
         slices, _ = self._list(path, wire.EndpointSliceObject, {}, f"list endpointslices in {namespace}")
         return frozenset(
@@ -402,7 +402,7 @@ class ApiReader(ApiRequester):
     def namespaces(self) -> Mapping[str, Mapping[str, str]]:
         return dict(self._read_all_cached(resources.NAMESPACES))
 
-    def autoscaled(self) -> bool:
+    def has_cluster_autoscaler(self) -> bool:
         path = f"/api/v1/namespaces/kube-system/configmaps/{AUTOSCALER_STATUS}"
         return self._get(path, {}, f"read the ConfigMap {AUTOSCALER_STATUS}", allow_status=404).status != 404
 
@@ -460,7 +460,7 @@ class ApiReader(ApiRequester):
         items, _ = self._list(path, wire_type, {}, what)
         return self._cache.put(path, items)
 
-    def warning(self, namespace: str, uid: str) -> str:
+    def newest_warning(self, namespace: str, uid: str) -> str:
         # Source: `pkg/registry/core/event/strategy.go`: the field selector `involvedObject.uid`.
         path = f"/api/v1/namespaces/{quote(namespace)}/events"
         query = {"fieldSelector": f"involvedObject.uid={uid}"}
@@ -477,7 +477,7 @@ class ApiReader(ApiRequester):
             return server_message or str(err)
         return ""
 
-    def pods_of(self, budget: Budget) -> tuple[Pod, ...]:
+    def pods_covered_by(self, budget: Budget) -> tuple[Pod, ...]:
         if budget.selector is None:
             return ()
         if self._covers_many_watched_pods(budget):
@@ -649,7 +649,7 @@ class ApiWriter(_ChangeRequests):
     def relabel(self, pod: Pod, labels: Mapping[str, str | None], record: MoveRecord | None) -> Pod | None:
         return self._patch_pod(pod, _relabel_patch(pod, labels, record))
 
-    def note_replacement(self, pod: Pod, old: Pod) -> bool:
+    def annotate_replacement(self, pod: Pod, old: Pod) -> bool:
         """Record on `pod` that it replaces `old`. Return False if `pod` is gone.
 
         This forces the status of their PDB to be recalculated. Source: `pkg/controller/disruption/disruption.go`:

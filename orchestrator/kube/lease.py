@@ -12,7 +12,7 @@ from orchestrator.decoding import decoder
 from orchestrator.engine.clock import Clock, SystemClock
 from orchestrator.engine.lease import LeaseRecord
 from orchestrator.errors import ApiConflict, ApiNotFound, ApiUnreachable
-from orchestrator.kube.permissions import NAMESPACE, RUN_LOCK_NAME
+from orchestrator.kube.permissions import KUBE_SYSTEM, RUN_LOCK_NAME
 from orchestrator.kube.startup import StartupDetector
 from orchestrator.kube.wire import ObjectMeta, WatchEvent, Wire, decode_answer
 
@@ -27,7 +27,7 @@ PROGRESS_ANNOTATION = "kube-orchestrator.io/progress"
 #: Much shorter than the lease's duration, so that there is time for a second attempt.
 REQUEST_TIMEOUT_S = 4.0
 
-_PATH = f"/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases"
+_PATH = f"/apis/coordination.k8s.io/v1/namespaces/{KUBE_SYSTEM}/leases"
 
 
 class LeaseSpec(Wire):
@@ -136,7 +136,7 @@ def _manifest(record: LeaseRecord) -> dict[str, Any]:
     """Return the Lease object. Source: `MicroTime` is RFC 3339 with exactly six decimal places."""
     optional = {TITLE_ANNOTATION: record.title, PROGRESS_ANNOTATION: record.progress}
     annotations = {RUN_ANNOTATION: record.run, **{key: text for key, text in optional.items() if text}}
-    metadata: dict[str, Any] = {"name": RUN_LOCK_NAME, "namespace": NAMESPACE, "annotations": annotations}
+    metadata: dict[str, Any] = {"name": RUN_LOCK_NAME, "namespace": KUBE_SYSTEM, "annotations": annotations}
     if record.resource_version:
         metadata |= {"resourceVersion": record.resource_version, "uid": record.uid}
     return {

@@ -147,7 +147,7 @@ class Pod:
     endpoints: tuple[tuple[str, int], ...] = ()
     scheduling: Scheduling = NO_RULES
     claims: tuple[str, ...] = ()  # the names of its PersistentVolumeClaims
-    move: MoveRecord | None = None  # how the pod left its ReplicaSet; None unless a run moves it
+    move_record: MoveRecord | None = None  # how the pod left its ReplicaSet; None unless a run moves it
     pinned: bool = False  # the pod was created with `spec.nodeName`, so no scheduler chose its node
     responders: tuple[str, ...] = ()  # who wants to be asked before an eviction (`spec.evictionResponders`)
     storage: tuple[PodStorage, ...] = ()  # the volumes that it can write to, except emptyDir
@@ -425,8 +425,8 @@ class Answer:
 class JobRules:
     """What happens to a Job whose pods are evicted."""
 
-    retries: int  # how many more of its pods may fail
-    limit: str  # the rule that sets this number, for display, such as `backoffLimit: 0`
+    retries_left: int  # how many more of its pods may fail
+    limit_description: str  # the rule that sets this number, for display, such as `backoffLimit: 0`
     on_disruption: str = "Count"  # the action of its `podFailurePolicy` for an evicted pod
     replaces_early: bool = True  # a new pod starts while the old one is still terminating
 
@@ -480,7 +480,7 @@ class LoadBalancer:
 
     service: str  # `namespace/name`
     local: bool = False  # `externalTrafficPolicy: Local`: only the nodes with its pods serve
-    nodes: frozenset[str] | None = None  # those nodes, if it is `local` and its endpoints can be read
+    endpoint_nodes: frozenset[str] | None = None  # those nodes, if it is `local` and its endpoints can be read
 
 
 @dataclass(frozen=True, slots=True)
@@ -539,4 +539,4 @@ class Webhook:
     namespaces: Selector = field(default_factory=Selector)  # whose pods it admits
     pods: Selector = field(default_factory=Selector)
     conditional: bool = False  # `matchConditions` exclude more pods. Only the API server evaluates them
-    required: bool = True  # pods are rejected while it is down
+    fails_closed: bool = True  # pods are rejected while it is down

@@ -32,7 +32,7 @@ CONTROLLERS = (
     *rules("batch", "jobs", "list"),
     *rules("", "replicationcontrollers", "list"),
 )
-NAMESPACE = "kube-system"
+KUBE_SYSTEM = "kube-system"
 #: The Lease that is the run lock.
 RUN_LOCK_NAME = "kube-orchestrator"
 #: The Lease that stores the records: `orchestrator hold` requests, and the progress of rollouts.
@@ -40,15 +40,15 @@ RECORDS_NAME = "kube-orchestrator-records"
 LEASE_KIND = ("coordination.k8s.io", "leases")
 #: To hold the run lock, and to update the records. Source: RBAC cannot restrict `create` to a name.
 LEASE = (
-    *rules(*LEASE_KIND, "get watch update delete", namespace=NAMESPACE, name=RUN_LOCK_NAME),
-    *rules(*LEASE_KIND, "create", namespace=NAMESPACE),
-    *rules(*LEASE_KIND, "get update", namespace=NAMESPACE, name=RECORDS_NAME, optional=True),
+    *rules(*LEASE_KIND, "get watch update delete", namespace=KUBE_SYSTEM, name=RUN_LOCK_NAME),
+    *rules(*LEASE_KIND, "create", namespace=KUBE_SYSTEM),
+    *rules(*LEASE_KIND, "get update", namespace=KUBE_SYSTEM, name=RECORDS_NAME, optional=True),
 )
 #: For `hold`, `continue` and `abandon`: to read the run lock, and to store the user's decision in the records.
-DECISIONS = (
-    *rules(*LEASE_KIND, "get", namespace=NAMESPACE, name=RUN_LOCK_NAME),
-    *rules(*LEASE_KIND, "get update", namespace=NAMESPACE, name=RECORDS_NAME),
-    *rules(*LEASE_KIND, "create", namespace=NAMESPACE),
+HOLD_COMMANDS = (
+    *rules(*LEASE_KIND, "get", namespace=KUBE_SYSTEM, name=RUN_LOCK_NAME),
+    *rules(*LEASE_KIND, "get update", namespace=KUBE_SYSTEM, name=RECORDS_NAME),
+    *rules(*LEASE_KIND, "create", namespace=KUBE_SYSTEM),
 )
 #: To cordon and uncordon nodes whose names are known.
 SCHEDULING = (*rules("", "nodes", "get patch"), *LEASE)
@@ -67,7 +67,7 @@ FORECAST = (
     *rules("admissionregistration.k8s.io", "mutatingwebhookconfigurations", "list", optional=True),
     *rules("admissionregistration.k8s.io", "validatingwebhookconfigurations", "list", optional=True),
     *rules("networking.k8s.io", "networkpolicies", "list", optional=True),
-    *rules("", "configmaps", "get", namespace=NAMESPACE, name="cilium-config", optional=True),
+    *rules("", "configmaps", "get", namespace=KUBE_SYSTEM, name="cilium-config", optional=True),
     *rules("cilium.io", "ciliumnetworkpolicies", "list", optional=True),
     *rules("cilium.io", "ciliumclusterwidenetworkpolicies", "list", optional=True),
     *rules("cilium.io", "ciliumegressgatewaypolicies", "list", optional=True),
@@ -75,7 +75,7 @@ FORECAST = (
     *rules("cilium.io", "ciliumnodeconfigs", "list", optional=True),
     *rules("longhorn.io", "replicas", "list", optional=True),
     *rules("longhorn.io", "settings", "list", optional=True),
-    *rules("", "configmaps", "get", namespace=NAMESPACE, name="cluster-autoscaler-status", optional=True),
+    *rules("", "configmaps", "get", namespace=KUBE_SYSTEM, name="cluster-autoscaler-status", optional=True),
 )
 _LIFECYCLE = "lifecycle.k8s.io"
 _EVICTION_REQUESTS_FLAG = "--eviction-requests=auto"
@@ -137,11 +137,11 @@ DESCHEDULER = rules("batch", "cronjobs", "list", optional=True)
 #: Maintenance waits until these components have a leader.
 LEADERS = ("kube-controller-manager", "kube-scheduler")
 #: To check the leaders.
-HEALTH = tuple(rule for name in LEADERS for rule in rules(*LEASE_KIND, "get", namespace=NAMESPACE, name=name))
+HEALTH = tuple(rule for name in LEADERS for rule in rules(*LEASE_KIND, "get", namespace=KUBE_SYSTEM, name=name))
 #: To test nodes with a probe pod. Without these, the probe's result is "not checked".
 PROBE = (
-    *rules("", "pods", "list create delete", namespace=NAMESPACE, optional=True),
-    *rules("", "services", "list create delete", namespace=NAMESPACE, optional=True),
+    *rules("", "pods", "list create delete", namespace=KUBE_SYSTEM, optional=True),
+    *rules("", "services", "list create delete", namespace=KUBE_SYSTEM, optional=True),
 )
 #: To compare workloads with the run's baseline, for commands that do not read them anyway.
 COMPARISON = tuple(replace(rule, optional=True) for rule in (*rules("", "pods", "list"), *CONTROLLERS))
@@ -158,7 +158,7 @@ MAINTENANCE = with_forecast(
     *PROBE,
 )
 #: To read kubeadm's configuration.
-KUBEADM = rules("", "configmaps", "get", namespace=NAMESPACE, name="kubeadm-config")
+KUBEADM = rules("", "configmaps", "get", namespace=KUBE_SYSTEM, name="kubeadm-config")
 
 
 def of(commands: Iterable[str]) -> tuple[Rule, ...]:

@@ -93,8 +93,8 @@ class KubeReader(Protocol):
     def nodes(self, selector: str = "") -> tuple[Node, ...]:
         """List all nodes, or those that match a label selector, sorted by name."""
 
-    def schedulable_nodes(self, most: int) -> tuple[Node, ...]:
-        """List at most `most` nodes that are not cordoned, in any order."""
+    def schedulable_nodes(self, limit: int) -> tuple[Node, ...]:
+        """List at most `limit` nodes that are not cordoned, in any order."""
 
     def pods_on(self, node: str, selector: str = "") -> PodList:
         """List the pods on `node` in all namespaces, all or by label selector."""
@@ -120,7 +120,7 @@ class KubeReader(Protocol):
     def policy_engines(self) -> tuple[str, ...]:
         """List what else identifies pods by their labels: meshes, Cilium, and other kinds of network policies."""
 
-    def connected_pods(self, namespace: str) -> frozenset[str]:
+    def ready_endpoint_pod_uids(self, namespace: str) -> frozenset[str]:
         """Return the UIDs of the pods to which Services of a namespace send connections."""
 
     def api_server_addresses(self) -> tuple[str, ...]:
@@ -141,7 +141,7 @@ class KubeReader(Protocol):
     def namespaces(self) -> Mapping[str, Mapping[str, str]]:
         """Return the labels of each namespace."""
 
-    def autoscaled(self) -> bool:
+    def has_cluster_autoscaler(self) -> bool:
         """Return whether the Cluster Autoscaler reports its status."""
 
     def check_relabel(self, pod: Pod, labels: Mapping[str, str | None], record: MoveRecord) -> Refusal | None:
@@ -159,7 +159,7 @@ class KubeReader(Protocol):
     def recent_reads(self) -> RecentReads:
         """Return the cache of results that are valid until this process changes a pod, or until they expire."""
 
-    def warning(self, namespace: str, uid: str) -> str:
+    def newest_warning(self, namespace: str, uid: str) -> str:
         """Return the newest event about an object if the event is a warning, else "".
 
         After a success, the newest event is not a warning, so an older failure is not reported.
@@ -168,7 +168,7 @@ class KubeReader(Protocol):
     def why_daemon_set_missing(self, namespace: str, name: str) -> str:
         """Return "" if the DaemonSet exists, else the API server's error."""
 
-    def pods_of(self, budget: Budget) -> tuple[Pod, ...]:
+    def pods_covered_by(self, budget: Budget) -> tuple[Pod, ...]:
         """List the pods that `budget` covers, on all nodes."""
 
     def eviction_requests(self, node: str) -> tuple[EvictionRequest, ...] | None:
@@ -224,7 +224,7 @@ class KubeWriter(KubeReader, Protocol):
         Return the pod as stored; None if it is gone.
         """
 
-    def note_replacement(self, pod: Pod, old: Pod) -> bool:
+    def annotate_replacement(self, pod: Pod, old: Pod) -> bool:
         """Record on `pod` that it replaces `old`. This forces the status of their PDB to be recalculated.
 
         Return False if `pod` is gone.

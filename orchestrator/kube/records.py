@@ -10,10 +10,10 @@ from typing import Any, Protocol
 
 from orchestrator.engine import retry
 from orchestrator.kube.objects import ApiObjects
-from orchestrator.kube.permissions import NAMESPACE, RECORDS_NAME
+from orchestrator.kube.permissions import KUBE_SYSTEM, RECORDS_NAME
 
 _PREFIX = "kube-orchestrator.io/"
-_LEASES = f"/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases"
+_LEASES = f"/apis/coordination.k8s.io/v1/namespaces/{KUBE_SYSTEM}/leases"
 _PATH = f"{_LEASES}/{RECORDS_NAME}"
 #: Source: apimachinery, `TotalAnnotationSizeLimitB`: all annotations of an object may have 256 KiB.
 CAPACITY_BYTES = 200_000

@@ -117,13 +117,13 @@ KUBEADM_UPGRADE = "https://kubernetes.io/docs/tasks/administer-cluster/kubeadm/k
 class Component:
     """One running component."""
 
-    component: str  # `kube-apiserver`, `kube-controller-manager`, `kube-scheduler`, `kubelet`, `kube-proxy`, `kubectl`
+    name: str  # `kube-apiserver`, `kube-controller-manager`, `kube-scheduler`, `kubelet`, `kube-proxy`, `kubectl`
     node: str  # the node on which it runs; "" for kubectl
     version: Version
 
     def __str__(self) -> str:
         where = f" of {self.node}" if self.node else ""
-        return f"{self.component}{where} ({self.version})"
+        return f"{self.name}{where} ({self.version})"
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,13 +145,13 @@ def violations(parts: Iterable[Component]) -> tuple[Violation, ...]:
     nor too old for the newer one.
     """
     everything = tuple(parts)
-    servers = [part.version for part in everything if part.component == "kube-apiserver"]
+    servers = [part.version for part in everything if part.name == "kube-apiserver"]
     if not servers:
         return ()
     oldest = min(servers)
     newest = max(servers)
     against_servers = (_api_server_skew(part, oldest, newest) for part in everything)
-    against_kubelets = (_proxy_kubelet_skew(part, everything) for part in everything if part.component == "kube-proxy")
+    against_kubelets = (_proxy_kubelet_skew(part, everything) for part in everything if part.name == "kube-proxy")
     return tuple(v for v in (*against_servers, *against_kubelets) if v is not None)
 
 
@@ -164,22 +164,22 @@ def _api_server_skew(part: Component, oldest: Version, newest: Version) -> Viola
 
 def _limits(part: Component, oldest: Version, newest: Version) -> tuple[tuple[int, int], tuple[int, int], str]:
     """Return the oldest and the newest allowed minor of a part, and the rule."""
-    match part.component:
+    match part.name:
         case "kube-apiserver":
             return _older(newest, 1), newest.major_minor, "API servers must be within one minor version of each other"
         case "kubectl":
             return _older(newest, 1), _newer(oldest, 1), "kubectl must be within one minor version of the API server"
         case "kubelet" | "kube-proxy":
             lag = _allowed_lag(part.version)
-            rule = f"{part.component} must not be newer than any API server, or more than {lag} minor versions older"
+            rule = f"{part.name} must not be newer than any API server, or more than {lag} minor versions older"
             return _older(newest, lag), oldest.major_minor, rule
         case _:
-            rule = f"{part.component} must not be newer than any API server, or more than one minor version older"
+            rule = f"{part.name} must not be newer than any API server, or more than one minor version older"
             return _older(newest, MANAGER_MAY_LAG), oldest.major_minor, rule
 
 
 def _proxy_kubelet_skew(proxy: Component, parts: Iterable[Component]) -> Violation | None:
-    kubelet = next((p.version for p in parts if p.component == "kubelet" and p.node == proxy.node), None)
+    kubelet = next((p.version for p in parts if p.name == "kubelet" and p.node == proxy.node), None)
     if kubelet is None:
         return None
     lag = _allowed_lag(min(kubelet, proxy.version))

@@ -39,13 +39,13 @@ _NEVER = 0
 class WatchThresholds:
     """The minimum object counts at which watching beats listing. Each read from a watch waits a second or two."""
 
-    min_largest_list: int = 10_000
+    large_cluster_objects: int = 10_000
     min_objects: int = 50
     min_namespace_pods: int = 1_000
 
     def is_large_cluster(self, largest_list_size: int) -> bool:
         """Return whether to use the view at all."""
-        return largest_list_size >= self.min_largest_list
+        return largest_list_size >= self.large_cluster_objects
 
     def is_large_resource(self, object_count: int) -> bool:
         """Return whether to watch a resource. Smaller ones are listed on every read."""

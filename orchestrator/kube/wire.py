@@ -318,11 +318,14 @@ class WorkloadSpec(Wire):
         replaces_early = self.pod_replacement_policy != "Failed" and self.pod_failure_policy is None
         if self.backoff_limit_per_index == 0:
             return JobRules(
-                retries=0, limit="backoffLimitPerIndex: 0", on_disruption=action, replaces_early=replaces_early
+                retries_left=0,
+                limit_description="backoffLimitPerIndex: 0",
+                on_disruption=action,
+                replaces_early=replaces_early,
             )
         return JobRules(
-            retries=self.backoff_limit - failed,
-            limit=f"backoffLimit: {self.backoff_limit}",
+            retries_left=self.backoff_limit - failed,
+            limit_description=f"backoffLimit: {self.backoff_limit}",
             on_disruption=action,
             replaces_early=replaces_early,
         )

@@ -309,7 +309,7 @@ class PodObject(Wire):
             claims=tuple(
                 v.persistent_volume_claim.claim_name for v in self.spec.volumes or () if v.persistent_volume_claim
             ),
-            move=self._move(),
+            move_record=self._move(),
             pinned=meta.created_with_node_name,
             responders=tuple(responder.name for responder in self.spec.eviction_responders or ()),
             storage=self.spec.storage(),

@@ -276,7 +276,7 @@ class WebhooksObject(Wire):
                 namespaces=_selector(hook.namespace_selector) or Selector(),
                 pods=_selector(hook.object_selector) or Selector(),
                 conditional=bool(hook.match_conditions),
-                required=hook.failure_policy == "Fail",
+                fails_closed=hook.failure_policy == "Fail",
             )
             for hook in self.webhooks or ()
             if (service := hook.client_config.service)

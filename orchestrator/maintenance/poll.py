@@ -13,7 +13,7 @@ PAUSE_S = 2.0
 _BACKOFF_DIVISOR = 20
 
 
-def problem_after_polling(run: StepContext, check: Callable[[], str], timeout_s: float) -> str:
+def poll_until_resolved(run: StepContext, check: Callable[[], str], timeout_s: float) -> str:
     """Call `check` until it returns "" or `timeout_s` has passed. Return its last answer."""
     began = run.clock.now()
     end = began + timeout_s

@@ -15,7 +15,7 @@ from orchestrator.text import wrap
 _Table = list[tuple[str, ...]]
 
 #: Paragraphs are never wider than this, even on a wider terminal.
-WIDTH = 100
+MAX_PARAGRAPH_WIDTH = 100
 _DEFAULT_TERMINAL_WIDTH = 80
 _MIN_TERMINAL_WIDTH = 20
 #: The longest label, such as `hint:`, that is not worth a line of its own.
@@ -177,8 +177,8 @@ def _wrap_row(row: Sequence[str], leading_widths: Sequence[int], max_width: int)
 
 
 def wrap_to_terminal(text: str, indent: int) -> list[str]:
-    """Break text between words into lines of at most WIDTH columns. The lines after the first are indented."""
-    width = min(WIDTH, terminal_width() or WIDTH)
+    """Break text between words into lines of at most MAX_PARAGRAPH_WIDTH columns. Later lines are indented."""
+    width = min(MAX_PARAGRAPH_WIDTH, terminal_width() or MAX_PARAGRAPH_WIDTH)
     return wrap(text, width, min(indent, width // 2))
 
 

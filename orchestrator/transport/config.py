@@ -82,14 +82,14 @@ class SshConfig:
         self._read = functools.cache(SettingsReader(user_file, system_file, program, log).read)
 
     def route(
-        self, alias: str, address: str = "", user: str = "", port: int = 0, *, others: Sequence[str] = ()
+        self, alias: str, address: str = "", user: str = "", port: int = 0, *, fallback_addresses: Sequence[str] = ()
     ) -> Route:
         """Return the route to a host.
 
-        `address` applies unless the settings have a HostName; `others` are tried if it does not respond. `user` and
-        `port` override the settings, unless they are "" and 0.
+        `address` applies unless the settings have a HostName; `fallback_addresses` are tried if it does not respond.
+        `user` and `port` override the settings, unless they are "" and 0.
         """
-        return self._route(alias.strip("[]"), (address, *others) if address else (), user, port, depth=0)
+        return self._route(alias.strip("[]"), (address, *fallback_addresses) if address else (), user, port, depth=0)
 
     def _route(self, alias: str, addresses: Sequence[str], user: str, port: int, depth: int) -> Route:
         if depth >= MAX_HOPS:

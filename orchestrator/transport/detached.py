@@ -121,8 +121,8 @@ def run_detached(
             status = _parse(host, unit, response.stdout)
             stdout_offset += len(status.out)
             stderr_offset += len(status.err)
-            output.out(status.out)
-            output.err(status.err)
+            output.feed_stdout(status.out)
+            output.feed_stderr(status.err)
             if status.may_have_more_output:
                 continue
             if status.state == "ended":

@@ -177,7 +177,7 @@ def evaluate_key(entries: Sequence[KnownHost], name: str, key: HostKey) -> tuple
     return HostKeyVerdict.UNKNOWN, tuple(entry for entry in matching if entry.marker == "@cert-authority")
 
 
-def kinds(entries: Iterable[KnownHost], name: str) -> tuple[str, ...]:
+def known_key_types(entries: Iterable[KnownHost], name: str) -> tuple[str, ...]:
     """Return the types of the host's known keys, which a connection asks for first."""
     unmarked = [entry for entry in entries if not entry.marker]
     names = [host for host in (name, _without_port(name)) if host]

@@ -54,13 +54,13 @@ def shares_kernel(node: Node, *, root: Path = Path("/")) -> bool:
     return boot.is_file() and boot.read_text().strip() == node.boot_id
 
 
-def may_work_here(*, root: bool, ssh: bool, attended: bool, has_sudo: Callable[[], bool]) -> bool:
+def can_run_locally(*, is_root: bool, prefers_ssh: bool, can_prompt: bool, has_sudo: Callable[[], bool]) -> bool:
     """Return whether commands for this machine's node run without SSH: as root, or with sudo."""
-    if root:
+    if is_root:
         return True
-    if ssh:  # the user passed `--ssh`, for example because their key logs in as root
+    if prefers_ssh:  # the user passed `--ssh`, for example because their key logs in as root
         return False
-    return attended or has_sudo()  # someone can type sudo's password, or it needs none
+    return can_prompt or has_sudo()  # someone can type sudo's password, or it needs none
 
 
 def _is_local(address: str) -> bool:

@@ -53,14 +53,14 @@ class CommandOutput:
         if self._file is not None:
             self._file.close()
 
-    def out(self, chunk: bytes) -> None:
+    def feed_stdout(self, chunk: bytes) -> None:
         chunk = self._unwrap_and_forward(_STDOUT, chunk)
         if self._file is not None:
             self._file.write(chunk)
         else:
             self._stdout.extend(chunk)
 
-    def err(self, chunk: bytes) -> None:
+    def feed_stderr(self, chunk: bytes) -> None:
         self._stderr += self._unwrap_and_forward(_STDERR, chunk)
         if len(self._stderr) > 2 * STDERR_BYTES:
             del self._stderr[:-STDERR_BYTES]

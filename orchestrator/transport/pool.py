@@ -64,7 +64,11 @@ class HostPool:
 
     def route(self, location: SshLocation) -> Route:
         return self.config.route(
-            location.alias, location.address, location.user, location.port, others=location.fallback_addresses
+            location.alias,
+            location.address,
+            location.user,
+            location.port,
+            fallback_addresses=location.fallback_addresses,
         )
 
     def _transport(self, location: Location) -> tuple[str, Transport]:

@@ -145,7 +145,7 @@ class _Pump:
         self._deadline = deadline
         self._readers: dict[IO[bytes], Callable[[bytes], None]] = {}
         self._selector = selectors.DefaultSelector()
-        for stream, reader in ((process.stdout, output.out), (process.stderr, output.err)):
+        for stream, reader in ((process.stdout, output.feed_stdout), (process.stderr, output.feed_stderr)):
             assert stream is not None  # noqa: S101  it is a pipe
             self._readers[stream] = reader
             self._selector.register(stream, selectors.EVENT_READ)

@@ -77,7 +77,7 @@ class ConnectionPool:
         """
         hop = route[-1]
         entries = known_hosts.load(hop.known_files)
-        transport = self._handshake(route, known_hosts.kinds(entries, hop.known_hosts_name))
+        transport = self._handshake(route, known_hosts.known_key_types(entries, hop.known_hosts_name))
         try:
             key = _host_key(transport)
             known_hosts.check_not_revoked(hop.revoked_keys, hop.alias, key)

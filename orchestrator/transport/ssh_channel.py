@@ -149,7 +149,7 @@ class Exchange:
             with _detecting_refusal(channel, lambda: self._timed_out):
                 channel.exec_command(line)
             threading.Thread(target=self._send_stdin, name="ssh-stdin", daemon=True).start()
-            self._read(channel.recv, self.output.out)
+            self._read(channel.recv, self.output.feed_stdout)
             channel.status_event.wait(max(0.0, self.deadline - time.monotonic()))
             stderr_reader.join(_STDERR_DRAIN_S)
         finally:
@@ -193,7 +193,7 @@ class Exchange:
 
     def _read_stderr(self) -> None:
         with contextlib.suppress(OSError, EOFError):  # the caller's thread gets the same error
-            self._read(self.channel.recv_stderr, self.output.err)
+            self._read(self.channel.recv_stderr, self.output.feed_stderr)
 
     def _send_stdin(self) -> None:
         with contextlib.suppress(OSError, EOFError):  # the command does not read all of its input

@@ -221,7 +221,7 @@ def test_a_restored_etcd_with_a_bumped_revision_is_read_before_and_after_its_sta
     path = lived.save(tmp_path / "s.db")
     before = examine(path)
     with ended(lived.restore(path, tmp_path / "restored", "--bump-revision=1000", "--mark-compacted")) as other:
-        copy = examine(other.data / "member" / "snap" / "db", trailer=False)
+        copy = examine(other.data / "member" / "snap" / "db", has_checksum=False)
         other.start()
         revision, count = other.revision(), other.count("")
 
@@ -238,7 +238,7 @@ def test_the_copy_that_a_stopped_etcd_leaves_is_read(lived, tmp_path):
     lived.end()
     shutil.copy(lived.data / "member" / "snap" / "db", tmp_path / "copy.db")
 
-    found = examine(tmp_path / "copy.db", trailer=False)
+    found = examine(tmp_path / "copy.db", has_checksum=False)
 
     assert (found.revision, found.prefixes) == (before.revision, before.prefixes)
     with pytest.raises(SnapshotInvalid, match="member/snap/db"):

@@ -161,7 +161,7 @@ def test_load_balancers_are_read_with_the_nodes_of_their_ready_endpoints(apply, 
 
     assert reader.load_balancers() == (
         LoadBalancer("default/any"),
-        LoadBalancer("default/local", local=True, nodes=frozenset({"a"})),
+        LoadBalancer("default/local", local=True, endpoint_nodes=frozenset({"a"})),
     )
 
 

@@ -249,7 +249,7 @@ def test_a_controller_that_cannot_create_its_pods_has_the_reason_until_it_can(ha
     (pod,) = pods_of(harness, "web")
 
     def warning():
-        return harness.reader.warning(harness.namespace, pod.controller.uid)
+        return harness.reader.newest_warning(harness.namespace, pod.controller.uid)
 
     before = warning()
     harness.set_quota(0)
@@ -264,7 +264,7 @@ def test_a_controller_that_cannot_create_its_pods_has_the_reason_until_it_can(ha
 
 
 def test_an_object_without_events_has_no_warning(harness):
-    assert harness.reader.warning(harness.namespace, "no-such-uid") == ""
+    assert harness.reader.newest_warning(harness.namespace, "no-such-uid") == ""
 
 
 # ---- evictions --------------------------------------------------------------------------------------------------
@@ -468,7 +468,7 @@ def test_the_pods_of_a_pdb_are_those_that_it_covers_on_any_node(harness):
     harness.pod(harness.node(), app="api")
     harness.budget("web", max_unavailable=1, app="web")
 
-    found = harness.reader.pods_of(budget(harness, "web"))
+    found = harness.reader.pods_covered_by(budget(harness, "web"))
 
     assert {p.uid for p in found} == {p.uid for p in covered}
 
@@ -526,7 +526,7 @@ def leave(harness, pod):
     """The pod leaves its ReplicaSet. Returns how it goes back."""
     record = MoveRecord(pod.controller.name, {HASH: pod.labels[HASH]}, 1, "run-1", 1_795_000_000.25)
     stored = harness.writer.relabel(pod, {HASH: None}, record)
-    assert (stored.uid, stored.move, HASH in stored.labels) == (pod.uid, record, False)
+    assert (stored.uid, stored.move_record, HASH in stored.labels) == (pod.uid, record, False)
     return record
 
 
@@ -538,7 +538,7 @@ def test_a_pod_without_its_hash_has_no_controller_and_serves_next_to_a_new_one(h
 
     harness.until("a new pod", lambda: len(ready_of(harness, "web")) == 2)
     old = there(harness, pod)
-    assert (old.controller, old.move, old.labels, old.ready) == (None, record, {"app": "web"}, True)
+    assert (old.controller, old.move_record, old.labels, old.ready) == (None, record, {"app": "web"}, True)
 
 
 def test_pod_that_gets_its_hash_back_is_adopted_without_exceeding_the_replicas(harness):
@@ -549,7 +549,7 @@ def test_pod_that_gets_its_hash_back_is_adopted_without_exceeding_the_replicas(h
 
     back = harness.writer.relabel(pod, record.labels, None)
 
-    assert (back.move, back.labels) == (None, pod.labels)
+    assert (back.move_record, back.labels) == (None, pod.labels)
     # The ReplicaSet deletes either this one or the new one.
     harness.until("one pod, which it has", lambda: [p.controller for p in pods_of(harness, "web")] == [pod.controller])
 
@@ -566,9 +566,9 @@ def test_noting_a_replacement_recalculates_the_pdb(harness):
     harness.until("the new pod to count, too", lambda: healthy() == 3)
     harness.writer.relabel(pod, {"app": "moved"}, None)
 
-    assert harness.writer.note_replacement(other, pod)
+    assert harness.writer.annotate_replacement(other, pod)
     harness.until("a new count", lambda: healthy() == 2)
-    assert not harness.writer.note_replacement(replace(other, name="missing"), pod)
+    assert not harness.writer.annotate_replacement(replace(other, name="missing"), pod)
 
 
 def test_orphaned_pod_is_deleted_with_its_deployment(harness):
@@ -585,12 +585,12 @@ def test_orphaned_pod_is_deleted_with_its_deployment(harness):
 def test_a_service_connects_ready_pods_with_its_labels(harness):
     harness.deployment("web", 1, harness.node())
     (pod,) = ready_of(harness, "web")
-    assert harness.reader.connected_pods(harness.namespace) == frozenset()
+    assert harness.reader.ready_endpoint_pod_uids(harness.namespace) == frozenset()
     harness.service("web", app="web")
 
-    harness.until("an endpoint", lambda: harness.reader.connected_pods(harness.namespace) == {pod.uid})
+    harness.until("an endpoint", lambda: harness.reader.ready_endpoint_pod_uids(harness.namespace) == {pod.uid})
     harness.writer.relabel(pod, {"app": None, HASH: None}, None)
-    harness.until("none", lambda: pod.uid not in harness.reader.connected_pods(harness.namespace))
+    harness.until("none", lambda: pod.uid not in harness.reader.ready_endpoint_pod_uids(harness.namespace))
 
 
 def test_labels_are_given_to_no_other_pod_of_the_same_name(harness):
@@ -784,7 +784,7 @@ def test_leaving_the_context_stops_the_watch(harness):
 
 
 def test_volumes_webhooks_namespaces_the_autoscaler_and_a_permission_are_read(harness):
-    autoscaled_before, own = harness.reader.autoscaled(), harness.namespace
+    autoscaled_before, own = harness.reader.has_cluster_autoscaler(), harness.namespace
     harness.local_volume("data", "node-7")
     harness.webhook("policy")
     harness.autoscaler()
@@ -799,4 +799,4 @@ def test_volumes_webhooks_namespaces_the_autoscaler_and_a_permission_are_read(ha
     assert Webhook("policy.example.com", own, "policy", pods=Selector({"app": "policy"})) in reader.webhooks()
     assert (own, "policy") in reader.webhook_services()
     assert reader.namespaces()[own] == {"kubernetes.io/metadata.name": own}
-    assert (autoscaled_before, reader.autoscaled()) == (False, True)
+    assert (autoscaled_before, reader.has_cluster_autoscaler()) == (False, True)

@@ -52,7 +52,7 @@ def upgraded(host, component):
     found = host.compare()
     host.install(NEW)
     host.save(patches.patch_files(found.edits, host.kubeadm()[0].render(found.planned, {}), {}))
-    host.write_manifests(patches.DIRECTORY)
+    host.write_manifests(patches.SAVED_PATCH_DIR)
     return host.pod(component)["spec"]["containers"][0]
 
 

@@ -19,7 +19,7 @@ def cluster_with_add_ons():
     _add_service(site, "shop", "web", 2, **SCRATCH)
     _add_service(site, "monitoring", "dashboards", 1, **DATA)
     _add_service(site, "secrets", "injector", 1)
-    site.webhooks.append(Webhook("inject", "secrets", "injector", required=False))
+    site.webhooks.append(Webhook("inject", "secrets", "injector", fails_closed=False))
     _add_stateful_set_with_pending_revision(site)
     _add_database(site)
     site.pass_time(600)

@@ -1,6 +1,6 @@
 """The scripts and queries of hosts with apt, as the steps put them together."""
 
-from orchestrator.commands.upgrade.steps import RESTART_KUBELET_PATH
+from orchestrator.commands.upgrade.steps import INSTALL_RESTART_AND_CLOSE
 from orchestrator.maintenance.packages import sources
 from orchestrator.maintenance.packages.sources import APT
 from tests.fakes.shellhost import ShellHost
@@ -9,7 +9,7 @@ OFFERS, PREFLIGHT = APT.offers, APT.preflight
 PREFETCH, SET_REPOSITORY, INSTALL = APT.script("prefetch"), APT.script("repository"), APT.install_script()
 INSTALL_AND_RESTART, INSTALL_KUBELET = (
     APT.install_script(sources.INSTALL_AND_RESTART),
-    APT.install_script(RESTART_KUBELET_PATH),
+    APT.install_script(INSTALL_RESTART_AND_CLOSE),
 )
 DOWNGRADE = APT.install_script(sources.INSTALL_AND_RESTART, allow_downgrades=True)
 #: A fake apt-get for which the packages are not downloaded yet.

@@ -272,7 +272,7 @@ class FakeCluster:
         """Also deletes its ReplicaSet, and all pods that the ReplicaSet owns, controlled or not."""
         del self.deployments[namespace, name]
         controller = self._controllers.pop(("ReplicaSet", namespace, f"{name}-{HASH}"))
-        left = [p for p in self.pods.values() if p.move and p.move.replica_set == controller.owner.name]
+        left = [p for p in self.pods.values() if p.move_record and p.move_record.replica_set == controller.owner.name]
         for pod in (*self.controlled(controller), *left):
             self.remove_pod(pod.key)
 
@@ -660,9 +660,9 @@ class FakeView:
         with self._asked("nodes", selector):
             return tuple(n for _, n in sorted(self._cluster.nodes.items()) if _selected(selector, n.labels))
 
-    def schedulable_nodes(self, most):
+    def schedulable_nodes(self, limit):
         with self._asked("schedulable_nodes"):
-            return tuple(n for n in self._cluster.nodes.values() if not n.unschedulable)[:most]
+            return tuple(n for n in self._cluster.nodes.values() if not n.unschedulable)[:limit]
 
     def pods_on(self, node, selector=""):
         with self._asked("pods_on", node):
@@ -713,8 +713,8 @@ class FakeView:
         with self._asked("policy_engines"):
             return tuple(self._cluster.policy_engines)
 
-    def connected_pods(self, namespace):
-        with self._asked("connected_pods", namespace):
+    def ready_endpoint_pod_uids(self, namespace):
+        with self._asked("ready_endpoint_pod_uids", namespace):
             return self._cluster.connected(namespace)
 
     def api_server_addresses(self):
@@ -741,8 +741,8 @@ class FakeView:
         with self._asked("namespaces"):
             return dict(self._cluster.namespaces)
 
-    def autoscaled(self):
-        with self._asked("autoscaled"):
+    def has_cluster_autoscaler(self):
+        with self._asked("has_cluster_autoscaler"):
             return self._cluster.autoscaled
 
     def load_balancers(self):
@@ -807,8 +807,8 @@ class FakeView:
     def recent_reads(self):
         return RecentReads()
 
-    def warning(self, namespace, uid):
-        with self._asked("warning", uid):
+    def newest_warning(self, namespace, uid):
+        with self._asked("newest_warning", uid):
             return self._cluster.warnings.get(uid, "")
 
     def why_daemon_set_missing(self, namespace, name):
@@ -817,8 +817,8 @@ class FakeView:
                 return ""
             return f'daemonsets.apps "{name}" not found'
 
-    def pods_of(self, budget):
-        with self._asked("pods_of", budget.key):
+    def pods_covered_by(self, budget):
+        with self._asked("pods_covered_by", budget.key):
             return tuple(p for _, p in sorted(self._cluster.pods.items()) if budget.covers(p))
 
     def eviction_requests(self, node):
@@ -915,11 +915,11 @@ class FakeHands(FakeView):
                 raise ApiForbidden(FIXED_LABELS, remedy="ask its owner", status=403)
             after = {key: value for key, value in {**there.labels, **labels}.items() if value is not None}
             change = ("relabel", pod.key)
-            self._life.effect(change, lambda: self._cluster.change_pod(pod.key, labels=after, move=record))
+            self._life.effect(change, lambda: self._cluster.change_pod(pod.key, labels=after, move_record=record))
             return self._cluster.pods.get(pod.key)
 
-    def note_replacement(self, pod, old):
-        with self._asked("note_replacement", pod.key):
+    def annotate_replacement(self, pod, old):
+        with self._asked("annotate_replacement", pod.key):
             there = self._cluster.pods.get(pod.key)
             if there is None or there.uid != pod.uid:
                 return False

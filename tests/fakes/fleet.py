@@ -18,7 +18,7 @@ from orchestrator.commands.play.rollout.model import ClusterRun, RunState
 from orchestrator.commands.play.rollout.ports import RolloutPorts
 from orchestrator.errors import OrchestratorError
 from orchestrator.maintenance.custom_checks.model import CheckResult, HealthCheck
-from orchestrator.maintenance.holds.model import HoldState, OperatorDecision, with_hold
+from orchestrator.maintenance.holds.model import HoldState, OperatorDecision, with_decision
 from orchestrator.maintenance.verification.facts import ClusterHealth, WorkloadHealth
 from tests.fakes.records import FakeRecords
 from tests.fakes.time import FakeClock
@@ -100,7 +100,7 @@ class FakeFleet(defaultdict):
         """Store a colleague's decision in one cluster. By default, it is about the rollout."""
         self.clock.sleep(1)
         self[name].records.update(
-            partial(with_hold, OperatorDecision(subject or self.key, state, "bob", self.clock.wall()))
+            partial(with_decision, OperatorDecision(subject or self.key, state, "bob", self.clock.wall()))
         )
 
     def undo(self, name):

@@ -62,7 +62,7 @@ class KubeadmHost(ShellHost):
         return survey.compare_static_pods(*self.kubeadm(directory))
 
     def save(self, files):
-        done = self.execute(invocation(SAVE_PATCHES, directory=patches.DIRECTORY), stdin=archive.pack(files))
+        done = self.execute(invocation(SAVE_PATCHES, directory=patches.SAVED_PATCH_DIR), stdin=archive.pack(files))
         assert done.returncode == 0, done.stderr
 
     # ---- as a ClusterReader -----------------------------------------------------------------------------------------

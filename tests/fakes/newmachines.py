@@ -12,9 +12,10 @@ from tests.fakes.scripts import unchained
 from tests.fakes.site_answers import without_restore_tool
 
 SCRIPTS = {
-    rebuild.UploadFiles.shell: "own", rebuild.InstallFiles.shell: "placed", rebuild.RestoreMemberData.shell: "member",
-    rebuild.StartKubelet.shell: "kubelet", rebuild.FinishRebuild.shell: "ended",
-    rebuild.UndoRebuild.shell: "undone",
+    rebuild.UploadFiles.script_text: "own", rebuild.InstallFiles.script_text: "placed",
+    rebuild.RestoreMemberData.script_text: "member",
+    rebuild.StartKubelet.script_text: "kubelet", rebuild.FinishRebuild.script_text: "ended",
+    rebuild.UndoRebuild.script_text: "undone",
 }  # fmt: skip
 
 

@@ -23,13 +23,13 @@ from tests.fakes.static_pods import static_pod
 
 LOST = "cp-3"
 SCRIPTS = {
-    replacement.StopMember.shell: "stop",
-    replacement.StartMember.shell: "start",
-    replacement.SetDataAside.shell: "aside",
-    replacement.PutMemberDataBack.shell: "back",
-    replacement.ReturnStaticPods.shell: "return",
-    replacement.ForgetMemberData.shell: "forget",
-    replacement.UpdateManifest.shell: "keep",
+    replacement.StopComponents.script_text: "stop",
+    replacement.StartComponents.script_text: "start",
+    replacement.SetDataAside.script_text: "aside",
+    replacement.PutMemberDataBack.script_text: "back",
+    replacement.ReturnStaticPods.script_text: "return",
+    replacement.ForgetMemberData.script_text: "forget",
+    replacement.UpdateManifest.script_text: "keep",
 }
 #: Log entries that the leader sends between two polls of a learner.
 SENT = 3000

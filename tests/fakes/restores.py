@@ -19,7 +19,7 @@ def restore_plan(
     """A plan that restores a snapshot of the cluster prod."""
     stage = StageData.Params(
         plan="restore-1", cluster_name="prod", file=file, initial_cluster=planner.initial_cluster(planes),
-        token="t", bump=bump, trailer=True, target=target,
+        token="t", bump=bump, trailer=True, new_data_dir=target,
     )  # fmt: skip
     before = "restore-1-before.db" if source else ""
     known = {"trailer": True, "diff_args": (), "skipped_nodes": (), **compared}

@@ -7,7 +7,7 @@ import yaml
 from orchestrator.cluster.facts.kubeadm import DEFAULT_ETCD_DATA_DIR
 from orchestrator.commands.upgrade.known_flags import ASK_ABOUT_FLAGS
 from orchestrator.commands.upgrade.rollback.settings import READ_MANIFESTS
-from orchestrator.commands.upgrade.rollback.steps import kept_manifest, rollback_directory
+from orchestrator.commands.upgrade.rollback.steps import generated_manifest_path, rollback_directory
 from tests.fakes.services import section
 
 #: The older binaries know every flag but this one, and only these feature gates.
@@ -63,7 +63,7 @@ def restore_static_pods(machine, plan, given):
 
 def _restore(machine, plan, path):
     name = path.rpartition("/")[2].removesuffix(".yaml")
-    if kept := machine.files.get(kept_manifest(plan, name)):
+    if kept := machine.files.get(generated_manifest_path(plan, name)):
         container = yaml.safe_load(kept)["spec"]["containers"][0]
         version, flags = container["image"].rpartition(":")[2].removeprefix("v"), tuple(container["command"][2:])
     else:

@@ -77,7 +77,9 @@ def answer(machine, query, words, since, stdin=b""):
         OFFERS: lambda: _offers(machine, *words),
         apt_scripts.PREFLIGHT: lambda: section("preflight", "0") + section("end", text="done"),
         queries.ETCD_DATA_MISMATCH: lambda: _other_data(machine, *words),
-        FIND_IMAGE: lambda: "".join(section(n, text=f"k8s.io/kube-apiserver:{words[0]}") for n in ("wanted", "there")),
+        FIND_IMAGE: lambda: "".join(
+            section(n, text=f"k8s.io/kube-apiserver:{words[0]}") for n in ("api-server-image", "host-images")
+        ),
         TRY_DATA: lambda: "@@objects 300 /registry/\n@@asked new\n@@asked present\n",
         READ_PROXY_SERVER: lambda: section("server", text=machine.proxy_server),
     }
@@ -120,7 +122,7 @@ def _look(machine):
         section("kubelet", text=f"Kubernetes v{machine.packages['kubelet'].version}"),
         section("running", running, text=f"Kubernetes v{machine.running}"),
         section("installed", text="\n".join(installed)),
-        section("unfinished", text=machine.unfinished),
+        section("half-installed", text=machine.unfinished),
         section("images", text="\n".join(machine.images)),
     ]
     lists = [path for path in machine.files if path.endswith((".list", ".sources"))]

@@ -1,7 +1,7 @@
 """What `cluster stop` and `cluster start` do on a host of the simulated cluster. The lab tests the real scripts."""
 
 from orchestrator.cluster.facts.reboot import BOOT_ID
-from orchestrator.commands.cluster.facts import HOST_ACTIVITY, HOST_NOTES
+from orchestrator.commands.cluster.facts import HOST_ACTIVITY, HOST_POWER_FACTS
 from tests.fakes import scripts
 from tests.fakes.services import section
 from tests.fakes.site_parts import HostPart
@@ -26,7 +26,7 @@ class PowerOnHost(HostPart):
 
     def answers(self):
         return {
-            HOST_NOTES: self._notes,
+            HOST_POWER_FACTS: self._notes,
             HOST_ACTIVITY: self._activity,
             BOOT_ID: lambda: section("mounted") if self.own_boot_id else "",
         }

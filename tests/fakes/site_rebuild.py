@@ -20,12 +20,12 @@ class RebuildOnHost(HostPart):
 
     def commands(self):
         return {
-            steps.UploadFiles.shell: self.claim,
-            steps.InstallFiles.shell: self.install_files,
-            steps.RestoreMemberData.shell: self.restore_data,
-            steps.StartKubelet.shell: self.start_kubelet,
-            steps.FinishRebuild.shell: self.finish,
-            steps.UndoRebuild.shell: self.uninstall,
+            steps.UploadFiles.script_text: self.claim,
+            steps.InstallFiles.script_text: self.install_files,
+            steps.RestoreMemberData.script_text: self.restore_data,
+            steps.StartKubelet.script_text: self.start_kubelet,
+            steps.FinishRebuild.script_text: self.finish,
+            steps.UndoRebuild.script_text: self.uninstall,
         }
 
     def _describe(self, plan, _data, *_ports):

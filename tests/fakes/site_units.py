@@ -2,7 +2,7 @@
 
 import hashlib
 
-from orchestrator.cluster.facts.host_manifests import HOST_MANIFESTS, KUBELET_DIRECTORY
+from orchestrator.cluster.facts.host_manifests import HOST_MANIFESTS, STATIC_POD_DIRECTORY
 from orchestrator.cluster.facts.kubeadm import STATIC_PODS
 from orchestrator.cluster.facts.services import SERVICES
 from orchestrator.commands.upgrade.services.facts import CHECK_FLAGS, READ_BINARIES
@@ -101,10 +101,10 @@ class UnitsOnHost(HostPart):
 
     def _print_manifests(self, *_):
         machine = self.machine
-        kubeadms = {f"{KUBELET_DIRECTORY}/{name}.yaml" for name in STATIC_PODS}
-        others = [path for path in machine.files.keys() - kubeadms if path.rpartition("/")[0] == KUBELET_DIRECTORY]
+        kubeadms = {f"{STATIC_POD_DIRECTORY}/{name}.yaml" for name in STATIC_PODS}
+        others = [path for path in machine.files.keys() - kubeadms if path.rpartition("/")[0] == STATIC_POD_DIRECTORY]
         pods = {path: machine.files[path].decode() for path in others}
-        pods |= {f"{KUBELET_DIRECTORY}/{name}.yaml": machine.manifest(name) for name in machine.manifests}
+        pods |= {f"{STATIC_POD_DIRECTORY}/{name}.yaml": machine.manifest(name) for name in machine.manifests}
         aside = {
             f"/etc/kubernetes/orchestrator-run/{name}.yaml": machine.manifest(name, version)
             for name, version in (machine.etcd.aside | machine.etcd.moved_by_hand).items()

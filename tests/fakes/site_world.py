@@ -120,7 +120,9 @@ class SiteWorld(World):
         """Plan a backup to the destinations with these names; the default is `a`."""
         where = tuple(str(self.destination(name)) for name in names or ("a",))
         return planner.backup(
-            BackupRequest(**{"name": "backup-1", "node": "cp-1", "destinations": where, "level": None, **request})
+            BackupRequest(
+                **{"name": "backup-1", "node": "cp-1", "destinations": where, "compression_level": None, **request}
+            )
         )
 
     def hold(self, directory, ago_s, **changes):
@@ -234,7 +236,7 @@ class Desk:
         return str(self.world.destination(name))
 
     def wish(self, *names, **asked):
-        asked = {"recovery": False, "level": 3 if asked.pop("compress", False) else None, **asked}
+        asked = {"with_recovery_set": False, "compression_level": 3 if asked.pop("compress", False) else None, **asked}
         return BackupRequest(destinations=tuple(self.url(name) for name in names or ("a",)), **asked)
 
     def prepare(self, *names, **asked):

@@ -34,6 +34,6 @@ def budget(name="web", *, allowed=0):
 
 def status(nodes=(), pods=(), budgets=(), workloads=(), *, answers=True, **fields):
     """The result of `status`. `answers` is the API server's check of etcd."""
-    seen = overview(nodes, pods, budgets, workloads, server_version="v1.36.3", etcd_answers=answers, now=NOW)
+    seen = overview(nodes, pods, budgets, workloads, server_version="v1.36.3", etcd_check_passes=answers, now=NOW)
     known = {"server_expires": None, "credentials": Credentials("none", None), "context": "prod"}
     return StatusReport(server="https://10.0.0.1:6443", at=NOW, overview=seen, **{**known, **fields})

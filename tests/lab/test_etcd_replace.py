@@ -13,7 +13,7 @@ from lab import cluster, progress
 from lab.state import Shape
 from lab.upgrades.access import Access
 from lab.upgrades.askers import ApiClient
-from orchestrator.kube.permissions import NAMESPACE, RUN_LOCK_NAME
+from orchestrator.kube.permissions import KUBE_SYSTEM, RUN_LOCK_NAME
 from tests.api.command import PROGRAM, Command
 from tests.lab.real import Real, lab, until
 from tests.lab.upgrading import OLD, ended, events_in, join_again, own_cluster, until_reported
@@ -93,7 +93,7 @@ class Replacing:
     def unlocked(self):
         """Whether nobody holds the lock of runs, or has not renewed it for as long as it lasts."""
         found = self.real.kubectl(
-            "get", "lease", RUN_LOCK_NAME, f"--namespace={NAMESPACE}", "--ignore-not-found", "-o", "json"
+            "get", "lease", RUN_LOCK_NAME, f"--namespace={KUBE_SYSTEM}", "--ignore-not-found", "-o", "json"
         )
         if not found:
             return True

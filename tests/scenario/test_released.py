@@ -9,7 +9,7 @@ import pytest
 from typer.main import get_command
 
 from lab.installation import CHECKOUT
-from orchestrator.cli.main import app, main
+from orchestrator.cli.main import main, typer_app
 from orchestrator.engine import journal
 from orchestrator.engine.actions import Actions, Tools
 from orchestrator.engine.plan import Plan
@@ -83,7 +83,7 @@ def described(option):
 
 
 def test_released_commands_still_accept_their_arguments():
-    commands, released = tree(get_command(app)), json.loads((RELEASED / "commands.json").read_text())
+    commands, released = tree(get_command(typer_app)), json.loads((RELEASED / "commands.json").read_text())
 
     assert set(released) <= set(commands)
     for path, then in released.items():
@@ -102,7 +102,7 @@ def test_released_commands_still_accept_their_arguments():
 
 @pytest.mark.parametrize("commit", ["8174201", "0dfe122"])
 def test_every_flag_of_the_later_releases_still_works(commit):
-    commands = tree(get_command(app))
+    commands = tree(get_command(typer_app))
     released = json.loads((RELEASED.with_name(commit) / "commands.json").read_text())
 
     for path, flags in released.items():

@@ -9,7 +9,7 @@ import typer
 from lab.installation import CHECKOUT
 from lab.versions import KUBERNETES
 from orchestrator.cli.drain_settings import DRAIN_VARIABLES
-from orchestrator.cli.main import app
+from orchestrator.cli.main import typer_app
 from orchestrator.cli.settings_file import read_settings
 from orchestrator.commands.doctor import checks as checkup
 from orchestrator.commands.etcd.backup import metrics
@@ -20,7 +20,7 @@ PAGES = {
     str(path.relative_to(CHECKOUT)): path.read_text()
     for path in (CHECKOUT / "README.md", CHECKOUT / "CHANGELOG.md", *sorted((CHECKOUT / "docs").rglob("*.md")))
 }
-COMMANDS = typer.main.get_command(app).commands
+COMMANDS = typer.main.get_command(typer_app).commands
 WIDTH = 120
 
 

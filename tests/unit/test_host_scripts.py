@@ -7,7 +7,7 @@ from pathlib import Path
 
 import orchestrator
 from orchestrator.cluster.facts.layout import HostLayout
-from orchestrator.commands.upgrade.steps import RESTART_KUBELET_PATH
+from orchestrator.commands.upgrade.steps import INSTALL_RESTART_AND_CLOSE
 from orchestrator.maintenance.packages.sources import INSTALL_AND_RESTART, SOURCES
 from orchestrator.shell import command_line, script
 from tests.fakes.scripts import FUNCTION
@@ -92,7 +92,7 @@ def package_scripts():
     """Python picks the library of these scripts."""
     for source in SOURCES.values():
         yield f"{source.name} preflight", source.preflight.script
-        for entry in ("install.sh", INSTALL_AND_RESTART, RESTART_KUBELET_PATH):
+        for entry in ("install.sh", INSTALL_AND_RESTART, INSTALL_RESTART_AND_CLOSE):
             yield f"{source.name} {Path(entry).name}", source.install_script(entry, allow_downgrades=True)
 
 
@@ -104,7 +104,7 @@ LIBRARIES = {
 }
 NEED_A_SOURCE = {
     *(PACKAGES / name for name in ("install.sh", INSTALL_AND_RESTART, "preflight.sh", "allow_downgrades.sh")),
-    Path(RESTART_KUBELET_PATH),
+    Path(INSTALL_RESTART_AND_CLOSE),
 }
 SCRIPTS = dict(package_scripts()) | {
     str(path.relative_to(ROOT)): script(str(path), path.name)

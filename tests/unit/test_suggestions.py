@@ -10,11 +10,11 @@ from typer.main import get_command
 import orchestrator
 from orchestrator.cli.command_line import find_command
 from orchestrator.cli.help_layout import old_spellings
-from orchestrator.cli.main import app
+from orchestrator.cli.main import typer_app
 from orchestrator.commands.help.manual import pages
 from orchestrator.features import features
 
-ROOT = get_command(app)
+ROOT = get_command(typer_app)
 SOURCES = Path(orchestrator.__file__).parent
 OUR_COMMAND = re.compile(rf"(?<![\w./-])orchestrator ({'|'.join(ROOT.commands)})(?![\w-])")
 KUBECTL = re.compile(

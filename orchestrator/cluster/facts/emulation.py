@@ -14,7 +14,7 @@ from typing import Any
 
 import yaml
 
-from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, load_configuration
+from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, load_yaml_mapping
 from orchestrator.cluster.facts.manifest import Manifest, value_at
 from orchestrator.kube.versions import Version, minor, parse
 
@@ -37,7 +37,7 @@ class Trial:
 
 def configured_trial(configuration: str) -> Trial | None:
     """Return the trial in a ClusterConfiguration; None without one."""
-    document = load_configuration(configuration)
+    document = load_yaml_mapping(configuration)
     versions = _values_named(FLAG, value_at(document, "apiServer", "extraArgs"))
     start_times = _values_named(TRIAL_START_VARIABLE, value_at(document, "apiServer", "extraEnvs"))
     since = start_times[0] if start_times else ""
@@ -81,7 +81,7 @@ def with_emulation(configuration: str, emulated: str, since: float | None) -> st
 
     An empty version removes the emulation.
     """
-    loaded = load_configuration(configuration) or {}
+    loaded = load_yaml_mapping(configuration) or {}
     start = datetime.fromtimestamp(since, UTC).strftime(_TIME_FORMAT) if emulated and since is not None else ""
     # Source: kubeadm.k8s.io/v1beta3 has a mapping of flags, and no variables.
     is_v1beta3 = str(loaded.get("apiVersion")).endswith("/v1beta3")

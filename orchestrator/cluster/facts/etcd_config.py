@@ -12,7 +12,7 @@ from orchestrator.shell import script
 #: Not made with `define`, because the answers of those queries are recorded, and this one may contain passwords.
 ETCD_CONFIGS = Query("etcd-configs", script(__file__, "read_etcd_configs.sh"), 30.0)
 #: The variable that `etcd_config_values.sh` reads.
-VALUES = "ORCHESTRATOR_ETCD_CONFIG_VALUES"
+CONFIG_VALUES_VARIABLE = "ORCHESTRATOR_ETCD_CONFIG_VALUES"
 #: Source: etcd's `etcd.conf.yml.sample`: the keys have the names of the flags, those for TLS in two sections.
 _TLS_SECTIONS = {"client-transport-security": "", "peer-transport-security": "peer-"}
 #: The flags whose values scripts get. They become arguments of `env`, so none of them may hold a secret.

@@ -22,15 +22,15 @@ ask cgroup stat -f -c %T /sys/fs/cgroup
 for file in "$kubelet_config" $kubelet_env_files; do
   if [ -f "$file" ]; then heading file "$file"; body < "$file"; fi
 done
-for name in kubectl ctr; do command -v "$name" > /dev/null || heading lacks "$name"; done
+for name in kubectl ctr; do command -v "$name" > /dev/null || heading missing-binary "$name"; done
 ask images ctr --namespace k8s.io images ls -q
 # An upgrade does not change a kubeadm that shadows the package's, or a kubelet that a unit starts from elsewhere.
 [ "$source" != files ] && kubeadm_path=$(command -v kubeadm) && [ -x /usr/bin/kubeadm ] &&
-  [ "$(readlink -f -- "$kubeadm_path")" != "$(readlink -f /usr/bin/kubeadm)" ] && heading stranger kubeadm "$kubeadm_path"
+  [ "$(readlink -f -- "$kubeadm_path")" != "$(readlink -f /usr/bin/kubeadm)" ] && heading shadowing kubeadm "$kubeadm_path"
 # `describe_node` has set `exe` to the binary of the running kubelet.
 case ${exe:-/usr/bin/kubelet} in
   /usr/bin/kubelet*) ;;
-  *) [ "$source" = files ] || [ ! -x /usr/bin/kubelet ] || heading stranger kubelet "${exe% (deleted)}" ;;
+  *) [ "$source" = files ] || [ ! -x /usr/bin/kubelet ] || heading shadowing kubelet "${exe% (deleted)}" ;;
 esac
 # Source: Cluster API, `api/core/v1beta1`, MachineAnnotation: on each node that is one of its machines.
 if [ -f /etc/kubernetes/admin.conf ]; then
@@ -40,5 +40,5 @@ fi
 if [ -f /etc/kubernetes/admin.conf ] || [ -f /etc/kubernetes/manifests/kube-apiserver.yaml ]; then
   output=$(kubeadm certs check-expiration -o json 2>/dev/null); rc=$?
   heading certificates "$rc"; printf '%s\n' "$output" | body
-  [ "$rc" = 0 ] || { heading unread; kubeadm certs check-expiration 2>&1 >/dev/null | tail -n 3 | body; }
+  [ "$rc" = 0 ] || { heading certificates-error; kubeadm certs check-expiration 2>&1 >/dev/null | tail -n 3 | body; }
 fi

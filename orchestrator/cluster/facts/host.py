@@ -129,12 +129,12 @@ def parse_host(node: str, answer: str) -> HostFacts:
         kubeadm=_version(text("kubeadm")),
         kubelet=_version(text("kubelet")),
         packages=packages.parse_installed(text("installed")),
-        half_installed_packages=text("unfinished"),
+        half_installed_packages=text("half-installed"),
         repository_files=packages.parse_sources(parts),
         spare_binaries=frozenset(section.fields for section in parts.get("spare", ())),
         read_only_binaries=_paths(parts, "readonly"),
-        shadowing_binaries=_pairs(section.fields for section in parts.get("stranger", ())),
-        missing_binaries=frozenset(_texts_by_subject(parts, "lacks")),
+        shadowing_binaries=_pairs(section.fields for section in parts.get("shadowing", ())),
+        missing_binaries=frozenset(_texts_by_subject(parts, "missing-binary")),
         # Processes
         running_kubelet_version=_version(running_kubelets[0].text) if running_kubelets else None,
         kubelet_binary_replaced=kubelet_binary_replaced,
@@ -184,13 +184,13 @@ def _pairs(rows: Iterable[Sequence[str]]) -> dict[str, str]:
 
 
 def _install_method(parts: Sections) -> str:
-    return parts["programs"][0].fields[0] if "programs" in parts else "apt"
+    return parts["install-method"][0].fields[0] if "install-method" in parts else "apt"
 
 
 def _certificates_error(parts: Sections) -> str:
     """Return why `kubeadm certs check-expiration` failed; "" if it did not."""
     has_failed = any(map(kubeadm.has_failed, parts.get("certificates", ())))
-    message = _joined_text(parts, "unread") or kubeadm.NO_MESSAGE
+    message = _joined_text(parts, "certificates-error") or kubeadm.NO_MESSAGE
     return message if has_failed else ""
 
 

@@ -17,9 +17,9 @@ from orchestrator.shell import script
 
 #: The files that define static pods. With the argument `moved`, also those that were moved away by hand.
 HOST_MANIFESTS = define("manifests", script(__file__, "read_manifests.sh"), 30.0)
-KUBELET_DIRECTORY = "/etc/kubernetes/manifests"
+STATIC_POD_DIRECTORY = "/etc/kubernetes/manifests"
 #: The variable that `manifest_values.sh` reads.
-VALUES = "ORCHESTRATOR_MANIFEST_VALUES"
+MANIFEST_VALUES_VARIABLE = "ORCHESTRATOR_MANIFEST_VALUES"
 #: Precedes the name of a component whose manifest was moved by hand. `maintenance/etcd/manifests.sh` contains it.
 MOVED_PREFIX = "moved-by-hand/"
 #: The flags that scripts get. They become arguments of `env`, so none of them may hold a secret.
@@ -60,7 +60,7 @@ class HostManifests:
 
     def duplicates(self, component: str) -> tuple[Manifest, ...]:
         """Return the other files that define a component's pod. The kubelet runs only one pod of that name."""
-        standard_path = f"{KUBELET_DIRECTORY}/{component}.yaml"
+        standard_path = f"{STATIC_POD_DIRECTORY}/{component}.yaml"
         return tuple(each for each in self.active if each.pod_name == component and each.path != standard_path)
 
     def script_values(self) -> str:
@@ -136,18 +136,18 @@ def script_environment(argv: Sequence[str], ask: Callable[..., str]) -> dict[str
         return {}
     variables = {}
     etcd_manifest = None
-    if script_uses(VALUES):
+    if script_uses(MANIFEST_VALUES_VARIABLE):
         answer = ask(HOST_MANIFESTS, "moved") if script_uses(MOVED_PREFIX) else ask(HOST_MANIFESTS)
         manifests = parse_host_manifests(answer)
-        variables[VALUES] = manifests.script_values()
+        variables[MANIFEST_VALUES_VARIABLE] = manifests.script_values()
         etcd_manifest = manifests.of("etcd")
     # Without etcd's manifest, assume that there is a config file.
     may_have_config_file = (
         etcd_manifest is None or etcd_manifest.flag("config-file") or "ETCD_CONFIG_FILE" in etcd_manifest.variables
     )
-    if script_uses(etcd_config.VALUES) and may_have_config_file:
+    if script_uses(etcd_config.CONFIG_VALUES_VARIABLE) and may_have_config_file:
         configs = etcd_config.parse_etcd_configs(ask(etcd_config.ETCD_CONFIGS))
-        variables[etcd_config.VALUES] = etcd_config.script_values(configs)
+        variables[etcd_config.CONFIG_VALUES_VARIABLE] = etcd_config.script_values(configs)
     return variables
 
 

@@ -151,17 +151,17 @@ def parse_preflight(answer: str) -> tuple[tuple[PreflightError, ...], str]:
 
 def parse_required_images(answer: str) -> tuple[str, ...]:
     """Parse the images in the answer of `preflight.sh` that the new version needs. A worker needs none."""
-    image_lists = sections(answer).get("wanted", ())
+    image_lists = sections(answer).get("images", ())
     return tuple(image for section in image_lists for image in section.text.split())
 
 
 def parse_image_list_error(answer: str) -> str:
     """Return the error in the answer of `preflight.sh` if the images could not be listed."""
     parts = sections(answer)
-    image_listing_failed = any(map(has_failed, parts.get("wanted", ())))
+    image_listing_failed = any(map(has_failed, parts.get("images", ())))
     if not image_listing_failed:
         return ""
-    listing_errors = parts.get("unlisted", ())
+    listing_errors = parts.get("images-error", ())
     return "\n".join(section.text for section in listing_errors).strip() or NO_MESSAGE
 
 
@@ -232,7 +232,7 @@ def parse_progress(output: str) -> UpgradeProgress:
 # ---- ClusterConfiguration --------------------------------------------------------------------------------------------
 
 
-def load_configuration(configuration: str) -> dict[str, Any] | None:
+def load_yaml_mapping(configuration: str) -> dict[str, Any] | None:
     """Load a ClusterConfiguration; None if the text is not valid."""
     try:
         loaded = yaml.safe_load(configuration)
@@ -243,25 +243,25 @@ def load_configuration(configuration: str) -> dict[str, Any] | None:
 
 def cluster_name(configuration: str) -> str:
     """Return the cluster's name in a ClusterConfiguration, or kubeadm's default."""
-    return str((load_configuration(configuration) or {}).get("clusterName") or DEFAULT_CLUSTER_NAME)
+    return str((load_yaml_mapping(configuration) or {}).get("clusterName") or DEFAULT_CLUSTER_NAME)
 
 
 def disables(configuration: str, section: str) -> bool:
     """Whether a ClusterConfiguration disables an addon: `dns` or `proxy`. Source: kubeadm.k8s.io/v1beta4."""
-    addon = (load_configuration(configuration) or {}).get(section) or {}
+    addon = (load_yaml_mapping(configuration) or {}).get(section) or {}
     return bool(addon.get("disabled"))
 
 
 def control_plane_endpoint(configuration: str) -> str:
     """Return the host that all nodes use to reach the API, from a ClusterConfiguration; "" if it sets none."""
-    endpoint = str((load_configuration(configuration) or {}).get("controlPlaneEndpoint") or "")
+    endpoint = str((load_yaml_mapping(configuration) or {}).get("controlPlaneEndpoint") or "")
     without_port = re.sub(r"(^[^:]*|\]):\d+$", r"\1", endpoint)  # `HOST:PORT` or `[IPV6]:PORT`, not a bare IPv6 address
     return without_port.strip("[]")
 
 
 def data_dir(configuration: str) -> str:
     """Return etcd's data directory in a ClusterConfiguration, or kubeadm's default; "" if etcd is external."""
-    loaded = load_configuration(configuration)
+    loaded = load_yaml_mapping(configuration)
     if loaded is None:
         return ""
     etcd = loaded.get("etcd") or {}
@@ -277,13 +277,16 @@ class DataDirMismatch:
     new_dir_modified: str  # when the data in `new_dir` was last written; "" if there is none
 
     @property
-    def state(self) -> str:
+    def new_dir_description(self) -> str:
         """What is in `new_dir`, as the end of a sentence."""
         return f"whose data dates from {self.new_dir_modified}" if self.new_dir_modified else "which contains no data"
 
     def __str__(self) -> str:
         """Describe both directories."""
-        return f"etcd's data is in {self.current_dir}, but kubeadm would start it on {self.new_dir}, {self.state}"
+        return (
+            f"etcd's data is in {self.current_dir}, "
+            f"but kubeadm would start it on {self.new_dir}, {self.new_dir_description}"
+        )
 
 
 def parse_data_dir_mismatch(answer: str, current_dir: str) -> DataDirMismatch | None:
@@ -294,9 +297,7 @@ def parse_data_dir_mismatch(answer: str, current_dir: str) -> DataDirMismatch | 
     return DataDirMismatch(current_dir, new_dir=others[0].fields[0], new_dir_modified=others[0].text.strip())
 
 
-def keep_data_instructions(
-    node: str, mismatch: DataDirMismatch, configuration: str, member_data_dirs: Iterable[str]
-) -> str:
+def data_dir_remedy(node: str, mismatch: DataDirMismatch, configuration: str, member_data_dirs: Iterable[str]) -> str:
     """Return the commands that resolve a mismatch, so that kubeadm starts etcd on its current data."""
     current_dir = mismatch.current_dir
     new_dir = mismatch.new_dir

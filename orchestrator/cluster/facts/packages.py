@@ -99,11 +99,11 @@ class AvailablePackages:
     #: The server reported that the repository does not exist: this minor version was not released there.
     not_released: bool = False
     #: Version -> the packages that are missing, if only some are offered.
-    lacking: Mapping[Version, tuple[str, ...]] = field(default_factory=dict)
+    missing_packages: Mapping[Version, tuple[str, ...]] = field(default_factory=dict)
     #: File with the repository's key -> when the key expires, unless it never does.
     key_expiry_by_file: Mapping[str, float] = field(default_factory=dict)
     keyrings: Mapping[str, tuple[PgpKey, ...]] = field(default_factory=dict)  # keyring path -> its keys
-    published: tuple[PgpKey, ...] = ()  # the keys that the repository offers for download
+    published_keys: tuple[PgpKey, ...] = ()  # the keys that the repository offers for download
     #: The repository's key in base64, if the host's copy has to be renewed before apt accepts the repository.
     renewed_key: str = ""
 
@@ -161,10 +161,10 @@ def parse_available(answer: str) -> AvailablePackages:
         versions=complete,
         error=problem.error,
         not_released=problem.not_released,
-        lacking=incomplete,
+        missing_packages=incomplete,
         key_expiry_by_file=key_expiries(keyrings, published),
         keyrings=keyrings,
-        published=published,
+        published_keys=published,
     )
 
 

@@ -11,5 +11,5 @@ elif from_dnf; then
 else
   source=files; installed_by_files
 fi
-heading programs "$source"
+heading install-method "$source"
 ORCHESTRATOR_SOURCE_KIND=$source exec "$@"

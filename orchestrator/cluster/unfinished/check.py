@@ -24,7 +24,9 @@ from orchestrator.kube.model import Node
 IGNORE_VARIABLE = "ORCHESTRATOR_IGNORE_STATES"
 
 
-def read_states(reader: ClusterReader, hosts: Iterable[str], nodes: Iterable[Node] = ()) -> tuple[UnfinishedWork, ...]:
+def read_unfinished_work(
+    reader: ClusterReader, hosts: Iterable[str], nodes: Iterable[Node] = ()
+) -> tuple[UnfinishedWork, ...]:
     """Return the unfinished work that these hosts and Node objects show, in the order in which it must be resolved.
 
     This needs no API. A host that cannot be read shows nothing: each command has its own rules for such hosts.
@@ -50,7 +52,7 @@ def refuse_unfinished(
     the states in `reported_by_caller`, under names that scripts and `--accept` use.
     """
     ignored = {*reported_by_caller, *_ignored_states()}
-    unfinished = [work for work in read_states(reader, hosts, nodes) if work.state not in ignored]
+    unfinished = [work for work in read_unfinished_work(reader, hosts, nodes) if work.state not in ignored]
     if blockers := table.blocking(command, unfinished):
         # The command that resolves a blocker may itself be blocked by other work, so that work is listed too.
         prerequisite = table.to_resolve_first(blockers[0], unfinished)

@@ -10,7 +10,7 @@ from enum import StrEnum
 
 from orchestrator import suggest
 from orchestrator.cluster.facts.emulation import Trial, trial_in_manifests
-from orchestrator.cluster.facts.host_manifests import KUBELET_DIRECTORY
+from orchestrator.cluster.facts.host_manifests import STATIC_POD_DIRECTORY
 from orchestrator.cluster.facts.manifest import parse_manifests
 from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.kube.model import CLUSTER_STOPPED, Node
@@ -78,7 +78,7 @@ def stray_manifest(node: str, component: str, path: str, *, only_manifest: bool)
     """Return the state in which the kubelet may run a component from a file that kubeadm does not know."""
     if only_manifest:  # moving it away would stop the component
         text = f"{path} is the manifest of {component}, under the wrong name"
-        target = f"{KUBELET_DIRECTORY}/{component}.yaml"
+        target = f"{STATIC_POD_DIRECTORY}/{component}.yaml"
     else:
         text = f"{path} is a second manifest of {component}, which the kubelet may run"
         target = "/etc/kubernetes/"
@@ -108,7 +108,7 @@ def states_of_host(node: str, answer: str) -> tuple[UnfinishedWork, ...]:
     manifests = parse_manifests(parts.get("manifest", ())).values()
     active_manifests = {manifest.name for manifest in manifests}
     plans = _plans_keeping_components_down(parts, active_manifests)
-    # Hosts only know a run by its plan's name. `check.read_states` looks up the run's ID.
+    # Hosts only know a run by its plan's name. `check.read_unfinished_work` looks up the run's ID.
     states = [stopped() if plan == _STOP_PLAN else restoring(plan) for plan in sorted(plans)]
     states += _stray_manifests(node, parts, active_manifests)
     if "next-authorities" in parts:  # the directory in which new CAs are staged

@@ -180,7 +180,7 @@ def _warn_about_gaps(survey: hosts.Survey) -> None:
     "orchestrator certificates renew node-7",
     "orchestrator certificates renew --via root@cp-1",
     ssh=True,
-    changes=True,
+    makes_changes=True,
 )
 def renew(
     accept: Annotated[
@@ -314,7 +314,7 @@ def _ca_node_of(plan: Plan) -> str:
     "orchestrator certificates replace-ca",
     "orchestrator certificates replace-ca --only etcd",
     ssh=True,
-    changes=True,
+    makes_changes=True,
 )
 def replace_ca(
     only: Annotated[

@@ -16,7 +16,7 @@ import msgspec
 import yaml
 
 from orchestrator import suggest
-from orchestrator.cluster.facts.kubeadm import load_configuration as load_yaml_mapping
+from orchestrator.cluster.facts.kubeadm import load_yaml_mapping
 from orchestrator.cluster.facts.sections import Sections, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.certificates import hints, queries
@@ -29,7 +29,7 @@ from orchestrator.engine.plan import Decision, Done, History, Needed, Step, Step
 from orchestrator.errors import ApiError, GoalNotReached
 from orchestrator.kube.causes import why_short_of_pods
 from orchestrator.kube.permissions import LEADERS
-from orchestrator.maintenance.poll import problem_after_polling
+from orchestrator.maintenance.poll import poll_until_resolved
 from orchestrator.output.text import count
 from orchestrator.text import elapsed, names, shorten
 
@@ -300,7 +300,7 @@ class RestartPods(Converge):
             cause = throttled_cause.read()
             return f"{workload} still has old pods" + (f" ({cause})" if cause else "")
 
-        if why := problem_after_polling(run, poll_rollout, ROLLOUT_S):
+        if why := poll_until_resolved(run, poll_rollout, ROLLOUT_S):
             namespace, name = workload.split("/", 1)
             watch = suggest.kubectl("rollout status", name, "-n", namespace)
             raise GoalNotReached(

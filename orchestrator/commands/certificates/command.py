@@ -68,7 +68,7 @@ def choose_source(survey: Survey) -> HostCertificates:
 def _refuse_without_kubeadm(survey: Survey) -> None:
     """Raise unless the survey has reached a control plane node that kubeadm has set up."""
     for distribution in (K3S, RKE2):
-        if any(host.rancher == distribution.program for host in survey.hosts.values()):
+        if any(host.rancher_distribution == distribution.program for host in survey.hosts.values()):
             raise Refused(
                 f"{distribution.name} manages its own certificates",
                 remedy=f"{distribution.renewal}\nnew CAs: {distribution.program} certificate rotate-ca",
@@ -76,7 +76,7 @@ def _refuse_without_kubeadm(survey: Survey) -> None:
     if not survey.control_planes:
         refuse_unreached(survey, [name for name in survey.unreached if survey.nodes[name].control_plane])
         api_has_listed_nodes = survey.has_all_nodes
-        found_api_server = api_has_listed_nodes or any("kube-apiserver" in file.users for file in survey.files)
+        found_api_server = api_has_listed_nodes or any("kube-apiserver" in file.used_by for file in survey.files)
         if not found_api_server:
             raise Refused(
                 f"no API server on {names(list(survey.hosts))}", remedy="pass a control plane node with --via HOST"
@@ -182,7 +182,7 @@ def _accepts_etcd_alarm(survey: Survey, options: Options, now: float) -> bool:
 
 
 def _uses_invalid_certificates(survey: Survey, now: float) -> bool:
-    files_in_use = [file for file in survey.files if file.users and not file.is_kubelet_generated]
+    files_in_use = [file for file in survey.files if file.used_by and not file.is_kubelet_generated]
     return not all(file.is_valid(now) for file in files_in_use)
 
 
@@ -197,7 +197,7 @@ def _unready_for_other_reasons(survey: Survey, now: float) -> frozenset[str]:
         return frozenset()
     unready = {name for name, node in survey.nodes.items() if not node.ready}
     for name, host in survey.hosts.items():
-        if any(file.users and not file.is_valid(now) for file in host.leaves):
+        if any(file.used_by and not file.is_valid(now) for file in host.leaves):
             unready.discard(name)
     return frozenset(unready)
 

@@ -159,7 +159,7 @@ class CertificateFile:
     chain: tuple[PemCertificate, ...]
     key_path: str = ""  # the file of the private key, which may be the same; "" if it is not known
     embedded: bool = False  # the file is a kubeconfig
-    users: tuple[str, ...] = ()  # the components that refer to the file
+    used_by: tuple[str, ...] = ()  # the components that refer to the file
 
     @property
     def first(self) -> PemCertificate:
@@ -228,7 +228,7 @@ class HostCertificates:
     static_pod_flags: Mapping[str, Mapping[str, str]]  # static pod -> its flags
     key_hashes: Mapping[str, str]  # path of a CA's private key -> its SHA-256
     token_keys: str  # the public keys of service accounts, in PEM
-    rancher: str  # `k3s`, `rke2` or ""
+    rancher_distribution: str  # `k3s`, `rke2` or ""
     replacement: StagedReplacement
 
     @property
@@ -249,7 +249,7 @@ class HostCertificates:
     @property
     def kubelet_name(self) -> str:
         """The node name in the kubelet's certificate; "" without one."""
-        names = (file.first.name for file in self.leaves if "kubelet" in file.users)
+        names = (file.first.name for file in self.leaves if "kubelet" in file.used_by)
         return next((name.removeprefix(NODE_PREFIX) for name in names if name.startswith(NODE_PREFIX)), "")
 
     @property
@@ -309,7 +309,7 @@ class HostCertificates:
 
     def has_invalid_server_certificate(self) -> bool:
         """Return whether a certificate that the API server or etcd needs has expired, or is not valid yet."""
-        vital = (file for file in self.files if {"etcd", "kube-apiserver"} & set(file.users))
+        vital = (file for file in self.files if {"etcd", "kube-apiserver"} & set(file.used_by))
         return not all(file.is_valid(self.clock) for file in vital)
 
 
@@ -349,7 +349,7 @@ def parse_host_certificates(node: str, text: str) -> HostCertificates:
         static_pod_flags=flags,
         key_hashes=_heading_pairs(answer, "key"),
         token_keys=f"{answer.text('public')}\n".lstrip(),  # ends with a newline, unless it is empty
-        rancher=answer["rancher"][0].fields[0] if "rancher" in answer else "",
+        rancher_distribution=answer["rancher"][0].fields[0] if "rancher" in answer else "",
         replacement=parse_replacement(answer),
     )
 
@@ -371,7 +371,7 @@ def _parse_files(answer: Sections) -> tuple[list[CertificateFile], list[str]]:
                 users = sorted({user for user, used_path in uses if used_path == real_path})
                 separate_key_path = optional_key[0] if optional_key else ""
                 key_path = path if embedded else separate_key_path  # a kubeconfig contains its key
-                files.append(CertificateFile(path, chain, key_path, embedded=embedded, users=tuple(users)))
+                files.append(CertificateFile(path, chain, key_path, embedded=embedded, used_by=tuple(users)))
             elif section.text or not embedded:  # a kubeconfig does not have to embed a certificate
                 damaged.append(path)
     return files, damaged

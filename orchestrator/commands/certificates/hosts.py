@@ -105,14 +105,14 @@ def survey_hosts(app: Connection, via: Sequence[str], skip: Collection[str], say
 def _read_external_hosts(cluster: Topology, survey: Survey, skip: Collection[str]) -> None:
     """Add the hosts that run etcd or an API server, but are not nodes. If the API fails, continue without them."""
     with contextlib.suppress(ApiError):
-        systemd_services = cluster.services(all_nodes=False)
+        systemd_services = cluster.services(include_workers=False)
         survey.read(cluster.app, systemd_services.nodes_by_host.values(), skip)
 
 
 def _has_stacked_etcd(survey: Survey) -> bool:
     """Return whether etcd runs on the control plane nodes, so that no other host has certificates."""
-    # `rancher` is set on k3s and RKE2, which bring their own control plane.
-    return any("etcd" in host.static_pod_flags or host.rancher for host in survey.hosts.values())
+    # `rancher_distribution` is set on k3s and RKE2, which bring their own control plane.
+    return any("etcd" in host.static_pod_flags or host.rancher_distribution for host in survey.hosts.values())
 
 
 def _read_without_api(

@@ -53,7 +53,7 @@ def list_rows(
                 cas.setdefault(certificate.fingerprint, row(node, file, certificate))
         rows += sorted([*leaves, *cas.values()], key=lambda r: (day(r.certificate.expires), r.file.path))
     if user_config.client:
-        own_file = CertificateFile(path=f"context {context}", chain=(user_config.client,), users=("you",))
+        own_file = CertificateFile(path=f"context {context}", chain=(user_config.client,), used_by=("you",))
         rows.append(row(node=None, file=own_file, certificate=user_config.client))
     return rows
 
@@ -115,7 +115,7 @@ def _name(row: ListedCertificate) -> str:
 
 
 def _users(row: ListedCertificate) -> str:
-    users = ", ".join(user.removeprefix("kube-") for user in row.file.users)
+    users = ", ".join(user.removeprefix("kube-") for user in row.file.used_by)
     if row.certificate.is_ca:
         return f"CA of {users}" if users else "CA"
     if row.file.rotates:
@@ -144,7 +144,7 @@ def document(survey: Survey, rows: Sequence[ListedCertificate]) -> CertificateLi
             "subject": row.certificate.name,
             "issuer": row.certificate.issuer,
             "authority": row.certificate.is_ca,
-            "usedBy": list(row.file.users),
+            "usedBy": list(row.file.used_by),
             "begins": bodies.utc(row.certificate.valid_from),
             "ends": bodies.utc(row.certificate.expires),
             "rotates": row.file.rotates,

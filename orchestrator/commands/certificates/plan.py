@@ -187,9 +187,9 @@ def _add_writes_and_restarts(
         if node not in rollout.control_planes or rollout.api_is_down:
             return RestartComponents.Params()  # no running API server stops, so no peer has to take over
         peers = tuple((peer, address) for peer, address in rollout.control_planes.items() if peer != node)
-        spare_etcd = bool(peers) and node in keep_etcd_on
+        keep_etcd_running = bool(peers) and node in keep_etcd_on
         return RestartComponents.Params(
-            peers=peers, detour=rollout.detour, service=rollout.service, spare_etcd=spare_etcd
+            peers=peers, detour=rollout.detour, service=rollout.service, keep_etcd_running=keep_etcd_running
         )
 
     def lane(node: str) -> list[Step[Any]]:

@@ -139,7 +139,7 @@ def _check_first_restart(reader: ClusterReader, step: Step[RestartComponents.Par
             remedy=f"repair {names(others)}, or accept API downtime and continue without them",
             with_flags=[f"--skip-node {node}" for node in others],
         )
-    if params.spare_etcd:  # etcd keeps running
+    if params.keep_etcd_running:  # etcd keeps running
         return
     if len(params.control_planes) < 3:  # etcd cannot keep its quorum anyway
         return

@@ -72,9 +72,9 @@ def _other_uses(hosts: Collection[HostCertificates], source: HostCertificates, c
     ca_certificate = file.first
     for host in hosts:
         run_updates_host = host.is_control_plane or (bool(host.kubelet_name) and ca is CaKind.CLUSTER)
-        in_use = [leaf for leaf in host.leaves if leaf.users and leaf.first.is_issued_by(ca_certificate)]
+        in_use = [leaf for leaf in host.leaves if leaf.used_by and leaf.first.is_issued_by(ca_certificate)]
         for leaf in in_use:
-            used_by_etcd_service = "etcd" in leaf.users and "etcd" not in host.static_pod_flags
+            used_by_etcd_service = "etcd" in leaf.used_by and "etcd" not in host.static_pod_flags
             can_reissue = run_updates_host and bool(leaf.key_path) and not used_by_etcd_service
             if not can_reissue:
                 yield f"it has also issued {leaf.path} on {host.node}, which kubeadm does not manage"

@@ -62,8 +62,8 @@ from orchestrator.engine.plan import (
     StepParams,
 )
 from orchestrator.errors import HostError, Refused
-from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
-from orchestrator.maintenance.poll import problem_after_polling
+from orchestrator.maintenance.etcd.quorum import wait_until_member_may_restart
+from orchestrator.maintenance.poll import poll_until_resolved
 from orchestrator.maintenance.site.facts import certificate_readers, paths_in
 from orchestrator.maintenance.site.survey import read_pods
 from orchestrator.shell import invocation, script
@@ -372,7 +372,7 @@ class RestartComponents(Converge):
         service: str = ""  # the address of the `kubernetes` Service
         #: Keep etcd running. A change of its leader fails the reads in flight, and only new CAs need a restart.
         #: Source: etcd, "Transport security model": certificates are read again for each connection.
-        spare_etcd: bool = False
+        keep_etcd_running: bool = msgspec.field(name="spare_etcd", default=False)
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         pending: bool  # files have changed since the last restart
@@ -406,8 +406,8 @@ class RestartComponents(Converge):
         """Wait until other nodes can take over. Return the address of another API server that is up, or ""."""
         if not api_server_responds(writer, step.node):  # no client is affected, and the restart may be the repair
             return _serving_peer(writer, step.params)
-        if not step.params.spare_etcd:
-            wait_for_quorum_without(writer, step, facts.job_state, run)
+        if not step.params.keep_etcd_running:
+            wait_until_member_may_restart(writer, step, facts.job_state, run)
         return self._wait_for_peer(writer, step, run)
 
     def _write_job_input(self, writer: ClusterWriter, node: str, *, redirect_to: str) -> None:
@@ -422,7 +422,7 @@ class RestartComponents(Converge):
     def _run_restart_job(self, writer: ClusterWriter, step: Step[Params], run: StepContext) -> None:
         """Start the job, or wait for the one that is already running."""
         params = step.params
-        spare_etcd = ["spare"] if params.spare_etcd else []
+        spare_etcd = ["spare"] if params.keep_etcd_running else []
         restart_script = script(__file__, "restart.sh")
         argv = invocation(restart_script, service=params.service, steady_s=str(_steady_s(step)), spare_etcd=spare_etcd)
         timeout_s = step.timeout_s or _DEFAULT_RESTART_TIMEOUT_S
@@ -441,7 +441,7 @@ class RestartComponents(Converge):
             peer = _serving_peer(writer, step.params)
             return "" if peer else "no other API server is ready"
 
-        if why := problem_after_polling(run, check, PEER_WAIT_S):
+        if why := poll_until_resolved(run, check, PEER_WAIT_S):
             raise Refused(
                 f"{step.node}: its API server has to restart, but {why}",
                 remedy="repair another control plane node, then resume",

@@ -21,7 +21,7 @@ from orchestrator.cluster.nodes import find_node
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.cluster import order
 from orchestrator.commands.cluster.host_steps import MAX_CAUSE_LENGTH, failing_unit, read_activity
-from orchestrator.commands.cluster.order import LEFT_OUT, STOPPED, ApplicationState, StagedApplication
+from orchestrator.commands.cluster.order import SKIPPED_HOST_TAINT, STOPPED, ApplicationState, StagedApplication
 from orchestrator.engine.actions import Converge, RunOnce, StepContext, Tools, Wait
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.parallel import attempt_all, run_all
@@ -34,7 +34,7 @@ from orchestrator.kube.lease import RUN_ANNOTATION
 from orchestrator.kube.model import Node, Pod
 from orchestrator.kube.protocols import Denied
 from orchestrator.maintenance.health.leases import LeaseTracker, node_problem
-from orchestrator.maintenance.poll import problem_after_polling
+from orchestrator.maintenance.poll import poll_until_resolved
 from orchestrator.text import elapsed, names, shorten
 
 #: The kinds of runs.
@@ -43,7 +43,7 @@ START = "cluster-start"
 REQUEST_S = 30.0
 #: An unreachable API server is not tried again for this long. Otherwise a preview would wait for it in each step.
 API_RETRY_S = 1.0
-_LEASES = f"/apis/coordination.k8s.io/v1/namespaces/{permissions.NAMESPACE}/leases"
+_LEASES = f"/apis/coordination.k8s.io/v1/namespaces/{permissions.KUBE_SYSTEM}/leases"
 _RUN_LOCK = f"{_LEASES}/{permissions.RUN_LOCK_NAME}"
 #: What a preview shows for a step while the API is down.
 _NO_API = "once the API is up"
@@ -198,7 +198,7 @@ class DeletePods(Converge):
             return self._waiting_for(self.probe(writer, step))
 
         time_left_s = math.inf if run.deadline is None else run.deadline - run.clock.now()
-        problem_after_polling(run, delete_next, time_left_s)  # the runner reports a timeout
+        poll_until_resolved(run, delete_next, time_left_s)  # the runner reports a timeout
 
 
 class ReleaseLeaderLease(RunOnce):
@@ -306,7 +306,7 @@ class AwaitNodes(Wait):
             latest = self.probe(reader, step)
             return names(latest.problems, 2)
 
-        problem = problem_after_polling(run, probe_again, step.timeout_s or math.inf)
+        problem = poll_until_resolved(run, probe_again, step.timeout_s or math.inf)
         if not problem:
             return
         if latest.api_down or len(latest.unready_nodes) == len(step.params.nodes):
@@ -393,7 +393,7 @@ class AwaitApplications(Wait):
         return Needed(facts.problem)
 
     def watch(self, reader: ClusterReader, step: Step[Any], facts: Facts, run: StepContext) -> None:
-        problem_after_polling(run, lambda: self.probe(reader, step).problem, step.timeout_s or math.inf)
+        poll_until_resolved(run, lambda: self.probe(reader, step).problem, step.timeout_s or math.inf)
 
 
 class StartStage(RunOnce):
@@ -433,7 +433,7 @@ class StartStage(RunOnce):
                 problem = replace(problem, cause=patch_error)  # it explains why the pod is pending
             return str(problem)
 
-        if problem := problem_after_polling(run, start_next, step.params.wait_limit_s):
+        if problem := poll_until_resolved(run, start_next, step.params.wait_limit_s):
             self._add_tolerations(writer, applications, run, in_order=False)  # time is up: start all the rest
             run.emit("power.late", level="warning", why=problem)
 
@@ -447,7 +447,7 @@ class StartStage(RunOnce):
         Source: node lifecycle controller: after its own start, it gives each node `--node-monitor-grace-period` again.
         """
         for node in filter(_is_tainted, writer.nodes()):
-            wanted = STOPPED if node.name in started else LEFT_OUT
+            wanted = STOPPED if node.name in started else SKIPPED_HOST_TAINT
             if not any((taint.key, taint.value) == (wanted.key, wanted.value) for taint in node.taints):
                 writer.add_taint(node, wanted)  # replaces the other one, which has the same key
 

@@ -57,7 +57,7 @@ Timeout = Annotated[
     "orchestrator cluster stop --poweroff",
     "orchestrator cluster stop --stage shop/mysql=databases",
     ssh=True,
-    changes=True,
+    makes_changes=True,
     exits={40: "The etcd backup failed"},
 )
 def stop(
@@ -126,7 +126,7 @@ def stop(
     "orchestrator cluster start --via root@10.0.0.11",
     "orchestrator cluster start --skip-node worker-3",
     ssh=True,
-    changes=True,
+    makes_changes=True,
     exits={20: "Refused by a safety check, or the API cannot start: expired certificates or no etcd quorum"},
 )
 def start(

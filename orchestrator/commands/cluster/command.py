@@ -167,7 +167,7 @@ def _read_cluster(app: Connection, nodes: Sequence[Node], skipped_hosts: Sequenc
 
 
 def _node_warnings(app: Connection, nodes: Sequence[Node], skipped_hosts: Sequence[str]) -> Iterator[str]:
-    if app.reader.autoscaled():
+    if app.reader.has_cluster_autoscaler():
         yield "the Cluster Autoscaler may add nodes for the pending pods; scale it to 0 first"
     yield from _boot_warnings(app, [node for node in nodes if node.name not in skipped_hosts])
 

@@ -22,7 +22,7 @@ from orchestrator.transport.locate import network_address, provider_of
 #: Exists on each host with an API server or etcd, from the stop until the start has finished.
 RECORD_FILE = "/var/lib/orchestrator/stopped.json"
 #: The record, the clock and the certificates of a host. The argument is the path of the record.
-HOST_NOTES = define("power-notes", script(__file__, "notes.sh"), 30.0)
+HOST_POWER_FACTS = define("power-notes", script(__file__, "notes.sh"), 30.0)
 #: Units, containers and mounted volumes. The arguments are the units as one word, then pods as `NAMESPACE/NAME`.
 HOST_ACTIVITY = define("power-activity", script(__file__, "activity.sh"), 120.0)
 
@@ -96,7 +96,7 @@ class StopRecord(msgspec.Struct, frozen=True, omit_defaults=True):
 
 @dataclass(frozen=True, slots=True)
 class HostPowerFacts:
-    """The answer to `HOST_NOTES`."""
+    """The answer to `HOST_POWER_FACTS`."""
 
     record: StopRecord | None
     clock: float
@@ -105,7 +105,7 @@ class HostPowerFacts:
 
 
 def parse_power_facts(host: str, answer: str) -> HostPowerFacts:
-    """Parse the answer to `HOST_NOTES`."""
+    """Parse the answer to `HOST_POWER_FACTS`."""
     parts = sections(answer)
     try:
         record = decoder(StopRecord).decode(parts.text("record").encode()) if "record" in parts else None

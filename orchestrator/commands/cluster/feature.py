@@ -8,7 +8,7 @@ def _leases(verbs: str, *, optional: bool = False, **where: str) -> tuple[Rule, 
     return need.rules(*need.LEASE_KIND, verbs, optional=optional, **where)
 
 
-_READ_LEADER_LEASES = [Rule(*need.LEASE_KIND, "get", namespace=need.NAMESPACE, name=name) for name in need.LEADERS]
+_READ_LEADER_LEASES = [Rule(*need.LEASE_KIND, "get", namespace=need.KUBE_SYSTEM, name=name) for name in need.LEADERS]
 
 FEATURE = Feature(
     commands=(
@@ -32,9 +32,9 @@ FEATURE = Feature(
             *need.rules("", "persistentvolumes", "list"),
             *need.rules("admissionregistration.k8s.io", "mutatingwebhookconfigurations", "list"),
             *need.rules("admissionregistration.k8s.io", "validatingwebhookconfigurations", "list"),
-            *need.rules("", "configmaps", "get", namespace=need.NAMESPACE, name="cluster-autoscaler-status"),
+            *need.rules("", "configmaps", "get", namespace=need.KUBE_SYSTEM, name="cluster-autoscaler-status"),
             *_leases("get", namespace="kube-node-lease"),
-            *_leases("patch", namespace=need.NAMESPACE, name="kube-controller-manager", optional=True),
+            *_leases("patch", namespace=need.KUBE_SYSTEM, name="kube-controller-manager", optional=True),
             *_READ_LEADER_LEASES,
         )
     },

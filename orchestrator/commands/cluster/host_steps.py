@@ -18,7 +18,7 @@ from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.cluster.facts import (
     HOST_ACTIVITY,
-    HOST_NOTES,
+    HOST_POWER_FACTS,
     RECORD_FILE,
     HostActivity,
     HostPowerFacts,
@@ -38,7 +38,7 @@ from orchestrator.engine.plan import (
     StepParams,
 )
 from orchestrator.errors import GoalNotReached, HostUnreachable
-from orchestrator.maintenance.poll import problem_after_polling
+from orchestrator.maintenance.poll import poll_until_resolved
 from orchestrator.shell import invocation, script
 from orchestrator.text import elapsed, names, shorten
 
@@ -55,7 +55,7 @@ _STOPPED_STATES = ("inactive", "failed")
 
 def read_power_facts(reader: ClusterReader, host: str) -> HostPowerFacts:
     """Read the record, the clock and the certificates of a host."""
-    return parse_power_facts(host, reader.ask(host, HOST_NOTES, RECORD_FILE))
+    return parse_power_facts(host, reader.ask(host, HOST_POWER_FACTS, RECORD_FILE))
 
 
 def read_activity(
@@ -332,7 +332,7 @@ class AwaitServer(Wait):
         return Needed(facts.problem if history.has_started else "until it is ready")
 
     def watch(self, reader: ClusterReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        problem = problem_after_polling(run, lambda: self.probe(reader, step).problem, step.timeout_s or math.inf)
+        problem = poll_until_resolved(run, lambda: self.probe(reader, step).problem, step.timeout_s or math.inf)
         if problem:
             # A kubelet that started without an API server may ignore a changed manifest: see `kubelet.sh`.
             raise GoalNotReached(

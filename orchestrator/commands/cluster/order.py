@@ -35,7 +35,7 @@ STAGES = (CLIENTS, STATEFUL, DATABASES, STORAGE, SYSTEM)
 #: On all nodes from the stop until the start has finished. A taint, so that existing cordons are not affected.
 STOPPED = Taint(CLUSTER_STOPPED, "", "NoSchedule")
 #: Replaces `STOPPED` on the nodes that a start skips. The toleration that the start gives to pods does not cover it.
-LEFT_OUT = Taint(CLUSTER_STOPPED, "left-out", "NoSchedule")
+SKIPPED_HOST_TAINT = Taint(CLUSTER_STOPPED, "left-out", "NoSchedule")
 #: The `stay_reason` of all applications in the stages `STORAGE` and `SYSTEM`.
 NEEDED_BY_OTHERS = "needed by others"
 _LOCAL_DATA = frozenset({RiskKind.HOST_PATH, RiskKind.EPHEMERAL, RiskKind.EMPTY_DIR})

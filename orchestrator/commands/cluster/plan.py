@@ -230,7 +230,7 @@ def _params_for_remaining_pods(host: ClusterHost, system_pods: Iterable[Pod]) ->
 def start(request: StartRequest) -> Plan:
     """Start etcd, control plane nodes and workers, then the applications in reverse stop order."""
     record = request.record
-    build = _PowerBuilder(request.name, request.hosts, request.timeout_s, of_run=request.undone_run)
+    build = _PowerBuilder(request.name, request.hosts, request.timeout_s, undone_run=request.undone_run)
     servers = [host for host in build.control_plane_hosts if host.has(API_SERVER)]
     if record:
         new_record = msgspec.structs.replace(record, plan=request.name)
@@ -283,7 +283,7 @@ def _wait_for_leaders(servers: Iterable[ClusterHost]) -> HealthGate.Params:
     return HealthGate.Params(
         checks=("leaders",),
         version="",
-        lasts_s=0.0,  # passing once is enough
+        api_stable_s=0.0,  # passing once is enough
         baseline_step_id="",  # no comparison with an earlier state
         control_planes=control_planes,
     )

@@ -26,7 +26,7 @@ class Shell(StrEnum):
     "source <(orchestrator completion bash)                 # in ~/.bashrc",
     "source <(orchestrator completion zsh)                  # in ~/.zshrc",
     "orchestrator completion fish > ~/.config/fish/completions/orchestrator.fish",
-    settings=False,
+    reads_settings=False,
 )
 def completion(context: typer.Context, shell: Annotated[Shell, typer.Argument(metavar="bash|zsh|fish")]) -> None:
     """Print a shell completion script.

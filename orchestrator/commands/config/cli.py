@@ -38,7 +38,7 @@ def _chosen_path(file: Path | None, config: Path | None) -> Path:
     return file or config or settings_path()
 
 
-@command("orchestrator config init", settings=False, exits={20: "The file already exists"})
+@command("orchestrator config init", reads_settings=False, exits={20: "The file already exists"})
 def init(file: File = None, config: Config = None) -> None:
     """Create a settings file with commented examples. An existing file is never overwritten."""
     path = _chosen_path(file, config)
@@ -63,7 +63,7 @@ def init(file: File = None, config: Config = None) -> None:
 @command(
     "orchestrator config check",
     "orchestrator config check /etc/orchestrator/prod.yaml",
-    settings=False,
+    reads_settings=False,
     exits={2: "The file has errors"},
 )
 def check(file: File = None, config: Config = None) -> None:
@@ -78,7 +78,7 @@ def check(file: File = None, config: Config = None) -> None:
     write(f"{path}: no errors\n")
 
 
-@command("orchestrator config show", settings=False)
+@command("orchestrator config show", reads_settings=False)
 def show(file: File = None, config: Config = None) -> None:
     """Show the effective settings, and where each one comes from.
 

@@ -14,7 +14,7 @@ from orchestrator.maintenance.drain import plan as planners
 @command(
     "orchestrator cordon node-1 --reason 'disk is failing'",
     "orchestrator cordon -l zone=a --skip-node node-3",
-    changes=True,
+    makes_changes=True,
 )
 def cordon(
     selection: NodeSelection,

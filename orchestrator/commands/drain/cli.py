@@ -105,7 +105,7 @@ After = Annotated[
     "orchestrator drain node-1 --ignore-daemonsets --timeout 10m",
     "orchestrator drain -l zone=a --ignore-daemonsets --max-unavailable 2",
     "orchestrator drain node-1 --ignore-daemonsets --wait-for-jobs 2h",
-    changes=True,
+    makes_changes=True,
     window=True,
     exits={
         20: "A pod or workload blocks the drain, or an eviction was denied",

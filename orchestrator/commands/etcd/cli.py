@@ -67,7 +67,7 @@ def status(
     "orchestrator etcd defrag",
     "orchestrator etcd defrag --above 0.2 --at-least 10",
     ssh=True,
-    changes=True,
+    makes_changes=True,
 )
 def defrag(
     above: Annotated[
@@ -102,7 +102,7 @@ def defrag(
     perform.finish(app, outcome, common.output, "defragmented", result_text=summary)
 
 
-@command("orchestrator etcd disarm --dry-run", "orchestrator etcd disarm", ssh=True, changes=True)
+@command("orchestrator etcd disarm --dry-run", "orchestrator etcd disarm", ssh=True, makes_changes=True)
 def disarm(*, common: Common) -> None:
     """Free space in etcd and clear the NOSPACE alarm.
 

@@ -158,7 +158,7 @@ class ClusterFiles:
         objects = self._read("Namespace", _CORE_GROUP, wirescheduling.NamedObject, lambda namespace: namespace.metadata)
         return {metadata.name: metadata.labels or {} for metadata in objects}
 
-    def autoscaled(self) -> bool:
+    def has_cluster_autoscaler(self) -> bool:
         return self._saved.get(CONFIG_MAP, "kube-system", AUTOSCALER_STATUS) is not None
 
     def policies(self) -> tuple[PolicySelector, ...]:

@@ -17,7 +17,7 @@ from orchestrator.cli.output import write
 from orchestrator.commands.help import manual
 from orchestrator.errors import BadUsage
 from orchestrator.output.markdown import render_markdown
-from orchestrator.output.text import WIDTH, terminal_width
+from orchestrator.output.text import MAX_PARAGRAPH_WIDTH, terminal_width
 
 _WIDTH_IN_A_PIPE = 80
 
@@ -32,7 +32,7 @@ def complete_topics(incomplete: str) -> list[str]:
     "orchestrator help disaster-recovery",
     "orchestrator help pdb",
     "orchestrator help etcd backup",
-    settings=False,
+    reads_settings=False,
     exits={2: "Nothing matches"},
 )
 def show_help(
@@ -65,7 +65,7 @@ def _is_command(root: Any, words: list[str]) -> bool:
 
 
 def _width() -> int:
-    return min(terminal_width() or _WIDTH_IN_A_PIPE, WIDTH)
+    return min(terminal_width() or _WIDTH_IN_A_PIPE, MAX_PARAGRAPH_WIDTH)
 
 
 def _show(page: manual.ManualPage) -> None:

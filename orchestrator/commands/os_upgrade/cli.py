@@ -59,7 +59,7 @@ class UpdateFlags:
     "orchestrator os-upgrade --all --dry-run",
     "orchestrator os-upgrade --all --packages security",
     "orchestrator os-upgrade -l role=web --canary 1 --soak 10m",
-    ssh=True, changes=True, window=True,
+    ssh=True, makes_changes=True, window=True,
 )  # fmt: skip
 def os_upgrade(
     *,
@@ -87,4 +87,4 @@ def os_upgrade(
         )
     hosts = HostOptions(selection=select(updates.packages, updates.exclude), policy=updates.reboot)
     strategy = WorkerStrategy(updates.strategy, new_machines, tuple(files or ()))
-    maintain_hosts(selection, hosts, strategy, flags=flags, drains=drains, hooks=hooks, common=common)
+    maintain_hosts(selection, hosts, strategy, flags=flags, drain_flags=drains, hook_flags=hooks, common=common)

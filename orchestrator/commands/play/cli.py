@@ -110,7 +110,7 @@ class RolloutFlags:
     "orchestrator play rolling-upgrade -e version=1.37 --dry-run",
     "orchestrator play ./night.yaml --yes --wait 1h",
     "orchestrator play rolling-upgrade -e version=1.37 --fleet fleet.yaml",
-    changes=True,
+    makes_changes=True,
     window=True,
     exits={4: "Paused by the maintenance window, or a rollout has to wait", 11: "A step failed"},
 )
@@ -210,7 +210,7 @@ def _continue_earlier_run(earlier: runs.RunSummary, common: Common, *, quiet: bo
         app.resume(earlier.id)  # runs no step, but raises if the journal is unreadable
     else:
         say(f"Resuming run {earlier.id}")
-        resume(app, earlier.id, resume_run=app.resume)
+        resume_with_failure_steps(app, earlier.id, resume_run=app.resume)
 
 
 def _start_new_run(
@@ -265,7 +265,7 @@ def handle_failure(app: App, plan: Plan, err: OrchestratorError, *, quiet: bool)
         err.add_note(f"still cordoned: {cordoned}")
 
 
-def resume(app: App, run: str, resume_run: Callable[[str], RunOutcome]) -> RunOutcome:
+def resume_with_failure_steps(app: App, run: str, resume_run: Callable[[str], RunOutcome]) -> RunOutcome:
     """Resume a playbook with `resume_run`. If it fails again, run its failure steps (`RunKind.resume_wrapper`)."""
     try:
         return resume_run(run)

@@ -9,7 +9,7 @@ FEATURE = Feature(
             holding=Holding.BY_NAME,  # `hold` only pauses it if this very run was held
             undo="maintenance.playbooks.plan:undo",
             shows_progress=False,  # its commands show their own
-            resume_wrapper="commands.play.cli:resume",
+            resume_wrapper="commands.play.cli:resume_with_failure_steps",
             undo_result="commands.play.cli:undo_result",
         ),
         "rollout": RunKind(

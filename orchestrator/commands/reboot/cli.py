@@ -31,7 +31,7 @@ REBOOT_STRATEGIES = ("rolling", "all-at-once", "auto")
     "orchestrator reboot node-1 node-2",
     "orchestrator reboot --all --if-required",
     "orchestrator reboot --all --skip-node cp-1 --max-unavailable 2",
-    ssh=True, changes=True, window=True,
+    ssh=True, makes_changes=True, window=True,
 )  # fmt: skip
 def reboot(
     *,
@@ -49,4 +49,6 @@ def reboot(
     """
     check_strategy(strategy, REBOOT_STRATEGIES)
     hosts = HostOptions(policy=RebootPolicy.IF_REQUIRED if if_required else RebootPolicy.ALWAYS)
-    maintain_hosts(selection, hosts, WorkerStrategy(strategy), flags=flags, drains=drains, hooks=hooks, common=common)
+    maintain_hosts(
+        selection, hosts, WorkerStrategy(strategy), flags=flags, drain_flags=drains, hook_flags=hooks, common=common
+    )

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any
 
-from orchestrator.cluster.facts.host_manifests import KUBELET_DIRECTORY
+from orchestrator.cluster.facts.host_manifests import STATIC_POD_DIRECTORY
 from orchestrator.commands.rehearse import production
 from orchestrator.commands.rehearse.copy_plan import CopyPlan, version_key
 from orchestrator.commands.rehearse.kind import KindCluster
@@ -32,7 +32,7 @@ def read_production(api: ApiObjects, name: str) -> Production:
     return Production(
         name=name,
         nodes=[production.parse_node(item, pods) for item in api.list_objects("/api/v1/nodes")],
-        arguments=production.kubeadm_extra_args(config),
+        kubeadm_extra_args=production.kubeadm_extra_args(config),
         applications=[
             production.reduce_workload(kind, item)
             for kind, path in APPLICATIONS.items()
@@ -72,7 +72,7 @@ class ClusterCopy:
         for name, node in self._plan.nodes.items():
             if node.control_plane:
                 version = production.manifest_version(
-                    self._cluster.read(name, f"{KUBELET_DIRECTORY}/kube-apiserver.yaml")
+                    self._cluster.read(name, f"{STATIC_POD_DIRECTORY}/kube-apiserver.yaml")
                 )
                 if version and version != node.version:
                     versions[name] = version
@@ -95,11 +95,11 @@ class ClusterCopy:
         config_map = self._api.get_or_none(KUBEADM_CONFIG)
         assert config_map is not None  # noqa: S101  kind runs kubeadm, and its kubeconfig has admin rights
         configuration = config_map["data"]["ClusterConfiguration"]
-        changed = production.with_kubeadm_extra_args(configuration, self._original.arguments)
+        changed = production.with_kubeadm_extra_args(configuration, self._original.kubeadm_extra_args)
         self._api.merge(KUBEADM_CONFIG, {"data": {"ClusterConfiguration": changed}})
         for name, node in self._plan.nodes.items():
             for component, flags in node.flags.items():
-                path = f"{KUBELET_DIRECTORY}/{component}.yaml"
+                path = f"{STATIC_POD_DIRECTORY}/{component}.yaml"
                 manifest = self._cluster.read(name, path)
                 new = production.with_manifest_flags(manifest, flags)
                 if new != manifest:

@@ -80,7 +80,8 @@ class Production(msgspec.Struct, frozen=True):
 
     name: str  # the name of its context, or of its cluster
     nodes: list[ProductionNode]
-    arguments: dict[str, dict[str, str]] = {}  # component -> flag -> value, from kubeadm's `extraArgs`
+    #: Component -> flag -> value.
+    kubeadm_extra_args: dict[str, dict[str, str]] = msgspec.field(default_factory=dict, name="arguments")
     applications: list[dict[str, Any]] = []  # the workloads, without their containers
     budgets: list[dict[str, Any]] = []  # the PDBs
 

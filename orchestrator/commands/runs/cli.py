@@ -74,7 +74,7 @@ def _no_runs() -> str:
     "orchestrator runs show last",
     "orchestrator runs show last -v",
     "orchestrator runs show drain-20261124-0159-7f3a -o html > drain.html",
-    settings=False,
+    reads_settings=False,
 )
 def show_run(
     run: RunId,

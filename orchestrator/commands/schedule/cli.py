@@ -17,7 +17,7 @@ import typer
 from orchestrator import suggest
 from orchestrator.cli import playbooks
 from orchestrator.cli.command_line import find_command, option_names
-from orchestrator.cli.declare import command, named_settings
+from orchestrator.cli.declare import command, explicit_settings_path
 from orchestrator.cli.drain_settings import DRAIN_VARIABLES
 from orchestrator.cli.metrics_file import MetricsFile, check_output_file
 from orchestrator.cli.options import Context, DryRunChoice, Kubeconfig
@@ -95,7 +95,7 @@ def install(
     is_built_in = path == playbooks.built_in_playbooks().get(playbook)
     name_or_path = playbook if is_built_in else os.path.abspath(path)  # noqa: PTH100  it also removes `..`
     argv = _play_argv(name_or_path, choice.context, variables or (), metrics_file)
-    environment = _job_environment(choice.files, named_settings(ctx))
+    environment = _job_environment(choice.files, explicit_settings_path(ctx))
     refuse_cache(Path(sys.prefix))
     job = Job(playbook=name_or_path, at=at, argv=argv, directory=str(Path.cwd()), environment=environment)
     _install_job(job, dry_run)
@@ -191,7 +191,7 @@ def manifest(
         raise BadUsage(f'invalid --at "{at}"', remedy=f"for example --at '{EXAMPLE}' or --at 'sat,sun 22:30'")
     if time_zone not in available_timezones():
         raise BadUsage(f'invalid --time-zone "{time_zone}"', remedy="for example --time-zone Europe/Berlin")
-    settings = LocalSettings.read(named_settings(ctx))
+    settings = LocalSettings.read(explicit_settings_path(ctx))
     root = ctx.find_root().command
     # A playbook may identify its cluster by URL. The pod connects to kubernetes.default.svc, so use the playbook's URL
     # as the cluster's name in its kubeconfig. Then the playbook's `cluster:` check still passes.
@@ -209,7 +209,7 @@ def manifest(
         cluster=(context_name, cluster_name),
         reaches_hosts=any(_uses_ssh(root, args) for args in commands.values()),
         secrets=tuple(secret or ()),
-        settings=settings.without_secrets(),
+        settings=settings.for_config_map(),
         storage_class=storage_class,
     )
     write(all_as_yaml(manifests(job)))
@@ -221,7 +221,7 @@ def manifest(
         say(f"Create the Secret {SSH_SECRET} for SSH access to the nodes: {suggest.orchestrator('help playbooks')}")
 
 
-@command("orchestrator schedule show", "orchestrator schedule show -o wide", settings=False)
+@command("orchestrator schedule show", "orchestrator schedule show -o wide", reads_settings=False)
 def show(
     output: Annotated[
         Width, typer.Option("--output", "-o", metavar="FORMAT", help="table, or wide (all columns).")
@@ -240,7 +240,7 @@ def show(
 @command(
     "orchestrator schedule remove nightly-etcd-backup",
     "orchestrator schedule remove ./night.yaml",
-    settings=False,
+    reads_settings=False,
     exits={11: "systemctl or crontab failed"},
 )
 def remove(playbook: Playbook) -> None:
@@ -259,7 +259,7 @@ def remove(playbook: Playbook) -> None:
     write("".join(f"{line}\n" for line in removed))
 
 
-@command("orchestrator schedule alerts > orchestrator.rules.yml", settings=False)
+@command("orchestrator schedule alerts > orchestrator.rules.yml", reads_settings=False)
 def alerts() -> None:
     """Print Prometheus alerting rules for the files that --metrics-file writes.
 

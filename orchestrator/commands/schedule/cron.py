@@ -87,7 +87,7 @@ class Cron:
         if local_times := parse_weekly(at):
             at = f"{_day_names(local_times)} {local_times.opens:%H:%M}"
             times = replace(local_times, zone=zone)
-            next_start = times.moment(times.opens_at(self._wall()))
+            next_start = times.to_datetime(times.opens_at(self._wall()))
             next_run = f"{next_start:%a %Y-%m-%d %H:%M:%S %Z}"
         return Scheduled(playbook=playbook.replace(r"\%", "%"), at=at, next=next_run, last="", location="crontab")
 

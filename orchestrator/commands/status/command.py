@@ -78,7 +78,7 @@ def _read_overview(app: Connection, info: ServerInfo, nodes: Sequence[Node], pod
         budgets,
         workloads,
         server_version=info.version(),
-        etcd_answers=info.etcd_answers(),
+        etcd_check_passes=info.etcd_answers(),
         now=app.clock.wall(),
     )
 

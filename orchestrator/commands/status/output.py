@@ -218,7 +218,7 @@ def _credentials(credentials: Credentials, at: float) -> str:
 
 
 def _attention(overview: Overview, stopped_runs: Mapping[str, str], at: float, max_rows: int | None) -> list[str]:
-    permanent_first = sorted(overview.blocking_budgets, key=lambda pdb: pdb.never, reverse=True)
+    permanent_first = sorted(overview.blocking_budgets, key=lambda pdb: pdb.is_permanent, reverse=True)
     blocking = [_blocking_line(pdb) for pdb in permanent_first if not pdb.opened_by_operator]
     overlapping = [
         f"PDBs {' and '.join(overlap.budgets)} in {overlap.namespace} overlap,"
@@ -226,10 +226,10 @@ def _attention(overview: Overview, stopped_runs: Mapping[str, str], at: float, m
         for overlap in overview.overlapping
     ]
     left_behind = [
-        f"pod {pod.key} on {pod.node} was detached from its ReplicaSet by the unfinished run {pod.move.run}."
+        f"pod {pod.key} on {pod.node} was detached from its ReplicaSet by the unfinished run {pod.move_record.run}."
         f" To reattach it: {reattach_command(pod)}"
         for pod in overview.left_behind
-        if pod.move
+        if pod.move_record
     ]
     is_etcd_unhealthy = overview.etcd.health in (EtcdHealth.DEGRADED, EtcdHealth.FAILING)
     line_groups = (
@@ -434,7 +434,7 @@ def cluster_status(status: StatusReport) -> schema.ClusterStatus:
                 pdb,
                 pdb.budget,
                 unready_pods=pdb.unready,
-                never=pdb.never,
+                never=pdb.is_permanent,
                 on_demand=pdb.opened_by_operator,
             )
             for pdb in overview.blocking_budgets

@@ -82,7 +82,7 @@ class BlockingBudget:
 
     budget: Budget
     why: str  # the reason, with the PDB's numbers
-    never: bool  # as configured, the PDB can never allow an eviction
+    is_permanent: bool  # as configured, the PDB can never allow an eviction
     unready: tuple[str, ...]  # the keys of its unready pods
     opened_by_operator: bool = False  # an operator opens it after a cordon, so it needs no attention
 
@@ -205,7 +205,7 @@ def overview(
     workloads: Iterable[Workload],
     *,
     server_version: str,
-    etcd_answers: bool | None,
+    etcd_check_passes: bool | None,
     now: float = math.inf,
 ) -> Overview:
     """Compute the overview. Problems that began just before `now` are ignored; without `now`, all of them count.
@@ -237,8 +237,8 @@ def overview(
         blocking_budgets=_mark_opened_by_operator(blocking_budgets, all_pods, all_workloads),
         overlapping=_overlaps(active_pods, pdb_index),
         unready=unready,
-        etcd=_etcd(active_pods, sorted_nodes, api_check_passes=etcd_answers),
-        left_behind=tuple(p for p in active_pods if p.move and now - p.move.at > _MAX_MOVE_S),
+        etcd=_etcd(active_pods, sorted_nodes, api_check_passes=etcd_check_passes),
+        left_behind=tuple(p for p in active_pods if p.move_record and now - p.move_record.at > _MAX_MOVE_S),
         missing=missing,
     )
 
@@ -343,7 +343,9 @@ def _mark_opened_by_operator(
     lookup = Lookup(ClusterFacts(nodes=(), pods=pods, workloads=workloads))
     why = "its operator opens it during a drain"
     return tuple(
-        replace(each, why=why, never=False, opened_by_operator=True) if opens_on_demand(lookup, each.budget) else each
+        replace(each, why=why, is_permanent=False, opened_by_operator=True)
+        if opens_on_demand(lookup, each.budget)
+        else each
         for each in blocking
     )
 
@@ -375,7 +377,7 @@ def _explain_blocking(budget: Budget, unready: tuple[str, ...], *, lacks_pods: b
         closed_budget = _blame_missing_pods(closed_budget)
     can_evict_unready = budget.always_allow_unhealthy and unready
     note = "; unready pods can still be evicted" if can_evict_unready else ""
-    return BlockingBudget(budget, closed_budget.why + note, never=closed_budget.is_permanent, unready=unready)
+    return BlockingBudget(budget, closed_budget.why + note, is_permanent=closed_budget.is_permanent, unready=unready)
 
 
 def _blame_missing_pods(closed_budget: ClosedBudget) -> ClosedBudget:

@@ -11,7 +11,7 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.inventory import is_of_cluster
 from orchestrator.cluster.unfinished import facts
-from orchestrator.cluster.unfinished.check import read_states
+from orchestrator.cluster.unfinished.check import read_unfinished_work
 from orchestrator.cluster.unfinished.facts import UnfinishedState, UnfinishedWork
 from orchestrator.engine import journal, runs
 from orchestrator.errors import BadUsage, FactUnreadable
@@ -41,7 +41,7 @@ def with_hosts(
     still_valid = known
     if reachable:
         still_valid = [each for each in known if each.state is not UnfinishedState.RESTORING]
-    return facts.merge([*still_valid, *read_states(app.read_client, reachable)])
+    return facts.merge([*still_valid, *read_unfinished_work(app.read_client, reachable)])
 
 
 def _interrupted_restores(app: Connection) -> Iterator[UnfinishedWork]:

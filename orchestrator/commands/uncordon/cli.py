@@ -26,7 +26,7 @@ ForceOwner = Annotated[
     "orchestrator uncordon node-1",
     "orchestrator uncordon -l zone=a",
     f"orchestrator uncordon node-1 --accept {FOREIGN_CORDON}",
-    changes=True,
+    makes_changes=True,
     exits={20: "Somebody else cordoned a node; nothing was changed"},
 )
 def uncordon(

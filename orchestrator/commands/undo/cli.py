@@ -23,7 +23,7 @@ from orchestrator.maintenance.holds.model import HoldState
     "orchestrator undo last --dry-run",
     "orchestrator undo drain-20261124-0159-7f3a",
     "orchestrator undo upgrade-20261124-0210-91c2 --abandon",
-    changes=True,
+    makes_changes=True,
     exits={11: MEANINGS[11], 20: "The run cannot be undone"},
 )
 def undo(

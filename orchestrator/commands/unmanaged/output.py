@@ -52,7 +52,7 @@ def _problem(entry: Unmanaged) -> str:
     owner = entry.pod.controller
     if entry.kind == "custom" and owner:
         return f"owned by {owner.kind} {owner.name}"
-    if entry.pod.move and not owner:
+    if entry.pod.move_record and not owner:
         return "detached by a drain"
     return "controller deleted" if owner else "no controller"
 

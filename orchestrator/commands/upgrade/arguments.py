@@ -35,7 +35,7 @@ def plan_or_apply_options(
     app: App, flags: UpgradeFlags, selection: NodeSelection, machines: MachineFlags, drains: DrainFlags, *, trial: bool
 ) -> UpgradeOptions:
     """Return the options of `upgrade plan` and `upgrade apply`."""
-    options = read_options(app, flags, machines, drains)
+    options = options_from_flags(app, flags, machines, drains)
     if not trial:
         return select_nodes(app, options, selection)
     _refuse_flags_in_trial(flags, options, selection)
@@ -91,7 +91,9 @@ def _node_names(values: list[str]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(name for name in names if name))
 
 
-def read_options(app: App, flags: UpgradeFlags, machine_flags: MachineFlags, drains: DrainFlags) -> UpgradeOptions:
+def options_from_flags(
+    app: App, flags: UpgradeFlags, machine_flags: MachineFlags, drains: DrainFlags
+) -> UpgradeOptions:
     """Validate the flags and convert them to options, without contacting the cluster."""
     accept = accepted_checks(flags.accept)
     if "" in accepted_subjects(flags.accept, AT_RISK):  # given without =WORKLOAD, so it applies to all
@@ -123,7 +125,7 @@ def read_options(app: App, flags: UpgradeFlags, machine_flags: MachineFlags, dra
         drain_timeout_s=duration(drains.drain_timeout, "--drain-timeout") or None,  # 0 means no limit
         pause_after=flags.pause_after,
         patches=posixpath.normpath(flags.patches) if flags.patches else "",
-        keep_edits=flags.keep_edits,
+        keep_edits_requested=flags.keep_edits,
         explicit_flags=frozenset(argument.option for argument in typed_arguments()),
         kubeadm_timeout_s=kubeadm_timeout_s,
         renews_certificates=flags.certificate_renewal,

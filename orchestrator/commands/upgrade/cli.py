@@ -26,7 +26,7 @@ from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.upgrade import command as upgrades
 from orchestrator.commands.upgrade import output as upgrade_output
 from orchestrator.commands.upgrade import summary as screens
-from orchestrator.commands.upgrade.arguments import plan_or_apply_options, read_options, select_nodes
+from orchestrator.commands.upgrade.arguments import options_from_flags, plan_or_apply_options, select_nodes
 from orchestrator.commands.upgrade.fleet import show_fleet
 from orchestrator.commands.upgrade.kept_flags import with_checked_flags
 from orchestrator.commands.upgrade.managed import check_through_api
@@ -34,7 +34,7 @@ from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions
 from orchestrator.commands.upgrade.preflight.edits import KEEP_EDITS
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
 from orchestrator.commands.upgrade.result import FROM_VERSION, last_lines
-from orchestrator.commands.upgrade.try_data.command import with_tried_data
+from orchestrator.commands.upgrade.try_data.command import with_data_check
 from orchestrator.engine import runs
 from orchestrator.errors import HostError, ManagedElsewhere, Refused
 from orchestrator.maintenance.findings import accept_flags, refusal
@@ -112,7 +112,7 @@ def _try_new_versions(
     app: App, prepared: PreparedUpgrade, options: UpgradeOptions, log: Callable[[str], None], *, pull_images: bool
 ) -> PreparedUpgrade:
     """Check on the hosts that each new version can read a copy of the data, and knows the component flags that stay."""
-    prepared = with_tried_data(app, prepared, options.accept, log, fetch=pull_images)
+    prepared = with_data_check(app, prepared, options.accept, log, fetch=pull_images)
     return with_checked_flags(app.reader, prepared, options.accept)
 
 
@@ -139,7 +139,7 @@ def _apply_command(prepared: PreparedUpgrade, options: UpgradeOptions) -> sugges
     "orchestrator upgrade apply --to 1.37 cp-1 cp-2 cp-3",
     "orchestrator upgrade apply --trial",
     ssh=True,
-    changes=True,
+    makes_changes=True,
     window=True,
     exits=_EXITS,
 )
@@ -167,7 +167,7 @@ def apply(
     metadata = run_metrics.write_on_exit(metrics_file, common, command="upgrade apply")
     app = create_app(common, quiet=quiet)
     options = plan_or_apply_options(app, flags, selection, machines, drains, trial=trial)
-    options = replace(options, detour=redirect_api_clients)
+    options = replace(options, redirect_api_clients=redirect_api_clients)
     _upgrade(app, options, common.output, metadata, try_data=try_data)
 
 
@@ -175,7 +175,7 @@ def apply(
     "orchestrator upgrade finish",
     "orchestrator upgrade finish --max-unavailable 2 --dry-run",
     ssh=True,
-    changes=True,
+    makes_changes=True,
     window=True,
     exits=_EXITS,
 )
@@ -200,7 +200,7 @@ def finish(
     """
     metadata = run_metrics.write_on_exit(metrics_file, common, command="upgrade finish")
     app = create_app(common, quiet=quiet)
-    options = select_nodes(app, read_options(app, flags, machines, drains), selection)
+    options = select_nodes(app, options_from_flags(app, flags, machines, drains), selection)
     _upgrade(app, replace(options, trial_phase=TrialPhase.FINISH), common.output, metadata, try_data=try_data)
 
 

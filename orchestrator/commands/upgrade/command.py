@@ -171,7 +171,7 @@ def _prepare_systemd_cluster(inputs: UpgradeInputs, options: UpgradeOptions) -> 
         blocking_findings=all_checks.blocking(
             findings, options.accept, has_new_version=bool(upgrade.path or upgrade.etcd_path)
         ),
-        accepted=all_checks.waived(findings, options.accept),
+        accepted=all_checks.accepted_with_findings(findings, options.accept),
         strategy=options.strategy,
         strategy_reason=why,
         plan=upgrade.plan,

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from orchestrator.cluster.facts.host import HostFacts
-from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, disables, load_configuration
+from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, disables, load_yaml_mapping
 from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
@@ -139,7 +139,7 @@ def _with_addons(
 def _try_health_check_job(reader: ClusterReader, host: HostFacts, cluster_configuration_yaml: str) -> str:
     """Return why the API server would reject the Job that kubeadm uses as a health check; "" if it accepts it."""
     # Source: kubeadm 1.37, `phases/upgrade/health.go`, `createJob`. The Job controller creates the pod.
-    repository = (load_configuration(cluster_configuration_yaml) or {}).get("imageRepository") or _IMAGE_REPOSITORY
+    repository = (load_yaml_mapping(cluster_configuration_yaml) or {}).get("imageRepository") or _IMAGE_REPOSITORY
     tag = newest_pause_tag(host.images)
     name = "upgrade-health-check"
     metadata = {"name": f"{name}-0", "namespace": "kube-system"}

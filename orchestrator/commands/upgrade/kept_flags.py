@@ -40,8 +40,8 @@ def _not_checked(component: str, version: str, why: str) -> Finding:
 
 def _check_on_node(reader: ClusterReader, upgrade: PreparedUpgrade, node: str, version: str) -> Iterator[Finding]:
     parts = sections(reader.ask(node, FIND_IMAGE, version))
-    api_server_image = parts.text("wanted")
-    host_images = parts.text("there").split()
+    api_server_image = parts.text("api-server-image")
+    host_images = parts.text("host-images").split()
     for component, flags in upgrade.kept_flags.items():
         image = _image_of(component, api_server_image)
         if image not in host_images:

@@ -13,7 +13,7 @@ from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import (
     WorkerOrder,
 )
-from orchestrator.maintenance.edits.patches import DIRECTORY as KEPT_PATCHES
+from orchestrator.maintenance.edits.patches import SAVED_PATCH_DIR
 from orchestrator.maintenance.host_updates.options import HostOptions
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.maintenance.rolling.strategy import check_strategy
@@ -40,20 +40,20 @@ class UpgradeOptions(MaintenanceOptions):
     pause_after: str = ""  # one of `PAUSES`, or ""
     host_updates: HostOptions | None = None  # OS updates and reboots; None for neither
     patches: str = ""  # a directory on the nodes with the user's kubeadm patches
-    keep_edits: bool = False  # carry manual edits over with patches
+    keep_edits_requested: bool = False  # carry manual edits over with patches
     renews_certificates: bool = True  # kubeadm renews certificates
     close_connections: bool = True  # close connections to an API server or etcd that is shutting down
     kubeadm_timeout_s: float = KUBEADM_S  # kubeadm is killed after this time
     trial_phase: TrialPhase = TrialPhase.NONE
     trusted_keys: tuple[str, ...] = ()  # fingerprints of new signing keys of the package repository
-    detour: bool = True  # in a trial, redirect new connections while an API server restarts
+    redirect_api_clients: bool = True  # in a trial, redirect new connections while an API server restarts
     #: The flags that the user typed. The options that a trial has saved do not override them.
     explicit_flags: frozenset[str] = frozenset()
 
     @property
     def keeps_edits(self) -> bool:
         """Whether `--keep-edits` was given, or `--patches` is where an earlier upgrade saved the edits."""
-        return self.keep_edits or self.patches == KEPT_PATCHES
+        return self.keep_edits_requested or self.patches == SAVED_PATCH_DIR
 
 
 def check_strategy_and_pause(strategy: str, pause_after: str) -> None:

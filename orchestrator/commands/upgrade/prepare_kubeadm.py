@@ -67,7 +67,7 @@ def prepare_kubeadm(inputs: UpgradeInputs, requested: UpgradeOptions, selected: 
         hops=scope.path,
         findings=findings,
         blocking_findings=all_checks.blocking(findings, options.accept, has_new_version=has_new_version),
-        accepted=all_checks.waived(findings, options.accept),
+        accepted=all_checks.accepted_with_findings(findings, options.accept),
         strategy=options.strategy,
         strategy_reason=strategy_why,
         plan=plan,
@@ -173,7 +173,7 @@ def _nodes_for_plan(
         node = UpgradeNode(
             name,
             is_control_plane,
-            etcd=False,
+            has_etcd=False,
             etcd_leader=name in leaders,
             selected=is_selected,
             os_work=task_of.get(name),
@@ -181,10 +181,10 @@ def _nodes_for_plan(
         if host := cluster.hosts.get(name):  # otherwise it is unreachable, which is a finding
             node = replace(
                 node,
-                etcd="etcd" in host.manifests,
+                has_etcd="etcd" in host.manifests,
                 installed_version=host.installed_version,
-                packages=host.install_method != FILES.name,
-                container=host.layout.container,
+                uses_packages=host.install_method != FILES.name,
+                is_container=host.layout.container,
                 files=offers.files_to_send(host, files, path, is_selected=is_selected),
             )
             if is_control_plane:

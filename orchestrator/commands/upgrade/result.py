@@ -36,7 +36,7 @@ def last_lines(run_id: str, cluster: str, reader: ClusterReader) -> str:
     rows = [("Backup", describe_snapshot(reader, step.params.file)) for step in plan.steps_of(TakeSnapshot.Params)]
     if any(plan.steps_of(VerifyEdits.Params)):
         rows.append(("Manual edits", "kept; to keep them in an upgrade with plain kubeadm, add"))
-        rows.append(("", f"--patches {patches.DIRECTORY}"))
+        rows.append(("", f"--patches {patches.SAVED_PATCH_DIR}"))
     if not _upgrades_only_addons(run):
         rows += _next_steps(run)
     rows.append(("Report", str(suggest.orchestrator("runs show", run.run))))

@@ -35,11 +35,11 @@ from orchestrator.maintenance.drain_rules.classification import classify_pods
 from orchestrator.maintenance.drain_rules.filters import PodAction
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.drain_rules.placement import ignores_cordon
-from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
+from orchestrator.maintenance.etcd.quorum import wait_until_member_may_restart
 from orchestrator.maintenance.packages import steps as packages
 from orchestrator.maintenance.packages.sources import INSTALL_AND_RESTART
 from orchestrator.maintenance.packages.steps import PackageFacts
-from orchestrator.maintenance.poll import problem_after_polling
+from orchestrator.maintenance.poll import poll_until_resolved
 from orchestrator.shell import invocation, script
 from orchestrator.text import elapsed, names
 
@@ -50,7 +50,7 @@ RUN_KUBEADM = script(__file__, "run_kubeadm.sh")
 #: Runs a command while this node's API traffic is redirected to another API server.
 WITH_DETOUR = script(__file__, "with_detour.sh")
 #: Runs after an installation: restarts the kubelet, and closes stale connections.
-RESTART_KUBELET_PATH = str(Path(__file__).with_name("restart_kubelet.sh"))
+INSTALL_RESTART_AND_CLOSE = str(Path(__file__).with_name("restart_kubelet.sh"))
 
 
 class UpgradeWithKubeadm(Converge):
@@ -151,9 +151,9 @@ def _wait_until_safe(
 ) -> None:
     """Wait until kubeadm can restart the static pods of a control plane node."""
     _check_data_directory(writer, step)
-    wait_for_quorum_without(writer, step, job_state, run)
+    wait_until_member_may_restart(writer, step, job_state, run)
     # Best effort: after the timeout, kubeadm runs anyway.
-    problem_after_polling(run, lambda: _mirror_pod_problem(writer, step.node), MIRROR_PODS_S)
+    poll_until_resolved(run, lambda: _mirror_pod_problem(writer, step.node), MIRROR_PODS_S)
 
 
 def _decide_control_plane(
@@ -289,8 +289,11 @@ def kubeadm_command(step: Step[UpgradeWithKubeadm.Params]) -> list[str]:
 
 def describe_outdated(facts: StaticPodVersions, wanted: Mapping[str, str]) -> list[str]:
     """Return a label such as `etcd v3.5.21` for each component whose manifest or process has the wrong version."""
-    running_versions = facts.components
-    outdated = {*mismatched_components(facts.manifests, wanted), *mismatched_components(running_versions, wanted)}
+    running_versions = facts.running_versions
+    outdated = {
+        *mismatched_components(facts.manifest_versions, wanted),
+        *mismatched_components(running_versions, wanted),
+    }
     return [f"{name} {running_versions.get(name, 'not running')}" for name in wanted if name in outdated]
 
 
@@ -397,7 +400,7 @@ class UpgradeKubelet(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         # Both scripts restart the kubelet after the installation. Only the first also closes stale connections.
-        restart_script = RESTART_KUBELET_PATH if step.params.close_connections else INSTALL_AND_RESTART
+        restart_script = INSTALL_RESTART_AND_CLOSE if step.params.close_connections else INSTALL_AND_RESTART
         install_and_restart(writer, step, facts, run, command=packages.source_of(facts).install_script(restart_script))
 
 
@@ -445,7 +448,7 @@ def install_and_restart(
     # The first start of a kubelet with another minor version restarts static pods.
     running = parse(facts.running)
     if running is None or running.major_minor != packages.target_version(step).major_minor:
-        wait_for_quorum_without(writer, step, facts.job_state, run)
+        wait_until_member_may_restart(writer, step, facts.job_state, run)
         announce_api_downtime(step, run)
     run.guard()
     packages.install(writer, step, facts, run, install_script=command, remedy=remedy)

@@ -11,7 +11,7 @@ from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.stores import Store
-from orchestrator.cluster.topology import identifies_cluster
+from orchestrator.cluster.topology import go_offline_and_identify_cluster
 from orchestrator.engine import runs
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.engine.plan import Plan
@@ -79,17 +79,17 @@ def prepare(app: Connection, request: BackupRequest, log: Callable[[str], None])
     if lock_node:  # an on-disk lock does not exclude runs that use the Lease
         _check_no_other_run(app, api_is_up=api_is_up)
     # A recovery set contains the cluster's keys and certificates, so it is only stored if it can be encrypted.
-    stores_recovery_set = request.recovery and bool(request.recipients) and not _api_servers_are_services(etcd)
+    stores_recovery_set = request.with_recovery_set and bool(request.recipients) and not _api_servers_are_services(etcd)
     request = replace(
         request,
         name=runs.plan_name(planner.KIND, app.clock.wall()),
         node=node,
-        recovery=stores_recovery_set,
+        with_recovery_set=stores_recovery_set,
         recovery_node=api_server_hosts[0] if api_server_hosts else "",  # "" means `node`
         hosts=recorded_hosts(app, etcd.hosts, etcd.unreached),
         api_server_hosts=api_server_hosts,
-        unfinished=earlier_runs.unfinished_runs(),  # retention keeps their snapshots
-        superseded=superseded_plans,
+        unfinished_runs=earlier_runs.unfinished_runs(),  # retention keeps their snapshots
+        superseded_plans=superseded_plans,
         leftovers_on_hosts=earlier_runs.plans_with_files_on_hosts(app, etcd, earlier_scheduled_runs),
         # These may be on a share that is not mounted, so the run must not create them again.
         vanished_directories=earlier_runs.vanished_directories(request.destinations),
@@ -153,7 +153,7 @@ def _may_continue_offline(app: Connection, request: BackupRequest, err: ApiError
         return False  # the API is up
     if isinstance(err, ApiUnauthorized) and request.reason == "scheduled":
         return False  # otherwise the expired credentials go unnoticed, and all later runs ignore the cluster's lock
-    return identifies_cluster(app, err)  # the kubeconfig must at least say which cluster is meant
+    return go_offline_and_identify_cluster(app, err)  # the kubeconfig must at least say which cluster is meant
 
 
 def _read_etcd_offline(app: Connection, request: BackupRequest, log: Callable[[str], None], err: ApiError) -> Etcd:
@@ -205,7 +205,7 @@ def _warnings(etcd: Etcd, node: str, request: BackupRequest) -> Iterator[str]:
     for url in request.destinations:
         if request.recipients and parse_destination(url).file:
             yield f"warning: {url} will not be encrypted: --recipient does not apply to a FILE.db destination"
-    if request.recovery and (note := _recovery_set_note(etcd, request)):
+    if request.with_recovery_set and (note := _recovery_set_note(etcd, request)):
         yield note
 
 

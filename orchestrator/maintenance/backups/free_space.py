@@ -56,7 +56,7 @@ def check_destinations(
     shortages = []
     for url in request.destinations:
         destination = parse_destination(url)
-        uncompressed = bool(destination.file) or request.level is None
+        uncompressed = bool(destination.file) or request.compression_level is None
         needed = 0
         if host.status:
             needed = host.status.db_size_bytes if uncompressed else host.status.in_use_bytes // _BEST_COMPRESSION_RATIO

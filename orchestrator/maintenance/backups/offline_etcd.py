@@ -49,7 +49,7 @@ def read_status(app: Connection, repository: Repository, via_hosts: Sequence[str
 
 def _go_offline(app: Connection, via_hosts: Sequence[str], reason: str) -> Topology:
     """Return a topology of `via_hosts`. If `app` has no session yet, it gets one whose requests fail with `reason`."""
-    return topology.only_via_hosts(app, ApiError(reason, remedy="omit --via"), via_hosts)
+    return topology.start_offline_session(app, ApiError(reason, remedy="omit --via"), via_hosts)
 
 
 def read_status_offline(
@@ -183,7 +183,7 @@ def ensure_address_known(
         app.host(node)  # raises if its address cannot be looked up
     except ApiNotFound:  # control plane hosts and etcd hosts need not be Kubernetes Nodes
         # This search also registers the address of each host that it finds.
-        service_hosts = Topology(app, app.reader.nodes()).services(all_nodes=False).hosts
+        service_hosts = Topology(app, app.reader.nodes()).services(include_workers=False).hosts
         if node not in service_hosts:
             raise
     except (ApiUnreachable, ApiUnauthorized) as err:
@@ -200,13 +200,13 @@ def _add_address_offline(
     from_via: bool,
 ) -> None:
     """Take the node's address from the locally saved hosts, earlier runs or the record; or else raise `api_error`."""
-    cluster = topology.only_via_hosts(app, api_error, [node])
+    cluster = topology.start_offline_session(app, api_error, [node])
     origin = _record_origin(app, record) if record else _Origin.UNKNOWN
     trusted_record = None if origin is _Origin.OTHER_CLUSTER else record
     recorded_hosts = None
     if trusted_record:
         is_from_this_cluster = origin is _Origin.THIS_CLUSTER
-        recorded_hosts = replace(hosts_of_record(app, trusted_record), certain=is_from_this_cluster)
+        recorded_hosts = replace(hosts_of_record(app, trusted_record), is_from_this_cluster=is_from_this_cluster)
 
     if match := topology.find_host(app, node, recorded_hosts):
         host, source = match

@@ -37,14 +37,14 @@ class BackupRequest:
     destinations: tuple[str, ...] = ()  # empty: use the default directory
     reason: str = "manual"  # one of `backup_store.records.REASONS`
     recipients: tuple[str, ...] = ()  # age public keys; none for no encryption
-    level: int | None = 3  # the compression level of zstd; None for no compression
-    recovery: bool = True  # also store a recovery set. This needs a recipient
+    compression_level: int | None = 3  # of zstd; None for no compression
+    with_recovery_set: bool = True  # also store a recovery set. This needs a recipient
     keep: str = ""  # the retention policy, as `--keep` takes it; "" deletes nothing
     pin: str = ""  # why the snapshot is pinned; "" if it is not
     drill: bool = False  # restore the snapshot into a temporary etcd before it is stored
 
-    unfinished: tuple[str, ...] = ()  # runs that have not completed. Their snapshots are kept
-    superseded: tuple[str, ...] = ()  # plans of failed runs whose files are no longer needed
+    unfinished_runs: tuple[str, ...] = ()  # runs that have not completed. Their snapshots are kept
+    superseded_plans: tuple[str, ...] = ()  # plans of failed runs whose files are no longer needed
     leftovers_on_hosts: tuple[tuple[str, str], ...] = ()  # node and plan of failed runs that left files on that node
     vanished_directories: tuple[str, ...] = ()  # directories that received an earlier backup, but no longer exist
     #: The node whose disk holds the run's lock while the API is down or rejects writes, as during an alarm. All runs
@@ -62,8 +62,8 @@ def backup(request: BackupRequest) -> Plan:
 
 
 def _clean_up_failed_runs(build: PlanBuilder, request: BackupRequest) -> Iterator[Step[Any]]:
-    if request.superseded:
-        yield build.step(request.node, steps.SupersedeBackups.Params(plans=request.superseded), FILE_S)
+    if request.superseded_plans:
+        yield build.step(request.node, steps.SupersedeBackups.Params(plans=request.superseded_plans), FILE_S)
     for node, failed_plan in request.leftovers_on_hosts:
         step = build.step(node, TidyHost.Params(), FILE_S, id_suffix=f"/{failed_plan}")
         # The builder sets `plan` to the new plan, but this step removes the files of the failed one.
@@ -72,7 +72,7 @@ def _clean_up_failed_runs(build: PlanBuilder, request: BackupRequest) -> Iterato
 
 def _backup_steps(build: PlanBuilder, request: BackupRequest) -> Iterator[Step[Any]]:
     staged_snapshot = f"staging/{request.name}.db"
-    staged_recovery_set = f"staging/{request.name}.recovery.tar" if request.recovery else ""
+    staged_recovery_set = f"staging/{request.name}.recovery.tar" if request.with_recovery_set else ""
     lock_params: dict[str, Any] = {"without_api": True, "lock_node": request.lock_node} if request.lock_node else {}
     on_snapshot_node = partial(build.step, request.node)
 
@@ -86,7 +86,7 @@ def _backup_steps(build: PlanBuilder, request: BackupRequest) -> Iterator[Step[A
     yield on_snapshot_node(snapshot, SNAPSHOT_S)
     if request.drill:
         yield on_snapshot_node(DrillSnapshot.Params(file=staged_snapshot), DRILL_S)
-    if request.recovery:
+    if request.with_recovery_set:
         collect = steps.CollectRecoverySet.Params(
             file=staged_recovery_set, recipients=request.recipients, snapshot=staged_snapshot, **lock_params
         )
@@ -94,7 +94,7 @@ def _backup_steps(build: PlanBuilder, request: BackupRequest) -> Iterator[Step[A
 
     store = steps.StoreSnapshot.Params(
         recipients=request.recipients,
-        level=request.level,
+        level=request.compression_level,
         pin=request.pin,
         vanished_directories=request.vanished_directories,
         file=staged_snapshot,
@@ -105,7 +105,7 @@ def _backup_steps(build: PlanBuilder, request: BackupRequest) -> Iterator[Step[A
     if request.keep:
         retention = steps.ApplyRetention.Params(
             keep=request.keep,
-            unfinished=request.unfinished,
+            unfinished=request.unfinished_runs,
             file=staged_snapshot,
             recovery=staged_recovery_set,
             destinations=request.destinations,
@@ -115,16 +115,16 @@ def _backup_steps(build: PlanBuilder, request: BackupRequest) -> Iterator[Step[A
     yield on_snapshot_node(TidyHost.Params(), FILE_S)
 
     # An incomplete recovery set or a failed drill only fails the run here, so that the snapshot is still stored.
-    if request.recovery:
-        yield on_snapshot_node(steps.CheckComplete.Params(file=staged_recovery_set), FILE_S)
+    if request.with_recovery_set:
+        yield on_snapshot_node(steps.ReportDeferredFailure.Params(file=staged_recovery_set), FILE_S)
     if request.drill:
-        yield on_snapshot_node(steps.CheckComplete.Params(file=staged_snapshot), FILE_S, id_suffix="/drill")
+        yield on_snapshot_node(steps.ReportDeferredFailure.Params(file=staged_snapshot), FILE_S, id_suffix="/drill")
 
 
 def undo(run: str, plan: Plan, history: History) -> Plan:
     """Plan the cleanup of a backup's temporary files. Stored snapshots stay."""
     lock_node = next((s.params.lock_node for s in plan.steps_of(TakeSnapshot.Params)), "")
-    build = PlanBuilder(of_run=run, without_api=bool(lock_node), lock_node=lock_node)
+    build = PlanBuilder(undone_run=run, without_api=bool(lock_node), lock_node=lock_node)
     cleanup_steps: list[Step[Any]] = [*plan.steps_of(steps.UnstageFiles.Params), *plan.steps_of(TidyHost.Params)]
     if history.has_started and cleanup_steps:
         build.wave([build.step(step.node, step.params, step.timeout_s) for step in cleanup_steps])

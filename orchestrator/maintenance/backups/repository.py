@@ -88,12 +88,14 @@ class Repository:
         node: str = "",
         *,
         identities: Sequence[Path] = (),
-        trailer: bool = True,
+        expects_checksum_trailer: bool = True,
     ) -> None:
         self._app = app
         self._snapshot_node = node  # the destination `node:/DIR` is a directory on it
         self.identities = tuple(identities)  # the key files that decrypt snapshots
-        self.trailer = trailer  # False to read a copy of `member/snap/db`, which has no checksum at its end
+        self.expects_checksum_trailer = (
+            expects_checksum_trailer  # False to read a copy of `member/snap/db`, which has no checksum at its end
+        )
         urls = [parse_destination(destination).url for destination in destinations]
         unique_urls = tuple(dict.fromkeys(urls))
         self.urls = unique_urls or (str(default_directory()),)
@@ -224,7 +226,7 @@ def ensure_destination_known(app: Connection, node: str) -> None:
         app.host(node)
     except ApiError as err:
         # This comes first, because it gives `app` an offline session if it has none, and `known_hosts` needs one.
-        offline_topology = topology.only_via_hosts(app, err, [node])
+        offline_topology = topology.start_offline_session(app, err, [node])
         is_unknown_everywhere = isinstance(err, ApiNotFound) and node not in topology.known_hosts(app)
         if is_unknown_everywhere:
             raise
@@ -247,7 +249,7 @@ class VerifiedSnapshot:
     snapshot: Snapshot
     record: Record | None  # None for a file without one
     stored: StoredSnapshot | None = None  # the copy at a destination; None for a file
-    trailer: bool = True  # the file has a checksum at its end
+    has_checksum: bool = True  # the file has a checksum at its end
     location: str = ""  # for a file: its absolute path, `NODE:/PATH` or URL, as commands accept it
 
 
@@ -328,15 +330,15 @@ def _verify_file(
 ) -> VerifiedSnapshot:
     """Decompress a file into `directory` if needed, and read it completely. Compare it with its record."""
     plain = foreign_snapshots.unpack(path, directory, repository.identities)
-    has_checksum_trailer = repository.trailer
-    snapshot = examine(plain, trailer=has_checksum_trailer)
+    has_checksum_trailer = repository.expects_checksum_trailer
+    snapshot = examine(plain, has_checksum=has_checksum_trailer)
     # A copy of `member/snap/db` has no trailer, so it cannot have the checksum of a snapshot.
     if record and has_checksum_trailer and record.sha256 != snapshot.sha256:
         raise SnapshotInvalid(
             f"{where} does not match the record of {record.name}",
             remedy=f"use another snapshot; if you replaced it on purpose, delete its record {record_name(path.name)}",
         )
-    return VerifiedSnapshot(plain, where, snapshot, record, trailer=has_checksum_trailer)
+    return VerifiedSnapshot(plain, where, snapshot, record, has_checksum=has_checksum_trailer)
 
 
 @contextlib.contextmanager

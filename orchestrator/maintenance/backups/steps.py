@@ -72,7 +72,7 @@ class CollectRecoverySet(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Pack the set on the host, check it as a rebuild would, and encrypt it before any of it is on a disk here."""
-        # An incomplete set does not fail this step, so that the snapshot is still stored: see `CheckComplete`.
+        # An incomplete set does not fail this step, so that the snapshot is still stored: see `ReportDeferredFailure`.
         run.guard()
         drop_cached_facts(writer, step.node)
         timeout_s = step.timeout_s or 0.0
@@ -123,7 +123,7 @@ def _stage_recovery_set(
         part.replace(target)
 
 
-class CheckComplete(Converge):
+class ReportDeferredFailure(Converge):
     """Fail, once everything is stored, if the recovery set is not enough for a rebuild, or the drill failed.
 
     Those steps leave a problem file (`save_problem`). This one fails once and deletes that file, so that a resume can
@@ -160,13 +160,13 @@ class CheckComplete(Converge):
 
 
 def known_problem(step: Step[Any], history: History) -> str:
-    """Return what was wrong with the file when `CheckComplete` began; "" if it was complete, or not checked."""
-    facts = recorded(history, step.id, CheckComplete.Facts)
+    """Return what was wrong with the file when `ReportDeferredFailure` began; "" if it was complete, or not checked."""
+    facts = recorded(history, step.id, ReportDeferredFailure.Facts)
     return facts.why if facts else ""
 
 
 def save_problem(staged: Path, why: str, remedy: str) -> None:
-    """Keep what is wrong with a staged file until everything is stored: see `CheckComplete`."""
+    """Keep what is wrong with a staged file until everything is stored: see `ReportDeferredFailure`."""
     _problem_file(staged).write_text(json.dumps({"why": why, "remedy": remedy}))
 
 
@@ -454,7 +454,7 @@ class UnstageFiles(_StagedFilesStep):
         """The files are those of `plan`."""
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> _StagedFilesStep.Facts:
-        """List the files. Only `undo` deletes the saved problems, because `CheckComplete` reads them."""
+        """List the files. Only `undo` deletes the saved problems, because `ReportDeferredFailure` reads them."""
         staged = staged_files(reader.local_path(STAGING), step.params.plan)
         return self.Facts(
             files=sorted(path.name for path in staged if step.params.is_undo or path.suffix != _PROBLEM_SUFFIX)

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from orchestrator import suggest
-from orchestrator.cluster.facts.kubeadm import disables, load_configuration
+from orchestrator.cluster.facts.kubeadm import disables, load_yaml_mapping
 from orchestrator.cluster.facts.manifest import Manifest, value_at
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.errors import ApiForbidden, ApiNotFound
@@ -105,7 +105,7 @@ def _only_managed_by_kubeadm(reader: ClusterReader, outdated: OutdatedAddons) ->
 def _kubeadm_manages_dns(configuration: str) -> bool:
     if not configuration:
         return False  # a pinned CoreDNS cannot be ruled out
-    is_pinned = value_at(load_configuration(configuration), "dns", "imageTag")
+    is_pinned = value_at(load_yaml_mapping(configuration), "dns", "imageTag")
     return not is_pinned and not disables(configuration, "dns")
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from orchestrator.cluster.facts.kubeadm import load_configuration
+from orchestrator.cluster.facts.kubeadm import load_yaml_mapping
 from orchestrator.cluster.protocols import ClusterWriter
 from orchestrator.engine.host import check_result
 
@@ -22,4 +22,4 @@ def write_cluster_configuration(writer: ClusterWriter, node: str, configuration:
 
 def configured_version(configuration: str) -> str:
     """Return the Kubernetes version in a ClusterConfiguration; "" if it has none."""
-    return str((load_configuration(configuration) or {}).get("kubernetesVersion") or "")
+    return str((load_yaml_mapping(configuration) or {}).get("kubernetesVersion") or "")

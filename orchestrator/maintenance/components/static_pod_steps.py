@@ -63,8 +63,10 @@ class HostParams(StepParams, frozen=True, kw_only=True):
 
     LOCK_LOCATION = "both"  # the API server stops, so the run's lock is on a node's disk as well as in the API
 
-    data: str = ""  # etcd's data directory on the host
-    target: str = ""  # a new directory for the restored data; "" if it replaces the old data
+    data_dir: str = msgspec.field(default="", name="data")  # etcd's data directory on the host
+    new_data_dir: str = msgspec.field(
+        default="", name="target"
+    )  # a new directory for the restored data; "" if it replaces the old data
     units: tuple[str, ...] = ()  # `NAME=UNIT` of each component that is a service
 
 
@@ -89,22 +91,27 @@ class StaticPodFacts(StepFacts, frozen=True, kw_only=True):
     target_exists: bool = msgspec.field(name="occupied", default=False)  # the new data directory is in use
     old_data_put_back: bool = msgspec.field(name="released", default=False)  # the old data has been put back
     deletion_started: bool = msgspec.field(name="forgotten", default=False)  # the deletion of the old data has begun
-    manifest_matches: bool = msgspec.field(name="pointed", default=False)  # etcd.yaml points to the restored data
+    manifest_uses_restored_dir: bool = msgspec.field(name="pointed", default=False)
 
 
 class ScriptStep(Converge):
     """A step that runs one script on its host."""
 
-    shell: str  # the text of the script
+    script_text: str
     undo_hint = "; or undo the run, which puts everything back"  # follows "fix that on NODE, then resume"
 
     def apply(self, writer: ClusterWriter, step: Step[Any], facts: Any, run: StepContext) -> None:
         run.guard()
-        self.run_script(writer, step, self.shell, self.stdin(writer, step, facts), **self.arguments(step, facts))
+        self.run_script(writer, step, self.script_text, self.stdin(writer, step, facts), **self.arguments(step, facts))
 
     def common_arguments(self, params: Any) -> Arguments:
         """Return the parameters that every script has."""
-        return {"plan": params.plan, "data": params.data, "target": params.target, "units": " ".join(params.units)}
+        return {
+            "plan": params.plan,
+            "data": params.data_dir,
+            "target": params.new_data_dir,
+            "units": " ".join(params.units),
+        }
 
     def arguments(self, step: Step[Any], facts: Any) -> Arguments:
         """Return the other parameters of this step's script."""
@@ -144,13 +151,13 @@ class HostStep(ScriptStep):
 def query_args(params: HostParams) -> tuple[str, ...]:
     """Return the arguments of static_pod_facts.sh: `PLAN DATA [TARGET [UNITS]]`."""
     if params.units:
-        return params.plan, params.data, params.target, " ".join(params.units)
-    if params.target:
-        return params.plan, params.data, params.target
-    return params.plan, params.data
+        return params.plan, params.data_dir, params.new_data_dir, " ".join(params.units)
+    if params.new_data_dir:
+        return params.plan, params.data_dir, params.new_data_dir
+    return params.plan, params.data_dir
 
 
-def needed_unless_running(
+def needed_or_blocked(
     facts: StaticPodFacts, step: Step[Any], why: str, *names: str, stop_step_id: str = ""
 ) -> Needed | Blocked:
     """Return Blocked if one of these static pods runs on the host. Otherwise return `Needed(why)`.
@@ -195,7 +202,7 @@ def parse_static_pods(output: Sections) -> StaticPodFacts:
         target_exists="occupied" in output,
         old_data_put_back="released" in output,
         deletion_started="forgotten" in output,
-        manifest_matches=some_manifest_matches and not some_manifest_differs,
+        manifest_uses_restored_dir=some_manifest_matches and not some_manifest_differs,
     )
 
 
@@ -210,7 +217,7 @@ class StopStaticPods(HostStep):
     name = "restore.stop"
     label = "stop"
     label_shows_id_suffix = True
-    shell = script(__file__, "stop_static_pods.sh")
+    script_text = script(__file__, "stop_static_pods.sh")
     #: Seconds until SIGKILL. A graceful shutdown is pointless: a restore discards what requests in flight write, and no
     #: member is left to take over from etcd's leader. One second lets the kubelet notice the missing manifest, and
     #: lets etcd commit, which it does every 100 ms.
@@ -240,7 +247,7 @@ class StartStaticPods(HostStep):
     name = "restore.start"
     label = "start"
     label_shows_id_suffix = True
-    shell = script(__file__, "start_static_pods.sh")
+    script_text = script(__file__, "start_static_pods.sh")
     releases_leases = True  # first release this host's leader Leases, so that nobody waits for them to expire
 
     class Params(HostParams, frozen=True):

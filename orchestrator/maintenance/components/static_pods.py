@@ -15,7 +15,7 @@ from orchestrator.cluster.facts.kubeadm import (
     STATIC_PODS,
     DataDirMismatch,
     data_dir,
-    keep_data_instructions,
+    data_dir_remedy,
     parse_data_dir_mismatch,
 )
 from orchestrator.cluster.protocols import ClusterReader, JobStatus
@@ -28,8 +28,8 @@ from orchestrator.maintenance.packages.steps import host_facts, target_version
 class StaticPodVersions(StepFacts, frozen=True, kw_only=True):
     """The versions of a host's static pods, and the state of the step's command that changes them."""
 
-    manifests: dict[str, str] = {}  # component -> the version in its manifest
-    components: dict[str, str] = {}  # component -> the version of its process
+    manifest_versions: dict[str, str] = msgspec.field(default_factory=dict, name="manifests")  # by component
+    running_versions: dict[str, str] = msgspec.field(default_factory=dict, name="components")  # by component
     job_state: str = msgspec.field(default="absent", name="trace")  # the `JobStatus.state` of the command
     rc: int = -1  # its exit code; -1 until it has exited
 
@@ -42,8 +42,8 @@ class StaticPodVersions(StepFacts, frozen=True, kw_only=True):
 def static_pod_versions(host: HostFacts, job: JobStatus) -> StaticPodVersions:
     """Return the versions of static pods, by manifest and by process."""
     return StaticPodVersions(
-        manifests=_manifest_versions(host),
-        components=_running_versions(host),
+        manifest_versions=_manifest_versions(host),
+        running_versions=_running_versions(host),
         job_state=job.state,
         rc=job.rc,
     )
@@ -85,7 +85,7 @@ def data_dir_mismatches(
     mismatches = run_all(tuple(hosts), lambda name: data_dir_mismatch(reader, hosts[name], new_dir))
     directories = [host.manifests["etcd"].data_dir for host in hosts.values() if "etcd" in host.manifests]
     return {
-        name: (str(mismatch), keep_data_instructions(name, mismatch, configuration, directories))
+        name: (str(mismatch), data_dir_remedy(name, mismatch, configuration, directories))
         for name, mismatch in mismatches.items()
         if mismatch
     }

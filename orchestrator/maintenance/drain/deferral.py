@@ -27,7 +27,7 @@ def held_back_pods(drain: DrainContext) -> dict[str, State]:
 
 def _pods_to_defer(drain: DrainContext) -> list[Pod]:
     """Return the pods whose eviction takes their workload down, and has to wait for the moves of other pods."""
-    causing_downtime = [pod for pod in drain.pods if drain.strategy(pod).goes_down]
+    causing_downtime = [pod for pod in drain.pods if drain.strategy(pod).causes_downtime]
     this_node_has_moves = any(drain.strategy(pod).moves_first for pod in drain.pods_to_relabel)
     if this_node_has_moves:
         return causing_downtime

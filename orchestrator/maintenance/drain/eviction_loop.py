@@ -223,7 +223,7 @@ class NodeDrain:
             case events.RequestCreated(pod):
                 self._queue.eviction_request_created(pod.uid, now)
             case events.RequestPending(pod, why):
-                self._queue.explain(pod.uid, why)
+                self._queue.set_wait_reason(pod.uid, why)
             case events.NamespaceRead(namespace, pods):
                 self._watches.read_finished()
                 self._queue.namespace_read(namespace, pods, now)

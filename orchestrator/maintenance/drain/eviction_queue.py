@@ -30,7 +30,13 @@ from orchestrator.maintenance.drain.accounts import (
     WorkloadAllowance,
     workload_allowances,
 )
-from orchestrator.maintenance.drain.waits import MOVES_FIRST, RESPONSE, TURN, WAITING_FOR, waiting_for_new_pod
+from orchestrator.maintenance.drain.waits import (
+    WAITING_FOR,
+    WAITING_FOR_MOVES,
+    WAITING_FOR_RESPONSE,
+    WAITING_FOR_TURN,
+    waiting_for_new_pod,
+)
 from orchestrator.maintenance.drain_rules.budgets import ALLOW_UNHEALTHY, ONE_BUDGET, OVERLAP_S
 from orchestrator.maintenance.drain_rules.filters import describe_finalizers, is_overdue, is_stuck_on_finalizers
 from orchestrator.maintenance.drain_rules.moved_pods import deployment_of, is_serving, original_labels
@@ -270,7 +276,7 @@ class EvictionQueue:
             state = State.REQUESTED if item.pod.deleting_since is None else State.TERMINATING
             self._set_state(item, state, restart_wait_at=now)
 
-    def explain(self, uid: str, why: str) -> None:
+    def set_wait_reason(self, uid: str, why: str) -> None:
         """Record what a pod with an EvictionRequest waits for."""
         self._items[uid].why = why
 
@@ -476,7 +482,7 @@ class EvictionQueue:
 
     def _enqueue(self, item: _Item) -> None:
         # Match PDBs against the labels that the pod had before its move.
-        pod = replace(item.pod, labels=original_labels(item.pod)) if item.pod.move else item.pod
+        pod = replace(item.pod, labels=original_labels(item.pod)) if item.pod.move_record else item.pod
         item.allowance_keys = tuple(key for key, allowance in self._budgets.items() if allowance.budget.covers(pod))
         if item.workload:
             item.allowance_keys += (item.workload.key,)
@@ -596,7 +602,7 @@ class EvictionQueue:
 #: What pods wait for in the states that belong to moves.
 _MOVE_REASONS = {
     State.AWAITING_SURGE: f"{WAITING_FOR}maxSurge to allow another pod to leave its Services",
-    State.AWAITING_MOVES: MOVES_FIRST,
+    State.AWAITING_MOVES: WAITING_FOR_MOVES,
     State.DISCONNECTED: f"{WAITING_FOR}in-flight requests to finish",
 }
 
@@ -651,7 +657,7 @@ class _WaitDescriber:
                 return _WaitCause(allowance_key=key)
         if item.why:
             return _WaitCause(message=item.why)
-        return _WaitCause(message=TURN if item.state is State.QUEUED else RESPONSE)
+        return _WaitCause(message=WAITING_FOR_TURN if item.state is State.QUEUED else WAITING_FOR_RESPONSE)
 
     def _describe_cause(self, cause: _WaitCause) -> str:
         if cause.is_moving:

@@ -21,7 +21,7 @@ from orchestrator.maintenance.drain.events import (
     TaskResult,
 )
 from orchestrator.maintenance.drain.eviction_queue import QueueView, State
-from orchestrator.maintenance.drain.waits import TURN, WAITING_FOR
+from orchestrator.maintenance.drain.waits import WAITING_FOR, WAITING_FOR_TURN
 from orchestrator.text import elapsed, shorten
 
 if TYPE_CHECKING:
@@ -162,7 +162,7 @@ class Requester:
 
     def _requeue(self, pod: Pod) -> None:
         """Put the pod back into the queue, as if the API server had asked for an immediate retry."""
-        self._notify(Answered(pod, TryLater(TURN, retry_after_s=0.0)))
+        self._notify(Answered(pod, TryLater(WAITING_FOR_TURN, retry_after_s=0.0)))
 
 
 def _is_being_handled(request: EvictionRequest, wall: float) -> bool:

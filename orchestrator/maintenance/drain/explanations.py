@@ -114,7 +114,7 @@ class Explanations:
         if waiting.is_late:
             return Explanation(causes=find_warnings(reader, waiting_pods))
         if budget:
-            return self._explain_unready(reader.pods_of(budget), waiting_pods)
+            return self._explain_unready(reader.pods_covered_by(budget), waiting_pods)
         explanation = self._explain_unready(waiting.unready, waiting_pods)
         return replace(explanation, unready=())  # `why` takes them from `waiting`, which the watch keeps up to date
 

@@ -21,7 +21,7 @@ from orchestrator.engine.plan import (
 from orchestrator.errors import GoalNotReached
 from orchestrator.maintenance.drain_rules.classification import runs_job
 from orchestrator.maintenance.drain_rules.params import AT_RISK
-from orchestrator.maintenance.poll import problem_after_polling
+from orchestrator.maintenance.poll import poll_until_resolved
 from orchestrator.output.text import count, short_duration
 from orchestrator.text import elapsed, names
 
@@ -96,7 +96,7 @@ class AwaitJobs(Wait):
             return f"{count(len(jobs), 'Job')} to finish: {names(list(jobs.values()))}" if jobs else ""
 
         remaining_s = (run.deadline or 0.0) - run.clock.now()
-        problem_after_polling(run, describe_wait, remaining_s)
+        poll_until_resolved(run, describe_wait, remaining_s)
         if jobs:
             raise _timeout_error(step, jobs)
 

@@ -82,7 +82,7 @@ def drain(
         _cordon(build, names, params)
 
     def lane(node: str) -> list[Step[Any]]:
-        steps = empty_node(build, node, flags, timeout_s) + await_interrupted(build, node, flags, cordoned=True)
+        steps = empty_node(build, node, flags, timeout_s) + wait_for_interrupted_pods(build, node, flags, cordoned=True)
         return hooks.around(build, node, steps)
 
     groups = [tuple(wave) for wave in waves]
@@ -105,7 +105,7 @@ def empty_node(build: PlanBuilder, node: str, flags: DrainParams, timeout_s: flo
     return [*steps, build.step(node, msgspec.structs.replace(flags, cordon=cordon_step_id), timeout_s)]
 
 
-def await_interrupted(build: PlanBuilder, node: str, flags: DrainParams, *, cordoned: bool) -> list[Step[Any]]:
+def wait_for_interrupted_pods(build: PlanBuilder, node: str, flags: DrainParams, *, cordoned: bool) -> list[Step[Any]]:
     """Wait for the workloads of `--interrupt`, if the plan has drained the node.
 
     `cordoned` says whether the node is still cordoned during the wait.
@@ -129,7 +129,7 @@ def rejoin_balancers(build: PlanBuilder, excluded: Mapping[str, str]) -> None:
 
 def undo(run: str, plan: Plan, history: History) -> Plan:
     """Undo what `run` did: end the moves that its drains began, and restore the scheduling that its cordons found."""
-    build = PlanBuilder(of_run=run)
+    build = PlanBuilder(undone_run=run)
     end_drains(build, plan, history)
     api_address_handover.undo(build, plan, history)
     lanes = []

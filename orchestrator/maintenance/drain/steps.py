@@ -266,7 +266,7 @@ class Drain(Converge):
         run.emit("drain.interrupting", workloads=_workload_names(pods))
         deleting = msgspec.structs.replace(step.params, disable_eviction=True, grace_period_s=None)
         strategies = {
-            pod.key: EvictionStrategy(fits_elsewhere=workload_name(pod) not in facts.stranded, goes_down=True)
+            pod.key: EvictionStrategy(fits_elsewhere=workload_name(pod) not in facts.stranded, causes_downtime=True)
             for pod in pods
         }
         self._run_eviction_loops(writer, replace(step, params=deleting), run, classified, pods, strategies)
@@ -340,7 +340,7 @@ class Drain(Converge):
         """Raise if a move has failed here, or if one has failed elsewhere and some pods can only run here."""
         kept = self._shared.kept[node]
         if kept.failed or (kept.without_other_node and self._shared.has_failed_move):
-            raise kept.error(node, strategies, stranded_workloads(writer, run.history()))
+            raise kept.error(node, strategies, stranded_workloads(writer, run.read_history()))
 
 
 def _with_degradations(expected: Expectations, node: Node, requests_error: ApiForbidden | None) -> Expectations:

@@ -8,12 +8,12 @@ from orchestrator.text import names
 
 #: Progress shows the rest of a reason that starts like this as `Waiting for ... (41s of 5m)`.
 WAITING_FOR = "waiting for "
-TURN = f"{WAITING_FOR}its turn"
-RESPONSE = f"{WAITING_FOR}the API server to respond"
-MOVES_FIRST = f"{WAITING_FOR}other pods to move first"
+WAITING_FOR_TURN = f"{WAITING_FOR}its turn"
+WAITING_FOR_RESPONSE = f"{WAITING_FOR}the API server to respond"
+WAITING_FOR_MOVES = f"{WAITING_FOR}other pods to move first"
 WAITING_FOR_POD_LIST = f"{WAITING_FOR}the list of the workload's other pods"
 #: Reasons that last only a moment, or follow from another one, and are not worth a line in a log.
-PASSING = frozenset({TURN, RESPONSE, MOVES_FIRST, WAITING_FOR_POD_LIST})
+PASSING = frozenset({WAITING_FOR_TURN, WAITING_FOR_RESPONSE, WAITING_FOR_MOVES, WAITING_FOR_POD_LIST})
 
 
 def waiting_for_new_pod(workloads: Sequence[str], old_pod: str) -> str:

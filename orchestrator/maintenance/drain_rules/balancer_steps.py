@@ -20,7 +20,7 @@ from orchestrator.engine.actions import Converge, StepContext, Tools
 from orchestrator.engine.plan import Decision, Done, History, Needed, Plan, Step, StepFacts, StepParams, recorded
 from orchestrator.errors import ApiNotFound
 from orchestrator.kube.model import EXCLUDE_FROM_BALANCERS, BalancerExclusion, LoadBalancer, Node
-from orchestrator.maintenance.poll import problem_after_polling
+from orchestrator.maintenance.poll import poll_until_resolved
 from orchestrator.text import elapsed
 
 
@@ -32,7 +32,7 @@ def why_still_needed(node: str, nodes: Iterable[Node], balancers: Iterable[LoadB
     for balancer in balancers:
         if not balancer.local:  # without `externalTrafficPolicy: Local`, any other node can serve
             continue
-        endpoint_nodes = balancer.nodes
+        endpoint_nodes = balancer.endpoint_nodes
         if endpoint_nodes is None:
             if drained:  # no endpoint is left on this node, so the unknown ones do not matter
                 continue
@@ -80,7 +80,7 @@ class LeaveBalancers(Converge):
             labeled=EXCLUDE_FROM_BALANCERS in node.labels,
             labeled_for_s=max(0.0, self.clock.wall() - own.at) if own else None,
             why_must_stay=why_still_needed(step.node, nodes, balancers, drained=step.params.drained),
-            has_local_endpoints=any(step.node in (each.nodes or ()) for each in balancers),
+            has_local_endpoints=any(step.node in (each.endpoint_nodes or ()) for each in balancers),
         )
 
     def probe_for_preview(self, reader: ClusterReader, step: Step[Params], plan: Plan) -> Facts:
@@ -173,4 +173,4 @@ def _waiting(step: Step[Any]) -> str:
 def _pause(run: StepContext, seconds: float, why: str) -> None:
     """Sleep, and show `why` as the run's progress meanwhile."""
     end = run.clock.now() + seconds
-    problem_after_polling(run, lambda: why if run.clock.now() < end else "", seconds)
+    poll_until_resolved(run, lambda: why if run.clock.now() < end else "", seconds)

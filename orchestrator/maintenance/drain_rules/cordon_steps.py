@@ -159,7 +159,7 @@ class UndoCordon(_UncordonStep):
         if step.params.found_unschedulable:
             uncordon = suggest.orchestrator("uncordon", step.node)
             return Done(f"it was already {describe_cordon(facts)} before that run; to uncordon it: {uncordon}")
-        undone_run = step.params.of_run
+        undone_run = step.params.undone_run
         if facts.run != undone_run:
             return Done(f"left as it is: {describe_cordon(facts)}, not by that run")
         return Needed("cordoned by that run")
@@ -174,12 +174,12 @@ class UncordonAfterMaintenance(_UncordonStep):
     class Params(StepParams, frozen=True):
         """The id of the step that cordoned the node, and the owner."""
 
-        cordon: str
+        cordon_step_id: str = msgspec.field(name="cordon")
         owner: str
 
     def decide(self, facts: CordonFacts, step: Step[Params], history: History) -> Decision:
         """Leave a cordon that is older than the run, or that somebody took over since."""
-        cordon_step_id = step.params.cordon
+        cordon_step_id = step.params.cordon_step_id
         cordon_step_has_run = cordon_step_id in history
         if not facts.unschedulable:
             if cordon_step_has_run:

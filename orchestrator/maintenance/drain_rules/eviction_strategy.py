@@ -48,7 +48,7 @@ class EvictionStrategy:
     exits_immediately: bool = False
 
     # Its availability
-    goes_down: bool = False  # its eviction leaves its workload without a Ready pod
+    causes_downtime: bool = False  # its eviction leaves its workload without a Ready pod
     accepts_outage: bool = False  # the user accepts the eviction even if its replacement fails
     operator_releases_pdb: bool = False  # an operator keeps its PDB at zero disruptions until the drain
 

@@ -20,7 +20,7 @@ def out_of_service(node: Node) -> bool:
     return any((t.key, t.effect) == (OUT_OF_SERVICE.key, OUT_OF_SERVICE.effect) for t in node.taints)
 
 
-def leaving(pods: Iterable[Pod]) -> tuple[Pod, ...]:
+def pods_evicted_by_taint(pods: Iterable[Pod]) -> tuple[Pod, ...]:
     """Return the pods that the taint removes. Static pods tolerate everything, and so do some DaemonSets."""
     return tuple(pod for pod in pods if not pod.mirror and not _tolerates_taint(pod))
 

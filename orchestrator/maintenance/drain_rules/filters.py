@@ -148,7 +148,7 @@ def _refusals(pod: Pod, rules: Rules, budgets: Iterable[Budget], now: float) -> 
 
 
 def _is_unmanaged(pod: Pod) -> bool:
-    is_detached_by_drain = pod.move is not None  # then its ReplicaSet creates a replacement
+    is_detached_by_drain = pod.move_record is not None  # then its ReplicaSet creates a replacement
     return pod.controller is None and not is_detached_by_drain
 
 

@@ -7,7 +7,7 @@ A pod moves in these steps. Its Deployment does not change.
 3. If necessary, the old pod leaves its Services: the labels that they select are changed.
 4. The old pod is evicted.
 
-From step 1 on, `pod.move` records the pod's ReplicaSet, and the original values of the labels that were changed.
+From step 1 on, `pod.move_record` records the pod's ReplicaSet, and the original values of the labels that were changed.
 
 Source: Kubernetes documentation, "ReplicaSet", "Isolating Pods from a ReplicaSet".
 """
@@ -37,8 +37,8 @@ def deployment_of(pod: Pod) -> str:
 
     Source: the Deployment controller names a ReplicaSet NAME-HASH.
     """
-    if pod.move:
-        return pod.move.replica_set.removesuffix(f"-{pod.move.labels.get(HASH_LABEL, '')}")
+    if pod.move_record:
+        return pod.move_record.replica_set.removesuffix(f"-{pod.move_record.labels.get(HASH_LABEL, '')}")
     owner = pod.controller
     label = pod.labels.get(HASH_LABEL, "")
     if owner is None or (owner.kind, owner.api_version) != ("ReplicaSet", "apps/v1") or not label:
@@ -53,8 +53,8 @@ def deployment_key_of(pod: Pod) -> str:
 
 def replica_set_of(pod: Pod) -> str:
     """Return the name of the ReplicaSet of a Deployment's pod, also while the pod moves."""
-    if pod.move:
-        return pod.move.replica_set
+    if pod.move_record:
+        return pod.move_record.replica_set
     return f"{deployment_of(pod)}-{pod.labels[HASH_LABEL]}"
 
 
@@ -65,7 +65,7 @@ def is_serving(pod: Pod) -> bool:
 
 def original_labels(pod: Pod) -> dict[str, str]:
     """Return the labels that the pod had before its move."""
-    return {**pod.labels, **(pod.move.labels if pod.move else {})}
+    return {**pod.labels, **(pod.move_record.labels if pod.move_record else {})}
 
 
 def without_hash(pod: Pod) -> dict[str, str]:
@@ -75,7 +75,7 @@ def without_hash(pod: Pod) -> dict[str, str]:
 
 def lost_service_labels(pod: Pod) -> dict[str, str]:
     """Return the labels that were changed to take the pod out of its Services, with their original values."""
-    return {key: value for key, value in pod.move.labels.items() if key != HASH_LABEL} if pod.move else {}
+    return {key: value for key, value in pod.move_record.labels.items() if key != HASH_LABEL} if pod.move_record else {}
 
 
 def record_of_move(pod: Pod, serving: int, run: str, now: float) -> MoveRecord:
@@ -83,28 +83,28 @@ def record_of_move(pod: Pod, serving: int, run: str, now: float) -> MoveRecord:
 
     `serving` is the number of its Deployment's pods that served before the move.
     """
-    if pod.move:
+    if pod.move_record:
         return record_without_service_labels(pod)
     return MoveRecord(replica_set_of(pod), {HASH_LABEL: pod.labels[HASH_LABEL]}, serving, run, now)
 
 
 def record_without_service_labels(pod: Pod) -> MoveRecord:
     """Return a copy of the pod's move record whose only label is the pod-template-hash."""
-    assert pod.move is not None  # noqa: S101
-    return replace(pod.move, labels={HASH_LABEL: original_labels(pod)[HASH_LABEL]})
+    assert pod.move_record is not None  # noqa: S101
+    return replace(pod.move_record, labels={HASH_LABEL: original_labels(pod)[HASH_LABEL]})
 
 
 def reattach_command(pod: Pod) -> str:
     """Return the command that returns a pod to its ReplicaSet; "" if it has not left it."""
-    if pod.move is None:
+    if pod.move_record is None:
         return ""
-    labels = [f"{key}={value}" for key, value in sorted(pod.move.labels.items())]
+    labels = [f"{key}={value}" for key, value in sorted(pod.move_record.labels.items())]
     return str(suggest.kubectl("label --overwrite pod -n", pod.namespace, pod.name, *labels))
 
 
 def workload_key_of(pod: Pod) -> ApplicationKey:
     """Return the workload of a pod. Deployments with the same owner count as separate workloads."""
-    if pod.move:
+    if pod.move_record:
         return ApplicationKey(pod.namespace, "Deployment", deployment_of(pod))
     if pod.controller is None or pod.mirror:
         return ApplicationKey(pod.namespace, "Pod", pod.name)

@@ -1,6 +1,6 @@
 """Find pods that no controller would replace, and predict what happens to each. Pure.
 
-`pod.move` is set if a drain has detached the pod from its ReplicaSet, so that a replacement starts first.
+`pod.move_record` is set if a drain has detached the pod from its ReplicaSet, so that a replacement starts first.
 """
 
 from __future__ import annotations
@@ -107,8 +107,9 @@ def _kind(pod: Pod, owners: Owners) -> UnmanagedKind | None:
 
 def _why(kind: UnmanagedKind, pod: Pod) -> str:
     owner = pod.controller
-    if pod.move and owner is None:
-        return f"left ReplicaSet {pod.move.replica_set} in run {pod.move.run}; to return it: {reattach_command(pod)}"
+    if pod.move_record and owner is None:
+        record = pod.move_record
+        return f"left ReplicaSet {record.replica_set} in run {record.run}; to return it: {reattach_command(pod)}"
     if kind is UnmanagedKind.STATIC:
         return "static pod: its kubelet runs it from a file on the node"
     if owner is None:
@@ -133,7 +134,7 @@ def _after_drain(pod: Pod, kind: UnmanagedKind, rules: Rules, budgets: Sequence[
         return Consequence(
             PodOutcome.REFUSED, f"blocks the drain: {reasons}", flags=flags if each_reason_has_flag else ()
         )
-    if pod.move:
+    if pod.move_record:
         return Consequence(PodOutcome.DELETED, "deleted, because its ReplicaSet has a new pod")
     if kind is UnmanagedKind.CUSTOM:
         return Consequence(

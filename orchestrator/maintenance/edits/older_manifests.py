@@ -29,7 +29,7 @@ ETCD_3_5_FLAGS = {
 _ETCD_BOOTSTRAP_FLAGS = ("--initial-cluster=", "--initial-cluster-state=")
 
 
-def in_style_of(pod: Mapping[str, Any], old: Mapping[str, Any]) -> Pod:
+def with_kubeadm_defaults_of(pod: Mapping[str, Any], old: Mapping[str, Any]) -> Pod:
     """Return a pod as the kubeadm that wrote `old` would have written it, apart from its image."""
     result = copy.deepcopy(dict(pod))
     container = component_container(result)
@@ -46,8 +46,8 @@ def in_style_of(pod: Mapping[str, Any], old: Mapping[str, Any]) -> Pod:
     return result
 
 
-def in_style_of_version(pod: Mapping[str, Any], version: Version) -> Pod:
-    """Like `in_style_of`, if only the older Kubernetes version is known."""
+def with_kubeadm_defaults_of_version(pod: Mapping[str, Any], version: Version) -> Pod:
+    """Like `with_kubeadm_defaults_of`, if only the older Kubernetes version is known."""
     result = copy.deepcopy(dict(pod))
     if version.major_minor < _NAMED_PORTS_SINCE:
         _use_port_numbers(component_container(result))

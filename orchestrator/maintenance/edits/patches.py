@@ -38,14 +38,14 @@ PatchFiles = Mapping[str, str]
 Operation = dict[str, Any]
 
 #: On each node, the patches of its last upgrade: the user's own, and those that repeat manual edits.
-DIRECTORY = "/etc/kubernetes/upgrade-patches"
+SAVED_PATCH_DIR = "/etc/kubernetes/upgrade-patches"
 #: The tilde sorts these files after the user's own.
 _SUFFIX = "~edits"
 #: Source: kubeadm 1.31 to 1.37, `util/patches`. It knows `kubeproxydaemonset` since 1.37.
 _PATCH_TARGETS = {KUBELET: "kubeletconfiguration", COREDNS: "corednsdeployment", KUBE_PROXY: "kubeproxydaemonset"}
 #: The name of a patch file for the kubelet. The group is the type of the patch.
 _KUBELET_FILE = re.compile(r"kubeletconfiguration[^.+]*(?:\+(json|merge|strategic))?.*\.(?:yaml|json)")
-_HEADER = f"# Repeats manual edits. To use it: kubeadm upgrade ... --patches {DIRECTORY}\n"
+_HEADER = f"# Repeats manual edits. To use it: kubeadm upgrade ... --patches {SAVED_PATCH_DIR}\n"
 
 
 class _Location(NamedTuple):

@@ -1,7 +1,7 @@
 """Ask a host what it has, and ask its kubeadm what it would write instead.
 
 A *target* is a component whose settings kubeadm writes: a static pod, the kubelet or an addon.
-`patches.DIRECTORY` is where this tool saves the patches of an upgrade: the user's own, and generated ones.
+`patches.SAVED_PATCH_DIR` is where this tool saves the patches of an upgrade: the user's own, and generated ones.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from typing import Any
 
 import yaml
 
-from orchestrator.cluster.facts.host_manifests import KUBELET_DIRECTORY
-from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, NO_MESSAGE, STATIC_PODS, load_configuration
+from orchestrator.cluster.facts.host_manifests import STATIC_POD_DIRECTORY
+from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, NO_MESSAGE, STATIC_PODS, load_yaml_mapping
 from orchestrator.cluster.facts.manifest import Manifest, parse_manifests
 from orchestrator.cluster.facts.sections import Query, Sections, define, sections
 from orchestrator.cluster.protocols import ClusterReader
@@ -36,7 +36,7 @@ DRY_RUN = define("dry-run", script(__file__, "dry_run.sh"), 60.0)
 
 #: The file that kubeadm rewrites in each upgrade. A kubelet may read another one, which then stays as it is.
 KUBELET_CONFIG = "/var/lib/kubelet/config.yaml"
-_MANIFESTS = {name: f"{KUBELET_DIRECTORY}/{name}.yaml" for name in STATIC_PODS}
+_MANIFESTS = {name: f"{STATIC_POD_DIRECTORY}/{name}.yaml" for name in STATIC_PODS}
 #: Source: kubeadm 1.34, `GetAPIEndpoint`: an upgrade takes the node's address from this annotation.
 _ENDPOINT = "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint"
 #: klog's info and warning lines, and kubeadm's hint about stack traces.
@@ -55,7 +55,7 @@ class NodeFiles:
     manifests: Mapping[str, Manifest]
     kubelet: Document | None  # None if the node does not use kubeadm's file, or the file is not valid
     user_patches: PatchFiles = field(default_factory=dict)
-    saved_patches: PatchFiles | None = None  # those in `patches.DIRECTORY`; None if it does not exist
+    saved_patches: PatchFiles | None = None  # those in `patches.SAVED_PATCH_DIR`; None if it does not exist
 
     @property
     def documents(self) -> dict[str, Document]:
@@ -70,8 +70,8 @@ def read_files(reader: ClusterReader, node: str, user_patch_dir: str = "") -> No
     `user_patch_dir` is the value of `--patches`. It may also point at the patches that the last upgrade saved.
     """
     user_patch_dir = user_patch_dir.rstrip("/")
-    is_separate_directory = user_patch_dir not in ("", patches.DIRECTORY)
-    paths = [*_MANIFESTS.values(), KUBELET_CONFIG, patches.DIRECTORY]
+    is_separate_directory = user_patch_dir not in ("", patches.SAVED_PATCH_DIR)
+    paths = [*_MANIFESTS.values(), KUBELET_CONFIG, patches.SAVED_PATCH_DIR]
     if is_separate_directory:
         paths.append(user_patch_dir)
     parts = sections(reader.ask(node, READ_FILES, *paths))
@@ -84,9 +84,9 @@ def read_files(reader: ClusterReader, node: str, user_patch_dir: str = "") -> No
     uses_kubeadms_file = reader.layout(node).kubelet_config == KUBELET_CONFIG
     return NodeFiles(
         manifests={name: Manifest(path, files[path]) for name, path in _MANIFESTS.items() if path in files},
-        kubelet=load_configuration(files.get(KUBELET_CONFIG, "")) if uses_kubeadms_file else None,
+        kubelet=load_yaml_mapping(files.get(KUBELET_CONFIG, "")) if uses_kubeadms_file else None,
         user_patches=_user_patches(user_patch_dir, files),
-        saved_patches=None if _is_missing(parts, patches.DIRECTORY) else _below(patches.DIRECTORY, files),
+        saved_patches=None if _is_missing(parts, patches.SAVED_PATCH_DIR) else _below(patches.SAVED_PATCH_DIR, files),
     )
 
 
@@ -94,7 +94,7 @@ def _user_patches(user_patch_dir: str, files: Mapping[str, str]) -> PatchFiles:
     if not user_patch_dir:
         return {}
     found = _below(user_patch_dir, files)
-    if user_patch_dir == patches.DIRECTORY:  # it also contains the generated patches of the last upgrade
+    if user_patch_dir == patches.SAVED_PATCH_DIR:  # it also contains the generated patches of the last upgrade
         return {name: text for name, text in found.items() if not patches.is_generated(name)}
     return found
 
@@ -173,13 +173,13 @@ class Kubeadm:
 
     def has_extras(self, targets: Iterable[str]) -> bool:
         """Return whether the ClusterConfiguration may add something to one of these targets."""
-        components = _components(load_configuration(self.configuration) or {})
+        components = _components(load_yaml_mapping(self.configuration) or {})
         configures_extras = any(key in component for component in components for key in _EXTRAS)
         static_pods = set(targets) - {KUBELET, *ADDONS}
         return configures_extras and bool(static_pods)
 
     def _configuration_file(self, *, extras: bool) -> str:
-        cluster = load_configuration(self.configuration) or {}
+        cluster = load_yaml_mapping(self.configuration) or {}
         cluster["kubernetesVersion"] = self.version
         if not extras:
             _remove_extras(cluster)
@@ -225,7 +225,7 @@ def _ask_with_input(reader: ClusterReader, node: str, query: Query, args: Iterab
 def _workload(printed: str) -> Any:
     """Return the Deployment or DaemonSet of an addon. kubeadm prints no line break after `---`."""
     _before_first_document, *texts = re.split(r"^---", printed, flags=re.MULTILINE)
-    documents = (load_configuration(text) or {} for text in texts)
+    documents = (load_yaml_mapping(text) or {} for text in texts)
     return next((document for document in documents if document.get("kind") in _ADDON_KINDS), None)
 
 

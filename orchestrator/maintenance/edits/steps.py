@@ -105,12 +105,12 @@ class WritePatches(Converge):
                 f"{step.node}: kubeadm {version} would not keep {names(facts.dropped)}",
                 f"remove these edits, then plan the rest of the upgrade again: {plan_again}",
             )
-        return Done(f"the patches are in {patches.DIRECTORY}") if facts.saved else Needed(work)
+        return Done(f"the patches are in {patches.SAVED_PATCH_DIR}") if facts.saved else Needed(work)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         packed = archive.pack(_needed_patches(writer, step).files)
         run.guard()
-        argv = invocation(SAVE_PATCHES, directory=patches.DIRECTORY)
+        argv = invocation(SAVE_PATCHES, directory=patches.SAVED_PATCH_DIR)
         run_command(writer, step.node, argv, timeout_s=30.0, stdin=packed, remedy=f"check the disk of {step.node}")
 
 
@@ -200,6 +200,6 @@ class VerifyEdits(Wait):
         if facts.missing:
             return Blocked(
                 f"{step.node}: kubeadm did not keep these edits: {names(facts.missing)}",
-                f"their values are in {patches.DIRECTORY} on {step.node}; repeat the edits, then resume",
+                f"their values are in {patches.SAVED_PATCH_DIR} on {step.node}; repeat the edits, then resume",
             )
         return Needed(f"cannot read {names(facts.unread)}") if facts.unread else Done(f"kubeadm kept {edits}")

@@ -10,11 +10,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from orchestrator.cluster.facts.kubeadm import load_configuration
+from orchestrator.cluster.facts.kubeadm import load_yaml_mapping
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.errors import FactUnreadable
 from orchestrator.maintenance.edits import patches, queries
-from orchestrator.maintenance.edits.older_manifests import in_style_of
+from orchestrator.maintenance.edits.older_manifests import with_kubeadm_defaults_of
 from orchestrator.maintenance.edits.patches import PatchFiles
 from orchestrator.maintenance.edits.queries import Kubeadm, NodeFiles
 from orchestrator.maintenance.edits.settings import ADDONS, KUBELET, Document, Edit, find_edits
@@ -64,8 +64,8 @@ def compare_static_pods(kubeadm: Kubeadm, files: NodeFiles) -> FoundEdits:
     edits = []
     for target, pod in current.items():
         # Remove what differs only between kubeadm versions, so that it does not count as an edit.
-        planned_pod = in_style_of(planned[target], pod)
-        default_pod = in_style_of(default[target], pod)
+        planned_pod = with_kubeadm_defaults_of(planned[target], pod)
+        default_pod = with_kubeadm_defaults_of(default[target], pod)
         edits += find_edits(target, pod, planned_pod, default_pod)
     return _try_patches(kubeadm, FoundEdits(tuple(edits), planned=planned), files.user_patches)
 
@@ -73,7 +73,7 @@ def compare_static_pods(kubeadm: Kubeadm, files: NodeFiles) -> FoundEdits:
 def compare_kubelet(files: NodeFiles, kubelet_config_map: str) -> FoundEdits:
     """Compare a kubelet's configuration with the ConfigMap, from which kubeadm writes it."""
     # Source: kubeadm 1.34, `WriteKubeletConfigFiles`.
-    default = load_configuration(kubelet_config_map)
+    default = load_yaml_mapping(kubelet_config_map)
     if files.kubelet is None or not default:
         return FoundEdits()
     try:

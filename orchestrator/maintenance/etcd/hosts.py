@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from orchestrator import suggest
 from orchestrator.cluster.facts.emulation import Trial, trial_in_manifests
 from orchestrator.cluster.facts.host import Disk
-from orchestrator.cluster.facts.host_manifests import KUBELET_DIRECTORY
+from orchestrator.cluster.facts.host_manifests import STATIC_POD_DIRECTORY
 from orchestrator.cluster.facts.manifest import Manifest, parse_manifests
 from orchestrator.cluster.facts.sections import Section, Sections, sections
 from orchestrator.errors import Refused
@@ -63,7 +63,7 @@ class EtcdService:
 
     unit: str
     data_dir: str  # with symlinks resolved; it may not exist
-    home: str  # the directory of the etcd binary
+    binary_dir: str
     files: tuple[str, ...] = ()  # its --config-file, and its unit's environment files
     missing_files: tuple[str, ...] = ()  # configured certificates and keys that are missing
     forces_new_cluster: bool = False  # it has --force-new-cluster
@@ -217,7 +217,7 @@ class EtcdHost:
     def install_hint(self, binary: str) -> str:
         """Return the hint for a missing etcdctl or etcdutl."""
         # Source: etcd's release archives contain etcd, etcdctl, and since 3.5 etcdutl.
-        binary_dir = self.service.home if self.service else "/usr/local/bin"
+        binary_dir = self.service.binary_dir if self.service else "/usr/local/bin"
         return f"copy {binary} from etcd-v{self.version or 'VERSION'}-linux-*.tar.gz to {binary_dir} on {self.node}"
 
     def is_foreign(self, known_cas: Collection[str]) -> bool:
@@ -402,8 +402,8 @@ def manifests_to_put_back(host: EtcdHost) -> tuple[MovedManifest, ...]:
     """Return the manifests that were moved away by hand. Refuse if one is ambiguous, or needed and not found."""
     for component, candidates in host.moved_manifests.items():
         paths = [manifest.path for manifest in candidates]
-        problem = f"{host.node}: {component}.yaml is missing from {KUBELET_DIRECTORY}"
-        target = f"{KUBELET_DIRECTORY}/{component}.yaml"
+        problem = f"{host.node}: {component}.yaml is missing from {STATIC_POD_DIRECTORY}"
+        target = f"{STATIC_POD_DIRECTORY}/{component}.yaml"
         if not paths and component in ("kube-apiserver", "etcd"):
             raise Refused(
                 f"{problem}, and the restore needs it to start {component} again",
@@ -456,7 +456,7 @@ def require_restartable_services(host: EtcdHost) -> None:
             remedy=f"{service.unit} needs them: copy them from a backup, or issue them again with etcd's CA",
         )
     flag_files = (value for name, value in host.flags.items() if name.endswith("-file"))
-    for path in (*service.files, f"{service.home}/etcd", *flag_files):
+    for path in (*service.files, f"{service.binary_dir}/etcd", *flag_files):
         if path.startswith(f"{service.data_dir.rstrip('/')}/"):
             raise Refused(
                 f"{node}: {path} is in etcd's data directory, which will be moved aside",
@@ -468,7 +468,7 @@ def _parse_service(unit: str, parts: Sections) -> EtcdService:
     return EtcdService(
         unit,
         data_dir=" ".join(parts["directory"][0].fields),
-        home=" ".join(parts["home"][0].fields),
+        binary_dir=" ".join(parts["home"][0].fields),
         files=tuple(filter(None, parts.text("needs").splitlines())),
         missing_files=tuple(dict.fromkeys(" ".join(section.fields) for section in parts.get("lacks", ()))),
         forces_new_cluster="forced" in parts,

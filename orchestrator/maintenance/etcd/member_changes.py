@@ -32,7 +32,7 @@ class MemberListFacts(StepFacts, frozen=True, kw_only=True):
 
     responding_node: str = msgspec.field(default="", name="speaker")  # the node whose member responded; "" if none did
     #: The IDs of the node's old members that are still listed.
-    old_ids: list[str] = msgspec.field(default_factory=list, name="old")
+    old_ids_still_listed: list[str] = msgspec.field(default_factory=list, name="old")
     new_id: str = msgspec.field(default="", name="new")  # the ID of its new member
     is_voter: bool = msgspec.field(default=False, name="votes")  # the new member is not a learner
     lag_entries: int | None = msgspec.field(
@@ -53,7 +53,7 @@ def read_member_list(reader: ClusterReader, step: Step[Any]) -> MemberListFacts:
     max_raft_index = max((each.raft_index for each in etcd.statuses), default=0)
     return MemberListFacts(
         responding_node=responding_node,
-        old_ids=[member.hex_id for member in etcd.members if member.hex_id in params.old_ids],
+        old_ids_still_listed=[member.hex_id for member in etcd.members if member.hex_id in params.old_ids],
         new_id=new.hex_id if new else "",
         is_voter=bool(new and not new.learner),
         lag_entries=max_raft_index - status.raft_applied if status else None,

@@ -368,7 +368,7 @@ def keys_differ(hashes: Iterable[MemberHash]) -> bool:
     return any(len(different) > 1 for different in by_compaction.values())
 
 
-def why_none_may_stop(members: Iterable[Member], healthy: Iterable[int]) -> str:
+def why_stopping_one_loses_quorum(members: Iterable[Member], healthy: Iterable[int]) -> str:
     """Return why no healthy member may be stopped now; "" if one may. Dead members also count toward quorum."""
     voters = {m.id for m in members if not m.learner}
     healthy_count = len(voters & set(healthy))

@@ -19,7 +19,7 @@ from orchestrator.maintenance.etcd.members import EtcdFacts, parse_etcd, quota_o
 from orchestrator.maintenance.etcd.membership import members_of_node, why_restart_loses_quorum
 from orchestrator.maintenance.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HOST
 from orchestrator.maintenance.packages.steps import host_facts
-from orchestrator.maintenance.poll import problem_after_polling
+from orchestrator.maintenance.poll import poll_until_resolved
 
 #: How long to wait for the other members: enough for a brief outage, but short because a node may be drained.
 QUORUM_WAIT_S = 60.0
@@ -119,7 +119,7 @@ def read_external_members(reader: ClusterReader, node: str) -> EtcdFacts:
     return parse_etcd(reader.ask(node, ETCD_ELSEWHERE))
 
 
-def wait_for_quorum_without(writer: ClusterWriter, step: Step[Any], job_state: str, run: StepContext) -> None:
+def wait_until_member_may_restart(writer: ClusterWriter, step: Step[Any], job_state: str, run: StepContext) -> None:
     """Wait until etcd on the step's node can restart without losing quorum.
 
     An earlier health check verified this, but since then the node was drained or the run was stopped. The check is
@@ -129,7 +129,7 @@ def wait_for_quorum_without(writer: ClusterWriter, step: Step[Any], job_state: s
     control_planes = step.params.control_planes
     if step.node not in control_planes or len(control_planes) < 3 or job_state == "running":
         return
-    if why := problem_after_polling(run, lambda: why_not_restart(writer, step.node, control_planes), QUORUM_WAIT_S):
+    if why := poll_until_resolved(run, lambda: why_not_restart(writer, step.node, control_planes), QUORUM_WAIT_S):
         raise Refused(
             f"etcd on {step.node} must restart, but {why}",
             remedy=f"find the unhealthy member: {suggest.orchestrator('etcd status')}\n"

@@ -100,7 +100,7 @@ def add_service_hosts(
     if not hosts and managed_cluster(topology.nodes):  # the addresses of its API servers are the provider's
         return hosts, unreached
 
-    services = topology.services(all_nodes=False)
+    services = topology.services(include_workers=False)
     discovered = dict.fromkeys((*services.hosts_of(API_SERVER), *services.hosts_of(ETCD)))
     new_names = [name for name in discovered if name not in hosts and name not in unreached]
     new_hosts, new_unreached = read_hosts(topology.app.reader, new_names, all_may_be_off=True)

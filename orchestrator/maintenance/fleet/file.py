@@ -26,7 +26,7 @@ from orchestrator.yaml_file import (
     compose,
     format_mistakes,
     is_blank,
-    misplaced_variables,
+    keys_misplaced_under_vars,
     near,
     read_text,
 )
@@ -132,7 +132,7 @@ class _FleetReader:
             value = self._text(variables.get(name))
             if _is_file(self._locate(value)):  # otherwise, it may well be a variable
                 suspects.add(name)
-        self.mistakes += misplaced_variables(fields.get("vars"), suspects - set(fields))
+        self.mistakes += keys_misplaced_under_vars(fields.get("vars"), suspects - set(fields))
 
     def _stages(self, node: yaml.Node, clusters: Mapping[str, yaml.Node]) -> tuple[FleetStage, ...]:
         if not isinstance(node, yaml.SequenceNode) or not node.value:

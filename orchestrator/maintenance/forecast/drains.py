@@ -1,6 +1,6 @@
 """Forecast what the drains of a command do to each workload. Pure.
 
-A pod "moves first" if its replacement starts before its eviction. `pod.move` is set once a run has begun such a move.
+A pod "moves first" if its replacement starts before its eviction. `pod.move_record` is set once a run has begun that.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from orchestrator.maintenance.drain_rules.interrupts import is_interrupted, work
 from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
 from orchestrator.maintenance.drain_rules.params import DrainParams, MoveFirst
 from orchestrator.maintenance.forecast.consensus import merge_simulations
+from orchestrator.maintenance.forecast.eviction_strategies import eviction_strategies
 from orchestrator.maintenance.forecast.facts import (
     ApplicationForecast,
     ClusterFacts,
@@ -30,7 +31,6 @@ from orchestrator.maintenance.forecast.facts import (
     Verdict,
     worst,
 )
-from orchestrator.maintenance.forecast.handlings import eviction_strategies
 from orchestrator.maintenance.forecast.impacts import ImpactRules
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.moves import MoveRules
@@ -46,7 +46,7 @@ _FIELD_DESCRIPTIONS = {
     "volumes": "PersistentVolumes",
     "webhooks": "admission webhooks",
     "namespaces": "namespace labels",
-    "last_replicas": "Longhorn's replicas",
+    "last_longhorn_replicas": "Longhorn's replicas",
     "policies": "NetworkPolicies",
 }
 
@@ -169,7 +169,7 @@ def _removal(lookup: Lookup, pod: Pod, flags: DrainParams, rules: MoveRules) -> 
         return Removal.FINISHES
     if is_interrupted(pod, flags.interrupt):
         return Removal.INTERRUPTED
-    if pod.controller is None and not pod.move:
+    if pod.controller is None and not pod.move_record:
         return Removal.NOT_RECREATED
     # `pod.pinned` comes from managedFields, which `kubectl get -o yaml` omits, so check the workload as well.
     template_sets_node_name = pod.pinned or (workload and workload.node)
@@ -186,7 +186,7 @@ def _removal_of_reschedulable_pod(pod: Pod, flags: DrainParams, rules: MoveRules
         return Removal.MUST_MOVE_FIRST
     uses_eviction_requests = flags.eviction_requests and not flags.disable_eviction
     has_eviction_responders = bool(pod.responders)
-    move_has_begun = pod.move is not None
+    move_has_begun = pod.move_record is not None
     if uses_eviction_requests and has_eviction_responders and not move_has_begun:
         return Removal.EVICTION_REQUESTED
     return Removal.MAY_MOVE_FIRST if may_move else Removal.EVICTED

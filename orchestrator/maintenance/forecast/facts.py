@@ -47,7 +47,7 @@ class ClusterFacts:
     #: Refused dry runs of creating a new pod.
     refused_pods: Mapping[ApplicationKey, Refusal] = field(default_factory=dict)
     #: Node -> the Longhorn volumes whose last healthy replica is on it.
-    last_replicas: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    last_longhorn_replicas: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

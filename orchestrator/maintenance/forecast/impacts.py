@@ -23,8 +23,8 @@ from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.drain_rules.placement import tolerates_cordon
 from orchestrator.maintenance.forecast import scheduler
 from orchestrator.maintenance.forecast.autoscaler import has_autoscaler, may_add_node
+from orchestrator.maintenance.forecast.eviction_strategies import obstacle_to_moving_first
 from orchestrator.maintenance.forecast.facts import PodImpact, Verdict
-from orchestrator.maintenance.forecast.handlings import obstacle_to_moving_first
 from orchestrator.maintenance.forecast.lookup import NAMESPACE_NAME, Lookup
 from orchestrator.maintenance.forecast.moves import MAX_MESSAGE_LENGTH, MoveRules
 from orchestrator.maintenance.forecast.on_demand import opening_condition, opens_on_demand, operator_of
@@ -99,8 +99,8 @@ def why_job_fails(lookup: Lookup, pod: Pod, lost_pods: int, *, evicted: bool) ->
     action = workload.job.on_disruption if evicted else "Count"
     if action in ("FailJob", "FailIndex"):
         return f"podFailurePolicy: {action}"
-    runs_out_of_retries = action == "Count" and lost_pods > workload.job.retries
-    return workload.job.limit if runs_out_of_retries else ""
+    runs_out_of_retries = action == "Count" and lost_pods > workload.job.retries_left
+    return workload.job.limit_description if runs_out_of_retries else ""
 
 
 def with_side_effects(lookup: Lookup, impact: PodImpact, pod: Pod, *, causes_outage: bool) -> PodImpact:
@@ -469,7 +469,7 @@ class ImpactRules:
         """Add the effect of the outage if the workload serves an admission webhook."""
         pod = departure.pod
         lookup = self._lookup
-        fail_closed = [each for each in lookup.webhooks.get(workload_key_of(pod), ()) if each.required]
+        fail_closed = [each for each in lookup.webhooks.get(workload_key_of(pod), ()) if each.fails_closed]
         if not fail_closed:
             return impact
         remedy = "run its pods on several nodes, and give it a PDB"
@@ -510,7 +510,7 @@ class ImpactRules:
         """Return the impact on a pod whose PDB blocks on purpose, for a while or permanently; else None."""
         pdb = _describe_pdb(budget)
         # Longhorn keeps the PDB of a node's instance manager while the node has the last replica of a volume.
-        if serves_volumes(pod) and (volumes := self._lookup.facts.last_replicas.get(pod.node)):
+        if serves_volumes(pod) and (volumes := self._lookup.facts.last_longhorn_replicas.get(pod.node)):
             why = f"{pdb} never allows the eviction: {pod.node} has the last healthy replica of {names(volumes, 3)}"
             remedy = "add a replica on another node, or change Longhorn's setting node-drain-policy"
             return _as_blocked(impact, why, remedy)

@@ -6,7 +6,7 @@ A move must do nothing that the workload's own rollout would not do. Anything in
 A pod without a preStop hook also leaves its Services before the eviction: the drain changes the labels that they
 select, waits for connections to go elsewhere, and restores them so that the pod terminates with its original labels.
 
-`pod.move` is set once a run has begun to move the pod.
+`pod.move_record` is set once a run has begun to move the pod.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ class MoveRules:
         if not deployment or not is_serving(pod):
             return MoveFirst.NEVER
         mode = self._requested_mode(f"{pod.namespace}/{deployment}")
-        must_finish_move = pod.move and mode is MoveFirst.NEVER
+        must_finish_move = pod.move_record and mode is MoveFirst.NEVER
         return MoveFirst.AUTO if must_finish_move else mode
 
     def _requested_mode(self, deployment_key: str) -> MoveFirst:
@@ -121,7 +121,7 @@ class MoveRules:
                 f"its Deployment {'could not be read' if unread else 'does not exist'}", access_denied=unread
             )
             return
-        if pod.move:
+        if pod.move_record:
             return  # a move that has begun must finish
         yield from map(Obstacle, self._deployment_obstacles(deployment))
         yield from map(Obstacle, self._node_obstacles(pod))

@@ -288,7 +288,7 @@ class _Simulation:
     def _needs_move(self, departure: Departure, only_on_cordoned: Container[ApplicationKey]) -> bool:
         risks_outage = workload_key_of(departure.pod) in only_on_cordoned
         pdb_blocks = departure.budget is not None and not self._has_spare_pod(departure.budget)
-        has_begun_move = departure.pod.move is not None
+        has_begun_move = departure.pod.move_record is not None
         return risks_outage or pdb_blocks or has_begun_move or _second_round_may_hang(departure)
 
     def _protecting_pdb(self, pod: Pod) -> Budget | None:
@@ -339,7 +339,7 @@ class _Simulation:
 
     def _try_to_move_first(self, departure: Departure) -> bool:
         """Place a new pod while the old one runs. Return whether a node can run it."""
-        if departure.pod.move:  # a run has begun the move, so the new pod exists already
+        if departure.pod.move_record:  # a run has begun the move, so the new pod exists already
             self._scheduler.move(departure.pod, to=_NO_NODE)
             departure.eventually_scheduled = True
             return True

@@ -1,6 +1,6 @@
 """Read what a forecast needs, and compute it. The forecast, the plan and the drain all use this result.
 
-A pod "moves first" if its replacement starts before its eviction. `pod.move` is set once a run has begun such a move.
+A pod "moves first" if its replacement starts before its eviction. `pod.move_record` is set once a run has begun that.
 A move removes the pod's label pod-template-hash. That detaches it from its ReplicaSet, which then creates a new pod.
 """
 
@@ -81,7 +81,7 @@ class FactSource(ReplacementSource, Protocol):
     def last_replicas(self) -> Mapping[str, tuple[str, ...]]: ...
     def webhooks(self) -> tuple[Webhook, ...]: ...
     def namespaces(self) -> Mapping[str, Mapping[str, str]]: ...
-    def autoscaled(self) -> bool: ...
+    def has_cluster_autoscaler(self) -> bool: ...
     def policies(self) -> tuple[PolicySelector, ...]: ...
     def policy_engines(self) -> tuple[str, ...]: ...
     def check_relabel(self, pod: Pod, labels: Mapping[str, str | None], record: MoveRecord) -> Refusal | None: ...
@@ -220,7 +220,7 @@ def _read(
         "services": lambda: source.services(_ALL_NAMESPACES),
         "webhooks": source.webhooks,
         "namespaces": source.namespaces,
-        "autoscaled": source.autoscaled,
+        "autoscaled": source.has_cluster_autoscaler,
     }
     facts = _read_optional_fields(facts, cache, readers)
     leaving = on_nodes(pods, drained_nodes)
@@ -228,7 +228,7 @@ def _read(
         facts = _read_optional_fields(facts, cache, {"volumes": source.volumes})
     drains_longhorn_node = any(map(serves_volumes, leaving))
     if drains_longhorn_node:
-        facts = _read_optional_fields(facts, cache, {"last_replicas": source.last_replicas})
+        facts = _read_optional_fields(facts, cache, {"last_longhorn_replicas": source.last_replicas})
     return facts
 
 
@@ -275,13 +275,13 @@ def _with_policies_and_dry_runs(
 
 
 def _is_replaced_by_controller(pod: Pod) -> bool:
-    has_left_replica_set = pod.move is not None
+    has_left_replica_set = pod.move_record is not None
     return has_left_replica_set or replicated_application(pod) is not None
 
 
 def _check_new_pod(source: ReplacementSource, pod: Pod) -> Refusal | None:
     """Send the pod that would replace this one as a dry run."""
-    if pod.move or pod.controller is None:  # it has left its ReplicaSet
+    if pod.move_record or pod.controller is None:  # it has left its ReplicaSet
         return source.check_new_pod(pod.namespace, replica_set_of(pod))
     return source.check_new_pod(pod.namespace, pod.controller.name, pod.controller.kind)
 

@@ -79,11 +79,11 @@ class _Stopwatches:
 
 
 class HealthGate(Wait):
-    """Wait until all checks pass, and API servers have responded for `lasts_s` without interruption.
+    """Wait until all checks pass, and API servers have responded for `api_stable_s` without interruption.
 
-    If `lasts_s` is 0, the runner simply repeats `probe` and `decide` until nothing is wrong. Otherwise:
+    If `api_stable_s` is 0, the runner simply repeats `probe` and `decide` until nothing is wrong. Otherwise:
 
-    1. `watch` polls the API servers until they have responded for `lasts_s`, and records since when they have.
+    1. `watch` polls the API servers until they have responded for `api_stable_s`, and records since when they have.
     2. `probe` reports the time since then as `healthy_s`, or resets it to 0 if it finds a problem.
     3. `decide` compares the cluster with the baseline, and asks for another `watch` if anything is wrong.
     """
@@ -97,14 +97,16 @@ class HealthGate(Wait):
 
         checks: tuple[str, ...]  # names of health conditions, such as `api` or `etcd`
         version: str  # the version that components must run; "" for any
-        lasts_s: float  # how long API servers must respond without interruption
+        api_stable_s: float = msgspec.field(name="lasts_s")  # how long API servers must respond without interruption
         #: The id of the step that recorded the baseline; "" without one.
         baseline_step_id: str = msgspec.field(name="noted")
         #: The parameters of a drain: if it has no pods to evict, only `api` is checked.
         drain: dict[str, Any] | None = None
         rollback: bool = False  # the step belongs to a rollback
-        serving: tuple[str, ...] = ()  # the nodes that the condition `pods` covers; () for the step's node
-        custom: tuple[HealthCheck, ...] = ()  # the user's own checks, which make up the condition `custom`
+        #: The nodes that the condition `pods` covers; () for the step's node.
+        reachability_nodes: tuple[str, ...] = msgspec.field(default=(), name="serving")
+        #: The user's own checks, which make up the condition `custom`.
+        custom_checks: tuple[HealthCheck, ...] = msgspec.field(default=(), name="custom")
         disrupted: bool = False  # the node was just out of service
         mirrors_may_lag: bool = False  # static pods have to be current, but not their mirror pods
 
@@ -127,8 +129,8 @@ class HealthGate(Wait):
         self._waiting_time = _Stopwatches()  # since the first call of `watch`
 
     def describe(self, step: Step[Any]) -> str:
-        lasting = f", for {elapsed(step.params.lasts_s)}" if step.params.lasts_s else ""
-        names = (check_names(step.params.custom) if name == CUSTOM else name for name in step.params.checks)
+        lasting = f", for {elapsed(step.params.api_stable_s)}" if step.params.api_stable_s else ""
+        names = (check_names(step.params.custom_checks) if name == CUSTOM else name for name in step.params.checks)
         return f"wait until healthy: {', '.join(names)}{lasting}"
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
@@ -159,8 +161,8 @@ class HealthGate(Wait):
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        """Done when nothing is wrong, nothing is worse than in the baseline, and the API was stable for `lasts_s`."""
-        lasts_s = step.params.lasts_s
+        """Done when nothing is wrong or worse than in the baseline, and the API was stable for `api_stable_s`."""
+        api_stable_s = step.params.api_stable_s
         if not history.has_started:  # no step has started, so the cluster is not yet in the state that this one checks
             return Needed(self.describe(step))
         baseline = _effective_baseline(facts, step, history)
@@ -170,28 +172,28 @@ class HealthGate(Wait):
         problems = facts.problems + self._regressions(facts, baseline, step.node)
         problems += _recurring_problems(facts.old_problems, history)
         if problems:
-            must_watch_again = lasts_s > 0
+            must_watch_again = api_stable_s > 0
             return Needed("; ".join(problems[:MAX_PROBLEMS]), again=must_watch_again)
-        if facts.healthy_s < lasts_s:
-            return Needed(f"healthy for {elapsed(facts.healthy_s)} of {elapsed(lasts_s)}", again=True)
+        if facts.healthy_s < api_stable_s:
+            return Needed(f"healthy for {elapsed(facts.healthy_s)} of {elapsed(api_stable_s)}", again=True)
         return Done(_describe_health(facts, step.params, baseline))
 
     def watch(self, reader: ClusterReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        """Wait until `probe` finds no problem, and the API then stays up for `lasts_s`. If that is 0, return at once.
+        """Wait until `probe` finds no problem, and the API then stays up for `api_stable_s`. If 0, return at once.
 
         The comparisons with the baseline are left to `decide`.
         """
         if not self._waiting_time.is_running(step.id):
             self._waiting_time.start(step.id, at=self.clock.now())
-        lasts_s = step.params.lasts_s
-        if not lasts_s:
+        api_stable_s = step.params.api_stable_s
+        if not api_stable_s:
             return
         problems = ["nothing was checked yet"]
         while run.deadline is None or self.clock.now() < run.deadline:
             run.guard()
-            problems = facts.problems or self._monitor_api(reader, step)  # blocks for `lasts_s`
+            problems = facts.problems or self._monitor_api(reader, step)  # blocks for `api_stable_s`
             if not problems:
-                monitoring_began = self.clock.now() - lasts_s
+                monitoring_began = self.clock.now() - api_stable_s
                 self._healthy_time.start(step.id, at=monitoring_began)
                 return
             run.emit("gate.waiting", why="; ".join(problems[:MAX_PROBLEMS]))
@@ -238,25 +240,25 @@ class HealthGate(Wait):
         return any(not verdict.pod.finished for verdict in pods.having(PodAction.EVICT))
 
     def _monitor_api(self, reader: ClusterReader, step: Step[Params]) -> list[str]:
-        """Poll the API for `lasts_s`, and return the failures.
+        """Poll the API for `api_stable_s`, and return the failures.
 
         Each control plane node polls its own API server, the step's node polls the cluster's endpoint, and this machine
         polls the endpoint in the kubeconfig.
         """
-        lasts_s = step.params.lasts_s
+        api_stable_s = step.params.api_stable_s
 
         def ask_from_here() -> list[str]:
-            end = self.clock.now() + lasts_s
+            end = self.clock.now() + api_stable_s
             while self.clock.now() < end:
                 reader.ping_api()  # raises on failure, which `_run_check` turns into a problem
                 self.clock.sleep(PAUSE_S)
             return []
 
         def ask_from_node() -> list[str]:
-            problem = parse_endpoint(reader.ask(step.node, queries.ENDPOINT, f"{lasts_s:g}"))
+            problem = parse_endpoint(reader.ask(step.node, queries.ENDPOINT, f"{api_stable_s:g}"))
             return [f"from {step.node}: {problem}"] if problem else []
 
-        servers = (partial(api_server_problems, reader, lasts_s, name) for name in step.params.control_planes)
+        servers = (partial(api_server_problems, reader, api_stable_s, name) for name in step.params.control_planes)
         checks: list[Callable[[], list[str]]] = [*servers, ask_from_node, ask_from_here]
         return [text for problems in run_all(checks, _run_check).values() for text in problems]
 
@@ -267,9 +269,9 @@ def _scope(step: Step[HealthGate.Params]) -> Scope:
         node=step.node,
         control_planes=params.control_planes,
         version=optional_target_version(step),
-        reachability_nodes=params.serving,
+        reachability_nodes=params.reachability_nodes,
         step_id=step.id,
-        custom_checks=params.custom,
+        custom_checks=params.custom_checks,
         disrupted=params.disrupted,
         mirrors_may_lag=params.mirrors_may_lag,
     )
@@ -304,9 +306,9 @@ def _resolved_at_earlier_gates(history: History) -> set[str]:
 
 def _describe_health(facts: HealthGate.Facts, params: HealthGate.Params, baseline: Baseline) -> str:
     """Return the message of a check that has passed."""
-    message = f"healthy for {elapsed(facts.healthy_s)}" if params.lasts_s else "healthy"
-    if params.custom:
-        message += f": {check_names(params.custom)}"
+    message = f"healthy for {elapsed(facts.healthy_s)}" if params.api_stable_s else "healthy"
+    if params.custom_checks:
+        message += f": {check_names(params.custom_checks)}"
     unready_daemon_sets = {owner for owner, _problem in facts.observed.get("daemons", ())}
     preexisting = sorted(unready_daemon_sets.intersection(baseline.ignored_daemon_sets))
     preexisting += list(facts.old_problems.remaining.values())[:MAX_PROBLEMS]

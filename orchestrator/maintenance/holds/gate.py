@@ -23,7 +23,14 @@ from orchestrator.errors import Abandoned, ApiError, ApiForbidden, BadUsage, Fac
 from orchestrator.features import Holding, run_kind
 from orchestrator.kube.records import Records
 from orchestrator.maintenance.holds.local import local_hold
-from orchestrator.maintenance.holds.model import CLUSTER, HoldState, OperatorDecision, decision_for, latest, with_hold
+from orchestrator.maintenance.holds.model import (
+    CLUSTER,
+    HoldState,
+    OperatorDecision,
+    decision_for,
+    latest,
+    with_decision,
+)
 
 #: The commands of a playbook that start a run with `Holding.WITH_CLUSTER`.
 _NODE_MAINTENANCE_COMMANDS = (
@@ -163,7 +170,7 @@ def announce_undo(app: Connection, run: str) -> None:
         return
     try:
         decision = OperatorDecision(top_run, HoldState.UNDONE, by=app.owner, at=app.clock.wall())
-        app.records.update(partial(with_hold, decision))
+        app.records.update(partial(with_decision, decision))
     except ApiError as err:
         why = f"other machines that call rollout {rollout} will not know about this undo: {err}"
         app.sink.emit(Event("holds.unavailable", {"why": why}, "warning"))

@@ -88,7 +88,7 @@ def superseding(hold: OperatorDecision, earlier: OperatorDecision | None) -> Ope
     return msgspec.structs.replace(hold, at=max(hold.at, earlier.at + 0.001))
 
 
-def with_hold(hold: OperatorDecision, records: Records) -> Records:
+def with_decision(hold: OperatorDecision, records: Records) -> Records:
     """Add a decision, unless there is a later one."""
     effective = latest([decision_for(records, hold.subject), hold])
     return {**records, f"hold.{hold.subject}": msgspec.json.encode(effective).decode()}

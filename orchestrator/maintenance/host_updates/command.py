@@ -122,7 +122,9 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
     app.machines.add_nodes(selected)
     say(f"Checking {names(options.nodes)}")
     _refuse_unreachable(reader, selected)
-    refuse_unfinished(reader, "node run" if options.hosts.command else options.kind, options.nodes, nodes.values())
+    refuse_unfinished(
+        reader, "node run" if options.host_options.command else options.kind, options.nodes, nodes.values()
+    )
 
     cluster = _read_cluster(reader, nodes, options.nodes)
     worker_count = sum(1 for node in selected if node.name not in cluster.control_planes)
@@ -151,7 +153,12 @@ def _read_selected_work(
 ) -> HostWork:
     replaces_workers = options.strategy == "replace"
     work = read_work(
-        reader, selected, options.hosts, cluster.control_planes, cluster.etcd_leaders, replaces_workers=replaces_workers
+        reader,
+        selected,
+        options.host_options,
+        cluster.control_planes,
+        cluster.etcd_leaders,
+        replaces_workers=replaces_workers,
     )
     if rancher.distribution(selected) and len(cluster.control_planes) > 1:
         return _with_rancher_outages(work, cluster.nodes, cluster.etcd)
@@ -201,7 +208,7 @@ def _run_checks(
     findings = list(check_hosts(app, [task.name for task in tasks], options.accept, say, rebooting=rebooting))
     findings += quorum_findings(stopping, cluster.etcd)
     findings += options.safeguards.findings_for(plan)
-    command = options.hosts.command
+    command = options.host_options.command
     if command and command.kubelet_version:
         changed = [nodes[task.name] for task in tasks]
         control_plane_nodes = [nodes[name] for name in cluster.control_planes]
@@ -359,14 +366,14 @@ def _new_workers(
         app, old, options.machines, suffix, request, plan_name=options.name, nodes=tuple(nodes.values()), files=files
     )
     may_reboot = False
-    if options.hosts.policy is not RebootPolicy.NEVER:
+    if options.host_options.policy is not RebootPolicy.NEVER:
         # The new machines may not exist yet, so ask the old ones, and assume that they are alike.
-        may_reboot = not _reboot_refusals(app.reader, old, options.hosts)
+        may_reboot = not _reboot_refusals(app.reader, old, options.host_options)
     return NewWorkers(
         replacements=replacements,
         machines=options.machines,
         request=request,
-        selection=options.hosts.selection or UpdateSelection(),
+        selection=options.host_options.selection or UpdateSelection(),
         reboots=may_reboot,
     )
 

@@ -21,7 +21,7 @@ from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, S
 from orchestrator.errors import CommandFailed, CommandTimedOut, CommandVanished, HostError, OtherMachine
 from orchestrator.kube import versions
 from orchestrator.maintenance.drain_rules.cordon_steps import uncordoned_meanwhile
-from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
+from orchestrator.maintenance.etcd.quorum import wait_until_member_may_restart
 from orchestrator.maintenance.host_updates.host_command import LocalFile, has_version
 from orchestrator.maintenance.packages.files.checksums import digest
 from orchestrator.maintenance.packages.steps import job_status, run_job
@@ -197,7 +197,7 @@ class RunHostCommand(Converge):
         if facts.succeeded or facts.connection_error:
             return  # the runner only has to wait for the host
         if facts.state == _NOT_STARTED:  # the command may restart etcd, so check the quorum before its first start
-            wait_for_quorum_without(writer, step, job_state=_NOT_STARTED, run=run)
+            wait_until_member_may_restart(writer, step, job_state=_NOT_STARTED, run=run)
         if step.node in step.params.control_planes:
             run.emit("step.progress", api_down=True)  # the command may restart the API server
         _run_once(writer, step, run, "the command")
@@ -222,7 +222,7 @@ def _run_once(writer: ClusterWriter, step: Step[Any], run: StepContext, what: st
         command = with_variables(command, file)
     argv = invocation(RUN_USER_COMMAND, directory=_directory(step), node=step.node, run=run.run_id, command=command)
     try:
-        done = run_job(writer, step, argv, run, timeout_s=step.params.run_timeout_s, once=True)
+        done = run_job(writer, step, argv, run, timeout_s=step.params.run_timeout_s, report_earlier_failure=True)
     except (CommandTimedOut, CommandVanished) as err:
         err.remedy = _unknown_result_hint(step.node, Unit(step.params.plan, step.id).directory)
         raise

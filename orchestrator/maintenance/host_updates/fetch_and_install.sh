@@ -1,5 +1,5 @@
 # Like install_updates.sh, but downloads the packages first.
-# Parameters: held auto in_use updates...
+# Parameters: held auto reboot_packages updates...
 . ./maintenance/host_updates/fetch.sh
 . ./maintenance/host_updates/install.sh
 set -u

@@ -1,4 +1,4 @@
-# `install_updates HELD AUTO IN_USE NAME=VERSION…` installs updates. The first three list packages: those to hold again
+# `install_updates HELD AUTO REBOOT_PACKAGES NAME=VERSION…` installs updates. $1 to $3 list packages: those to hold again
 # on exit, those that stay marked as automatically installed, and those that require a reboot.
 # `repair` finishes an interrupted dpkg run.
 . ./maintenance/host_updates/dnf_changes.sh
@@ -7,7 +7,7 @@
 . ./maintenance/packages/apt/changes.sh
 . ./maintenance/host_updates/os_family.sh
 # Source: Debian Policy 9.12 for the two files. apt runs Pre-Invoke just before dpkg changes the first package.
-MARK_REBOOT_REQUIRED='for name in $IN_USE; do
+MARK_REBOOT_REQUIRED='for name in $REBOOT_PACKAGES; do
   touch /run/reboot-required
   grep -qsxF "$name" /run/reboot-required.pkgs || echo "$name" >> /run/reboot-required.pkgs
 done'
@@ -22,7 +22,7 @@ downloaded_file() {
   if [ -f "$2" ]; then echo "$2"; else echo "$1"; fi
 }
 install_updates() {
-  held=$1 auto=$2; export IN_USE="$3"; shift 3
+  held=$1 auto=$2; export REBOOT_PACKAGES="$3"; shift 3
   prepare_apt
   if [ "$(os_family)" = dnf ]; then
     eval "$MARK_REBOOT_REQUIRED"

@@ -42,5 +42,5 @@ class SystemOptions(MaintenanceOptions):
     api_stable_s: float = API_STABLE_S
     kind: str = "os-upgrade"  # or `reboot`, or `node-run`
     reason: str = "operating system updates"  # recorded on the cordons
-    hosts: HostOptions = HostOptions()
+    host_options: HostOptions = HostOptions()
     files: tuple[str, ...] = ()  # where to find the binaries for new workers

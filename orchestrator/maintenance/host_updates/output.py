@@ -98,8 +98,8 @@ def confirmation(
     lines += _pace(todo, options, prepared.strategy)
     for label, description in safeguards.describe(prepared.plan).items():
         lines += wrap_to_terminal(f"{label}: {description}", indent=2)
-    if options.hosts.command:
-        lines += _command_lines(options.hosts.command)
+    if options.host_options.command:
+        lines += _command_lines(options.host_options.command)
     if work.api_downtime_nodes:
         lines += _reboot_downtime_lines(work, last_durations_s)
     else:

@@ -17,7 +17,7 @@ from orchestrator.engine.actions import Converge, StepContext, Tools
 from orchestrator.engine.host import Completed
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepParams, recorded
 from orchestrator.errors import CommandFailed
-from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
+from orchestrator.maintenance.etcd.quorum import wait_until_member_may_restart
 from orchestrator.maintenance.host_updates.facts import (
     INSTALLED,
     UPDATES,
@@ -32,7 +32,7 @@ from orchestrator.maintenance.host_updates.facts import (
     those_requiring_reboot,
 )
 from orchestrator.maintenance.packages.steps import job_status, run_installation, run_job
-from orchestrator.maintenance.poll import problem_after_polling
+from orchestrator.maintenance.poll import poll_until_resolved
 from orchestrator.shell import invocation, script
 from orchestrator.text import names
 
@@ -136,10 +136,10 @@ class InstallUpdates(Converge):
             self._install_script,
             held=" ".join(before.held),
             auto=" ".join(before.auto),
-            in_use=" ".join(packages_requiring_reboot),  # the script lists them in /run/reboot-required.pkgs
+            reboot_packages=" ".join(packages_requiring_reboot),  # the script lists them in /run/reboot-required.pkgs
             updates=_missing_updates(step, facts),
         )
-        wait_for_quorum_without(writer, step, facts.job_state, run)
+        wait_until_member_may_restart(writer, step, facts.job_state, run)
         run.guard()
         done = run_installation(writer, step, argv, facts.job_state, run)
         _raise_if_failed(step, done, f"check `df -h` and `apt-get check` or `dnf check` on {step.node}, then resume")
@@ -210,7 +210,7 @@ def _wait_for_earlier_job(
         return why if job_status(writer, step).state == "running" else ""
 
     # A timeout is not an error here: every caller probes the job again.
-    problem_after_polling(run, why_waiting, step.timeout_s or math.inf)
+    poll_until_resolved(run, why_waiting, step.timeout_s or math.inf)
     return True
 
 

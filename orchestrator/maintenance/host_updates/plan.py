@@ -40,7 +40,7 @@ from orchestrator.maintenance.host_updates.readiness import TRANSIENT
 from orchestrator.maintenance.host_updates.reboot_steps import CheckReboot, Reboot
 from orchestrator.maintenance.node_membership.add.plan import connection_params
 from orchestrator.maintenance.node_membership.replace.plan import replace_batch
-from orchestrator.maintenance.rolling.plan import GATE_S, PATCH_S, MaintenanceSteps
+from orchestrator.maintenance.rolling.plan import GATE_S, QUICK_STEP_S, MaintenanceSteps
 from orchestrator.maintenance.rolling.steps import TidyHost
 
 if TYPE_CHECKING:
@@ -146,7 +146,7 @@ def _add_soak_wave(maintenance: MaintenanceSteps, canaries: Sequence[HostTask], 
 
 def _title(hosts: Sequence[HostTask], options: SystemOptions) -> str:
     subject = hosts[0].name if len(hosts) == 1 else f"{len(hosts)} nodes"
-    verb = "run a command on" if options.hosts.command else options.kind
+    verb = "run a command on" if options.host_options.command else options.kind
     return f"{verb} {subject}" if hosts else options.kind
 
 
@@ -208,7 +208,7 @@ def add_maintenance_waves(
 
     to_tidy = [host for host in hosts if host.command or (host.updates and not _is_replaced(host, new_workers))]
     if to_tidy:
-        tidy_lanes = [[maintenance.build.step(host.name, TidyHost.Params(), PATCH_S)] for host in to_tidy]
+        tidy_lanes = [[maintenance.build.step(host.name, TidyHost.Params(), QUICK_STEP_S)] for host in to_tidy]
         maintenance.build.wave(*tidy_lanes)
 
 
@@ -350,7 +350,7 @@ def install_steps(maintenance: MaintenanceSteps, host: HostTask) -> Iterator[Ste
         yield build.step(node, InstallUpdates.Params(updates=host.updates, control_planes=control_planes), INSTALL_S)
     is_check_planned = bool(build.latest(node, CheckReboot.Params))
     if host.reboot is REBOOT_IF_REQUIRED and not is_check_planned:
-        yield build.step(node, CheckReboot.Params(), PATCH_S)
+        yield build.step(node, CheckReboot.Params(), QUICK_STEP_S)
 
 
 def reboot_steps(maintenance: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
@@ -373,7 +373,7 @@ def _update_machine(maintenance: MaintenanceSteps, new_workers: NewWorkers, mach
     params = UpdateMachine.Params(packages=selection.packages, exclude=selection.exclude, **connection)
     yield build.step(machine.name, params, FETCH_S + INSTALL_S)
     if new_workers.reboots:
-        reboot_check = build.step(machine.name, CheckReboot.Params(**connection), PATCH_S)
+        reboot_check = build.step(machine.name, CheckReboot.Params(**connection), QUICK_STEP_S)
         yield reboot_check
         yield build.step(
             machine.name,
@@ -385,7 +385,7 @@ def _update_machine(maintenance: MaintenanceSteps, new_workers: NewWorkers, mach
 def undo_command(run: str, plan: Plan, history: History) -> Plan:
     """Return the nodes of `node run` to service, and remove its files. What the command did is not reverted."""
     uncordon_plan = cordons.undo(run, plan, history)
-    build = PlanBuilder(of_run=run)
+    build = PlanBuilder(undone_run=run)
     build.waves += uncordon_plan.waves
     begun = {step.node for step in plan.steps() if step.id in history}
     preparations: dict[str, Step[Any]] = {step.node: step for step in plan.steps_of(RunPreparation.Params)}
@@ -396,7 +396,7 @@ def undo_command(run: str, plan: Plan, history: History) -> Plan:
             may_be_preparing = command.id not in history and command.node in preparations
             job = preparations[command.node] if may_be_preparing else command
             removal = RemoveCommandFiles.Params(plan=job.params.plan, step=job.id)
-            lanes.append([build.step(job.node, removal, PATCH_S)])
+            lanes.append([build.step(job.node, removal, QUICK_STEP_S)])
     if lanes:
         build.wave(*lanes)
     return build.plan(uncordon_plan.kind, uncordon_plan.title)

@@ -30,11 +30,11 @@ from orchestrator.engine.plan import (
 )
 from orchestrator.errors import HostConnectionLost, HostError, OrchestratorError, OtherMachine, Refused
 from orchestrator.maintenance.drain_rules.cordon_steps import uncordoned_meanwhile
-from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
+from orchestrator.maintenance.etcd.quorum import wait_until_member_may_restart
 from orchestrator.maintenance.health.leases import LeaseTracker, node_problem
 from orchestrator.maintenance.health.steps import MAX_PROBLEMS
 from orchestrator.maintenance.host_updates.readiness import ACTIVITY, BUSY_WAIT_S, TRANSIENT, other_activity
-from orchestrator.maintenance.poll import problem_after_polling
+from orchestrator.maintenance.poll import poll_until_resolved
 from orchestrator.shell import command_line, script
 
 #: The boot ID, and the units of the container runtime and of Kubernetes that are not stopped, with their states.
@@ -199,16 +199,16 @@ class Reboot(Converge):
             return "" if isinstance(decision, Done) else decision.why
 
         # Wait for the node. After a timeout, the runner's own `probe` and `decide` report why the node is not back.
-        problem_after_polling(run, why_not_back, step.timeout_s or math.inf)
+        poll_until_resolved(run, why_not_back, step.timeout_s or math.inf)
 
     def _reboot(self, writer: ClusterWriter, step: Step[Params], run: StepContext) -> None:
         def why_busy() -> str:
             findings = other_activity(step.node, sections(writer.ask(step.node, ACTIVITY)))
             return next((f.text for f in findings if f.check in TRANSIENT and f.check not in step.params.accept), "")
 
-        if why := problem_after_polling(run, why_busy, BUSY_WAIT_S):
+        if why := poll_until_resolved(run, why_busy, BUSY_WAIT_S):
             raise Refused(f"{step.node} was not rebooted: {why}", remedy="resume the run once that has finished")
-        wait_for_quorum_without(writer, step, job_state="", run=run)  # this step has no job on the host
+        wait_until_member_may_restart(writer, step, job_state="", run=run)  # this step has no job on the host
         run.guard()
         command = (*REBOOT_COMMAND, _IGNORE_INHIBITORS) if "ShutdownBlocked" in step.params.accept else REBOOT_COMMAND
         with contextlib.suppress(HostConnectionLost):  # the host may be going down; if it is not, the wait reports that

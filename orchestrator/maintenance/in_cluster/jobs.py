@@ -138,7 +138,7 @@ class _PodLogs:
     def show_new(self, job: Mapping[str, Any], pods: Sequence[Mapping[str, Any]]) -> None:
         connection = (job["metadata"].get("annotations") or {}).get(CONNECTION_ANNOTATION, "")
         if not pods:
-            warning_event = self._jobs.objects.warning(self._jobs.namespace, job["metadata"]["uid"])
+            warning_event = self._jobs.objects.newest_warning(self._jobs.namespace, job["metadata"]["uid"])
             self._note(warning_event)
         for pod in sorted(pods, key=lambda pod: pod["metadata"]["creationTimestamp"]):
             if pod["status"].get("phase") == "Pending":

@@ -78,7 +78,7 @@ def hold_again(run: str, plan: Plan, history: History) -> tuple[Wave, ...]:
     for step in plan.steps():
         if step.id in history:
             last_started[step.node] = step  # a node's later steps overwrite its earlier ones
-    build = PlanBuilder(of_run=run)
+    build = PlanBuilder(undone_run=run)
     lanes = []
     for node, step in last_started.items():
         before = read_facts(history[step.id], _Holds)  # other kinds of steps record no holds

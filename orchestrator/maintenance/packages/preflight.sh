@@ -27,8 +27,8 @@ check() {
 }
 if [ -f /etc/kubernetes/manifests/kube-apiserver.yaml ]; then
   wanted "$dir/new/usr/bin/kubeadm" "$3" > "$dir/images" 2> "$dir/why"; rc=$?
-  heading wanted "$rc"; without_unused_pause < "$dir/images" | body
-  heading unlisted; tail -n 3 "$dir/why" | body
+  heading images "$rc"; without_unused_pause < "$dir/images" | body
+  heading images-error; tail -n 3 "$dir/why" | body
 fi
 check "$3" > "$dir/output" 2>&1; rc=$?
 installable "$@" >> "$dir/output"

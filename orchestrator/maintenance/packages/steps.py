@@ -121,7 +121,7 @@ def run_job(
     *,
     timeout_s: float = 0.0,
     restart: bool = False,
-    once: bool = False,
+    report_earlier_failure: bool = False,
     on_line: Callable[[str], None] | None = None,
 ) -> Completed:
     """Run a command as the step's job, which keeps running on the host if the connection breaks.
@@ -129,7 +129,7 @@ def run_job(
     If the step has run its job before, a success is returned as it is, and a failed job runs again.
 
     `restart`: run it again even after a success.
-    `once`: if the job failed while orchestrator was disconnected, return that failure instead of running it again.
+    `report_earlier_failure`: if the job failed while orchestrator was disconnected, return that instead of retrying.
     `timeout_s`: by default, the step's timeout.
     """
 
@@ -144,7 +144,7 @@ def run_job(
         job,
         timeout_s=limit_s,
         restart=restart,
-        report_earlier_failure=once,
+        report_earlier_failure=report_earlier_failure,
         on_line=on_line,
         on_unreachable=report_retry,
     )

@@ -21,7 +21,7 @@ from orchestrator.maintenance.custom_checks import settings as roll_settings
 from orchestrator.maintenance.custom_checks.settings import RollSettings
 from orchestrator.maintenance.playbooks.foreign_syntax import foreign_keyword_hint, foreign_variables
 from orchestrator.maintenance.playbooks.shell_variables import SHELL_FLAGS, is_one_variable, rewrite_for_shell
-from orchestrator.yaml_file import Mistake, compose, is_blank, misplaced_variables, near
+from orchestrator.yaml_file import Mistake, compose, is_blank, keys_misplaced_under_vars, near
 
 #: When a step runs: after steps that succeeded, after one that failed, or both.
 WHEN = ("ok", "failed", "always")
@@ -307,7 +307,7 @@ def _ignored_window_or_cluster(root: yaml.Node | None, text: str) -> Iterator[Mi
         if name in keys and is_blank(keys[name]):
             yield keys[name].start_mark.line, f"`{name}` has no value: set one, or remove the line"
         elif name not in keys and not _uses_variable(text, name):
-            yield from misplaced_variables(keys.get("vars"), [name])
+            yield from keys_misplaced_under_vars(keys.get("vars"), [name])
 
 
 def _uses_variable(text: str, name: str) -> bool:

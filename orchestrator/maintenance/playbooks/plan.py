@@ -31,7 +31,7 @@ def play(playbook: Playbook, commands: Mapping[int, PlayCommand.Params], *, name
 
 def undo(run: str, plan: Plan, history: History) -> Plan:
     """Undo the command that was running."""
-    build = PlanBuilder(of_run=run)
+    build = PlanBuilder(undone_run=run)
     begun = [step for step in plan.steps_of(PlayCommand.Params) if step.id in history]
     if begun:
         params = UndoCommand.Params(plan=begun[-1].params.plan, step=begun[-1].id)

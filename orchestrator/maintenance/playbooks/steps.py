@@ -194,7 +194,7 @@ class UndoCommand(Converge):
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the command has no run left that could be resumed."""
         if facts.irreversible:
-            resume = suggest.orchestrator("resume", step.params.of_run)
+            resume = suggest.orchestrator("resume", step.params.undone_run)
             abandon = suggest.orchestrator("undo", facts.resumable_run, "--abandon")
             return Blocked(
                 f"the changes of run {facts.resumable_run} cannot be reverted; nothing was undone",
@@ -260,7 +260,7 @@ def _run_program(
                     return program.wait(_POLL_S)
                 except subprocess.TimeoutExpired:
                     run.guard()
-                    if run.terminated() and not stop_forwarded:
+                    if run.got_sigterm() and not stop_forwarded:
                         program.stop()
                         stop_forwarded = True
         except BaseException:

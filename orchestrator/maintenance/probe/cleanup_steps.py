@@ -36,7 +36,7 @@ def remove_probes(run: str, plan: Plan, history: History) -> tuple[Wave, ...]:
     for step in plan.steps():
         owner = probe_owner(run, step.id)
         if may_have_objects(history, owner):
-            params = RemoveProbe.Params(owner=owner, of_run=run)
+            params = RemoveProbe.Params(owner=owner, undone_run=run)
             step_id = f"0/{step.node}/{RemoveProbe.name}:{owner}"  # WAVE/NODE/ACTION; `owner` makes it unique
             removal = Step(step_id, RemoveProbe.name, step.node, params, timeout_s=120.0)
             waves.append(Wave((Lane(step.node, (removal,)),)))

@@ -19,7 +19,7 @@ from orchestrator.engine.plan import Plan, PlanBuilder, Step
 from orchestrator.maintenance.api_address import plan as handover
 from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.custom_checks.settings import RollSettings
-from orchestrator.maintenance.drain.plan import await_interrupted, empty_node
+from orchestrator.maintenance.drain.plan import empty_node, wait_for_interrupted_pods
 from orchestrator.maintenance.drain_rules.balancer_steps import LeaveBalancers, RejoinBalancers
 from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, UncordonAfterMaintenance
 from orchestrator.maintenance.drain_rules.params import DrainParams
@@ -35,7 +35,7 @@ from orchestrator.maintenance.verification.soak_steps import Soak
 #: Timeouts in seconds.
 REBOOT_S = 1200.0
 GATE_S = 600.0
-PATCH_S = 60.0  # for short steps, such as patching a Node
+QUICK_STEP_S = 60.0  # for short steps, such as patching a Node
 #: How long every API server must respond without interruption after a minor upgrade of the kubelet. The new kubelet
 #: restarts static pods 2 to 5 s after its first start: this time has to be well above that.
 API_STABLE_S = 15.0
@@ -76,7 +76,7 @@ class MaintenanceSteps:
 
     def baseline(self, node: str) -> Step[NoteBaseline.Params]:
         """Record how healthy the cluster is: this node's later health checks do not require more."""
-        return self.build.step(node, NoteBaseline.Params(control_planes=self.control_planes), PATCH_S)
+        return self.build.step(node, NoteBaseline.Params(control_planes=self.control_planes), QUICK_STEP_S)
 
     def out_of_service(self, node: str, work: Callable[[Step[DrainParams]], Iterable[Step[Any]]]) -> list[Step[Any]]:
         """Cordon and drain the node, do the work, and uncordon the node if this run cordoned it.
@@ -85,20 +85,20 @@ class MaintenanceSteps:
         """
         owner = self.options.owner
         cordon = self.build.step(
-            node, Cordon.Params(owner=owner, reason=self.reason, takes_node_out_of_service=True), PATCH_S
+            node, Cordon.Params(owner=owner, reason=self.reason, takes_node_out_of_service=True), QUICK_STEP_S
         )
         emptying = self.drain_steps(node)
         drain = next(step for step in emptying if step.action == DrainParams.ACTION)
         steps = [cordon, *emptying]
         if self.options.safeguards.detach:
             detach = AwaitDetach.Params(accepted=VOLUMES_ATTACHED in self.options.accept)
-            steps.append(self.build.step(node, detach, DETACH_S + PATCH_S))
+            steps.append(self.build.step(node, detach, DETACH_S + QUICK_STEP_S))
         steps += work(drain)
         # Before the uncordon, so that balancers already use the node when pods are scheduled on it.
         if delay_s := self.options.safeguards.balancer_delay_s:
-            steps.append(self.build.step(node, RejoinBalancers.Params(delay_s=delay_s), delay_s + PATCH_S))
-        uncordon = UncordonAfterMaintenance.Params(cordon=cordon.id, owner=owner)
-        return [*steps, self.build.step(node, uncordon, PATCH_S)]
+            steps.append(self.build.step(node, RejoinBalancers.Params(delay_s=delay_s), delay_s + QUICK_STEP_S))
+        uncordon = UncordonAfterMaintenance.Params(cordon_step_id=cordon.id, owner=owner)
+        return [*steps, self.build.step(node, uncordon, QUICK_STEP_S)]
 
     def drain_steps(self, node: str) -> list[Step[Any]]:
         """Drain a cordoned node, and take it out of load balancers."""
@@ -108,9 +108,9 @@ class MaintenanceSteps:
             return [*await_jobs, drain]
         # The first step labels the node, so that balancers can notice during the drain. The second waits for the rest
         # of the delay. It also labels a node that was a balancer's last backend until its pods moved.
-        before = self.build.step(node, LeaveBalancers.Params(delay_s=delay_s), delay_s + PATCH_S)
+        before = self.build.step(node, LeaveBalancers.Params(delay_s=delay_s), delay_s + QUICK_STEP_S)
         after = self.build.step(
-            node, LeaveBalancers.Params(delay_s=delay_s, drained=True), delay_s + PATCH_S, id_suffix=":drained"
+            node, LeaveBalancers.Params(delay_s=delay_s, drained=True), delay_s + QUICK_STEP_S, id_suffix=":drained"
         )
         return [*await_jobs, before, drain, after]
 
@@ -141,7 +141,7 @@ class MaintenanceSteps:
         steps: list[Step[Any]] = [*self.options.hooks.after_steps(self.build, node)]
         if recovery_gates:
             # The workloads that the drain took down with `--interrupt` are part of that recovery.
-            steps += await_interrupted(self.build, node, self.options.drain_params, cordoned=False)
+            steps += wait_for_interrupted_pods(self.build, node, self.options.drain_params, cordoned=False)
             steps += recovery_gates
         return [*steps, *self.custom_checks(node, "checks-after", disrupted=disrupted)]
 
@@ -155,7 +155,9 @@ class MaintenanceSteps:
         safeguards = self.options.safeguards
         if not safeguards.checks:
             return []
-        gate = self.gate(node, name, CUSTOM, custom=safeguards.checks, disrupted=disrupted, precondition=precondition)
+        gate = self.gate(
+            node, name, CUSTOM, custom_checks=safeguards.checks, disrupted=disrupted, precondition=precondition
+        )
         return [replace(gate, timeout_s=safeguards.timeout_s)]
 
     def gate(
@@ -174,7 +176,7 @@ class MaintenanceSteps:
             checks=checks,
             version=version,
             control_planes=self.control_planes,
-            lasts_s=self.options.api_stable_s if require_stable_api else 0.0,
+            api_stable_s=self.options.api_stable_s if require_stable_api else 0.0,
             baseline_step_id=self.build.latest(node, NoteBaseline.Params),
             **more,
         )
@@ -197,10 +199,10 @@ class MaintenanceSteps:
         soak_s = self.options.soak_s
         params = Soak.Params(
             checks=(*checks, CUSTOM) if custom else checks,
-            custom=custom,
+            custom_checks=custom,
             version="",
             control_planes=self.control_planes,
-            lasts_s=0.0,
+            api_stable_s=0.0,
             baseline_step_id=self.build.latest(baseline_node, NoteBaseline.Params),
             soak_s=soak_s,
         )

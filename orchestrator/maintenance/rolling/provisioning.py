@@ -20,13 +20,13 @@ class Machines:
     """Where new machines come from, and where old ones go."""
 
     hosts: tuple[str, ...] = ()  # prepared hosts, for `--machines`
-    create: tuple[str, ...] = ()  # the command that creates a machine; () with prepared hosts
+    create_command: tuple[str, ...] = ()  # the command that creates a machine; () with prepared hosts
     destroy: tuple[str, ...] = ()  # the command that destroys an old machine; () leaves old machines alone
     timeout_s: float = COMMAND_S  # for each call of a command
     variables: tuple[tuple[str, str], ...] = ()  # those of a playbook that the commands use
 
     def __bool__(self) -> bool:
-        return bool(self.hosts or self.create)
+        return bool(self.hosts or self.create_command)
 
 
 #: Upgrade workers in place.
@@ -35,7 +35,7 @@ NO_MACHINES = Machines()
 
 def check(machines: Machines, strategy: str) -> None:
     """Check the options together, before the cluster is read."""
-    if machines.hosts and machines.create:
+    if machines.hosts and machines.create_command:
         raise BadUsage("--machines and --create-machine cannot be combined", remedy="use only one of them")
     if strategy == "replace" and not machines:
         raise BadUsage(
@@ -65,7 +65,7 @@ def version_suffix(to: Version) -> str:
 def new_names(old: Iterable[str], machines: Machines, suffix: str) -> tuple[str, ...]:
     """Return the host of the new node for each old one. Machines that are created are named after the old node."""
     names = tuple(old)
-    if machines.create:
+    if machines.create_command:
         return tuple(f"{_SUFFIX.sub('', name)}-{suffix}" for name in names)
     if len(machines.hosts) < len(names):
         raise BadUsage(

@@ -47,7 +47,9 @@ NO_SAFEGUARDS = Safeguards()
 def describe(plan: Plan) -> dict[str, str]:
     """Return label -> text for the safeguards and the interruptions that a plan has, for its confirmation."""
     lines = {}
-    if checks := next((step.params.custom for step in plan.steps_of(HealthGate.Params) if step.params.custom), ()):
+    if checks := next(
+        (step.params.custom_checks for step in plan.steps_of(HealthGate.Params) if step.params.custom_checks), ()
+    ):
         lines["Health checks"] = f"{check_names(checks)} (before and after each node)"
     if leave := next(plan.steps_of(LeaveBalancers.Params), None):
         lines["Load balancers"] = f"{elapsed(leave.params.delay_s)} to remove or add each node"

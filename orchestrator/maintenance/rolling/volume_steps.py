@@ -16,7 +16,7 @@ from orchestrator.engine.actions import StepContext, Tools, Wait
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import ApiForbidden, GoalNotReached
 from orchestrator.kube.model import Node
-from orchestrator.maintenance.poll import problem_after_polling
+from orchestrator.maintenance.poll import poll_until_resolved
 from orchestrator.text import elapsed, names
 
 #: The name by which `--accept` lets a run continue with volumes that do not detach.
@@ -84,7 +84,7 @@ class AwaitDetach(Wait):
             decision = self.decide(self.probe(reader, step), step, History())
             return "" if isinstance(decision, Done) else decision.why
 
-        if why := problem_after_polling(run, waits_for, DETACH_S):
+        if why := poll_until_resolved(run, waits_for, DETACH_S):
             raise GoalNotReached(
                 f"{step.node}: its volumes did not detach within {elapsed(DETACH_S)}; {why}",
                 remedy="check the CSI driver's pods and the node's VolumeAttachments, then resume the run",

@@ -1,7 +1,7 @@
 """List what is in a snapshot: Kubernetes objects, identified by the API server's keys.
 
 Values are only checked for their format, and never shown. ConfigMaps that the caller asks for are the exception.
-`trailer` says whether the file ends with a SHA-256: a snapshot does, and a copy of `member/snap/db` does not.
+`has_checksum` says whether the file ends with a SHA-256: a snapshot does, and a copy of `member/snap/db` does not.
 """
 
 from __future__ import annotations
@@ -124,21 +124,21 @@ def _is_custom(kind: str, group: str, resource: str) -> bool:
     return bool(group) and kind == f"{resource}.{group}"
 
 
-def find_root(path: Path, *, trailer: bool = True) -> str:
+def find_root(path: Path, *, has_checksum: bool = True) -> str:
     """Return the `--etcd-prefix` of a snapshot, with a trailing slash; `ROOT` if it has no cluster, or several."""
-    if has_record(path, f"{ROOT}{_SYSTEM_NAMESPACE}".encode(), trailer=trailer):
+    if has_record(path, f"{ROOT}{_SYSTEM_NAMESPACE}".encode(), has_checksum=has_checksum):
         return ROOT
-    matches = (_SYSTEM_NAMESPACE_KEY.fullmatch(entry.key) for entry in entries(path, trailer=trailer))
+    matches = (_SYSTEM_NAMESPACE_KEY.fullmatch(entry.key) for entry in entries(path, has_checksum=has_checksum))
     roots = [match[1].decode() for match in matches if match]
     # Other objects of the same cluster can match too, such as those in a namespace that is called `namespaces`.
     shortest = min(roots, key=len, default=ROOT)
     return shortest if all(root.startswith(shortest) for root in roots) else ROOT
 
 
-def object_keys(path: Path, below: str = "", *, trailer: bool = True) -> Iterator[Key]:
+def object_keys(path: Path, below: str = "", *, has_checksum: bool = True) -> Iterator[Key]:
     """Return the objects of a snapshot; with `below`, such as `namespaces/`, only those at that path in the root."""
-    root = find_root(path, trailer=trailer)
-    for entry in entries(path, trailer=trailer, prefix=f"{root}{below}".encode()):
+    root = find_root(path, has_checksum=has_checksum)
+    for entry in entries(path, has_checksum=has_checksum, prefix=f"{root}{below}".encode()):
         yield parse_key(entry.key, root)
 
 
@@ -225,14 +225,14 @@ class ObjectCounts:
     groups: Mapping[str, int]  # group of custom resources -> number of objects
 
 
-def count_objects(path: Path, *, trailer: bool = True, max_namespaces: int = MAX_NAMESPACES) -> ObjectCounts:
-    """Count the live keys of a snapshot. Checksums are not compared: see `snapshot.examine`, also for `trailer`.
+def count_objects(path: Path, *, has_checksum: bool = True, max_namespaces: int = MAX_NAMESPACES) -> ObjectCounts:
+    """Count the live keys of a snapshot. Checksums are not compared: see `snapshot.examine`, also for `has_checksum`.
 
     Memory use is bounded, whatever the file contains.
     """
-    root = find_root(path, trailer=trailer)
+    root = find_root(path, has_checksum=has_checksum)
     counter = _ObjectCounter(root, max_namespaces)
-    for entry in entries(path, trailer=trailer):
+    for entry in entries(path, has_checksum=has_checksum):
         counter.add(entry.key, entry.value)
     return counter.totals()
 
@@ -327,19 +327,21 @@ _ENTRY_KEY = 0x0A
 _ENTRY_VALUE = 0x12
 
 
-def kubeadm_configuration(path: Path, *, trailer: bool = True) -> str:
+def kubeadm_configuration(path: Path, *, has_checksum: bool = True) -> str:
     """Return kubeadm's ClusterConfiguration out of a snapshot; "" if there is none, or it is encrypted at rest."""
-    return config_map(path, "kube-system/kubeadm-config", trailer=trailer).get("ClusterConfiguration", "")
+    return config_map(path, "kube-system/kubeadm-config", has_checksum=has_checksum).get("ClusterConfiguration", "")
 
 
-def config_map(path: Path, name: str, *, trailer: bool = True) -> dict[str, str]:
+def config_map(path: Path, name: str, *, has_checksum: bool = True) -> dict[str, str]:
     """Return the data of the ConfigMap `NAMESPACE/NAME`; empty if there is none, or it is encrypted at rest.
 
     Only for small ConfigMaps: one with `mvcc.MAX_FIELDS` keys or more is treated as damaged, and is empty too.
     """
-    root = find_root(path, trailer=trailer)
+    root = find_root(path, has_checksum=has_checksum)
     key = f"{root}configmaps/{name}".encode()
-    value = next((entry.value for entry in entries(path, trailer=trailer, prefix=key) if entry.key == key), b"")
+    value = next(
+        (entry.value for entry in entries(path, has_checksum=has_checksum, prefix=key) if entry.key == key), b""
+    )
     try:
         return _config_map_data(value) if form_of(value) == "protobuf" else {}
     except ValueError:

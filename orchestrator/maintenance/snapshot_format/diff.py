@@ -70,15 +70,15 @@ _REVISION_INCREASED = "excluded.fingerprint > fingerprint"
 _SELECT_CHANGED = "SELECT key, before, after FROM object WHERE changed ORDER BY sort_key(key), key"
 
 
-def compare(before: Path, after: Path, *, trailer: bool = True) -> Iterator[Change]:
+def compare(before: Path, after: Path, *, has_checksum: bool = True) -> Iterator[Change]:
     """Compare two snapshots. Return the changes by kind, namespace and name.
 
     Values are compared, not revisions: after a restore, two values may have the same revision. The values are compared
-    by their hash, which has a random key in each process. Checksums are not verified. `trailer` is False if `after`
-    is a copy of `member/snap/db`, which does not end with a SHA-256.
+    by their hash, which has a random key in each process. Checksums are not verified. `has_checksum` is False if
+    `after` is a copy of `member/snap/db`, which does not end with a SHA-256.
     """
     old = ((entry.key, entry.mod_revision, hash(entry.value)) for entry in entries(before))
-    new = ((entry.key, entry.mod_revision, hash(entry.value)) for entry in entries(after, trailer=trailer))
+    new = ((entry.key, entry.mod_revision, hash(entry.value)) for entry in entries(after, has_checksum=has_checksum))
     return _changes(old, new, changed_if=_VALUE_DIFFERS, root=find_root(before))
 
 

@@ -78,16 +78,16 @@ class _Attributes(msgspec.Struct, rename="camel"):
     is_learner: bool = False
 
 
-def examine(file: Path | BinaryIO, *, trailer: bool = True) -> Snapshot:
+def examine(file: Path | BinaryIO, *, has_checksum: bool = True) -> Snapshot:
     """Verify a snapshot: compare the checksum of all bytes, and read every page in use.
 
     Args:
         file: A path, or a file object that can seek.
-        trailer: False for a copy of `member/snap/db`, such as kubeadm makes. It has no checksum, so damage may go
+        has_checksum: False for a copy of `member/snap/db`, such as kubeadm makes. It has no checksum, so damage may go
             unnoticed, and it lacks whatever is only in the write-ahead log.
     """
     with bbolt.open_source(file) as source:
-        size_bytes = _database_bytes(source, trailer=trailer)
+        size_bytes = _database_bytes(source, has_checksum=has_checksum)
         sha256 = _verify_checksum(source, size_bytes)
         walk = bbolt.Walk(source, size_bytes)
         buckets = _buckets(walk, source)
@@ -123,30 +123,30 @@ def examine(file: Path | BinaryIO, *, trailer: bool = True) -> Snapshot:
 def is_intact(file: Path | BinaryIO) -> bool:
     """Compare the checksum of a snapshot only. `examine` also reads the contents."""
     with contextlib.suppress(SnapshotInvalid), bbolt.open_source(file) as source:
-        size_bytes = _database_bytes(source, trailer=True)
+        size_bytes = _database_bytes(source, has_checksum=True)
         _verify_checksum(source, size_bytes)
         return size_bytes > 0
     return False
 
 
-def entries(file: Path | BinaryIO, *, trailer: bool = True, prefix: bytes = b"") -> Iterator[KeyValue]:
+def entries(file: Path | BinaryIO, *, has_checksum: bool = True, prefix: bytes = b"") -> Iterator[KeyValue]:
     """Return the live keys that begin with `prefix`, in the order of their last change.
 
     The bucket of keys is read twice, one page at a time. Checksums are not compared: see `examine`, which has the same
     arguments. The file is open until the iterator ends or is closed.
     """
     with bbolt.open_source(file) as source:
-        size_bytes = _database_bytes(source, trailer=trailer)
+        size_bytes = _database_bytes(source, has_checksum=has_checksum)
         first = bbolt.Walk(source, size_bytes)
         second = bbolt.Walk(source, size_bytes)
         is_newest = mvcc.newest_record_mask(first, _buckets(first, source)[b"key"], prefix)
         yield from mvcc.live(second, _buckets(second, source)[b"key"], is_newest)
 
 
-def has_record(file: Path, key: bytes, *, trailer: bool = True) -> bool:
+def has_record(file: Path, key: bytes, *, has_checksum: bool = True) -> bool:
     """Return whether any revision has this key, even if it was deleted later. This is quick for old keys."""
     with bbolt.open_source(file) as source:
-        walk = bbolt.Walk(source, _database_bytes(source, trailer=trailer))
+        walk = bbolt.Walk(source, _database_bytes(source, has_checksum=has_checksum))
         return mvcc.has_record(walk, _buckets(walk, source)[b"key"], key)
 
 
@@ -163,10 +163,10 @@ def read_membership_buckets(source: Source) -> tuple[tuple[Member, ...], frozens
 # ---- the file -------------------------------------------------------------------------------------------------
 
 
-def _database_bytes(source: Source, *, trailer: bool) -> int:
-    """Return the file's size without the trailing SHA-256. Raise if the size contradicts `trailer`."""
+def _database_bytes(source: Source, *, has_checksum: bool) -> int:
+    """Return the file's size without the trailing SHA-256. Raise if the size contradicts `has_checksum`."""
     rest = source.size_bytes % SECTOR_BYTES
-    if rest == (TRAILER_BYTES if trailer else 0):
+    if rest == (TRAILER_BYTES if has_checksum else 0):
         return source.size_bytes - rest
     size = f"has {source.size_bytes} bytes"
     if rest == 0:

@@ -80,7 +80,9 @@ def refuse_if_unverified(run: Contents) -> None:
 
 def broken_since(run: Contents, results: Iterable[CheckResult]) -> Iterator[Finding]:
     """Report the user's checks that passed before an unfinished run, and fail now."""
-    earlier = {check.name: check for step in run.plan.steps_of(HealthGate.Params) for check in step.params.custom}
+    earlier = {
+        check.name: check for step in run.plan.steps_of(HealthGate.Params) for check in step.params.custom_checks
+    }
     for result in results:
         name = result.check.name
         if name not in earlier:

@@ -35,7 +35,7 @@ def verification_of(run: Contents) -> VerificationShape | None:
     # The user's own checks ran in the plan's health gates, or else with each comparison against the baseline.
     started_gates = (step for step in run.plan.steps_of(HealthGate.Params) if step.id in run.history)
     baseline_checks = () if summary.not_compared else baseline.checks
-    checks = next((gate.params.custom for gate in started_gates if gate.params.custom), baseline_checks)
+    checks = next((gate.params.custom_checks for gate in started_gates if gate.params.custom_checks), baseline_checks)
     if checks:
         checked.append(f"health checks: {check_names(checks)}")
 

@@ -74,7 +74,7 @@ def _baseline_params(
     nodes_besides_sample: tuple[str, ...] = ()
     if request.mode is Verification.EACH_NODE:
         nodes_besides_sample = tuple(dict.fromkeys(node for check in cluster_checks for node in check.changed))
-    gates_run_user_checks = any(step.params.custom for step in plan.steps_of(HealthGate.Params))
+    gates_run_user_checks = any(step.params.custom_checks for step in plan.steps_of(HealthGate.Params))
     return RecordBaseline.Params(
         probes_enabled=request.probes_enabled,
         nodes_to_probe=nodes_besides_sample if probes_before_run else None,
@@ -194,7 +194,7 @@ def _with_timeout(step: Step[Any], request: VerificationRequest) -> Step[Any]:
         params = msgspec.structs.replace(step.params, recovery_s=request.timeout_s)
         # If recovery has no time limit, the soak as a whole cannot have one either.
         return replace(step, params=params, timeout_s=step.timeout_s if request.timeout_s else None)
-    if step.action == HealthGate.name and not step.params.custom:
+    if step.action == HealthGate.name and not step.params.custom_checks:
         return replace(step, timeout_s=request.timeout_s)
     return step
 

@@ -102,7 +102,7 @@ class Soak(RunOnce):
     def _gate_decision(self, writer: ClusterWriter, step: Step[Any], run: StepContext) -> Decision:
         """Evaluate the step's health conditions once, as a `HealthGate` step would."""
         gate = self.tools.shared(HealthGate, self.tools)  # one instance, because it keeps state between checks
-        return gate.decide(gate.probe(writer, step), step, run.history())
+        return gate.decide(gate.probe(writer, step), step, run.read_history())
 
     def result(self, facts: StepFacts, step: Step[Params]) -> str:
         return f"healthy for {elapsed(step.params.soak_s)}"

@@ -211,7 +211,7 @@ class VerifyCluster(RunOnce):
         writer.reload_credentials()
         verifier = Verifier(writer, run, self.tools, affects_all=step.params.probes_sample)
         for node in step.params.changed:
-            latest = recorded(run.history(), notes.PROBED + node, NodeProbe)
+            latest = recorded(run.read_history(), notes.PROBED + node, NodeProbe)
             has_just_passed = latest is not None and latest.step in step.params.probe_step_ids
             if has_just_passed:
                 verifier.passed_nodes.add(node)

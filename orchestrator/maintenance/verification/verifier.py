@@ -49,7 +49,7 @@ def run_probes(
     With no nodes, only remove the objects that an earlier attempt may have left behind.
     """
     owner = probe_owner(run.run_id, run.step.id)
-    if not nodes and not may_have_objects(run.history(), owner):
+    if not nodes and not may_have_objects(run.read_history(), owner):
         return {}
     run.note(owner, ProbeMark(objects_may_exist=True))
     start_timeout_s = _pod_start_timeout_s(run.step.timeout_s or _DEFAULT_TIMEOUT_S)
@@ -82,7 +82,7 @@ class Verifier:
         self._restarts = tools.shared(RestartWatch)
         self._tracker = tools.shared(HealthTracker)
         self._began = run.clock.now()
-        history = run.history()
+        history = run.read_history()
         self.baseline = notes.baseline_of(history) or RunBaseline()
         affected = self.baseline.health.nodes if affects_all and self.baseline.health else ()
         self._scope = RunScope(

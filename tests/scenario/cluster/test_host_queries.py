@@ -12,7 +12,7 @@ from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_connections, parse_host
 from orchestrator.cluster.facts.kubeadm import (
     DataDirMismatch,
-    keep_data_instructions,
+    data_dir_remedy,
     parse_data_dir_mismatch,
     parse_preflight,
 )
@@ -85,7 +85,7 @@ def test_suggested_commands_move_etcds_data_to_kubeadms_directory(host, new):
     now, then = f"/{new}", "/old"
     host.manifest("etcd.yaml", f"    path: {now}\n")
 
-    _, commands = keep_data_instructions("cp-1", DataDirMismatch(now, then, ""), "", (now, then)).split("\n", 1)
+    _, commands = data_dir_remedy("cp-1", DataDirMismatch(now, then, ""), "", (now, then)).split("\n", 1)
     host.do(commands)
 
     assert (host.manifests / "etcd.yaml").read_text() == f"    path: {then}\n"

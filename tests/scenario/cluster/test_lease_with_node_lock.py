@@ -40,7 +40,7 @@ REBUILD = rebuild.rebuild(
         members=(),
         size_bytes=1,
     ),
-    RestoreMemberData.Params(cluster="", token="t", bump=1, trailer=True),
+    RestoreMemberData.Params(initial_cluster="", token="t", bump=1, trailer=True),
     snapshot="s",
     revision=2,
 )

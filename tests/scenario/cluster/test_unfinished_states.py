@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from orchestrator.cluster.unfinished.check import IGNORE_VARIABLE, read_states, refuse_unfinished
+from orchestrator.cluster.unfinished.check import IGNORE_VARIABLE, read_unfinished_work, refuse_unfinished
 from orchestrator.cluster.unfinished.facts import UnfinishedState
 from orchestrator.cluster.unfinished.table import REFUSED_IN
 from orchestrator.commands.certificates.facts import STAGE_DIRECTORY
@@ -126,7 +126,7 @@ def test_command_passes_the_check_in_all_other_states(command):
 
         refuse_unfinished(reader, command, ["cp-1"], reader.nodes())
 
-        assert [each.state for each in read_states(reader, ["cp-1"], reader.nodes())] == [state]
+        assert [each.state for each in read_unfinished_work(reader, ["cp-1"], reader.nodes())] == [state]
 
 
 def test_state_can_be_ignored_in_an_emergency(monkeypatch):
@@ -146,13 +146,13 @@ def test_host_that_cannot_be_read_shows_no_state():
             raise HostUnreachable("no route to host", remedy="turn it on")
         return states_answer(stopped=True)
 
-    found = read_states(SimpleNamespace(ask=ask), ["cp-1", "cp-2"])
+    found = read_unfinished_work(SimpleNamespace(ask=ask), ["cp-1", "cp-2"])
 
     assert [(each.state, each.nodes) for each in found] == [(UnfinishedState.STOPPED, ("cp-2",))]
 
 
 def test_interrupted_undo_of_a_restore_is_the_run_to_resume():
-    release, build = "release-20270114-0300-1c2d", PlanBuilder(plan=RUN, of_run=RUN)
+    release, build = "release-20270114-0300-1c2d", PlanBuilder(plan=RUN, undone_run=RUN)
     build.add("cp-1", TidyHost.Params(), 60.0)
     Journal.create(runs.directory(release), release, build.plan("release", "release"), meta={}).close()
 
@@ -164,7 +164,7 @@ def test_interrupted_undo_of_a_restore_is_the_run_to_resume():
 
 def states(operator):
     reader = operator.site.reader()
-    return read_states(reader, list(operator.site.machines), reader.nodes())
+    return read_unfinished_work(reader, list(operator.site.machines), reader.nodes())
 
 
 def test_printed_start_resolves_a_stop(operator):
@@ -216,7 +216,7 @@ class Host(ShellHost):
             self.write(f"{MANIFESTS}/{name}.yaml", f"metadata:\n  name: {name}\nspec:\n  containers:\n  - name: etcd\n")
 
     def states(self):
-        return [each.state for each in read_states(self, ["cp-1"])]
+        return [each.state for each in read_unfinished_work(self, ["cp-1"])]
 
 
 @pytest.fixture

@@ -46,7 +46,7 @@ def test_outdated_lease_record_is_replaced_and_the_run_continues(store, clock, t
 
     with lease(store, clock, reverts_etcd=True) as held:
         turned_back(store, clock, old if there else None)
-        held.guard()
+        held.raise_if_lost()
         assert store.record.run == "rollback-1"
     assert store.record is None
 
@@ -58,7 +58,7 @@ def test_run_that_does_not_restore_etcd_loses_the_lease(store, clock):
     with lease(store, clock, reverts_etcd=False) as held:
         turned_back(store, clock, old)
         with pytest.raises(LeaseLost):
-            held.guard()
+            held.raise_if_lost()
 
 
 def test_lease_taken_over_meanwhile_stays_with_its_new_holder(store, clock):
@@ -67,4 +67,4 @@ def test_lease_taken_over_meanwhile_stays_with_its_new_holder(store, clock):
         taken = replace(store.record, holder="bob", run="drain-9", acquired=now, renewed=now, resource_version="99")
         turned_back(store, clock, taken)
         with pytest.raises(LeaseLost, match="bob"):
-            held.guard()
+            held.raise_if_lost()

@@ -191,7 +191,7 @@ def test_a_creation_whose_answer_is_lost_is_recognised_as_ones_own(bench):
     bench.leases.deaf = 1
 
     with bench.lease() as lease:
-        lease.guard()
+        lease.raise_if_lost()
 
     assert bench.leases.requests == ["create", "create", "read", "replace", "delete"]
     assert bench.leases.record is None
@@ -251,7 +251,7 @@ def test_a_lease_is_renewed_in_time_for_as_long_as_the_run_lasts(bench):
         bench.keep(60)
         age = bench.clock.wall() - bench.leases.record.renewed
 
-    assert age <= engine.RENEW_S + engine.CONFIRMED_S
+    assert age <= engine.RENEW_S + engine.RECENT_RENEWAL_S
     assert 11 <= bench.leases.requests.count("replace") <= 13
     assert bench.sink.names() == []
 
@@ -270,10 +270,10 @@ def test_a_renewal_that_fails_for_a_while_is_tried_again(bench):
         bench.clock.sleep(4)
         bench.leases.deaf = 2
         bench.clock.sleep(1)
-        lease.confirm()
+        lease.renew_and_raise_if_lost()
 
         assert bench.leases.record.renewed >= bench.clock.wall() - 2
-        lease.guard()
+        lease.raise_if_lost()
     assert bench.sink.names() == []
 
 
@@ -281,7 +281,7 @@ def test_a_label_that_somebody_puts_on_it_does_not_cost_the_lease(bench):
     with bench.lease() as lease:
         bench.leases.put(bench.leases.record)
         bench.clock.sleep(3)
-        lease.confirm()
+        lease.renew_and_raise_if_lost()
 
     assert bench.leases.record is None
     assert bench.sink.names() == []
@@ -300,7 +300,7 @@ def test_a_lease_that_is_taken_away_is_noticed_while_it_is_watched(bench, change
         bench.keep(60)
 
         with pytest.raises(LeaseLost, match=why) as raised:
-            lease.guard()
+            lease.raise_if_lost()
 
     assert bench.clock.now() == 2.5
     assert raised.value.exit_code == 21
@@ -314,7 +314,7 @@ def test_a_lease_that_is_lost_is_not_taken_from_its_new_holder_at_the_end(bench)
         bench.bobs()
         bench.clock.sleep(2)
         with pytest.raises(LeaseLost):
-            lease.confirm()
+            lease.renew_and_raise_if_lost()
         bench.leases.requests.clear()
 
     assert bench.leases.requests == []
@@ -328,7 +328,7 @@ def test_lease_survives_minutes_of_api_downtime_during_a_step(bench):
         bench.leases.later(280, lambda: setattr(bench.leases, "down", False))
         bench.keep(300)
 
-        lease.guard()
+        lease.raise_if_lost()
         assert bench.leases.record.renewed > bench.clock.wall() - engine.DURATION_S
     assert bench.sink.names() == ["lease.unwatched", "lease.renewal_failed", "lease.recovered"]
 
@@ -340,11 +340,11 @@ def test_a_lease_that_may_not_be_renewed_any_more_is_lost_when_its_time_is_up(be
     with bench.lease() as lease:
         bench.leases.replace = forbidden
         bench.clock.sleep(5)
-        lease.confirm()
+        lease.renew_and_raise_if_lost()
         bench.clock.sleep(9)
 
         with pytest.raises(LeaseLost, match="renewed"):
-            lease.confirm()
+            lease.renew_and_raise_if_lost()
 
 
 # ---- proving it -------------------------------------------------------------------------------------------------
@@ -353,17 +353,17 @@ def test_a_lease_that_may_not_be_renewed_any_more_is_lost_when_its_time_is_up(be
 def test_guard_sends_no_request_while_the_lease_is_valid(bench):
     with bench.lease() as lease:
         bench.clock.sleep(12)
-        lease.guard()
+        lease.raise_if_lost()
 
         assert bench.leases.requests == ["create"]
 
 
 def test_a_step_confirms_the_lease_unless_that_was_done_just_now(bench):
     with bench.lease() as lease:
-        lease.confirm()
+        lease.renew_and_raise_if_lost()
         bench.clock.sleep(1.5)
-        lease.confirm()
-        lease.confirm()
+        lease.renew_and_raise_if_lost()
+        lease.renew_and_raise_if_lost()
 
         assert bench.leases.requests == ["create", "replace"]
 
@@ -372,7 +372,7 @@ def test_a_step_may_start_while_the_lease_is_good_though_nobody_answers(bench):
     with bench.lease() as lease:
         bench.clock.sleep(3)
         bench.leases.down = True
-        lease.confirm()
+        lease.renew_and_raise_if_lost()
 
         assert bench.clock.now() < engine.DURATION_S
         bench.leases.down = False
@@ -381,7 +381,7 @@ def test_a_step_may_start_while_the_lease_is_good_though_nobody_answers(bench):
 def test_after_a_sleep_of_the_laptop_only_a_renewal_on_its_own_version_proves_the_lease(bench):
     with bench.lease() as lease:
         bench.clock.step_wall(3600)
-        lease.guard()
+        lease.raise_if_lost()
 
         assert bench.leases.requests == ["create", "replace"]
 
@@ -391,9 +391,9 @@ def test_after_a_sleep_of_the_laptop_a_lease_that_somebody_had_meanwhile_is_lost
         bench.clock.step_wall(3600)
         bench.bobs()
         with pytest.raises(LeaseLost, match="bob@desk"):
-            lease.guard()
+            lease.raise_if_lost()
         with pytest.raises(LeaseLost, match="bob@desk"):
-            lease.guard()
+            lease.raise_if_lost()
 
 
 def test_after_a_sleep_of_the_laptop_a_lease_that_somebody_had_and_gave_back_is_lost(bench):
@@ -403,7 +403,7 @@ def test_after_a_sleep_of_the_laptop_a_lease_that_somebody_had_and_gave_back_is_
         bench.leases.put(None)
 
         with pytest.raises(LeaseLost, match="deleted"):
-            lease.guard()
+            lease.raise_if_lost()
 
 
 def test_an_api_server_that_comes_back_proves_the_lease_by_its_version(bench):
@@ -412,7 +412,7 @@ def test_an_api_server_that_comes_back_proves_the_lease_by_its_version(bench):
         bench.leases.down = True
         back = Back(bench, at=60)
 
-        lease.guard(clock=back)
+        lease.raise_if_lost(clock=back)
 
         assert 60 <= bench.clock.now() < 65
     assert bench.sink.names() == ["lease.in_doubt"]
@@ -426,7 +426,7 @@ def test_lease_is_lost_if_it_has_another_holder_after_downtime(bench):
         bench.bobs()
 
         with pytest.raises(LeaseLost, match="bob@desk"):
-            lease.guard(clock=Back(bench, at=60))
+            lease.raise_if_lost(clock=Back(bench, at=60))
 
 
 def test_a_guard_in_doubt_keeps_to_the_deadline(bench):
@@ -435,7 +435,7 @@ def test_a_guard_in_doubt_keeps_to_the_deadline(bench):
         bench.leases.down = True
 
         with pytest.raises(LeaseLost, match=r"2\ds: no answer"):
-            lease.guard(deadline=25)
+            lease.raise_if_lost(deadline=25)
         assert 20 < bench.clock.now() <= 25
 
 
@@ -445,7 +445,7 @@ def test_a_guard_in_doubt_gives_up_after_a_while(bench):
         bench.leases.down = True
 
         with pytest.raises(LeaseLost, match="renewed"):
-            lease.guard()
+            lease.raise_if_lost()
         assert 100 < bench.clock.now() <= 110
 
 
@@ -474,7 +474,7 @@ def test_a_wall_clock_that_is_set_back_does_not_prolong_a_lease(bench):
         bench.leases.down = True
 
         with pytest.raises(LeaseLost):
-            lease.guard()
+            lease.raise_if_lost()
 
 
 # ---- giving it back ---------------------------------------------------------------------------------------------

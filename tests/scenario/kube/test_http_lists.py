@@ -200,12 +200,12 @@ def test_the_pods_of_a_pdb_are_selected_by_the_server(server, reading):
     server.on("GET", path, ok(wire.listed(wire.pod())))
     budget = Budget("shop", "web", Selector({"app": "web"}), allowed=0, healthy=1, needed=1, expected=1)
 
-    assert names(reading().pods_of(budget)) == ["web-1"]
+    assert names(reading().pods_covered_by(budget)) == ["web-1"]
     assert server.requests[0].query["labelSelector"] == "app=web"
 
 
 def test_a_pdb_without_a_selector_covers_nothing_and_nothing_is_asked(server, reading):
     budget = Budget("shop", "web", None, allowed=0, healthy=0, needed=0, expected=0)
 
-    assert reading().pods_of(budget) == ()
+    assert reading().pods_covered_by(budget) == ()
     assert server.requests == []

@@ -24,7 +24,7 @@ def late(event, version):
 def warning(server, clock, tmp_path):
     def ask(*events):
         server.on("GET", EVENTS, ok(wire.listed(*events)))
-        return ApiReader(server.session(tmp_path), clock, Recorder()).warning("shop", "uid-1")
+        return ApiReader(server.session(tmp_path), clock, Recorder()).newest_warning("shop", "uid-1")
 
     return ask
 

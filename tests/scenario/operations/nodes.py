@@ -35,7 +35,7 @@ def add_deployment_that_moves(simulation):
 
 
 def has_no_moving_pod(site):
-    return is_in_service(site) and not any(pod.move for pod in site.pods.values())
+    return is_in_service(site) and not any(pod.move_record for pod in site.pods.values())
 
 
 def serve_eviction_requests(simulation):

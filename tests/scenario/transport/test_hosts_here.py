@@ -5,7 +5,7 @@ import platform
 import pytest
 
 from orchestrator.kube.model import Node, NodeAddress
-from orchestrator.transport.local import is_this_machine, login_transport, may_work_here
+from orchestrator.transport.local import can_run_locally, is_this_machine, login_transport
 from tests.fakes.hosts import machine
 
 BOOT = "0a1b2c3d-0000-4000-8000-000000000001"
@@ -65,7 +65,7 @@ def test_after_a_boot_a_node_is_known_by_its_name_until_its_kubelet_reports(syst
     ],
 )
 def test_user_who_cannot_become_root_locally_uses_ssh(root, ssh, attended, sudo, here):
-    assert may_work_here(root=root, ssh=ssh, attended=attended, has_sudo=lambda: sudo) is here
+    assert can_run_locally(is_root=root, prefers_ssh=ssh, can_prompt=attended, has_sudo=lambda: sudo) is here
 
 
 def test_commands_have_the_environment_of_a_login_and_not_that_of_the_operators_shell(monkeypatch):

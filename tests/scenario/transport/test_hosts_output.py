@@ -45,7 +45,7 @@ def test_memory_does_not_grow_with_what_a_detached_command_says(tmp_path):
 def test_output_within_the_limit_is_kept():
     with CommandOutput(keep_bytes=10) as output:
         for chunk in (b"abc", b"defg", b"hijk"):
-            output.out(chunk)
+            output.feed_stdout(chunk)
 
     assert output.stdout == b"abcdefghijk"
 
@@ -53,14 +53,14 @@ def test_output_within_the_limit_is_kept():
 def test_output_over_the_limit_keeps_its_beginning_and_end():
     with CommandOutput(keep_bytes=10) as output:
         for number in range(10):
-            output.out(f"<{number}234567>".encode())
+            output.feed_stdout(f"<{number}234567>".encode())
 
     assert output.stdout.decode() == "<0234\n… 80 bytes …\n4567>"
 
 
 def test_all_output_is_kept_without_a_limit():
     with CommandOutput() as output:
-        output.out(b"x" * 5_000_000)
+        output.feed_stdout(b"x" * 5_000_000)
 
     assert len(output.stdout) == 5_000_000
 
@@ -75,8 +75,8 @@ def test_only_text_between_the_marks_is_output_however_it_is_chunked(size):
 
     with CommandOutput(on_line=lines.append, marks=MARKS) as output:
         for start in range(0, len(said), size):
-            output.out(said[start : start + size])
-            output.err(said[start : start + size])
+            output.feed_stdout(said[start : start + size])
+            output.feed_stderr(said[start : start + size])
 
     assert output.began
     assert output.stdout == output.stderr == b"its \x1e own\n\x1emark"
@@ -85,8 +85,8 @@ def test_only_text_between_the_marks_is_output_however_it_is_chunked(size):
 
 def test_noise_from_a_command_that_never_started_is_reported():
     with CommandOutput(marks=MARKS) as output:
-        output.out(b"welcome\n")
-        output.err(b"This account is not available.\n")
+        output.feed_stdout(b"welcome\n")
+        output.feed_stderr(b"This account is not available.\n")
 
     assert not output.began
     assert output.stdout == b""
@@ -95,11 +95,11 @@ def test_noise_from_a_command_that_never_started_is_reported():
 
 def test_output_after_the_end_mark_takes_no_memory():
     with CommandOutput(marks=(b"<", b">")) as output:
-        output.out(b"<done>")
+        output.feed_stdout(b"<done>")
         tracemalloc.start()
         try:
             for _ in range(100):
-                output.out(bytes(100_000))
+                output.feed_stdout(bytes(100_000))
             _, peak_bytes = tracemalloc.get_traced_memory()
         finally:
             tracemalloc.stop()

@@ -237,10 +237,10 @@ def test_a_node_is_reached_at_its_next_address_when_the_first_does_not_answer(tm
     (tmp_path / "known_hosts").write_text(server.known.replace("127.0.0.1", "127.0.0.2"))
     board = ConnectionPool(Keyring(Secrets()))
 
-    route = SshConfig(config, None).route("node-1", "127.0.0.2", others=("127.0.0.1",))
+    route = SshConfig(config, None).route("node-1", "127.0.0.2", fallback_addresses=("127.0.0.1",))
 
     assert hello(machine(SshTransport(route, board))) == "hello"
-    nowhere = SshConfig(config, None).route("node-1", "127.0.0.2", others=("127.0.0.3",))
+    nowhere = SshConfig(config, None).route("node-1", "127.0.0.2", fallback_addresses=("127.0.0.3",))
     with pytest.raises(HostUnreachable, match=r"root@127\.0\.0\.2") as caught:
         board.connect(nowhere)
     assert "127.0.0.3" in caught.value.__notes__[0]

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from orchestrator.cli.context import event_notice, progress_sink
+from orchestrator.cli.context import progress_sink, write_stopping_event
 from orchestrator.cli.main import explain
 from orchestrator.cli.options import LogFormat
 from orchestrator.engine.json_lines import JsonLines
@@ -84,7 +84,7 @@ def test_progress_is_lines_or_json_without_a_terminal():
 
 
 def test_a_notice_for_programs_is_an_event(capfd):
-    event_notice("stopping now")
+    write_stopping_event("stopping now")
 
     event = json.loads(capfd.readouterr().err)
     assert (event["event"], event["why"], event["level"]) == ("run.stopping", "stopping now", "warning")

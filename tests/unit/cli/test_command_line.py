@@ -8,12 +8,12 @@ from typer.main import get_command
 
 from orchestrator import suggest
 from orchestrator.cli import command_line
-from orchestrator.cli.main import app, explain
+from orchestrator.cli.main import explain, typer_app
 from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.errors import BadUsage, GoalNotReached, Interrupted, Refused
 from orchestrator.kube.kubeconfig import choose
 
-ROOT = get_command(app)
+ROOT = get_command(typer_app)
 KUBECONFIG = """
 current-context: prod
 contexts:

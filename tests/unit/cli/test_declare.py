@@ -23,7 +23,7 @@ class Machines:
 def test_option_group_can_have_the_name_of_one_of_its_options():
     received = []
 
-    @command("example", settings=False)
+    @command("example", reads_settings=False)
     def replace(machines: Machines) -> None:
         received.append(machines)
 

@@ -23,7 +23,7 @@ def test_settings_about_this_machine_are_not_passed(default, monkeypatch, text):
     for name in ("ORCHESTRATOR_OWNER", "ORCHESTRATOR_METRICS_FILE", "ORCHESTRATOR_IGNORE_STATES", "AWS_REGION"):
         monkeypatch.setenv(name, "x")
 
-    assert LocalSettings.read(None).with_secrets() == PodSettings()
+    assert LocalSettings.read(None).for_secret() == PodSettings()
 
 
 def test_default_file_keeps_its_meaning_without_the_metrics_file(default):
@@ -34,7 +34,7 @@ def test_default_file_keeps_its_meaning_without_the_metrics_file(default):
     expected = settings_file.read_settings(default)
     del expected["ORCHESTRATOR_METRICS_FILE"]
 
-    default.write_text(LocalSettings.read(None).with_secrets().files["settings"])
+    default.write_text(LocalSettings.read(None).for_secret().files["settings"])
 
     assert settings_file.read_settings(default) == expected
 
@@ -47,11 +47,11 @@ def test_hooks_and_passwords_only_go_into_a_secret(default, monkeypatch):
 
     local = LocalSettings.read(None)
 
-    assert local.without_secrets() == PodSettings(
+    assert local.for_config_map() == PodSettings(
         {"settings": "grace-period: 5\n"}, {"ORCHESTRATOR_MOVE_FIRST": "never"}
     )
     assert local.omitted_variables == ["ORCHESTRATOR_AFTER_NODE", "ORCHESTRATOR_BACKUP_TO", "ORCHESTRATOR_ON_END"]
-    assert str(local.with_secrets()).count("hunter2") == 3
+    assert str(local.for_secret()).count("hunter2") == 3
     assert "hunter2" not in str([*local.warnings(), *local.sources])
 
 
@@ -62,7 +62,7 @@ def test_named_file_replaces_the_default_one_and_is_passed_unchanged(default, tm
 
     local = LocalSettings.read(named)
 
-    assert local.without_secrets() == PodSettings({"settings": named.read_text()})
+    assert local.for_config_map() == PodSettings({"settings": named.read_text()})
     assert not local.omitted_variables
 
 
@@ -71,7 +71,7 @@ def test_file_of_recipients_is_copied(default, tmp_path):
     (tmp_path / "team").write_text(second)
     default.write_text(yaml.safe_dump({"backup": {"recipients": [first, f"@{tmp_path}/team"]}}))
 
-    settings = LocalSettings.read(None).with_secrets()
+    settings = LocalSettings.read(None).for_secret()
 
     assert settings.files["recipients"].split() == [first, second]
     assert settings.variables == {"ORCHESTRATOR_BACKUP_RECIPIENTS": "@/etc/orchestrator/recipients"}

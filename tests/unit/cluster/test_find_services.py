@@ -80,7 +80,7 @@ def test_a_host_of_the_settings_is_not_asked_again_by_its_address():
     reached = {"admin@jump": host("server", "10.0.0.1", server("http://127.0.0.1:2379"))}
     network = Network(["10.0.0.1"], reached, service_hosts=("admin@jump",), service_units=("server/etcd=kv",))
 
-    found = find_services(network, [WORKER], all_nodes=False)
+    found = find_services(network, [WORKER], include_workers=False)
 
     assert (list(found.hosts), found.unreached) == (["server"], {})
     assert network.asked == [("admin@jump",), ("admin@jump", "etcd=kv")]

@@ -118,7 +118,9 @@ def test_a_worker_has_no_part_of_a_control_plane(worker):
 
 
 def test_a_host_with_nothing_on_it_is_empty_and_not_an_error():
-    answer = "@@boot\n id\n@@clock\n@@os\n Rocky Linux 9.4\n@@kubelet\n@@installed\n@@unfinished\n@@swap\n@@cgroup\n"
+    answer = (
+        "@@boot\n id\n@@clock\n@@os\n Rocky Linux 9.4\n@@kubelet\n@@installed\n@@half-installed\n@@swap\n@@cgroup\n"
+    )
 
     assert host.parse_host("n", answer) == HostFacts("n", boot_id="id", os="Rocky Linux 9.4")
     assert host.parse_host("n", "") == HostFacts("n")
@@ -128,7 +130,7 @@ def test_trouble_on_a_host_is_found():
     found = host.parse_host(
         "n",
         "@@running /usr/bin/kubelet (deleted)\n Kubernetes v1.36.3\n"
-        "@@unfinished\n The following packages are only half configured:\n  kubelet\n"
+        "@@half-installed\n The following packages are only half configured:\n  kubelet\n"
         "@@swap\n /dev/vdb partition 1 0 -2\n"
         "@@cgroup\n cgroup2fs\n"
         "@@component kube-apiserver 7\n"
@@ -146,7 +148,7 @@ def test_trouble_on_a_host_is_found():
 
 
 def test_binary_that_shadows_the_packaged_one_is_detected():
-    found = host.parse_host("n", "@@stranger kubeadm /usr/local/bin/kubeadm\n@@stranger kubelet\n")
+    found = host.parse_host("n", "@@shadowing kubeadm /usr/local/bin/kubeadm\n@@shadowing kubelet\n")
 
     assert found.shadowing_binaries == {"kubeadm": "/usr/local/bin/kubeadm"}
 
@@ -359,8 +361,8 @@ def test_a_version_that_is_offered_is_one_without_the_packages_revision():
 @pytest.mark.parametrize(
     ("answer", "why"),
     [
-        ("@@certificates 1\n \n@@unread\n error: no such file\n", "error: no such file"),
-        ("@@certificates 1\n@@unread\n", kubeadm.NO_MESSAGE),
+        ("@@certificates 1\n \n@@certificates-error\n error: no such file\n", "error: no such file"),
+        ("@@certificates 1\n@@certificates-error\n", kubeadm.NO_MESSAGE),
         ("@@certificates 0\n", ""),
         ("", ""),
     ],
@@ -388,7 +390,7 @@ def test_a_version_is_offered_only_with_all_of_its_packages():
     found = packages.parse_available(f"@@update 0\n{listed}")
 
     assert [str(v) for v in found.versions] == ["v1.37.2"]
-    assert {str(v): names for v, names in found.lacking.items()} == {
+    assert {str(v): names for v, names in found.missing_packages.items()} == {
         "v1.37.3": ("kubectl",),
         "v1.37.1": ("kubeadm", "kubelet"),
     }
@@ -481,14 +483,14 @@ def test_long_failure_keeps_its_end():
 
 
 def test_images_that_a_new_version_wants_are_those_that_its_kubeadm_names():
-    answer = "@@wanted\n registry.k8s.io/etcd:3.7.0-0\n registry.k8s.io/pause:3.10.2\n@@preflight 0\n@@end\n"
+    answer = "@@images\n registry.k8s.io/etcd:3.7.0-0\n registry.k8s.io/pause:3.10.2\n@@preflight 0\n@@end\n"
 
     assert kubeadm.parse_required_images(answer) == ("registry.k8s.io/etcd:3.7.0-0", "registry.k8s.io/pause:3.10.2")
     assert kubeadm.parse_required_images("@@preflight 0\n") == ()
     assert (
         kubeadm.parse_image_list_error(answer)
-        == kubeadm.parse_image_list_error("@@wanted 0\n@@unlisted\n W1 x\n")
+        == kubeadm.parse_image_list_error("@@images 0\n@@images-error\n W1 x\n")
         == ""
     )
-    assert kubeadm.parse_image_list_error("@@wanted 1\n@@unlisted\n no such config map\n") == "no such config map"
-    assert kubeadm.parse_image_list_error("@@wanted 1\n@@unlisted\n") == kubeadm.NO_MESSAGE
+    assert kubeadm.parse_image_list_error("@@images 1\n@@images-error\n no such config map\n") == "no such config map"
+    assert kubeadm.parse_image_list_error("@@images 1\n@@images-error\n") == kubeadm.NO_MESSAGE

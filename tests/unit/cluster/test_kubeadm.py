@@ -141,6 +141,6 @@ def test_data_directories_only_mismatch_if_the_host_reports_another():
 
 
 def test_hint_writes_the_new_manifest_before_it_moves_any_data():
-    hint = kubeadm.keep_data_instructions("cp-1", kubeadm.DataDirMismatch("/a", "/b", ""), "", ("/a", "/b"))
+    hint = kubeadm.data_dir_remedy("cp-1", kubeadm.DataDirMismatch("/a", "/b", ""), "", ("/a", "/b"))
 
     assert hint.index("sed -i") < hint.index("mv -T")

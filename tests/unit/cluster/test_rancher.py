@@ -56,7 +56,7 @@ def test_members_are_the_nodes_with_the_role_etcd(other, health):
     pod = Pod("kube-system", "etcd-a", "u", "a", "Running", ready=True, mirror=True, labels={"component": "etcd"})
     nodes = [server("a", "control-plane", "etcd", version=RKE2), other]
 
-    etcd = overview(nodes, [pod], (), (), server_version=RKE2, etcd_answers=True).etcd
+    etcd = overview(nodes, [pod], (), (), server_version=RKE2, etcd_check_passes=True).etcd
 
     assert (etcd.health, etcd.members[0].pod) == (health, "kube-system/etcd-a")
 

@@ -159,5 +159,5 @@ def test_stored_facts_of_another_type_are_unreadable():
 
 
 def test_step_is_an_undo_only_if_it_refers_to_another_run():
-    assert StepParams(plan="p", of_run="drain-1").is_undo
+    assert StepParams(plan="p", undone_run="drain-1").is_undo
     assert not StepParams(plan="p").is_undo

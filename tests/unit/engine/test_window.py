@@ -70,7 +70,7 @@ def test_without_a_zone_the_variable_tz_counts_as_everywhere(monkeypatch, variab
         changed.setenv("TZ", variable)
         time.tzset()
         window = parse("22:00-04:00")
-        found = window.moment(window.opens_at(at("2026-12-21T08:30"))).isoformat()
+        found = window.to_datetime(window.opens_at(at("2026-12-21T08:30"))).isoformat()
     time.tzset()
 
     assert found.partition("T")[2] == opens

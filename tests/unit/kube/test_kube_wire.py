@@ -510,5 +510,5 @@ def test_move_record_is_void_once_the_pod_has_its_labels_again():
     record = MoveRecord("web-5d9c", {"pod-template-hash": "5d9c"}, 1, "run-1", 0.0)
     noted = {"annotations": {MOVE_ANNOTATION: write_move(record)}}
 
-    assert pod(metadata=noted).move == record
-    assert pod(metadata={**noted, "labels": {"pod-template-hash": "5d9c"}}).move is None
+    assert pod(metadata=noted).move_record == record
+    assert pod(metadata={**noted, "labels": {"pod-template-hash": "5d9c"}}).move_record is None

@@ -158,7 +158,7 @@ def test_allowed_skew_between_kube_proxy_and_kubelet(kubelet, proxy, fits):
 def test_a_kube_proxy_too_far_from_the_kubelet_next_to_it_is_named():
     found = violations([*servers("v1.25.0"), part("kubelet", "v1.25.0"), part("kube-proxy", "v1.22.0")])
 
-    assert any("2 minor" in v.rule and "kubelet" in v.rule for v in found if v.part.component == "kube-proxy")
+    assert any("2 minor" in v.rule and "kubelet" in v.rule for v in found if v.part.name == "kube-proxy")
 
 
 def test_no_violations_without_an_api_server():

@@ -220,12 +220,12 @@ def test_user_and_port_can_be_given_with_the_host():
 
 
 def test_further_addresses_of_a_node_are_there_for_when_the_first_does_not_answer():
-    found = hop("ProxyCommand nc %h %p\n", address=ADDRESS, others=("fd00::5",))
+    found = hop("ProxyCommand nc %h %p\n", address=ADDRESS, fallback_addresses=("fd00::5",))
 
     assert (found.address, found.fallback.address, found.fallback.fallback) == (ADDRESS, "fd00::5", None)
     assert (found.known_hosts_name, found.fallback.known_hosts_name) == (ADDRESS, ADDRESS)
     assert found.fallback.proxy_command == "nc fd00::5 22"
-    assert hop("Host cp-1\n HostName n1\n", address=ADDRESS, others=("fd00::5",)).fallback is None
+    assert hop("Host cp-1\n HostName n1\n", address=ADDRESS, fallback_addresses=("fd00::5",)).fallback is None
 
 
 WRITTEN_BY_TOOLS = {

@@ -17,7 +17,7 @@ from orchestrator.transport.known_hosts import (
     covers,
     evaluate_key,
     hashed,
-    kinds,
+    known_key_types,
     parse,
 )
 
@@ -108,7 +108,7 @@ def test_on_another_port_a_key_counts_that_is_known_for_the_host(lines, expected
 
     assert evaluate_key(found, "[node-1]:2222", OLD)[0] is expected
     if expected is HostKeyVerdict.KNOWN:
-        assert kinds(found, "[node-1]:2222") == (OLD.kind,)
+        assert known_key_types(found, "[node-1]:2222") == (OLD.kind,)
         assert known_hosts.key_states(found, "node-1", "[node-1]:2222", [OLD], replace=False) == {OLD: "known"}
 
 
@@ -191,7 +191,7 @@ def test_the_file_to_compare_with_is_the_one_of_the_keys_kind(kind, file):
 def test_kinds_that_are_known_are_asked_for_in_their_order():
     lines = entries(line("node-1", RSA), line("node-1"), line("node-1", NEW), line("*", OLD, "@revoked"))
 
-    assert kinds(lines, "node-1") == ("ssh-rsa", "ssh-ed25519")
+    assert known_key_types(lines, "node-1") == ("ssh-rsa", "ssh-ed25519")
 
 
 # ---- changes ----------------------------------------------------------------------------------------------------

@@ -12,6 +12,6 @@ from_apt() {
 }
 installed_by_apt() {
   ask installed dpkg-query -W -f='${Package}\t${Version}\t${Status}\n' kubeadm kubelet kubectl cri-tools kubernetes-cni
-  ask unfinished audit
+  ask half-installed audit
   printf '%s\n' "$known"
 }

@@ -86,7 +86,7 @@ Compress = Annotated[
     "orchestrator etcd backup --to s3://backups/prod --keep daily=7,weekly=4",
     "orchestrator etcd backup --recipient @recipients.txt --drill",
     ssh=True,
-    changes=True,
+    makes_changes=True,
     exits={_FAILED: "The snapshot is invalid or incomplete, or a destination failed"},
 )
 def backup(
@@ -131,8 +131,8 @@ def backup(
         recipients=tuple(recipient or ()),
         node=bare_node_name(node),
         reason="scheduled" if scheduled else "manual",
-        level=_ZSTD_LEVEL if compress else None,
-        recovery=recovery_set,
+        compression_level=_ZSTD_LEVEL if compress else None,
+        with_recovery_set=recovery_set,
         keep=keep,
         pin=pin,
         drill=drill,
@@ -260,7 +260,7 @@ def verify(
         for problem in report.copy_problems(result.copies):
             say(problem)
         with reopen(repository, intact) as verified:
-            counted = contents.count_objects(verified.path, trailer=verified.trailer)
+            counted = contents.count_objects(verified.path, has_checksum=verified.has_checksum)
         counts_document = contents_output.contents_document(intact.where, verified.snapshot, counted)
         show(common.output, counts_document, contents_output.format_contents(counts_document, wide=common.wide))
     else:
@@ -344,4 +344,4 @@ def _repository(
     source: list[str] | None, common: Common, *, identities: Sequence[Path] = (), check_hash: bool = True
 ) -> Repository:
     app = create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S)
-    return Repository(app, source or (), identities=identities, trailer=check_hash)
+    return Repository(app, source or (), identities=identities, expects_checksum_trailer=check_hash)

@@ -20,7 +20,7 @@ from orchestrator.maintenance.backup_store.retention import format_age
 from orchestrator.maintenance.backups import command as backups
 from orchestrator.maintenance.backups.plan import KIND as BACKUP_KIND
 from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS
-from orchestrator.maintenance.backups.steps import CheckComplete, StoreSnapshot, known_problem
+from orchestrator.maintenance.backups.steps import ReportDeferredFailure, StoreSnapshot, known_problem
 from orchestrator.text import elapsed
 
 T = TypeVar("T")
@@ -61,7 +61,7 @@ def resume(app: Connection, name: str, resume_run: Callable[[str], T]) -> T:
             write_failure(app, attempt, err)
         raise
     # Resuming the run does not fix an incomplete recovery set or a failed drill.
-    incomplete = any(known_problem(step, journalled.history) for step in plan.steps_of(CheckComplete.Params))
+    incomplete = any(known_problem(step, journalled.history) for step in plan.steps_of(ReportDeferredFailure.Params))
     write_metrics(app, attempt, journalled.run, failed=incomplete)
     return outcome
 

@@ -79,7 +79,7 @@ def drill(
         )
     location = server_location(node, binary_dirs, encryption, here=here)
     app = create_app(common, quiet=quiet)
-    repository = Repository(app, source or (), identities=identity or (), trailer=check_hash)
+    repository = Repository(app, source or (), identities=identity or (), expects_checksum_trailer=check_hash)
     log = discard if quiet else say
     result = drills.drill(app, repository, snapshot, location, log, api_server=api_server, metrics_file=metrics_file)
     if not quiet or not common.output.for_people:
@@ -144,7 +144,7 @@ def extract(
     def read(wanted: Selection, *, keep_server_fields: bool) -> Extracted:
         location = server_location(node, binary_dirs, encryption, here=here)
         app = create_app(common, quiet=quiet)
-        repository = Repository(app, source or (), identities=identity or (), trailer=check_hash)
+        repository = Repository(app, source or (), identities=identity or (), expects_checksum_trailer=check_hash)
         extracted = extracts.extract(
             app, repository, snapshot, wanted, location, log, keep_server_fields=keep_server_fields
         )

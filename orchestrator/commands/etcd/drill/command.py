@@ -91,17 +91,17 @@ def _write_metrics(path: Path, record: Record | None, at: float, *, ok: bool) ->
     metrics.update(path, metrics.Metrics(cluster=record.cluster, drill_at=at, drill_ok=ok))
 
 
-def try_restore(app: Connection, path: Path, expected: Snapshot, node: str, *, trailer: bool) -> None:
+def try_restore(app: Connection, path: Path, expected: Snapshot, node: str, *, has_checksum: bool) -> None:
     """Restore a local file into a temporary etcd on a node. Raise BackupError if the result differs from it.
 
-    With `trailer`, the file ends with a checksum.
+    With `has_checksum`, the file ends with a checksum.
     """
-    verified = VerifiedSnapshot(path, str(path), expected, record=None, trailer=trailer)
+    verified = VerifiedSnapshot(path, str(path), expected, record=None, has_checksum=has_checksum)
     raise_if_failed(compare_keys(app.host(node), verified, server.ServerLocation(node)))
 
 
 def _drill_with_api_server(host: Host, verified: VerifiedSnapshot, location: server.ServerLocation) -> DrillResult:
-    kinds = contents.count_objects(verified.path, trailer=verified.trailer).kinds
+    kinds = contents.count_objects(verified.path, has_checksum=verified.has_checksum).kinds
     # The script counts each resource that a line `kind NAME` in its standard input asks for.
     count_requests = [f"kind {name}" for name in results.objects_by_resource(kinds)]
     script_input = [*count_requests, *server.server_input(verified)]

@@ -158,7 +158,7 @@ def _clean_namespace(extracted: Extracted) -> Extracted:
 
 
 def _check_namespace(verified: VerifiedSnapshot, namespace: str) -> None:
-    known = {key.name for key in object_keys(verified.path, "namespaces/", trailer=verified.trailer)}
+    known = {key.name for key in object_keys(verified.path, "namespaces/", has_checksum=verified.has_checksum)}
     if namespace not in known:
         hint = did_you_mean(namespace, known, otherwise=f"its namespaces are {names(sorted(known), 20)}")
         raise BadUsage(f"{verified.where} has no namespace {namespace!r}", remedy=hint)
@@ -172,7 +172,7 @@ def _check_name(verified: VerifiedSnapshot, wanted: Selection) -> None:
 
 
 def _search_snapshot(verified: VerifiedSnapshot, wanted: Selection) -> NameSearch:
-    return find_similar(object_keys(verified.path, trailer=verified.trailer), wanted)
+    return find_similar(object_keys(verified.path, has_checksum=verified.has_checksum), wanted)
 
 
 def _not_found_error(verified: VerifiedSnapshot, wanted: Selection, search: NameSearch) -> BadUsage:

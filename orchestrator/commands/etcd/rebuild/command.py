@@ -182,7 +182,7 @@ def _read_backup(repository: Repository, snapshot_name: str, recovery_set: Path 
     _require_kubeadm_etcd(snapshot)
     recovery_file = _locate_recovery_set(repository, recovery_set, snapshot, plan_name)
     recovery = _read_recovery_set(recovery_file.path, identities)
-    return _Backup(snapshot, recovery_file, recovery, identities, has_checksum=repository.trailer)
+    return _Backup(snapshot, recovery_file, recovery, identities, has_checksum=repository.expects_checksum_trailer)
 
 
 def _read_snapshot(repository: Repository, wanted: str, plan_name: str, identities: Sequence[Path]) -> _LocalSnapshot:
@@ -202,7 +202,7 @@ def _read_snapshot(repository: Repository, wanted: str, plan_name: str, identiti
         display_name = copy.record.name
         file = _download_snapshot(repository, copy, plan_name)
     with _decrypted(file.path, record, identities) as plain:
-        metadata = examine(plain, trailer=repository.trailer)
+        metadata = examine(plain, has_checksum=repository.expects_checksum_trailer)
     if record and record.sha256 != metadata.sha256:
         raise SnapshotInvalid(f"{wanted} differs from its record", remedy="use another snapshot")
     return _LocalSnapshot(file, display_name, record, metadata)
@@ -306,7 +306,7 @@ def _check_backup(
         warnings.append(_OTHER_CA)
     if decryption.ACCEPT not in accept:
         with _decrypted(snapshot.file.path, snapshot.record, backup.identities) as path:
-            kms_warnings = require_keys_in_set(recovery, path, trailer=backup.has_checksum)
+            kms_warnings = require_keys_in_set(recovery, path, has_checksum=backup.has_checksum)
         warnings += kms_warnings
     _check_files_can_be_rewritten(recovery, members)
     return tuple(warnings)
@@ -385,7 +385,7 @@ def describe_progress(app: Connection, plan: Plan) -> tuple[str, ...]:
     for step in plan.steps_of(UploadFiles.Params):
         with suppress(OrchestratorError):
             host = parse_machine(
-                step.node, app.reader.ask(step.node, MACHINE_STATE, step.params.plan, step.params.data)
+                step.node, app.reader.ask(step.node, MACHINE_STATE, step.params.plan, step.params.data_dir)
             )
             done = (
                 ("files installed", host.files_installed),

@@ -15,13 +15,13 @@ from orchestrator.maintenance.backups.recovery_archive import RecoverySet
 from orchestrator.maintenance.backups.recovery_set import encryption_config_path
 
 
-def require_keys_in_set(recovery: RecoverySet, snapshot: Path, *, trailer: bool) -> tuple[str, ...]:
+def require_keys_in_set(recovery: RecoverySet, snapshot: Path, *, has_checksum: bool) -> tuple[str, ...]:
     """Raise Refused if a key is missing or has a different secret. Return a warning for each KMS provider.
 
-    With `trailer`, the snapshot ends with a checksum.
+    With `has_checksum`, the snapshot ends with a checksum.
     """
     server = recovery.info.manifests["kube-apiserver"]
-    object_groups = check.stored_in_snapshot(snapshot, trailer=trailer, prefix=server.flag("etcd-prefix"))
+    object_groups = check.stored_in_snapshot(snapshot, has_checksum=has_checksum, prefix=server.flag("etcd-prefix"))
     config_path = encryption_config_path(server.text)
     if config_path:
         configuration = facts.parse_configuration(recovery.files[config_path].content)

@@ -64,7 +64,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
             name=step.node,
             member="",  # an undo needs neither the member's name nor its peer URL
             peer_url="",
-            data_dir=step.params.data,
+            data_dir=step.params.data_dir,
             address=step.params.address,
             provider_id=step.params.provider,
         )

@@ -58,10 +58,10 @@ class MachineStep(ScriptStep):
     undo_hint = "; or undo the run, which removes what it installed"
 
     def probe(self, reader: ClusterReader, step: Step[Any]) -> MachineState:
-        return parse_machine(step.node, reader.ask(step.node, MACHINE_STATE, step.params.plan, step.params.data))
+        return parse_machine(step.node, reader.ask(step.node, MACHINE_STATE, step.params.plan, step.params.data_dir))
 
     def common_arguments(self, params: Any) -> Arguments:
-        return {"plan": params.plan, "data": params.data}
+        return {"plan": params.plan, "data": params.data_dir}
 
 
 def _received_recovery_set(facts: MachineState) -> bool:
@@ -77,7 +77,7 @@ class UploadFiles(MachineStep):
 
     name = "rebuild.bring"
     label = "upload the recovery set and snapshot"
-    shell = script(__file__, "claim_machine.sh")
+    script_text = script(__file__, "claim_machine.sh")
 
     class Params(MachineParams, frozen=True, kw_only=True):
         NEEDS_CONFIRMATION = True  # the operator must confirm the plan, even for a single node
@@ -89,8 +89,8 @@ class UploadFiles(MachineStep):
         members: tuple[tuple[str, str, str], ...]  # name, peer URL and address of each member
         size_bytes: int  # the size of the decrypted snapshot
         # The plan builder fills in these two for each node.
-        name: str = ""  # of its etcd member
-        peer: str = ""  # that member's peer URL
+        member_name: str = msgspec.field(default="", name="name")
+        peer_url: str = msgspec.field(default="", name="peer")
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
@@ -113,10 +113,10 @@ class UploadFiles(MachineStep):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: MachineState, run: StepContext) -> None:
         params = step.params
         directory = f"{STATE}/{step.params.plan}"
-        super().apply(writer, step, facts, run)  # runs `shell`, which claims the machine
+        super().apply(writer, step, facts, run)  # runs `script_text`, which claims the machine
         if not _received_recovery_set(facts):
             members = [NewMember(*member) for member in params.members]
-            own = next(m for m in members if m.name == params.name)
+            own = next(m for m in members if m.name == params.member_name)
             manifest_dir = f"/etc/kubernetes/orchestrator-{params.plan}"
             packed = recovery_archive.pack_for_node(self._recovery_set(writer, step), own, members, manifest_dir)
             run.guard()
@@ -171,7 +171,7 @@ class InstallFiles(MachineStep):
 
     name = "rebuild.place"
     label = "install files and certificates"
-    shell = script(__file__, "install_files.sh")
+    script_text = script(__file__, "install_files.sh")
 
     class Params(MachineParams, frozen=True):
         """No parameters."""
@@ -190,7 +190,7 @@ class RestoreMemberData(MachineStep):
 
     name = "rebuild.data"
     label = "restore etcd's data"
-    shell = script(__file__, "restore_data.sh")
+    script_text = script(__file__, "restore_data.sh")
 
     class Params(RestoredMemberParams, frozen=True):
         LOCK_LOCATION = "host"  # the run's lock is on a host's disk, because the API cannot store it
@@ -198,7 +198,9 @@ class RestoreMemberData(MachineStep):
     def decide(self, facts: MachineState, step: Step[Params], history: History) -> Decision:
         """Done when there is data, because the machine had none before."""
         return (
-            Done("restored") if facts.claimed and facts.has_member_dir else Needed(f"restore into {step.params.data}")
+            Done("restored")
+            if facts.claimed and facts.has_member_dir
+            else Needed(f"restore into {step.params.data_dir}")
         )
 
     def arguments(self, step: Step[Params], facts: MachineState) -> Arguments:
@@ -210,7 +212,7 @@ class StartKubelet(MachineStep):
 
     name = "rebuild.kubelet"
     label = "start the kubelet"
-    shell = script(__file__, "start_kubelet.sh")
+    script_text = script(__file__, "start_kubelet.sh")
 
     class Params(MachineParams, frozen=True):
         """No parameters."""
@@ -225,7 +227,7 @@ class FinishRebuild(MachineStep):
 
     name = "rebuild.finish"
     label = "enable kubelet certificate rotation"
-    shell = script(__file__, "finish.sh")
+    script_text = script(__file__, "finish.sh")
 
     class Params(MachineParams, frozen=True):
         """No parameters."""
@@ -239,7 +241,7 @@ class UndoRebuild(MachineStep):
 
     name = "rebuild.undo"
     label = "remove what the rebuild installed"
-    shell = script(__file__, "undo.sh")
+    script_text = script(__file__, "undo.sh")
 
     class Params(MachineParams, frozen=True, kw_only=True):
         keep: bool  # etcd ran on the data, so it is moved aside
@@ -247,7 +249,7 @@ class UndoRebuild(MachineStep):
     def decide(self, facts: MachineState, step: Step[Params], history: History) -> Decision:
         if not facts.claimed:
             return Done("nothing is left to remove")
-        kept = f"; etcd's data is kept in {step.params.data}.rebuilt-…" if step.params.keep else ""
+        kept = f"; etcd's data is kept in {step.params.data_dir}.rebuilt-…" if step.params.keep else ""
         return Needed(f"remove what the rebuild installed{kept}")
 
     def arguments(self, step: Step[Params], facts: MachineState) -> Arguments:

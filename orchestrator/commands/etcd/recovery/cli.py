@@ -75,7 +75,7 @@ class ResultDetails(NamedTuple):
     "orchestrator etcd restore cp-1:/opt/snapshot.db",
     "orchestrator etcd restore last -i key.txt --onto cp-1 --onto cp-2 --onto cp-3",
     ssh=True,
-    changes=True,
+    makes_changes=True,
     exits={40: "The snapshot is missing, damaged, or cannot be decrypted"},
 )
 def restore(
@@ -167,7 +167,7 @@ def restore(
     if not snapshot:
         raise BadUsage("no snapshot was given", remedy=hint)
     _check_data_dir_flags(mode, data_dir, onto)
-    repository = Repository(app, source or (), identities=identity or (), trailer=check_hash)
+    repository = Repository(app, source or (), identities=identity or (), expects_checksum_trailer=check_hash)
     _check_rebuild_flags(onto, recovery_set, skip_nodes)
 
     if onto:
@@ -259,7 +259,7 @@ def _announce(app: App, prepared: restores.PreparedPlan) -> None:
     "orchestrator etcd cleanup last --dry-run",
     "orchestrator etcd cleanup restore-20270115-1000-7f3a",
     ssh=True,
-    changes=True,
+    makes_changes=True,
 )
 def cleanup(run: RunId, *, common: Common) -> None:
     """Delete the old etcd data that `etcd restore` or `etcd replace-member` kept.
@@ -280,7 +280,7 @@ def _delete_old_data(app: App, run: str, output: Output, *, kinds: Collection[st
         verify.delete_comparison(app, plan)
     is_preview = outcome.exit_code == WORK_NEEDED
     text = "" if is_preview else cleanups.result_text(plan, has_run=bool(outcome.run))
-    perform.finish(app, outcome, output, json_outcome=_CLEANED_UP_IN_JSON, text_outcome="cleaned up", result_text=text)
+    perform.finish(app, outcome, output, json_outcome=_CLEANED_UP_IN_JSON, node_verb="cleaned up", result_text=text)
 
 
 def _inspect_restored_cluster(app: App, outcome: RunOutcome, *, took_s: float | None = None) -> ResultDetails:
@@ -323,7 +323,7 @@ def _hint_after_undo(hint: str) -> str:
     "orchestrator etcd replace-member cp-2 --dry-run",
     "orchestrator etcd replace-member cp-2",
     ssh=True,
-    changes=True,
+    makes_changes=True,
 )
 def replace_member(
     node: Annotated[str, typer.Argument(metavar="NODE", help="The node whose etcd member is lost or damaged.")] = "",
@@ -363,9 +363,7 @@ def replace_member(
     outcome = perform.run_plan(app, prepared.plan, summary=prepared.summary_for(app.cluster_label))
     exit_code = _wait_for_pods(app, outcome) if outcome.run else 0
     text = result_text(prepared.plan, outcome.run, outcome.took_s) if outcome.run else ""
-    perform.finish(
-        app, outcome, common.output, json_outcome=_REPAIRED_IN_JSON, text_outcome="repaired", result_text=text
-    )
+    perform.finish(app, outcome, common.output, json_outcome=_REPAIRED_IN_JSON, node_verb="repaired", result_text=text)
     if exit_code:
         raise typer.Exit(exit_code)
 

@@ -21,8 +21,8 @@ from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.commands.etcd.preflight import check as preflight
 from orchestrator.commands.etcd.replace_member import plan as planner
 from orchestrator.commands.etcd.replace_member.output import summary
-from orchestrator.commands.etcd.replace_member.steps import MEMBER_HOST, StartMember
-from orchestrator.commands.etcd.replace_member.workloads import exposed_workloads, wait_for_pods
+from orchestrator.commands.etcd.replace_member.steps import MEMBER_HOST, StartComponents
+from orchestrator.commands.etcd.replace_member.workloads import wait_for_pods, workloads_with_downtime
 from orchestrator.commands.etcd.restore.command import PreparedPlan
 from orchestrator.engine import runs
 from orchestrator.engine.plan import Plan
@@ -162,7 +162,7 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
         recorded_hosts=recorded_hosts(app, hosts, unreachable),
     )
     warnings = _warnings(state)
-    with_downtime = exposed_workloads(reader, node) if components_to_stop and etcd_is_stacked else ()
+    with_downtime = workloads_with_downtime(reader, node) if components_to_stop and etcd_is_stacked else ()
     return PreparedPlan(plan_name, plan, warnings, summary(plan, accept, with_downtime))
 
 
@@ -172,7 +172,7 @@ def _member_params(plan_name: str, state: ClusterState, old_ids: tuple[str, ...]
     cannot_hold_lease = bool(state.facts.alarms) or state.is_stray
     return MemberParams(
         plan=plan_name,
-        data=_data_directory(state.host),
+        data_dir=_data_directory(state.host),
         member=state.host.member_name,
         peers=state.host.peer_urls,
         others=state.responding_nodes,
@@ -198,7 +198,7 @@ def _run_preflight(app: Connection, state: ClusterState, hosts: Mapping[str, Etc
 
 def wait_for_node_pods(app: Connection, plan: Plan, say: Callable[[str], None]) -> str | None:
     """After a replacement that restarted an API server, wait for its node's pods. Return what is still missing."""
-    restarted = [step.node for step in plan.steps_of(StartMember.Params) if API_SERVER in step.params.names]
+    restarted = [step.node for step in plan.steps_of(StartComponents.Params) if API_SERVER in step.params.names]
     return wait_for_pods(app.read_client, restarted[0], app.clock, say) if restarted else None
 
 
@@ -548,7 +548,7 @@ def _check_etcd_version(state: ClusterState) -> None:
             where = "its manifest"
             remedy = f"in etcd.yaml on {node}, use the same image as the other members"
             if host.service:
-                where = host.service.home  # the directory of the etcd binary
+                where = host.service.binary_dir
                 remedy = f"install the version of the other members on {node}"
             raise Refused(
                 f"{node}: etcd {version} in {where} cannot read the other members' data ({storage})", remedy=remedy

@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 
 from orchestrator import suggest
 from orchestrator.cluster.facts.services import API_SERVER
-from orchestrator.commands.etcd.replace_member.steps import PromoteLearner, SetDataAside, StopMember
+from orchestrator.commands.etcd.replace_member.steps import PromoteLearner, SetDataAside, StopComponents
 from orchestrator.commands.etcd.restore.summary import layout
 from orchestrator.engine.plan import Plan
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
@@ -17,12 +17,12 @@ from orchestrator.text import elapsed
 def summary(plan: Plan, accepted: Collection[str], exposed: Sequence[str] = ()) -> str:
     """Return the text above the confirmation. `exposed` are the workloads that depend on the node's API server."""
     node = next(plan.steps_of(PromoteLearner.Params)).node
-    stopped = {name for step in plan.steps_of(StopMember.Params) for name in step.params.names}
+    stopped = {name for step in plan.steps_of(StopComponents.Params) for name in step.params.names}
     stops_api_server = API_SERVER in stopped
     steps = [f"Back up etcd from {step.node}" for step in plan.steps_of(TakeSnapshot.Params)]
     if stopped:
         stop = f"Stop {'the control plane and etcd' if stops_api_server else 'etcd'} on {node}"
-        stops_before_backup = next(plan.steps()).action == StopMember.name
+        stops_before_backup = next(plan.steps()).action == StopComponents.name
         if stops_before_backup:
             steps = [stop, *steps, f"Move the data on {node} aside"]
         else:
@@ -31,7 +31,7 @@ def summary(plan: Plan, accepted: Collection[str], exposed: Sequence[str] = ()) 
     steps.append("Promote the learner once it is in sync")
     downtime = f"only the API server on {node}, until the new member votes" if stops_api_server else "none"
     head = [plan.title, f"Downtime:  {downtime}"]
-    head += [f"Data:      {step.params.data} on {node}" for step in plan.steps_of(SetDataAside.Params)]
+    head += [f"Data:      {step.params.data_dir} on {node}" for step in plan.steps_of(SetDataAside.Params)]
     if exposed:
         head += wrap_to_terminal(
             f"Workload downtime: {', '.join(exposed)}, once {node} is NotReady without its API server", 2

@@ -97,8 +97,8 @@ def replace(  # noqa: PLR0913  keyword arguments with defaults
 def _add_stop_steps(build: PlanBuilder, node: str, clients: tuple[str, ...]) -> str:
     """Stop etcd's clients on the node, then etcd. Return the ID of the step that stops etcd."""
     if clients:
-        build.add(node, steps.StopMember.Params(names=clients), STOP_S)
-    return build.add(node, steps.StopMember.Params(names=("etcd",)), STOP_S)
+        build.add(node, steps.StopComponents.Params(names=clients), STOP_S)
+    return build.add(node, steps.StopComponents.Params(names=("etcd",)), STOP_S)
 
 
 def _add_member_swap(
@@ -116,16 +116,16 @@ def _add_member_swap(
         build.add(node, steps.JoinByUnit.Params(add_step_id=add_step_id), FILE_S)
     else:
         build.add(node, steps.UpdateManifest.Params(stop_step_id=stop_step_id, add_step_id=add_step_id), FILE_S)
-    build.add(node, steps.StartMember.Params(names=("etcd",), set_aside_step_id=set_aside_step_id), START_S)
+    build.add(node, steps.StartComponents.Params(names=("etcd",), set_aside_step_id=set_aside_step_id), START_S)
 
 
 def _add_restart_steps(build: PlanBuilder, node: str, components: tuple[str, ...], api_hosts: tuple[str, ...]) -> None:
     """Start the API server, and its clients once it is healthy. None of them has data that was set aside."""
     if API_SERVER in components:
-        build.add(node, steps.StartMember.Params(names=(API_SERVER,), set_aside_step_id=""), START_S)
+        build.add(node, steps.StartComponents.Params(names=(API_SERVER,), set_aside_step_id=""), START_S)
         build.add(node, gate(api_hosts, "api"), GATE_S)
     if api_clients := tuple(name for name in components if name != API_SERVER):
-        build.add(node, steps.StartMember.Params(names=api_clients, set_aside_step_id=""), START_S)
+        build.add(node, steps.StartComponents.Params(names=api_clients, set_aside_step_id=""), START_S)
 
 
 def undo(run: str, plan: Plan, history: History) -> Plan:
@@ -133,7 +133,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
 
     If the journal does not show it, the first step asks etcd.
     """
-    stopped = [step for step in plan.steps_of(steps.StopMember.Params) if step.id in history]
+    stopped = [step for step in plan.steps_of(steps.StopComponents.Params) if step.id in history]
     names = tuple(dict.fromkeys(name for step in stopped for name in step.params.names))
     if not names:
         return Plan("release", f"release {run}", waves=())
@@ -143,7 +143,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
             f"the old data on {node} belongs to a member that was removed, so it cannot be used again",
             remedy=f"complete the run: {suggest.orchestrator('resume', run)}",
         )
-    build = _MemberPlanBuilder(member, of_run=run)
+    build = _MemberPlanBuilder(member, undone_run=run)
     build.add(node, steps.RequireListedMember.Params(), FILE_S)
     if any(step.id in history for step in plan.steps_of(steps.SetDataAside.Params)):
         build.add(node, steps.PutMemberDataBack.Params(), _DATA_DIR_S)
@@ -156,8 +156,8 @@ def _has_changed_members(plan: Plan, history: History) -> bool:
     """Return whether the journal proves a change. `history` has the steps that have started, finished or not."""
     # AddLearner only starts after the removal, if there was an old member to remove.
     old_was_removed = any(step.params.old_ids and step.id in history for step in plan.steps_of(steps.AddLearner.Params))
-    # StartMember only starts after the addition.
-    new_was_added = any(step.id in history for step in plan.steps_of(steps.StartMember.Params))
+    # StartComponents only starts after the addition.
+    new_was_added = any(step.id in history for step in plan.steps_of(steps.StartComponents.Params))
     return old_was_removed or new_was_added
 
 
@@ -178,10 +178,10 @@ def _node_and_member(plan: Plan) -> tuple[str, MemberParams]:
 class _MemberPlanBuilder(PlanBuilder):
     """Fills in the parameters that describe the member."""
 
-    _MEMBER_FIELDS = ("data", "member", "peers", "others", "old_ids", "without_api", "units")
+    _MEMBER_FIELDS = ("data_dir", "member", "peers", "others", "old_ids", "without_api", "units")
 
-    def __init__(self, member: MemberParams, *, of_run: str = "") -> None:
-        super().__init__(plan=member.plan, of_run=of_run)
+    def __init__(self, member: MemberParams, *, undone_run: str = "") -> None:
+        super().__init__(plan=member.plan, undone_run=undone_run)
         self._member = member
 
     def step(self, node: str, params: P, timeout_s: float | None, id_suffix: str = "") -> Step[P]:

@@ -105,7 +105,7 @@ class WaitForMemberQuorum(WaitForQuorum):
         LOCK_LOCATION = "api"  # the run's lock is only in the API, which stays up
 
 
-class StopMember(MemberHostStep, static_pods.StopStaticPods):
+class StopComponents(MemberHostStep, static_pods.StopStaticPods):
     """Stop components on the member's host: etcd, or the API server and its clients."""
 
     name = "member.stop"
@@ -125,7 +125,7 @@ class SetDataAside(MemberHostStep):
 
     name = "member.aside"
     label = "move the old data aside"
-    shell = script(__file__, "set_data_aside.sh")
+    script_text = script(__file__, "set_data_aside.sh")
 
     class Params(MemberParams, frozen=True):
         stop_step_id: str = msgspec.field(name="stopped")
@@ -136,8 +136,8 @@ class SetDataAside(MemberHostStep):
             return Done("the old data was moved aside")
         if is_empty and not _is_preview(history):  # until it is stopped, etcd may still create data
             return Done("there is no old data")
-        return static_pods.needed_unless_running(
-            facts, step, f"move {step.params.data} aside", "etcd", stop_step_id=step.params.stop_step_id
+        return static_pods.needed_or_blocked(
+            facts, step, f"move {step.params.data_dir} aside", "etcd", stop_step_id=step.params.stop_step_id
         )
 
 
@@ -165,11 +165,11 @@ class RemoveMember(MemberListStep):
         """
         if blocked := blocked_if_no_quorum(facts):
             return blocked
-        if not facts.old_ids:
+        if not facts.old_ids_still_listed:
             return Done("already removed from the etcd cluster")
         if facts.obstacles:
             return Blocked("; ".join(facts.obstacles), str(suggest.orchestrator("etcd status")))
-        planned_action = f"remove member {', '.join(facts.old_ids)}"
+        planned_action = f"remove member {', '.join(facts.old_ids_still_listed)}"
         if facts.etcd_may_run:
             return Blocked(
                 f"{step.node}: etcd is running",
@@ -186,7 +186,7 @@ class RemoveMember(MemberListStep):
         decision = self.decide(facts, step, History())
         if isinstance(decision, Blocked):
             raise Refused(decision.why, remedy=decision.remedy)
-        for member in facts.old_ids:
+        for member in facts.old_ids_still_listed:
             change_members(writer, step, facts, run, "remove", member)
 
 
@@ -205,8 +205,8 @@ class AddLearner(MemberListStep):
         if facts.new_id:
             return Done(f"member {facts.new_id} is listed")
         planned_action = f"add a learner for {step.node}"
-        if facts.old_ids:
-            why = f"member {', '.join(facts.old_ids)} is still listed"
+        if facts.old_ids_still_listed:
+            why = f"member {', '.join(facts.old_ids_still_listed)} is still listed"
             return Blocked(
                 why, "resume the run", unblocked_by=step.params.remove_step_id, preview_reason=planned_action
             )
@@ -227,7 +227,7 @@ class UpdateManifest(MemberHostStep):
 
     name = "member.manifest"
     label = "update etcd.yaml"
-    shell = script(__file__, "copy_manifest.sh")
+    script_text = script(__file__, "copy_manifest.sh")
 
     class Params(MemberParams, frozen=True):
         stop_step_id: str = msgspec.field(name="stopped")
@@ -259,7 +259,7 @@ class UpdateManifest(MemberHostStep):
         path, mode, owner = facts.manifest_stat
         host = writer.host(step.node)
         text = manifest_for_join(host.read(path, timeout_s=FILE_S).decode(), facts.member_list.initial_cluster)
-        super().apply(writer, step, facts, run)  # runs `shell`, which keeps the copy
+        super().apply(writer, step, facts, run)  # runs `script_text`, which keeps the copy
         host.write(path, text.encode(), mode=int(mode, 8), owner=owner, timeout_s=FILE_S)
         drop_cached_facts(writer, step.node)
 
@@ -269,7 +269,7 @@ class JoinByUnit(MemberHostStep):
 
     name = "member.join"
     label = "add a systemd drop-in"
-    shell = script(__file__, "join_by_unit.sh")
+    script_text = script(__file__, "join_by_unit.sh")
 
     class Params(MemberParams, frozen=True):
         add_step_id: str = msgspec.field(name="added")
@@ -302,7 +302,7 @@ class RemoveJoinFiles(MemberHostStep):
 
     name = "member.joined"
     label = "remove the drop-in"
-    shell = script(__file__, "remove_join_files.sh")
+    script_text = script(__file__, "remove_join_files.sh")
 
     class Params(MemberParams, frozen=True):
         """No parameters."""
@@ -313,7 +313,7 @@ class RemoveJoinFiles(MemberHostStep):
         return Done("no drop-in is left")
 
 
-class StartMember(MemberHostStep, static_pods.StartStaticPods):
+class StartComponents(MemberHostStep, static_pods.StartStaticPods):
     """Start components on the member's host: etcd, or the API server and its clients."""
 
     name = "member.start"
@@ -328,7 +328,7 @@ class StartMember(MemberHostStep, static_pods.StartStaticPods):
         """Blocked if the new member would find data."""
         is_about_to_start_etcd = "etcd" in step.params.names and "etcd" not in facts.enabled_components
         if not _is_preview(history) and is_about_to_start_etcd and facts.has_member_dir:
-            why = f"{step.node}: {step.params.data} contains data again, because somebody started etcd there"
+            why = f"{step.node}: {step.params.data_dir} contains data again, because somebody started etcd there"
             return Blocked(
                 why, "resume the run, which also moves that data aside", unblocked_by=step.params.set_aside_step_id
             )
@@ -389,13 +389,13 @@ class RequireListedMember(MemberListStep):
     def decide(self, facts: MemberListFacts, step: Step[Params], history: History) -> Decision:
         if blocked := blocked_if_no_quorum(facts):
             return blocked
-        still_listed = facts.old_ids
+        still_listed = facts.old_ids_still_listed
         removed = [member for member in step.params.old_ids if member not in still_listed]
         if removed or facts.new_id:
             change = f"member {', '.join(removed)} was removed" if removed else f"member {facts.new_id} was added"
             return Blocked(
                 f"{change}: the old data on {step.node} no longer belongs to a member, so it cannot be used again",
-                f"this run can only be completed: {suggest.orchestrator('resume', step.params.of_run)}",
+                f"this run can only be completed: {suggest.orchestrator('resume', step.params.undone_run)}",
             )
         return Done("the list of members has not changed")
 
@@ -406,7 +406,7 @@ class RequireListedMember(MemberListStep):
 class PutMemberDataBack(MemberHostStep):
     name = "member.back"
     label = "put the old data back"
-    shell = script(__file__, "put_data_back.sh")
+    script_text = script(__file__, "put_data_back.sh")
 
     class Params(MemberParams, frozen=True):
         """No parameters."""
@@ -414,7 +414,7 @@ class PutMemberDataBack(MemberHostStep):
     def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
         if not facts.old_data_saved:
             return Done("the old data is in place")
-        return static_pods.needed_unless_running(facts, step, "put the old data back", "etcd")
+        return static_pods.needed_or_blocked(facts, step, "put the old data back", "etcd")
 
 
 class ReturnStaticPods(MemberHostStep):
@@ -422,7 +422,7 @@ class ReturnStaticPods(MemberHostStep):
 
     name = "member.return"
     label = "start components"
-    shell = script(__file__, "return_static_pods.sh")
+    script_text = script(__file__, "return_static_pods.sh")
 
     class Params(MemberParams, frozen=True):
         names: tuple[str, ...]
@@ -443,7 +443,7 @@ class ForgetMemberData(MemberHostStep):
 
     name = "member.forget"
     label = "delete the old data"
-    shell = script(__file__, "delete_old_data.sh")
+    script_text = script(__file__, "delete_old_data.sh")
 
     class Params(MemberParams, frozen=True):
         NEEDS_CONFIRMATION = True  # the operator must confirm the plan, even for a single node

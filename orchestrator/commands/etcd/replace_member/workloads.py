@@ -21,7 +21,7 @@ RETURN_S = 90.0
 PAUSE_S = 1.0
 
 
-def exposed_workloads(reader: ClusterReader, node: str) -> tuple[str, ...]:
+def workloads_with_downtime(reader: ClusterReader, node: str) -> tuple[str, ...]:
     """Return the workloads, as `namespace/name`, that have downtime while the node's API server is stopped."""
     if not host_facts(reader, node).uses_own_api_server:
         return ()

@@ -110,7 +110,7 @@ def _check(app: Connection, situation: RestoreSituation, say: Callable[[str], No
     if drill:
         node = next(iter(situation.member_hosts))
         say(f"Testing the snapshot on {node}")
-        drills.try_restore(app, verified.path, verified.snapshot, node, trailer=verified.trailer)
+        drills.try_restore(app, verified.path, verified.snapshot, node, has_checksum=verified.has_checksum)
     return warnings
 
 
@@ -119,7 +119,7 @@ def _build_plan(app: Connection, situation: RestoreSituation, repository: Reposi
     plan_name = situation.plan_name
     verified = situation.verified
     control_planes = _read_control_planes(app, situation)
-    configuration = kubeadm_configuration(verified.path, trailer=verified.trailer)
+    configuration = kubeadm_configuration(verified.path, has_checksum=verified.has_checksum)
     keep_version_params, warnings = plan_version(app.reader, situation.hosts, configuration)
     stage_params = StageData.Params(
         plan=plan_name,
@@ -128,14 +128,14 @@ def _build_plan(app: Connection, situation: RestoreSituation, repository: Reposi
         initial_cluster=planner.initial_cluster(control_planes),
         token=f"restored-{secrets.token_hex(8)}",
         bump=revision_bump(situation.member_hosts, verified.snapshot, highest_restored_revision(app)),
-        trailer=verified.trailer,
-        target=situation.options.target,
+        trailer=verified.has_checksum,
+        new_data_dir=situation.options.target,
     )
     backup_file = f"{plan_name}-before.db" if situation.backup_source else ""
     compare_params = CompareStates.Params(
         backup_file=backup_file,
         restored_file=stage_params.file,
-        trailer=verified.trailer,
+        trailer=verified.has_checksum,
         snapshot_name=verified.record.name if verified.record else Path(situation.options.snapshot).name,
         diff_args=_diff_arguments(verified, repository),
         skipped_nodes=situation.options.skipped_nodes,
@@ -174,7 +174,7 @@ def _read_control_planes(app: Connection, situation: RestoreSituation) -> list[C
 
 def _diff_arguments(verified: VerifiedSnapshot, repository: Repository) -> tuple[str, ...]:
     """Return the arguments that `etcd diff` needs to find the restored snapshot and the pre-restore backup."""
-    if not verified.trailer:
+    if not verified.has_checksum:
         return ()  # `etcd diff` cannot read a snapshot without a checksum
     stored = verified.stored  # None if the snapshot was passed as a file
     arguments = [stored.record.name if stored else verified.location]

@@ -26,8 +26,8 @@ def workload_downtime(reader: ClusterReader, snapshot: VerifiedSnapshot) -> str:
         pods = reader.pods()
     except ApiError:
         return UNKNOWN
-    root = find_root(snapshot.path, trailer=snapshot.trailer)
-    stored = entries(snapshot.path, trailer=snapshot.trailer, prefix=f"{root}pods/".encode())
+    root = find_root(snapshot.path, has_checksum=snapshot.has_checksum)
+    stored = entries(snapshot.path, has_checksum=snapshot.has_checksum, prefix=f"{root}pods/".encode())
     return describe_downtime(pods, ((entry.key, entry.value) for entry in stored), root)
 
 

@@ -26,7 +26,9 @@ class KeyCheck:
         self._app = app
         self._snapshot = snapshot
         self._servers = [node for node, host in hosts.items() if host.api_server_etcd_urls]
-        self._stored_objects = check.stored_in_snapshot(snapshot.path, trailer=snapshot.trailer, prefix=prefix)
+        self._stored_objects = check.stored_in_snapshot(
+            snapshot.path, has_checksum=snapshot.has_checksum, prefix=prefix
+        )
         self._providers = {objects.cipher.provider for objects in self._stored_objects if objects.cipher}
         # This omits the hosts where the API server's flags are unknown.
         self._keys_by_node = check.read_server_keys(app.reader, self._stored_objects, self._servers)

@@ -108,7 +108,7 @@ def _discover_offline(app: Connection, verified: VerifiedSnapshot, err: ApiError
     if cluster.control_planes:
         return cluster
     if match := match_node_path(verified.location):
-        return replace(topology.only_via_hosts(app, err, [match["node"]]), source="the snapshot's location")
+        return replace(topology.start_offline_session(app, err, [match["node"]]), source="the snapshot's location")
     err.remedy += "\nif the API is down, copy the file to a control plane node, and restore NODE:/PATH"
     raise err
 

@@ -24,7 +24,7 @@ def manifest_for_target(reader: ClusterReader, step: Step[Any]) -> Manifest:
     if manifest is None:
         raise FactUnreadable(f"{step.node}: etcd.yaml is missing", remedy=remedy)
     try:
-        return manifest.with_data_dir(step.params.target)
+        return manifest.with_data_dir(step.params.new_data_dir)
     except ValueError as err:
         raise FactUnreadable(f"{step.node}: cannot change {manifest.path}: {err}", remedy=remedy) from None
 

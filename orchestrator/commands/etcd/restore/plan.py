@@ -60,7 +60,7 @@ def restore(
     # Source: etcd's documentation, "Disaster recovery": every member is restored from the same file, and all start as a
     # new cluster. Kubernetes' documentation, "Restoring an etcd cluster": API servers stop before, and start
     # afterwards.
-    build = ControlPlaneBuilder(stage_params.plan, control_planes, new_data_dir=stage_params.target)
+    build = ControlPlaneBuilder(stage_params.plan, control_planes, new_data_dir=stage_params.new_data_dir)
     if backup_node:
         # The backup step looks for keys under an API server's --etcd-prefix. Its own host may only run etcd.
         fallback_api_hosts = () if backup_node in build.api_server_nodes else build.api_server_nodes
@@ -80,7 +80,7 @@ def restore(
         SWAP_S,
     )
     build.start_all(revision)  # etcd, API servers, their clients
-    if data_dir := _data_dir_for_kubeadm_config(control_planes, new_dir=stage_params.target):
+    if data_dir := _data_dir_for_kubeadm_config(control_planes, new_dir=stage_params.new_data_dir):
         build.on_first_member(steps.UpdateKubeadmDataDir.Params(path=data_dir), FILE_S)
     if keep_version_params:
         build.add(build.api_server_nodes[0], keep_version_params, FILE_S)
@@ -113,7 +113,7 @@ class ControlPlaneBuilder(PlanBuilder):
         new_data_dir: str = "",  # empty if the restored data takes the place of the old data
         undone_run: str = "",
     ) -> None:
-        super().__init__(plan=plan_name, target=new_data_dir, of_run=undone_run)
+        super().__init__(plan=plan_name, new_data_dir=new_data_dir, undone_run=undone_run)
         self._control_planes = {host.name: host for host in control_planes}
         self.etcd_nodes = tuple(host.name for host in control_planes if "etcd" in host.components)
         self.api_server_nodes = tuple(host.name for host in control_planes if API_SERVER in host.components)
@@ -191,10 +191,10 @@ def _host_fields(host: ControlPlane, params: HostParams) -> dict[str, Any]:
         "address": host.address,
         "provider": host.provider_id,
         "units": host.units,
-        "data": host.data_dir,
+        "data_dir": host.data_dir,
         "link": host.data_dir_symlink,
-        "name": host.member,
-        "peer": host.peer_url,
+        "member_name": host.member,
+        "peer_url": host.peer_url,
         "by_kubelet": host.api_server_up,  # a kubelet whose API server is up stops static pods itself
     }
     return {field: value for field, value in values.items() if field in params.__struct_fields__}
@@ -209,7 +209,9 @@ def _id_suffix(params: StepParams) -> str:
 
 def gate(names: Iterable[str], *checks: str) -> HealthGate.Params:
     """Return a health check for these control plane nodes, without a baseline or a version."""
-    return HealthGate.Params(checks=checks, version="", control_planes=tuple(names), lasts_s=0.0, baseline_step_id="")
+    return HealthGate.Params(
+        checks=checks, version="", control_planes=tuple(names), api_stable_s=0.0, baseline_step_id=""
+    )
 
 
 def last_gates(servers: Sequence[str], members: Sequence[str]) -> tuple[HealthGate.Params, ...]:
@@ -235,7 +237,9 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     if not has_changed_hosts:
         return Plan("release", f"release {run}", waves=())
     control_planes, stage_params = _read_restore_plan(plan)
-    build = ControlPlaneBuilder(stage_params.plan, control_planes, new_data_dir=stage_params.target, undone_run=run)
+    build = ControlPlaneBuilder(
+        stage_params.plan, control_planes, new_data_dir=stage_params.new_data_dir, undone_run=run
+    )
     backup_node = next((step.node for step in plan.steps_of(TakeSnapshot.Params)), "")
     had_healthy_member = bool(backup_node)  # a backup is only planned if a member is healthy
     etcd_was_started = has_started_etcd(plan, history)
@@ -258,9 +262,9 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
         SWAP_S,
     )
     build.start_all(ANY_REVISION)
-    if stage_params.target:
+    if stage_params.new_data_dir:
         # Make sure that kubeadm-config has the original directory. The step does nothing if it already does.
-        original_data_dir = stage_params.link or stage_params.data
+        original_data_dir = stage_params.link or stage_params.data_dir
         build.on_first_member(steps.UpdateKubeadmDataDir.Params(path=original_data_dir), FILE_S)
     build.clean_up()
     return build.plan("release", f"release {run}")
@@ -290,7 +294,7 @@ def _copy_old_data(build: ControlPlaneBuilder, stage_params: steps.StageData.Par
 def cleanup(run: str, plan: Plan) -> Plan:
     """Delete the old data, once the operator is satisfied with the restore."""
     control_planes, stage_params = _read_restore_plan(plan)
-    build = ControlPlaneBuilder(stage_params.plan, control_planes, new_data_dir=stage_params.target)
+    build = ControlPlaneBuilder(stage_params.plan, control_planes, new_data_dir=stage_params.new_data_dir)
     build.on_members(steps.DeleteOldData.Params(), SWAP_S)
     return build.plan("confirm", f"delete the old data of {run}")
 
@@ -308,9 +312,9 @@ def _read_restore_plan(plan: Plan) -> tuple[list[ControlPlane], steps.StageData.
         control_planes.append(
             ControlPlane(
                 name=node,
-                member=stage.name if stage else "",
-                peer_url=stage.peer if stage else "",
-                data_dir=params.data,
+                member=stage.member_name if stage else "",
+                peer_url=stage.peer_url if stage else "",
+                data_dir=params.data_dir,
                 address=params.address,
                 provider_id=params.provider,
                 components=tuple(name for stop in stops for name in stop.names),

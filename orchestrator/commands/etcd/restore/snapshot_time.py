@@ -22,14 +22,14 @@ _LENGTH_DELIMITED = 2
 _LATEST = 32_503_680_000
 
 
-def last_heartbeat(path: Path, *, trailer: bool = True) -> float | None:
+def last_heartbeat(path: Path, *, has_checksum: bool = True) -> float | None:
     """Return when a Lease in the snapshot was last renewed; None if none is readable.
 
     Kubelets and leaders renew theirs every few seconds, so this is close to the time of the snapshot.
-    With `trailer`, the file ends with a checksum.
+    With `has_checksum`, the file ends with a checksum.
     """
-    root = find_root(path, trailer=trailer)
-    leases = entries(path, trailer=trailer, prefix=f"{root}leases/".encode())
+    root = find_root(path, has_checksum=has_checksum)
+    leases = entries(path, has_checksum=has_checksum, prefix=f"{root}leases/".encode())
     times = [at for lease in leases if (at := _renew_time(lease.value)) is not None]
     # Entries come in the order of their last change. The highest time could be that of a node with a wrong clock.
     return times[-1] if times else None

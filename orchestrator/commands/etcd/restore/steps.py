@@ -1,7 +1,7 @@
 """Steps that restore a snapshot on every control plane node, undo the restore, and delete the old data.
 
-Restored data is staged next to etcd's data directory, `params.data`, and then swapped in. With `params.target`, it
-goes into that new directory instead, and etcd.yaml is changed to match.
+Restored data is staged next to etcd's data directory, `params.data_dir`, and then swapped in. With
+`params.new_data_dir`, it goes into that new directory instead, and etcd.yaml is changed to match.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from orchestrator.maintenance.components.static_pod_steps import (
     HostParams,
     HostStep,
     StaticPodFacts,
-    needed_unless_running,
+    needed_or_blocked,
 )
 from orchestrator.maintenance.etcd.hosts import parse_hash
 from orchestrator.maintenance.etcd.member_changes import ETCDCTL
@@ -63,7 +63,7 @@ class CollectManifests(HostStep):
 
     name = "restore.collect"
     label = "collect moved manifests"
-    shell = script(__file__, "collect_manifests.sh")
+    script_text = script(__file__, "collect_manifests.sh")
 
     class Params(HostParams, frozen=True):
         manifests: tuple[tuple[str, str, str], ...]  # component, SHA-256 and path of each
@@ -85,13 +85,13 @@ class RestoredMemberParams(HostParams, frozen=True, kw_only=True):
     bump: int  # what is added to the snapshot's revision
     trailer: bool  # the snapshot ends with its checksum
     # The plan builder fills in these two for each node.
-    name: str = ""  # of its etcd member
-    peer: str = ""  # that member's peer URL
+    member_name: str = msgspec.field(default="", name="name")
+    peer_url: str = msgspec.field(default="", name="peer")
 
     @property
     def arguments(self) -> Arguments:
         """The parameters of the scripts that restore the member's data."""
-        member = {"name": self.name, "peer": self.peer, "cluster": self.initial_cluster, "token": self.token}
+        member = {"name": self.member_name, "peer": self.peer_url, "cluster": self.initial_cluster, "token": self.token}
         return {**member, "bump": str(self.bump), "trailer": "yes" if self.trailer else "no"}
 
 
@@ -115,10 +115,10 @@ class StageData(HostStep):
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         if facts.has_staged_data or _is_swapped_in(facts):
             return Done("the restored data is ready")
-        return Needed(f"restore the snapshot next to {step.params.data}")
+        return Needed(f"restore the snapshot next to {step.params.data_dir}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StaticPodFacts, run: StepContext) -> None:
-        if step.params.target:  # if the manifest cannot be changed, fail while etcd is still up
+        if step.params.new_data_dir:  # if the manifest cannot be changed, fail while etcd is still up
             manifest_for_target(writer, step)
         _restore_data(self, writer, step, run, purpose="restore")
 
@@ -149,19 +149,19 @@ class SwapData(HostStep):
 
     name = "restore.swap"
     label = "swap the data directory"
-    shell = script(__file__, "swap_data.sh")
+    script_text = script(__file__, "swap_data.sh")
 
     class Params(HostParams, frozen=True):
         stop_step_id: str = msgspec.field(name="stopped")  # the step that stopped etcd
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
-        if _is_swapped_in(facts) and facts.manifest_matches:
+        if _is_swapped_in(facts) and facts.manifest_uses_restored_dir:
             return Done(f"swapped; the old data ({size(facts.old_data_bytes)}) is kept")
         why = "replace the old data with the restored data"
-        return needed_unless_running(facts, step, why, *_MUST_BE_STOPPED, stop_step_id=step.params.stop_step_id)
+        return needed_or_blocked(facts, step, why, *_MUST_BE_STOPPED, stop_step_id=step.params.stop_step_id)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StaticPodFacts, run: StepContext) -> None:
-        if step.params.target:
+        if step.params.new_data_dir:
             run.guard()
             write_manifest_for_target(writer, step)
         super().apply(writer, step, facts, run)
@@ -172,7 +172,7 @@ class DeleteOldData(HostStep):
 
     name = "restore.forget"
     label = "delete the old data"
-    shell = script(__file__, "delete_old_data.sh")
+    script_text = script(__file__, "delete_old_data.sh")
 
     class Params(HostParams, frozen=True):
         NEEDS_CONFIRMATION = True  # the operator must confirm the plan, even for a single node
@@ -180,7 +180,7 @@ class DeleteOldData(HostStep):
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         if not facts.old_data_saved and not facts.deletion_started:
             return Done("there is no old data")
-        if "etcd" not in facts.processes or not facts.manifest_matches:
+        if "etcd" not in facts.processes or not facts.manifest_uses_restored_dir:
             return Blocked(
                 f"{step.node}: etcd is not running on the restored data", str(suggest.orchestrator("etcd status"))
             )
@@ -325,7 +325,7 @@ def _compare(reader: ClusterReader, step: Step[CompareStates.Params]) -> Restore
     if before is None or after is None or record is None:
         return RestoreDiff(unknown="one of the two snapshots is missing")
     try:
-        changes = diff.compare(before, after, trailer=step.params.trailer)
+        changes = diff.compare(before, after, has_checksum=step.params.trailer)
         return diff.summarize(changes, record.name, record.revision)
     except BackupError as err:
         return RestoreDiff(before=record.name, before_revision=record.revision, unknown=str(err))
@@ -383,7 +383,7 @@ class RequireKeptData(HostStep):
             return Done("the old data is already back in place")
         snapshot = "the pre-restore snapshot" if step.params.has_backup else "another snapshot"
         return Blocked(
-            f"{step.node}: {step.params.of_run} cannot be undone, because its old data was deleted; nothing was "
+            f"{step.node}: {step.params.undone_run} cannot be undone, because its old data was deleted; nothing was "
             "changed",
             f"restore {snapshot} instead. To find it: {suggest.orchestrator('etcd list')}",
         )
@@ -445,7 +445,7 @@ class RaiseRevision(HostStep):
             return Done("the copy exists")
         if not facts.old_data_saved:
             return Done("there is no old data")
-        return Needed(f"copy the old data with a higher revision, next to {step.params.data}")
+        return Needed(f"copy the old data with a higher revision, next to {step.params.data_dir}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StaticPodFacts, run: StepContext) -> None:
         _restore_data(self, writer, step, run, purpose="raise")
@@ -456,7 +456,7 @@ class PutOldDataBack(HostStep):
 
     name = "restore.back"
     label = "put the old data back"
-    shell = script(__file__, "put_old_data_back.sh")
+    script_text = script(__file__, "put_old_data_back.sh")
 
     class Params(HostParams, frozen=True):
         stop_step_id: str = msgspec.field(name="stopped")  # the step that stopped etcd; "" if there is none
@@ -469,7 +469,7 @@ class PutOldDataBack(HostStep):
         if not facts.old_data_saved:
             return Needed("remove the restored copy")
         why = "put the old data back"
-        return needed_unless_running(facts, step, why, *_MUST_BE_STOPPED, stop_step_id=step.params.stop_step_id)
+        return needed_or_blocked(facts, step, why, *_MUST_BE_STOPPED, stop_step_id=step.params.stop_step_id)
 
     def arguments(self, step: Step[Params], facts: StaticPodFacts) -> Arguments:
         return {

@@ -24,12 +24,12 @@ def restore_summary(
     params = next(plan.steps_of(CompareStates.Params)).params
     if verified.record:
         taken = _time(verified.record.at, now)
-    elif (heartbeat := last_heartbeat(verified.path, trailer=verified.trailer)) is not None:
+    elif (heartbeat := last_heartbeat(verified.path, has_checksum=verified.has_checksum)) is not None:
         taken = f"about {_time(heartbeat, now)}, judging by its Leases"
     else:
         taken = "unknown"
     steps = [f"Back up the current state from {step.node}" for step in plan.steps_of(TakeSnapshot.Params)]
-    swap = f"Switch etcd to {params.target}" if params.target else "Replace etcd's data"
+    swap = f"Switch etcd to {params.new_data_dir}" if params.new_data_dir else "Replace etcd's data"
     steps += [
         f"Stop the control plane and etcd on {', '.join(sorted(plan.nodes()))}",
         f"{swap}, and keep the old data for an undo",
@@ -50,7 +50,7 @@ def _data_directories(plan: Plan) -> list[str]:
     """Return a line for each directory whose data the restore replaces, with the nodes that have it."""
     nodes: dict[str, list[str]] = {}
     for step in plan.steps_of(SwapData.Params):
-        nodes.setdefault(step.params.data, []).append(step.node)
+        nodes.setdefault(step.params.data_dir, []).append(step.node)
     return [f"Data:      {path} on {', '.join(sorted(names))}" for path, names in nodes.items()]
 
 

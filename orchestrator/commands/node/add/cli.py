@@ -25,7 +25,7 @@ from orchestrator.text import elapsed
     "orchestrator node add node-4 --role worker --files /srv/kubernetes",
     "orchestrator node add admin@10.0.0.14 --role control-plane --dry-run",
     ssh=True,
-    changes=True,
+    makes_changes=True,
 )
 def add(
     hosts: Annotated[

@@ -25,7 +25,7 @@ Node = Annotated[str, typer.Argument(metavar="NODE", help="The node's name.", au
     "orchestrator node lost node-3 --fenced --dry-run",
     "orchestrator node lost node-3 --fenced",
     ssh=True,
-    changes=True,
+    makes_changes=True,
     exits={30: "Pods or volumes did not move in time; the run can be resumed"},
 )
 def lost(
@@ -82,7 +82,7 @@ def lost(
     )
 
 
-@command("orchestrator node found node-3 --dry-run", "orchestrator node found node-3", ssh=True, changes=True)
+@command("orchestrator node found node-3 --dry-run", "orchestrator node found node-3", ssh=True, makes_changes=True)
 def found(node: Node, *, common: Common) -> None:
     """Return a node to service after `node lost`, if its machine has come back.
 

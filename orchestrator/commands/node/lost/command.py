@@ -10,7 +10,7 @@ from orchestrator.commands.node.lost import plan as planner
 from orchestrator.commands.node.lost.facts import applications
 from orchestrator.engine.plan import Plan
 from orchestrator.kube import rancher
-from orchestrator.maintenance.drain_rules.fencing import leaving
+from orchestrator.maintenance.drain_rules.fencing import pods_evicted_by_taint
 from orchestrator.maintenance.drain_rules.placement import cordon_of
 from orchestrator.maintenance.drain_rules.unmanaged import Unmanaged, unmanaged
 from orchestrator.output.text import count
@@ -26,7 +26,7 @@ class PreparedLoss:
 
 def prepare(app: Connection, name: str, *, fenced: bool, timeout_s: float | None) -> PreparedLoss:
     """Read what is on the node, and build the plan."""
-    pods = leaving(app.reader.pods_on(name).pods)  # those that the out-of-service taint removes
+    pods = pods_evicted_by_taint(app.reader.pods_on(name).pods)  # those that the out-of-service taint removes
     workloads = app.reader.workloads()  # after the pods, or a new controller would seem to be missing
     plan = planner.mark_lost(name, fenced=fenced, applications=applications(pods, workloads), timeout_s=timeout_s)
     return PreparedLoss(plan, unmanaged(pods, workloads, budgets=(), now=app.clock.wall()))

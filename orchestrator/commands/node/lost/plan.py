@@ -29,7 +29,7 @@ def return_to_service(node: str) -> Plan:
 
 def undo(run: str, plan: Plan, history: History) -> Plan:
     """Remove the taint that `run` set."""
-    build = PlanBuilder(of_run=run)
+    build = PlanBuilder(undone_run=run)
     for step in plan.steps_of(SetOutOfService.Params):
         # The recorded facts are from before the step, so a taint that was already there stays.
         if step.id in history and not read_facts(history[step.id], SetOutOfService.Facts).tainted:

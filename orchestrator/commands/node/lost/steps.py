@@ -20,9 +20,9 @@ from orchestrator.engine.plan import (
     StepParams,
 )
 from orchestrator.kube.model import Node
-from orchestrator.maintenance.drain_rules.fencing import OUT_OF_SERVICE, leaving, out_of_service
+from orchestrator.maintenance.drain_rules.fencing import OUT_OF_SERVICE, out_of_service, pods_evicted_by_taint
 from orchestrator.maintenance.health.reachability import kubelet_problems, read_kubelet
-from orchestrator.maintenance.poll import problem_after_polling
+from orchestrator.maintenance.poll import poll_until_resolved
 from orchestrator.output.text import count
 
 #: The maximum number of names in a message.
@@ -107,7 +107,7 @@ class WaitForFailover(Wait):
         workloads = reader.workloads() if step.params.applications else ()
         any_degraded = any(w.wanted and w.ready < w.wanted for w in workloads)
         return self.Facts(
-            pods=[pod.key for pod in leaving(reader.pods_on(step.node).pods)],
+            pods=[pod.key for pod in pods_evicted_by_taint(reader.pods_on(step.node).pods)],
             volumes=list(reader.node(step.node).attached_volumes),
             unready=list(unready(step.params.applications, workloads, reader.pods())) if any_degraded else [],
         )
@@ -123,9 +123,7 @@ class WaitForFailover(Wait):
 
     def watch(self, reader: ClusterReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Only poll: the control plane moves everything."""
-        problem_after_polling(
-            run, lambda: _describe_remaining(self.probe(reader, step)), step.timeout_s or float("inf")
-        )
+        poll_until_resolved(run, lambda: _describe_remaining(self.probe(reader, step)), step.timeout_s or float("inf"))
 
 
 def _describe_remaining(facts: WaitForFailover.Facts) -> str:
@@ -192,7 +190,7 @@ class ClearOutOfService(Converge):
             why_absent = _why_absent(writer, writer.node(step.node))
             return "; ".join(why_absent) or ", ".join(_old_pods(writer, step.node))
 
-        problem = problem_after_polling(run, remaining, step.timeout_s or float("inf"))
+        problem = poll_until_resolved(run, remaining, step.timeout_s or float("inf"))
         if problem:
             return  # the runner probes again, and reports what is still wrong
         run.guard()

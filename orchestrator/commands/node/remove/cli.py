@@ -39,7 +39,7 @@ from orchestrator.text import elapsed
     "orchestrator node remove -l pool=old",
     "orchestrator node remove cp-3 --accept NodeUnreachable",
     ssh=True,
-    changes=True,
+    makes_changes=True,
 )
 def remove(
     selection: NodeSelection,

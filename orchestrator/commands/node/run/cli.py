@@ -56,7 +56,7 @@ KubeletVersion = Annotated[
     "orchestrator node run --all -- ./install-containerd-2.sh",
     "orchestrator node run node-1 node-2 --reboot always -- fwupdmgr update -y",
     "orchestrator node run --all --canary 1 --soak 10m --file runc -- ./swap.sh",
-    ssh=True, changes=True, window=True,
+    ssh=True, makes_changes=True, window=True,
 )  # fmt: skip
 def run(
     *,
@@ -97,7 +97,9 @@ def run(
         program=on_host(main.local_argv)[0],  # `host_argv` may start with a shell instead
     )
     hosts = HostOptions(policy=reboot, command=host_command)
-    maintain_hosts(selection, hosts, WorkerStrategy("rolling"), flags=flags, drains=drains, hooks=hooks, common=common)
+    maintain_hosts(
+        selection, hosts, WorkerStrategy("rolling"), flags=flags, drain_flags=drains, hook_flags=hooks, common=common
+    )
 
 
 def _read(text: str, variables: Variables, *, if_empty: str) -> CommandArguments:

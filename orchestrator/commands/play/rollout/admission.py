@@ -178,7 +178,7 @@ class RunAdmission:
         is_open = hours.closes_at(now) is not None
         if is_open:
             return None
-        opens = hours.moment(hours.opens_at(now))
+        opens = hours.to_datetime(hours.opens_at(now))
         return _StartObstacle(why_waiting=f"its window opens on {opens:%a %Y-%m-%d %H:%M %Z}")
 
     def _cluster_hold(self, name: str) -> OperatorDecision | None:

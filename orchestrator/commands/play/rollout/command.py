@@ -21,7 +21,7 @@ from orchestrator.cli.fleet import load_fleet
 from orchestrator.cli.metrics_file import check_output_file
 from orchestrator.cli.options import Common, DryRunChoice, LogFormat
 from orchestrator.cli.output import say, show, warn
-from orchestrator.cli.repeated_refusal import forget_refusal
+from orchestrator.cli.repeated_refusal import pop_stored_refusal
 from orchestrator.cluster.connection import default_owner
 from orchestrator.commands.play.risks import describe_risks
 from orchestrator.commands.play.rollout import intake, notifications, output, prepare
@@ -111,7 +111,7 @@ def _move_early_refusal(invocation: command_line.CommandLine, rollout_record: Ro
 
     That call had no record to write to, so the CLI stored its refusal in a separate file, which is deleted here.
     """
-    was_refused = forget_refusal(invocation)
+    was_refused = pop_stored_refusal(invocation)
     if was_refused:
         rollout_record.refusal = _PLACEHOLDER_REFUSAL_DIGEST
 
@@ -264,9 +264,7 @@ class _RolloutCall:
         if not rollout_record.run:  # the rollout has not run on this machine, so there is no `--on` to compare with
             return
         previous_context = rollout_record.management_context
-        in_progress = [
-            name for name, each in rollout_record.clusters.items() if each.start_attempted and not each.finished
-        ]
+        in_progress = [name for name, each in rollout_record.clusters.items() if each.is_claimed and not each.finished]
         if in_progress and previous_context != self.rollout.management_context:
             how = f"with --on {previous_context}" if previous_context else "without --on"
             raise Refused(

@@ -48,7 +48,7 @@ def migrate(rollout_record: RolloutRecord, rollout: FleetRollout, journal_locati
         if record is None or record.steps_digest:  # only records without `steps_digest` can be that old
             continue
         record.first_variables = record.first_variables or variable_digests(cluster, rollout.key)
-        if record.start_attempted:
+        if record.is_claimed:
             # The text of a built-in playbook changes with the release, which is not an edit.
             is_unchanged = record.dry_run_digest == cluster.dry_run_digest or rollout.is_built_in
             record.steps_digest = cluster.steps_digest if is_unchanged else _UNKNOWN_DIGEST
@@ -68,14 +68,14 @@ def planned_identities(
         if record is None:
             continue
         is_plan_current = record.dry_run_digest == cluster.dry_run_digest and name not in to_replan
-        if record.start_attempted or is_plan_current:
+        if record.is_claimed or is_plan_current:
             identities[name] = record.identity
     return identities
 
 
 def record_plans(rollout_record: RolloutRecord, rollout: FleetRollout, identities: Mapping[str, str]) -> None:
     """Record the clusters that have just had a dry run. They need a new approval."""
-    has_begun = any(record.start_attempted or record.attempt > 0 for record in rollout_record.clusters.values())
+    has_begun = any(record.is_claimed or record.attempt > 0 for record in rollout_record.clusters.values())
     for name, identity in identities.items():
         cluster = rollout.clusters[name]
         is_new = name not in rollout_record.clusters
@@ -103,7 +103,7 @@ def accept(rollout_record: RolloutRecord, rollout: FleetRollout, accepted: Seque
     for name, cluster in rollout.clusters.items():
         record = rollout_record.clusters[name]
         record.accepted = sorted({*record.accepted, *accepted} - {PLAYBOOK_CHANGED})
-        if PLAYBOOK_CHANGED in accepted and record.start_attempted:
+        if PLAYBOOK_CHANGED in accepted and record.is_claimed:
             record.steps_digest = cluster.steps_digest
             record.earlier_stages_at_start = {}  # its run is no longer compared with what the earlier stages received
 

@@ -84,4 +84,4 @@ def write_metrics(path: Path, rollout: FleetRollout, rollout_record: RolloutReco
         gauge(f"{_PREFIX}clusters", "The clusters of the rollout.", [(labels, len(rollout.clusters))]),
         gauge(f"{_PREFIX}finished_clusters", "The clusters whose runs have finished.", [(labels, finished)]),
     )
-    run_metrics.add_to_file(path, "".join(metrics))
+    run_metrics.update_file(path, "".join(metrics))

@@ -159,7 +159,7 @@ class JobExecutor:
 
     def _store_settings(self, metadata: Mapping[str, Any], local_settings: LocalSettings) -> PodSettings:
         """Put the settings into a Secret. Without permission for that, return those that need no Secret."""
-        pod_settings = local_settings.with_secrets()
+        pod_settings = local_settings.for_secret()
         data = {**pod_settings.files, **pod_settings.variables}
         if not data:
             return pod_settings
@@ -175,7 +175,7 @@ class JobExecutor:
                     "you cannot get, create and delete Secrets in "
                     f"namespace {self._job_settings.namespace}; see {suggest.orchestrator('help fleet-jobs')}"
                 )
-            return local_settings.without_secrets()
+            return local_settings.for_config_map()
         return replace(pod_settings, secret=metadata["name"])
 
     def _pod(

@@ -67,7 +67,7 @@ def write_progress(rollout_journal: Journal, rollout: FleetRollout, records: Rol
         approved = bool(record.approved_by)
         steps = {
             APPROVE: _StepProgress(started=approved, finished=approved, result=f"by {record.approved_by}"),
-            PLAY: _StepProgress(started=record.start_attempted, finished=record.finished, result=record.run),
+            PLAY: _StepProgress(started=record.is_claimed, finished=record.finished, result=record.run),
             SOAK: _StepProgress(started=record.finished, finished=record.soaked, result=describe_samples(record)),
         }
         for action, (has_started, has_finished, result) in steps.items():

@@ -144,11 +144,11 @@ def why_version_unproven(
 
 def peer_choosing_patch(cluster: RolloutCluster, record: ClusterRecord, peers: Mapping[str, ClusterRecord]) -> str:
     """Return the peer whose unfinished run decides which patch release the cluster gets; "" if it need not wait."""
-    if not cluster.upgrade_to_by_step or _has_patch_number(record.target_version) or record.start_attempted:
+    if not cluster.upgrade_to_by_step or _has_patch_number(record.target_version) or record.is_claimed:
         return ""
     for name, peer in peers.items():
         if (
-            peer.start_attempted
+            peer.is_claimed
             and not peer.finished
             and peer.target_version.removeprefix("v") == record.target_version.removeprefix("v")
         ):

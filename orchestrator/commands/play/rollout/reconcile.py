@@ -19,7 +19,7 @@ class RunReconciler:
         """Update the cluster's record with what the executor has `reported`, and return the state of its run."""
         record = self._round.record(name)
         self._round.status.owned_elsewhere.discard(name)
-        started_elsewhere = record.start_attempted and record.journal_location != self._round.journal_location
+        started_elsewhere = record.is_claimed and record.journal_location != self._round.journal_location
         if started_elsewhere and not record.finished:
             return self._reconcile_run_owned_elsewhere(name)
         if reported and reported.state is RunState.FINISHED and not record.finished:
@@ -83,10 +83,10 @@ class RunReconciler:
         if record.run_exists:
             return
         if run.state is RunState.REFUSED:
-            record.start_attempted = False  # no run was created, so any machine may start the cluster
+            record.is_claimed = False  # no run was created, so any machine may start the cluster
         elif run.id:
             record.run_exists = True
-            record.start_attempted = True
+            record.is_claimed = True
             self._end_earlier_soaks(name)
 
     def _end_earlier_soaks(self, name: str) -> None:

@@ -31,7 +31,7 @@ class ClusterRecord(msgspec.Struct, kw_only=True):
     identity: str  # the UID of its namespace kube-system
     approved_by: str = ""
     dry_run_digest: str = msgspec.field(default="", name="planned")  # the digest of what was planned
-    start_attempted: bool = msgspec.field(default=False, name="started")  # a start was attempted, so its run may exist
+    is_claimed: bool = msgspec.field(default=False, name="started")  # a start was attempted, so its run may exist
     #: Its run is known to exist, which ends the soak of the earlier stages.
     run_exists: bool = msgspec.field(default=False, name="begun")
     #: What was unhealthy before the run and has not recovered since; see `HealthSample.keys_before_run`.

@@ -29,7 +29,13 @@ from orchestrator.kube.records import RecordStore as EntryStore
 from orchestrator.maintenance.fleet.marks import RolloutMark, marks_in, with_mark
 from orchestrator.maintenance.fleet.model import FleetCluster
 from orchestrator.maintenance.holds.local import local_hold
-from orchestrator.maintenance.holds.model import OperatorDecision, blocking_decision, decision_for, latest, with_hold
+from orchestrator.maintenance.holds.model import (
+    OperatorDecision,
+    blocking_decision,
+    decision_for,
+    latest,
+    with_decision,
+)
 from orchestrator.maintenance.verification.facts import ClusterHealth
 
 #: Connects to a cluster, and yields its identity and the store of its entries.
@@ -37,7 +43,7 @@ OpenCluster = Callable[[FleetCluster], AbstractContextManager[tuple[str, EntrySt
 #: A compressed record that is larger than this is shared without its baseline.
 _MAX_RECORD_BYTES = 90_000
 #: A machine claims a run by writing these fields before it starts the run.
-_CLAIM_FIELDS = frozenset({"start_attempted", "journal_location", "attempt"})
+_CLAIM_FIELDS = frozenset({"is_claimed", "journal_location", "attempt"})
 
 
 def record_in(mark: RolloutMark) -> ClusterRecord:
@@ -115,7 +121,7 @@ def _has_lost_progress(base: ClusterRecord, theirs: ClusterRecord) -> bool:
 
 def _was_claimed_elsewhere_first(base: ClusterRecord, ours: ClusterRecord, theirs: ClusterRecord) -> bool:
     """Return whether both machines set out to start the run. Their claim is already stored, so it was first."""
-    started_elsewhere = theirs.start_attempted and theirs.journal_location != ours.journal_location
+    started_elsewhere = theirs.is_claimed and theirs.journal_location != ours.journal_location
     claimed_here = bool(_changes(base, ours).keys() & _CLAIM_FIELDS)
     return started_elsewhere and claimed_here
 
@@ -178,7 +184,7 @@ class SharedRecords:
             if _playbook_of(mark.key) == playbook:
                 other = record_in(mark)
                 if (
-                    other.start_attempted
+                    other.is_claimed
                     and other.started_at > cluster_record.started_at
                     and other.steps_digest != cluster_record.steps_digest
                 ):
@@ -239,7 +245,7 @@ class SharedRecords:
         with self._open_cluster(self._rollout.clusters[name].entry) as (identity, store):
             if ours and ours.identity != identity:
                 why = "its context leads to another cluster than at the start"
-                if not ours.start_attempted:
+                if not ours.is_claimed:
                     why += f"; if it was rebuilt: --retry {name}"
                 raise FactUnreadable(why, remedy="check its context")
             if writes:
@@ -279,7 +285,7 @@ class SharedRecords:
         base = self._file.record.last_synced.get(name)
         merged = merge(base, ours, theirs) if ours else theirs
         if hold := self.hold():
-            entries = with_hold(hold, entries)
+            entries = with_decision(hold, entries)
         if merged and merged != theirs:
             entries = with_mark(self._mark(merged), entries)
         return _MergeResult(theirs, merged, to_store=entries)

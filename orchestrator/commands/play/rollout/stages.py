@@ -159,7 +159,7 @@ class StageRunner:
             return False
         self._block_if_claim_not_stored(name)
         if is_earlier_reverted or not self._admission.is_still_admitted(name):
-            record.start_attempted = record.run_exists  # withdraw the claim, unless a run exists
+            record.is_claimed = record.run_exists  # withdraw the claim, unless a run exists
             return False
 
         status.executed_this_round.add(name)
@@ -170,7 +170,7 @@ class StageRunner:
         return True
 
     def _write_claim(self, record: ClusterRecord) -> None:
-        record.start_attempted = True
+        record.is_claimed = True
         record.journal_location = self._round.journal_location
         record.started_by = self._owner
         record.state = record.rollout_state = RunState.RUNNING.value

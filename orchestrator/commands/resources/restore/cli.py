@@ -36,7 +36,7 @@ class _RestoreReport(NamedTuple):
     "orchestrator resources restore prod -n shop --rename shop=shop-copy",
     "orchestrator resources restore last --kind configmaps --existing update",
     ssh=True,
-    changes=True,
+    makes_changes=True,
     exits={
         PARTIAL: "Some objects could not be restored",
         20: "The API server would reject some objects; nothing was changed",
@@ -102,12 +102,10 @@ def restore(
     # If no run started, as in a dry run, the only results are those of the preparation.
     json_fields, text, exit_code = run_result(app, outcome) if outcome.run else _summarize(prepared.results)
     if exit_code == PARTIAL:
-        json_outcome, text_outcome = "restored in part", "partly restored"  # scripts rely on the JSON wording
+        json_outcome, node_verb = "restored in part", "partly restored"  # scripts rely on the JSON wording
     else:
-        json_outcome, text_outcome = "restored", ""  # the text uses the same word
-    perform.finish(
-        app, outcome, common.output, json_outcome, json_fields=json_fields, footer=text, text_outcome=text_outcome
-    )
+        json_outcome, node_verb = "restored", ""  # the text uses the same word
+    perform.finish(app, outcome, common.output, json_outcome, json_fields=json_fields, footer=text, node_verb=node_verb)
     if exit_code:
         raise typer.Exit(exit_code)
 

@@ -30,7 +30,7 @@ def restore(counts: Mapping[str, int], *, existing: str, name: str, title: str, 
 
 def undo(run: str, plan: Plan, history: History) -> Plan:
     """Delete the copies of the objects on this machine. The objects in the cluster stay."""
-    build = PlanBuilder(of_run=run)
+    build = PlanBuilder(undone_run=run)
     finish = next(plan.steps_of(FinishRestore.Params)).params
     namespaces_started = any(step.node == NAMESPACES and step.id in history for step in plan.steps())
     build.add(

@@ -49,14 +49,14 @@ class UpgradeNode:
 
     name: str
     control_plane: bool
-    etcd: bool = True  # the node has an etcd member
+    has_etcd: bool = True
     etcd_leader: bool = False
     uses_own_api_server: bool = True  # its kubelet uses only the API server of the same host
     selected: bool = True
     installed_version: Version | None = None  # the version of all components on the node; None if they differ
     os_work: HostTask | None = None  # OS updates and a reboot, during the same drain
-    packages: bool = True  # its binaries come from packages
-    container: bool = False  # its host is a container
+    uses_packages: bool = True
+    is_container: bool = False
     #: Version -> the binaries and images that a host without packages gets from this machine.
     files: Mapping[Version, StageFiles.Params] = field(default_factory=dict)
     edits: tuple[KeptEdit, ...] = ()  # the manual edits to keep; on a control plane node, also those of the addons
@@ -122,7 +122,7 @@ class KubeadmMethod(UpgradeMethod):
         upgraded = [*self.control_planes, *(self.nodes[name] for name in workers)]
         if not upgraded:
             return
-        snapshot_node = next((node for node in self.control_planes if node.etcd), None)
+        snapshot_node = next((node for node in self.control_planes if node.has_etcd), None)
         lanes = []
         for node in upgraded:
             snapshot = self._snapshot(node, to) if node is snapshot_node else []
@@ -147,18 +147,18 @@ class KubeadmMethod(UpgradeMethod):
 
     def _upgrade_control_plane_node(self, node: UpgradeNode, to: Version, early_workers: Sequence[UpgradeNode]) -> None:
         """Add the waves of one node. To save time, `early_workers` install kubeadm during its `kubeadm upgrade`."""
-        preparation = [*self.begin_node(node, to), *self.install_kubeadm(node, to)]
+        preparation = [*self.baseline_and_before_hook(node, to), *self.install_kubeadm_once(node, to)]
         if not early_workers:
             self.build.wave([*preparation, *self._upgrade_components(node, to)])
             return
         # In a wave of its own, so that the workers start only after this node's checks and installation succeeded.
         self.build.wave(preparation)
-        worker_lanes = [self.install_kubeadm(worker, to) for worker in early_workers]
+        worker_lanes = [self.install_kubeadm_once(worker, to) for worker in early_workers]
         self.build.wave(self._upgrade_components(node, to), *worker_lanes)
 
     def _upgrade_components(self, node: UpgradeNode, to: Version) -> Steps:
         """Upgrade the static pods of a control plane node, and then its kubelet, unless that is deferred."""
-        steps = [*self.run_kubeadm(node, to), *self._wait_for_control_plane(node, to)]
+        steps = [*self.run_kubeadm_once(node, to), *self._wait_for_control_plane(node, to)]
         if self._has_deferred_kubelet(node, to):
             return steps + self._restore_ip_and_run_hook(node)
         return steps + self._upgrade_kubelet_and_tidy(node, to)
@@ -167,14 +167,14 @@ class KubeadmMethod(UpgradeMethod):
         """Upgrade the workers. Meanwhile, the next ones do everything that needs no drain."""
         lanes = []
         for node in (self.nodes[name] for name in workers):
-            lane = self.begin_node(node, to)
-            lane += self.install_kubeadm(node, to)
-            lane += self.run_kubeadm(node, to)
+            lane = self.baseline_and_before_hook(node, to)
+            lane += self.install_kubeadm_once(node, to)
+            lane += self.run_kubeadm_once(node, to)
             lane.append(self._gate(node, "api-ready", checks=("api",)))
             lane += self._upgrade_kubelet_and_tidy(node, to)
             lanes.append(lane)
         early_workers = self._workers_to_prepare_early(next_workers)
-        lanes += [[*self.install_kubeadm(node, to), *self.run_kubeadm(node, to)] for node in early_workers]
+        lanes += [[*self.install_kubeadm_once(node, to), *self.run_kubeadm_once(node, to)] for node in early_workers]
         self.build.wave(*lanes)
 
     def end(self, path: Sequence[Stage]) -> None:
@@ -188,27 +188,27 @@ class KubeadmMethod(UpgradeMethod):
 
     # ---- the steps of one node ----------------------------------------------------------------------------------
 
-    def begin_node(self, node: UpgradeNode, to: Version) -> Steps:
+    def baseline_and_before_hook(self, node: UpgradeNode, to: Version) -> Steps:
         """Record the cluster's health, which later checks compare with, and run the user's hook."""
         steps: Steps = [self.maintenance.baseline(node.name)]
         if node.control_plane:
             steps.append(self._gate(node, "before", checks=("api", "etcd"), version=str(to)))
         return steps + self.maintenance.begin_node(node.name)
 
-    def install_kubeadm(self, node: UpgradeNode, to: Version) -> Steps:
+    def install_kubeadm_once(self, node: UpgradeNode, to: Version) -> Steps:
         """Install the new kubeadm, unless an earlier wave does."""
         if node.name in self._planned.installed_on:
             return []
         self._planned.installed_on.add(node.name)
         steps: Steps = []
-        if node.packages:
+        if node.uses_packages:
             steps.append(self.build.step(node.name, SetPackageRepository.Params(minor=minor(to)), FILE_S))
         steps.append(
             self.build.step(node.name, InstallPackages.Params(version=str(to), packages=("kubeadm",)), PACKAGE_S)
         )
         return steps
 
-    def run_kubeadm(self, node: UpgradeNode, to: Version) -> Steps:
+    def run_kubeadm_once(self, node: UpgradeNode, to: Version) -> Steps:
         """Run `kubeadm upgrade`, unless an earlier wave does. On a worker, it upgrades the kubelet's configuration."""
         # The kubelet reads the configuration when it starts. The old kubelet ignores new settings. Source: Kubernetes
         # 1.36, `pkg/kubelet/kubeletconfig/util/codec`: v1beta1 falls back to lenient decoding.
@@ -239,23 +239,23 @@ class KubeadmMethod(UpgradeMethod):
         # An upgrade lists only the member itself in `--initial-cluster`. Without this flag, a member that loses its
         # disk would start a new, empty cluster, and its API server would accept writes. Source: kubeadm 1.34,
         # `getEtcdCommand`; also observed on a real cluster.
-        members = sum(1 for each in self.setup.nodes if each.control_plane and each.etcd)
-        return ("--initial-cluster-state=existing",) if node.control_plane and node.etcd and members > 1 else ()
+        members = sum(1 for each in self.setup.nodes if each.control_plane and each.has_etcd)
+        return ("--initial-cluster-state=existing",) if node.control_plane and node.has_etcd and members > 1 else ()
 
     def _writes_patches(self, node: UpgradeNode) -> bool:
         # Patches that an earlier upgrade generated were made for its version, so they have to be written again.
-        reuses_generated_patches = self.options.patches == patches.DIRECTORY
+        reuses_generated_patches = self.options.patches == patches.SAVED_PATCH_DIR
         return bool(node.edits or self.etcd_flags(node)) or reuses_generated_patches
 
     def kubeadm_params(self, node: UpgradeNode, to: Version) -> UpgradeWithKubeadm.Params:
         """Return how kubeadm upgrades the node. The first control plane node gets `apply`, all others `node`."""
         accept = self.options.accept
-        if node.container and SYSTEM_VERIFICATION not in accept:
+        if node.is_container and SYSTEM_VERIFICATION not in accept:
             accept = (*accept, SYSTEM_VERIFICATION)
         is_first_control_plane = node.control_plane and node is self.control_planes[0]
         runs_apply = is_first_control_plane and not self._earlier_run_applied(to)
         flags = [] if self.options.renews_certificates else ["--certificate-renewal=false"]
-        directory = patches.DIRECTORY if self._writes_patches(node) else self.options.patches
+        directory = patches.SAVED_PATCH_DIR if self._writes_patches(node) else self.options.patches
         if directory:
             flags.append(f"--patches={directory}")
         return UpgradeWithKubeadm.Params(
@@ -280,7 +280,7 @@ class KubeadmMethod(UpgradeMethod):
 
     def _download(self, node: UpgradeNode, to: Version) -> Steps:
         steps: Steps = []
-        if node.packages or node.control_plane:
+        if node.uses_packages or node.control_plane:
             params = PrefetchPackages.Params(version=str(to), packages=ALL_PACKAGES, images=node.control_plane)
             steps.append(self.build.step(node.name, params, FETCH_S))
         if behind(node, to) and node.name in self._unplanned_os_work:

@@ -76,6 +76,6 @@ def blocking(all_findings: Iterable[Finding], accept: Collection[str], *, has_ne
     )
 
 
-def waived(all_findings: Iterable[Finding], accept: Collection[str]) -> tuple[str, ...]:
+def accepted_with_findings(all_findings: Iterable[Finding], accept: Collection[str]) -> tuple[str, ...]:
     """Return the accepted checks that have found something."""
     return tuple(sorted({finding.check for finding in all_findings}.intersection(accept)))

@@ -145,7 +145,7 @@ def _quorum(situation: Situation) -> Iterator[Finding]:
     facts = situation.etcd
     voters = {member.id for member in facts.members if not member.learner}
     healthy = {s.id for s in facts.statuses if facts.health.get(s.endpoint) == ""}  # checked, and no error
-    problem = etcd_members.why_none_may_stop(facts.members, healthy)
+    problem = etcd_members.why_stopping_one_loses_quorum(facts.members, healthy)
     all_healthy = voters <= healthy
     is_single_healthy_member = len(voters) == 1 and all_healthy  # the finding SingleControlPlane covers that
     if not problem or is_single_healthy_member:
@@ -213,14 +213,14 @@ def skew(situation: Situation) -> Iterator[Finding]:
 
 
 def _current_skew(violations_now: Sequence[Violation], running: _Components, final: _Components) -> Iterator[Finding]:
-    unresolved = {(violation.part.node, violation.part.component) for violation in _relevant_violations(final)}
+    unresolved = {(violation.part.node, violation.part.name) for violation in _relevant_violations(final)}
     oldest_server = min((version.major_minor for version in _api_server_versions(running).values()), default=(0, 0))
     for violation in violations_now:
         part = violation.part
         severity = _severity(violation, default=Severity.ERROR)
         remedy = f"change that version, unless this upgrade resolves the skew; see {POLICY}"
-        proxy_is_ahead = part.component == "kube-proxy" and part.version.major_minor > oldest_server
-        upgrade_resolves = (part.node, part.component) not in unresolved
+        proxy_is_ahead = part.name == "kube-proxy" and part.version.major_minor > oldest_server
+        upgrade_resolves = (part.node, part.name) not in unresolved
         if proxy_is_ahead and upgrade_resolves:
             # This is the normal state after a rollback, and must not block the next upgrade.
             severity = Severity.WARNING
@@ -232,10 +232,10 @@ def _skew_during_upgrade(
     violations_now: Sequence[Violation], stages: Sequence[tuple[str, _Components]]
 ) -> Iterator[Finding]:
     """Report each new violation once, for the first stage that has it."""
-    reported = {(violation.part.node, violation.part.component, violation.allowed) for violation in violations_now}
+    reported = {(violation.part.node, violation.part.name, violation.allowed) for violation in violations_now}
     for stage, components in stages:
         for violation in _relevant_violations(components):
-            key = (violation.part.node, violation.part.component, violation.allowed)
+            key = (violation.part.node, violation.part.name, violation.allowed)
             if key not in reported:
                 reported.add(key)
                 remedy = f"upgrade all nodes, with --workers each-hop; see {POLICY}"
@@ -245,7 +245,7 @@ def _skew_during_upgrade(
 
 def _severity(violation: Violation, *, default: Severity) -> Severity:
     """Return a warning for kubectl: it breaks nothing unless somebody uses it on that host."""
-    return Severity.WARNING if violation.part.component == "kubectl" else default
+    return Severity.WARNING if violation.part.name == "kubectl" else default
 
 
 def _running_components(situation: Situation) -> _Components:
@@ -254,7 +254,7 @@ def _running_components(situation: Situation) -> _Components:
     unreachable = [node for node in situation.nodes if node.name in situation.unreachable]
     kubelets = {node.name: parse(node.kubelet_version) for node in unreachable}
     components += [Component("kubelet", name, version) for name, version in kubelets.items() if version]
-    return {(part.node, part.component): part for part in components}
+    return {(part.node, part.name): part for part in components}
 
 
 def _stages(situation: Situation, components: _Components) -> Iterator[tuple[str, _Components]]:
@@ -292,7 +292,7 @@ def _relevant_violations(components: _Components) -> tuple[Violation, ...]:
     server_versions = _api_server_versions(components)
 
     def follows_local_server(part: Component) -> bool:
-        if part.component == "kube-apiserver" or part.node not in server_versions:
+        if part.name == "kube-apiserver" or part.node not in server_versions:
             return False
         newer_than_oldest_server = part.version.major_minor > min(server_versions.values()).major_minor
         newer_than_local_server = part.version.major_minor > server_versions[part.node].major_minor
@@ -302,7 +302,7 @@ def _relevant_violations(components: _Components) -> tuple[Violation, ...]:
 
 
 def _api_server_versions(components: _Components) -> dict[str, Version]:
-    return {part.node: part.version for part in components.values() if part.component == "kube-apiserver"}
+    return {part.node: part.version for part in components.values() if part.name == "kube-apiserver"}
 
 
 def _host_components(host: HostFacts) -> Iterator[Component]:

@@ -113,7 +113,7 @@ def _offered(available: AvailablePackages | None) -> str:
     if available is None:
         return _NO_REPOSITORY
     offered = [str(version) for version in sorted(available.versions)[-_MAX_VERSIONS_SHOWN:]]
-    for version, missing_packages in sorted(available.lacking.items())[-_MAX_VERSIONS_SHOWN:]:
+    for version, missing_packages in sorted(available.missing_packages.items())[-_MAX_VERSIONS_SHOWN:]:
         offered.append(f"{version} without {' and '.join(missing_packages)}")
     return f"available: {', '.join(offered) or 'nothing'}"
 

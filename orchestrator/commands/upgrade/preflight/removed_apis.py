@@ -24,7 +24,7 @@ class RemovedFeature:
     name: str  # a flag with its dashes, a feature gate, or `GROUP/VERSION/RESOURCE`
     since: str  # the first minor version without the feature, as `1.37`
     instead: str = ""  # the replacement; "" without one
-    locked: bool | None = None  # the only value of a locked feature gate; None if the feature was removed
+    locked_value: bool | None = None  # the only value of a locked feature gate; None if the feature was removed
 
 
 def _names(text: str) -> tuple[str, ...]:
@@ -270,7 +270,7 @@ def unreadable_kinds(current: Version, target: Version) -> tuple[RemovedFeature,
     return tuple(RemovedFeature(name, f"1.{since}") for name, since in removed.items())
 
 
-def flags(arguments: Iterable[str], target: Version, component: str = "kubelet") -> tuple[RemovedFeature, ...]:
+def removed_flags(arguments: Iterable[str], target: Version, component: str = "kubelet") -> tuple[RemovedFeature, ...]:
     """Return the flags among a component's arguments that it does not know at `target`. `_` counts as `-`."""
     names = dict.fromkeys(flag_name(argument) for argument in arguments if argument.startswith("--"))
     removed = FLAGS.get(component, {})
@@ -280,7 +280,7 @@ def flags(arguments: Iterable[str], target: Version, component: str = "kubelet")
     return _listed_up_to(names, removed, target)
 
 
-def gates(values: Mapping[str, bool], target: Version, *, kubeadm: bool = False) -> tuple[RemovedFeature, ...]:
+def rejected_gates(values: Mapping[str, bool], target: Version, *, kubeadm: bool = False) -> tuple[RemovedFeature, ...]:
     """Return the feature gates with which components do not start at `target`, or those of `kubeadm` itself."""
     if kubeadm:
         return _listed_up_to(values, KUBEADM_GATES, target)
@@ -289,7 +289,7 @@ def gates(values: Mapping[str, bool], target: Version, *, kubeadm: bool = False)
     for gate in _listed_up_to(values, LOCKED, target):
         locked_value = gate.name not in LOCKED_TO_FALSE
         if gate.name not in removed_names and values[gate.name] is not locked_value:
-            rejected.append(replace(gate, locked=locked_value))
+            rejected.append(replace(gate, locked_value=locked_value))
     return tuple(rejected)
 
 

@@ -62,7 +62,7 @@ def kubelets(situation: Situation) -> Iterator[Finding]:
         return
     for host in situation.hosts_to_upgrade:
         files_by_flag = _kubelet_flags(host)
-        for removed in removed_apis.flags(files_by_flag.keys(), target):
+        for removed in removed_apis.removed_flags(files_by_flag.keys(), target):
             where = files_by_flag[removed.name]
             if where == [KUBELET_ENV] and _kubeadm_removes_flag(situation, host, removed.name):
                 continue
@@ -78,7 +78,7 @@ def kubelets(situation: Situation) -> Iterator[Finding]:
 def _kubelet_gates(situation: Situation, host: HostFacts, target: Version) -> Iterator[Finding]:
     """Find feature gates that keep the new kubelet from starting: in its configuration, and in its flags."""
     config_gates = _next_kubelet_config(situation, host).get("featureGates") or {}
-    for removed in removed_apis.gates({**config_gates, **_kubelet_flag_gates(host)}, target):
+    for removed in removed_apis.rejected_gates({**config_gates, **_kubelet_flag_gates(host)}, target):
         remedy = f"remove {removed.name} from {_kubelet_gate_location(situation, host, removed.name)}"
         yield _removal_finding("RemovedFeatureGates", host.node, "kubelet feature gate", removed, remedy)
 
@@ -133,7 +133,7 @@ def proxies(situation: Situation) -> Iterator[Finding]:
     gates = _section(situation.proxy_config, "featureGates")
     if situation.target is None:
         return
-    for removed in removed_apis.gates(gates, situation.target):
+    for removed in removed_apis.rejected_gates(gates, situation.target):
         remedy = f"remove {removed.name}: {suggest.kubectl('edit configmap kube-proxy -n kube-system')}"
         yield _removal_finding("RemovedFeatureGates", CLUSTER, "kube-proxy feature gate", removed, remedy)
 
@@ -151,7 +151,7 @@ def components(situation: Situation) -> Iterator[Finding]:
             "to recreate it, run `kubeadm init phase upload-config` on a control plane node"
         )
         yield Finding("ClusterConfiguration", Severity.ERROR, CLUSTER, text, remedy)
-    for removed in removed_apis.gates(configuration.get("featureGates") or {}, target, kubeadm=True):
+    for removed in removed_apis.rejected_gates(configuration.get("featureGates") or {}, target, kubeadm=True):
         yield _removal_finding("RemovedFeatureGates", CLUSTER, "kubeadm feature gate", removed, _remove_hint(removed))
     for section, component in _SECTIONS.items():
         extra_args = _extra_args(_section(situation.configuration, section).get("extraArgs"))
@@ -180,9 +180,9 @@ def _remove_hint(removed: RemovedFeature) -> str:
 
 def _removed_from(component: str, arguments: list[str], target: Version) -> Iterator[tuple[str, str, RemovedFeature]]:
     """Return check, kind and name for each argument with which the component does not start at `target`."""
-    for removed in removed_apis.flags(arguments, target, component):
+    for removed in removed_apis.removed_flags(arguments, target, component):
         yield "RemovedFlags", f"{component} flag", removed
-    for removed in removed_apis.gates(_gates(arguments), target):
+    for removed in removed_apis.rejected_gates(_gates(arguments), target):
         yield "RemovedFeatureGates", f"{component} feature gate", removed
     # Source: k8s.io/apiserver, `server/resourceconfig`: an unknown API version keeps the API server from starting.
     for removed in removed_apis.apis(_switches(arguments, "--runtime-config"), target):
@@ -190,7 +190,7 @@ def _removed_from(component: str, arguments: list[str], target: Version) -> Iter
 
 
 def _removal_finding(check: str, where: str, kind: str, removed: RemovedFeature, remedy: str) -> Finding:
-    if removed.locked is not None:
+    if removed.locked_value is not None:
         return _locked_gate_finding(where, kind, removed, remedy)
     text = f"{kind} {removed.name} was removed in {removed.since}, and the new version will not start with it"
     return Finding(check, Severity.ERROR, where, text, remedy)
@@ -198,7 +198,7 @@ def _removal_finding(check: str, where: str, kind: str, removed: RemovedFeature,
 
 def _locked_gate_finding(where: str, kind: str, gate: RemovedFeature, remedy: str) -> Finding:
     """Report a feature gate that still exists, but only accepts one value."""
-    locked_value, rejected_value = ("true", "false") if gate.locked else ("false", "true")
+    locked_value, rejected_value = ("true", "false") if gate.locked_value else ("false", "true")
     text = (
         f"{kind} {gate.name}={rejected_value} prevents the new version from starting: "
         f"it is locked to {locked_value} since {gate.since}"
@@ -297,13 +297,13 @@ def etcd(situation: Situation) -> Iterator[Finding]:
     if situation.target is None:
         return
     local = _section(situation.configuration, "etcd", "local")
-    for removed in removed_apis.flags(_extra_args(local.get("extraArgs")), situation.target, "etcd"):
+    for removed in removed_apis.removed_flags(_extra_args(local.get("extraArgs")), situation.target, "etcd"):
         yield _removal_finding("RemovedFlags", CLUSTER, "etcd flag", removed, _remove_hint(removed))
     if not situation.keeps_edits:
         return  # kubeadm overwrites manually added flags
     for node, comparison in situation.edits.nodes.items():
         kept = [edit.flag for edit in comparison.keepable if edit.target == "etcd" and edit.flag and edit.value]
-        for removed in removed_apis.flags(kept, situation.target, "etcd"):
+        for removed in removed_apis.removed_flags(kept, situation.target, "etcd"):
             remedy = f"remove {removed.name} from /etc/kubernetes/manifests/etcd.yaml on {node}"
             yield _removal_finding("RemovedFlags", node, "etcd flag", removed, remedy)
 

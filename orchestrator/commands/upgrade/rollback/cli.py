@@ -29,7 +29,7 @@ from orchestrator.maintenance.drain_rules.params import AT_RISK
     "orchestrator upgrade rollback cp-1 --dry-run",
     "orchestrator upgrade rollback cp-1 --old-settings",
     ssh=True,
-    changes=True,
+    makes_changes=True,
 )
 def rollback(
     node: Annotated[

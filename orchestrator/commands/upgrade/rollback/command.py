@@ -77,7 +77,7 @@ class _RestorePoint:
     @property
     def etcd_version(self) -> str:
         """The older version of etcd; "" if etcd stays as it is."""
-        return str(self.target.etcd) if self.target and self.target.etcd else ""
+        return str(self.target.etcd_version) if self.target and self.target.etcd_version else ""
 
 
 def prepare(
@@ -208,7 +208,7 @@ def _prepare_node(
         node_address=network_address(by_name[node]),
         provider=provider_of(by_name[node]),
         keep_settings=choice.keeps,
-        lacks_images=bool(missing_images) and not api_down,  # kubeadm can only pull them while the API is up
+        pulls_images=bool(missing_images) and not api_down,  # kubeadm can only pull them while the API is up
     )
     if request.updates_kubeadm_config and not api_down:
         check_kubectl(reader, node, to, choice.accept)
@@ -235,7 +235,7 @@ def _choose_restore_point(
     check_old_binaries(host, to)
     if target and _needs_old_data(host, target, etcd):
         _check_old_data_restorable(reader, host.node, target, etcd)
-        return _RestorePoint(to, target, etcd_data_copy=target.data)
+        return _RestorePoint(to, target, etcd_data_copy=target.etcd_data_copy)
     return _RestorePoint(to, target)
 
 
@@ -347,7 +347,7 @@ def _check_same_data_directory(reader: ClusterReader, host: HostFacts, target: R
     if other := data_dir_mismatch(reader, host, old_data_dir):
         raise Refused(
             f"{host.node}: etcd's data is in {other.current_dir}, but the manifest from before the upgrade "
-            f"would start it on {other.new_dir}, {other.state}",
+            f"would start it on {other.new_dir}, {other.new_dir_description}",
             remedy=f"to keep the current data, run on {host.node}: "
             f"`sed -i 's#{other.new_dir}$#{other.current_dir}#' {path}`",
         )
@@ -360,12 +360,12 @@ def _needs_old_data(host: HostFacts, target: RollbackTarget, etcd: EtcdFacts) ->
     current_etcd = host.components.get("etcd")
     if current_etcd is None and "etcd" in host.manifests:  # it is not running
         current_etcd = host.manifests["etcd"].version
-    if target.etcd is None or (current_etcd and target.etcd.major_minor == current_etcd.major_minor):
+    if target.etcd_version is None or (current_etcd and target.etcd_version.major_minor == current_etcd.major_minor):
         return False
     storage = {s.storage_version for s in etcd.statuses if s.storage_version}
     if not storage:
         return True  # no member reports its storage version, so assume the newer one
-    older_minor_prefix = f"{target.etcd.major}.{target.etcd.minor}."
+    older_minor_prefix = f"{target.etcd_version.major}.{target.etcd_version.minor}."
     return any(not version.startswith(older_minor_prefix) for version in storage)
 
 
@@ -373,11 +373,11 @@ def _check_old_data_restorable(reader: ClusterReader, node: str, target: Rollbac
     """Raise unless kubeadm's copy of etcd's data can replace the current data."""
     if len(etcd.members) > 1:
         raise Refused(
-            f"{node}: all etcd members have been upgraded, and etcd {target.etcd} cannot read their data",
+            f"{node}: all etcd members have been upgraded, and etcd {target.etcd_version} cannot read their data",
             remedy="continue the upgrade, or restore the pre-upgrade snapshot on all members",
         )
-    if not target.data:
-        text = f"{node}: kubeadm has no backup of the etcd {target.etcd} data"
+    if not target.etcd_data_copy:
+        text = f"{node}: kubeadm has no backup of the etcd {target.etcd_version} data"
         raise Refused(text, remedy="restore a snapshot from before the upgrade")
     restore_tool.require_for_image(reader, node, read_etcd_copy(reader, node, target.files["etcd"]).image)
 

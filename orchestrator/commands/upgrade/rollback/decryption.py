@@ -59,9 +59,9 @@ def check_decryption(
         if restores_old_data:
             what = "the data from before the upgrade"
             # Unlike a snapshot, a copied database file has no trailer with a checksum.
-            repository = Repository(app, destinations=(), trailer=False)
+            repository = Repository(app, destinations=(), expects_checksum_trailer=False)
             with open_verified(repository, f"{node}:{etcd_data_copy}/member/snap/db") as copy:
-                stored = check.stored_in_snapshot(copy.path, trailer=False, prefix=prefix)
+                stored = check.stored_in_snapshot(copy.path, has_checksum=False, prefix=prefix)
         else:
             what = "the cluster's data"
             stored = check.stored_in_etcd(app.reader, node, prefix=prefix)

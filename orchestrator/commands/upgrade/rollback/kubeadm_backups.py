@@ -24,8 +24,8 @@ class RollbackTarget:
 
     version: Version  # the version of Kubernetes
     files: Mapping[str, str]  # component -> the path of its backed-up manifest, if it was replaced
-    etcd: Version | None  # the version of etcd's backed-up manifest; None if etcd stays
-    data: str  # a copy of the member's data from just before etcd was replaced; "" without one
+    etcd_version: Version | None  # the version of etcd's backed-up manifest; None if etcd stays
+    etcd_data_copy: str  # a copy of the member's data from just before etcd was replaced; "" without one
     #: etcd was upgraded by a run of kubeadm that then failed or was killed, before the other components were upgraded.
     #: Source: kubeadm 1.36, `rollbackOldManifests`: if a component after etcd fails, the new etcd stays.
     etcd_from_separate_run: bool = False
@@ -33,7 +33,7 @@ class RollbackTarget:
     def without_etcd(self) -> RollbackTarget | None:
         """Return the target without etcd; None if nothing is left."""
         files = {name: path for name, path in self.files.items() if name != ETCD}
-        return RollbackTarget(self.version, files, etcd=None, data="") if files else None
+        return RollbackTarget(self.version, files, etcd_version=None, etcd_data_copy="") if files else None
 
 
 def latest_version(current: Mapping[str, Version | None]) -> Version | None:
@@ -82,12 +82,12 @@ def _build_target(
     server_backup = backup_by_component.get("kube-apiserver")
     etcd_backup = _find_etcd_backup(backups, server_backup, current.get(ETCD))
     if etcd_backup is None:
-        return RollbackTarget(version, files, etcd=None, data="") if files else None
+        return RollbackTarget(version, files, etcd_version=None, etcd_data_copy="") if files else None
     return RollbackTarget(
         version,
         files={ETCD: f"{etcd_backup.directory}/{ETCD}.yaml", **files},
-        etcd=etcd_backup.versions[ETCD],
-        data=etcd_backup.data,
+        etcd_version=etcd_backup.versions[ETCD],
+        etcd_data_copy=etcd_backup.data,
         etcd_from_separate_run=etcd_backup is not server_backup,
     )
 

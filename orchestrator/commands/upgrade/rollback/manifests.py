@@ -4,7 +4,8 @@ The current manifest is kept, with three changes:
 
 - It gets the older image.
 - It loses the flag and the environment variable with which a trial emulates the old version.
-- It gets the older kubeadm's defaults (`in_style_of`). For example, probes refer to their port by number before 1.34.
+- It gets the older kubeadm's defaults (`with_kubeadm_defaults_of`). For example, probes refer to their port by number
+  before 1.34.
 """
 
 from __future__ import annotations
@@ -16,7 +17,12 @@ import yaml
 
 from orchestrator.cluster.facts import emulation
 from orchestrator.kube.versions import Version
-from orchestrator.maintenance.edits.older_manifests import Pod, in_style_of, in_style_of_version, set_list
+from orchestrator.maintenance.edits.older_manifests import (
+    Pod,
+    set_list,
+    with_kubeadm_defaults_of,
+    with_kubeadm_defaults_of_version,
+)
 from orchestrator.maintenance.edits.settings import component_container
 from orchestrator.maintenance.exports.compare import compare_objects
 from orchestrator.text import without_passwords
@@ -40,7 +46,7 @@ def with_current_settings(current: str, backup_text: str) -> OlderManifest:
     pod = _load(current)
     old = _load(backup_text)
     _end_trial(pod)
-    pod = in_style_of(pod, old)
+    pod = with_kubeadm_defaults_of(pod, old)
     container = component_container(pod)
     container["image"] = component_container(old)["image"]
     changes = tuple(_describe_changes(old, pod))
@@ -49,11 +55,11 @@ def with_current_settings(current: str, backup_text: str) -> OlderManifest:
     )
 
 
-def without_copy(current: str, version: Version) -> OlderManifest:
+def from_current_manifest(current: str, version: Version) -> OlderManifest:
     """Convert the current manifest to an older Kubernetes version. Raise ValueError if it is not a pod."""
     pod = _load(current)
     _end_trial(pod)
-    pod = in_style_of_version(pod, version)
+    pod = with_kubeadm_defaults_of_version(pod, version)
     container = component_container(pod)
     container["image"] = f"{container['image'].rpartition(':')[0]}:{version}"
     return OlderManifest(emulation.dump_as_kubeadm(pod), container["image"], _flags(pod), ())

@@ -46,7 +46,7 @@ class RollbackRequest:
     node_address: str = ""  # the node's address and provider ID, to undo the run while the API server is down
     provider: str = ""
     keep_settings: bool = False  # the older version keeps the settings of the current manifests
-    lacks_images: bool = False  # the kubelet has deleted images of the older version
+    pulls_images: bool = False  # the kubelet has deleted images of the older version
     uses_packages: bool = True  # the binaries come from packages
     api_down: bool = False  # the only API server is down: no drain is possible, and the lock is on the node's disk
     hooks: NodeHooks = NO_HOOKS
@@ -62,7 +62,7 @@ def rollback_hint(plan: Plan, history: History, err: Exception) -> str:
     steps: list[Step[Any]] = [*plan.steps_of(UpgradeWithKubeadm.Params), *plan.steps_of(SwitchService.Params)]
     started = [step for step in steps if step.id in history]
     only_control_plane = next((step.node for step in started if is_only_control_plane(step)), "")
-    api_down = isinstance(err, ApiUnreachable) or (isinstance(err, LeaseLost) and err.unanswered)
+    api_down = isinstance(err, ApiUnreachable) or (isinstance(err, LeaseLost) and err.api_was_down)
     if only_control_plane and api_down:
         command = suggest.orchestrator("upgrade rollback", only_control_plane)
         return f"if the API server stays down, roll back: {command}"
@@ -85,7 +85,7 @@ def rollback(node: str, to: Version, manifest_backups: RollbackTarget | None, re
     if request.takes_snapshot:
         # Backup records have a fixed list of reasons, in which "pre-upgrade" covers rollbacks, too.
         lane.append(step(TakeSnapshot.Params(file=f"{request.name}.db", reason="pre-upgrade"), SNAPSHOT_S))
-    if request.lacks_images:
+    if request.pulls_images:
         lane.append(step(PrefetchPackages.Params(version=version, packages=("kubeadm",), images=True), FETCH_S))
     if request.api_down:  # no drain is possible; a kubelet that restarts leaves the pods running
         lane += _downgrade_steps(build, node, to, manifest_backups, request)
@@ -119,9 +119,9 @@ def _downgrade_steps(
         manifests = RollBackStaticPods.Params(
             version=version,
             manifests=tuple(sorted(manifest_backups.files.values())),
-            data=request.etcd_data_copy,
+            etcd_data_copy=request.etcd_data_copy,
             control_planes=control_planes,
-            etcd=request.etcd_version,
+            etcd_version=request.etcd_version,
             keep_settings=request.keep_settings,
             address=request.node_address,
             provider=request.provider,
@@ -133,7 +133,7 @@ def _downgrade_steps(
         checks=("node", "components", "daemons", "api", "etcd"),
         version=version,
         control_planes=control_planes,
-        lasts_s=API_STABLE_S,
+        api_stable_s=API_STABLE_S,
         baseline_step_id="",
         rollback=True,
     )

@@ -84,7 +84,7 @@ class NodeManifests:
         """Return a component's manifest with the older version and the current settings."""
         if name in self.backups:
             return manifests.with_current_settings(self.current[name], self.backups[name])
-        return manifests.without_copy(self.current[name], self.version)
+        return manifests.from_current_manifest(self.current[name], self.version)
 
     def missing_images(self) -> list[str]:
         """Return the images of kubeadm's backups that the host is known not to have."""

@@ -47,7 +47,7 @@ from orchestrator.maintenance.components.static_pods import (
     recovery_commands,
     static_pod_versions,
 )
-from orchestrator.maintenance.etcd.quorum import wait_for_quorum_without
+from orchestrator.maintenance.etcd.quorum import wait_until_member_may_restart
 from orchestrator.maintenance.packages import steps as packages
 from orchestrator.maintenance.packages.sources import INSTALL_AND_RESTART
 from orchestrator.shell import invocation, script
@@ -63,7 +63,7 @@ def rollback_directory(plan: str) -> str:
     return f"{BACKUPS}/rollback-{plan}"
 
 
-def kept_manifest(plan: str, component: str) -> str:
+def generated_manifest_path(plan: str, component: str) -> str:
     """Return the path of a generated manifest, which has the older version but keeps the current settings."""
     return f"{rollback_directory(plan)}/kept/{component}.yaml"
 
@@ -83,8 +83,8 @@ class RollBackStaticPods(Converge):
         manifests: tuple[str, ...] = ()
         #: The directory of the manifests, in plans of earlier releases, which lack `manifests`.
         legacy_backup_dir: str = msgspec.field(default="", name="backup")
-        data: str  # a copy of the etcd member's data that replaces the current data; "" to keep it
-        etcd: str  # the version of etcd's manifest, if that is restored; else ""
+        etcd_data_copy: str = msgspec.field(name="data")  # replaces the member's current data; "" to keep it
+        etcd_version: str = msgspec.field(name="etcd")  # the version of etcd's manifest, if that is restored; else ""
         detour: bool = False  # redirect new connections while this API server restarts
         keep_settings: bool = False  # the older version keeps the settings of the current manifests
         #: The components whose old manifest is missing from kubeadm's backup.
@@ -93,12 +93,12 @@ class RollBackStaticPods(Converge):
         @property
         def restores_etcd_data(self) -> bool:
             """Whether older data replaces the etcd member's current data."""
-            return bool(self.data)
+            return bool(self.etcd_data_copy)
 
         @property
         def downgrades_etcd(self) -> bool:
             """Whether etcd gets its older manifest, too."""
-            return bool(self.etcd)
+            return bool(self.etcd_version)
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> StaticPodVersions:
         return static_pod_versions(packages.host_facts(reader, step.node), packages.job_status(reader, step))
@@ -108,8 +108,8 @@ class RollBackStaticPods(Converge):
         version = packages.target_version(step)
         wanted = dict.fromkeys(CONTROL_PLANE, str(version))
         if step.params.downgrades_etcd:
-            wanted["etcd"] = step.params.etcd
-        if facts.succeeded and (mismatched := mismatched_components(facts.manifests, wanted)):
+            wanted["etcd"] = step.params.etcd_version
+        if facts.succeeded and (mismatched := mismatched_components(facts.manifest_versions, wanted)):
             return Blocked(
                 f"{step.node}: restored kubeadm's backups, but {names(mismatched)} is still not at {version}",
                 f"find these manifests in {BACKUPS} on {step.node}, copy them to /etc/kubernetes/manifests, and resume",
@@ -120,11 +120,13 @@ class RollBackStaticPods(Converge):
             return Done(f"static pods run {version}")
         components = outdated or ["etcd"]  # if all versions match, only etcd's data is left
         work = f"{', '.join(components)} to {version}"
-        return Needed(f"{work}, with the data from {step.params.data}" if step.params.restores_etcd_data else work)
+        return Needed(
+            f"{work}, with the data from {step.params.etcd_data_copy}" if step.params.restores_etcd_data else work
+        )
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StaticPodVersions, run: StepContext) -> None:
         if step.params.downgrades_etcd and not facts.succeeded:
-            wait_for_quorum_without(writer, step, facts.job_state, run)
+            wait_until_member_may_restart(writer, step, facts.job_state, run)
         run.guard()
         job_will_start = facts.job_state != "running" and not facts.succeeded
         if step.params.keep_settings and job_will_start:
@@ -143,11 +145,11 @@ class RollBackStaticPods(Converge):
 def _restore_command(reader: ClusterReader, step: Step[RollBackStaticPods.Params]) -> list[str]:
     params = step.params
     # The script itself prefers a generated manifest to the backup, so only those without a backup are passed.
-    generated = [kept_manifest(params.plan, name) for name in params.without_backup]
+    generated = [generated_manifest_path(params.plan, name) for name in params.without_backup]
     manifests = [*params.manifests, *generated]
     if not manifests:  # a plan of an earlier release only has their directory
         manifests = [params.legacy_backup_dir]
-    restore = invocation(RESTORE_STATIC_PODS, data=params.data, plan=params.plan, manifests=manifests)
+    restore = invocation(RESTORE_STATIC_PODS, data=params.etcd_data_copy, plan=params.plan, manifests=manifests)
     if params.restores_etcd_data:
         variables = older_etcd_variables(_older_etcd(reader, step))
         restore = list(with_environment(restore, variables))
@@ -157,7 +159,7 @@ def _restore_command(reader: ClusterReader, step: Step[RollBackStaticPods.Params
 def _older_etcd(reader: ClusterReader, step: Step[RollBackStaticPods.Params]) -> Manifest:
     """Read the etcd.yaml that `restore_static_pods.sh` will install: the first of three candidates that exists."""
     params = step.params
-    with_current_settings = kept_manifest(params.plan, "etcd")
+    with_current_settings = generated_manifest_path(params.plan, "etcd")
     from_kubeadm = [path for path in params.manifests if path.endswith("/etcd.yaml")]
     if not from_kubeadm:  # a plan of an earlier release only has the directory
         from_kubeadm = [f"{params.legacy_backup_dir}/etcd.yaml"]
@@ -184,7 +186,7 @@ def _write_generated_manifests(writer: ClusterWriter, step: Step[RollBackStaticP
     )
     host = writer.host(step.node)
     for name, manifest in manifests.manifests_to_generate().items():
-        path = kept_manifest(params.plan, name)
+        path = generated_manifest_path(params.plan, name)
         run_command(writer, step.node, ["mkdir", "-p", "-m", "700", dirname(path)], timeout_s=_FILE_S)
         host.write(path, manifest.text.encode(), mode=0o600, owner="", timeout_s=_FILE_S)
 
@@ -198,7 +200,7 @@ class ReinstateStaticPods(Converge):
     class Params(StepParams, frozen=True, kw_only=True):
         """The rollback step to undo, and the manifests that it replaced."""
 
-        rollback: str  # the name of the rollback's plan
+        rollback_plan: str = msgspec.field(name="rollback")  # the plan's name
         rollback_step_id: str = msgspec.field(name="step")
         version: str  # the version that it rolled back to
         versions_before: dict[str, str] = msgspec.field(name="before")  # of each manifest, before the rollback
@@ -206,7 +208,7 @@ class ReinstateStaticPods(Converge):
         @property
         def rollback_job(self) -> JobId:
             """The job with which the rollback replaced the manifests."""
-            return JobId(self.rollback, self.rollback_step_id)
+            return JobId(self.rollback_plan, self.rollback_step_id)
 
     class Facts(StaticPodVersions, frozen=True, kw_only=True):
         rollback_job_state: str = msgspec.field(default="", name="rollback")
@@ -219,15 +221,15 @@ class ReinstateStaticPods(Converge):
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when the manifests are back. The pods need not run, because they may have been broken before."""
         versions_before = step.params.versions_before
-        rollback_run = step.params.of_run
+        rollback_run = step.params.undone_run
         if facts.rollback_job_state == "running":
             remedy = f"wait a moment, then try again: {suggest.orchestrator('undo', rollback_run)}"
             return Blocked(f"{step.node}: the rollback is still replacing manifests", remedy)
-        mismatched = [name for name, version in versions_before.items() if facts.manifests.get(name) != version]
+        mismatched = [name for name, version in versions_before.items() if facts.manifest_versions.get(name) != version]
         if not mismatched and facts.job_state != "running":
             return Done("the manifests are restored")
         for name in CONTROL_PLANE:
-            version = facts.manifests.get(name)  # None if the rollback has moved the manifest aside
+            version = facts.manifest_versions.get(name)  # None if the rollback has moved the manifest aside
             if version is not None and version not in (versions_before.get(name), step.params.version):
                 why = f"{step.node}: {name} has been changed to {version} since the rollback"
                 return Blocked(why, str(suggest.orchestrator("upgrade plan")))
@@ -236,10 +238,10 @@ class ReinstateStaticPods(Converge):
         )
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        if facts.manifests.get("etcd") != step.params.versions_before.get("etcd"):
-            wait_for_quorum_without(writer, step, facts.job_state, run)
+        if facts.manifest_versions.get("etcd") != step.params.versions_before.get("etcd"):
+            wait_until_member_may_restart(writer, step, facts.job_state, run)
         run.guard()
-        replaced = rollback_directory(plan=step.params.rollback)
+        replaced = rollback_directory(plan=step.params.rollback_plan)
         argv = invocation(RESTORE_STATIC_PODS, data="", plan=step.params.plan, manifests=[replaced])
         announce_api_downtime(step, run)
         result = packages.run_job(writer, step, argv, run, restart=facts.job_state == "ended")

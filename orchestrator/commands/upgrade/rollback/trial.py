@@ -77,7 +77,7 @@ def prepare(
 
     if detour is None:
         trial_options = record.read_options(reader, control_planes, trial)
-        detour = trial_options.detour if trial_options else True
+        detour = trial_options.redirect_api_clients if trial_options else True
     others_are_rolled_back = all(_runs_minor_version(host, to) for name, host in hosts.items() if name not in selected)
     request = TrialRollback(
         options.name,

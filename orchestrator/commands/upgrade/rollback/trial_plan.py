@@ -58,8 +58,8 @@ def rollback(request: TrialRollback) -> Plan:
         manifests = RollBackStaticPods.Params(
             version=version,
             manifests=node.manifests,
-            data="",  # etcd keeps its data and its version
-            etcd="",
+            etcd_data_copy="",  # etcd keeps its data and its version
+            etcd_version="",
             control_planes=request.control_planes,
             detour=request.detour,
             keep_settings=request.keep_settings,
@@ -74,7 +74,7 @@ def rollback(request: TrialRollback) -> Plan:
             checks=("components", "api"),
             version=version,
             control_planes=rolled_back,
-            lasts_s=API_STABLE_S,
+            api_stable_s=API_STABLE_S,
             baseline_step_id="",
             rollback=True,
         )

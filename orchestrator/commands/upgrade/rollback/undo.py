@@ -43,7 +43,7 @@ _IRREVERSIBLE = {
 def undo(run: str, plan: Plan, history: History) -> Plan:
     """Undo what a rollback did, last change first. Raise Refused if that would not restore the state before it."""
     _check_reversible(run, plan, history)
-    build = PlanBuilder(of_run=run)
+    build = PlanBuilder(undone_run=run)
     manifest_steps = [step for step in plan.steps_of(RollBackStaticPods.Params) if step.id in history]
     for step in reversed(manifest_steps):
         lock_node = manifest_steps[0].node  # a run has one lock, so all steps name the same node
@@ -90,20 +90,20 @@ def _reinstate_static_pods(
         address=step.params.address,
         provider=step.params.provider,
         control_planes=step.params.control_planes,
-        rollback=step.params.plan,
+        rollback_plan=step.params.plan,
         rollback_step_id=step.id,
-        versions_before=dict(before.manifests),
+        versions_before=dict(before.manifest_versions),
         version=step.params.version,
     )
     yield build.step(step.node, params, KUBEADM_S)
-    api_server_was_running = "kube-apiserver" in before.components
+    api_server_was_running = "kube-apiserver" in before.running_versions
     if api_server_was_running:  # do not wait for a newer version that was already broken
         # Accept any version, and compare with no baseline.
         gate = HealthGate.Params(
             checks=("api",),
             version="",
             control_planes=(step.node,),
-            lasts_s=API_STABLE_S,
+            api_stable_s=API_STABLE_S,
             baseline_step_id="",
             rollback=True,
         )

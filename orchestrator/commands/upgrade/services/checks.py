@@ -231,7 +231,7 @@ def _quorum_findings(facts: members.EtcdFacts) -> Iterator[Finding]:
     """Report if etcd loses its quorum while one member restarts."""
     voters = [member for member in facts.members if not member.learner]
     healthy = {member.id for member in voters if not facts.problem_of(member)}
-    problem = members.why_none_may_stop(voters, healthy)
+    problem = members.why_stopping_one_loses_quorum(voters, healthy)
     if not problem:
         return
     if len(healthy) < len(voters):
@@ -400,7 +400,7 @@ def skew(situation: ServiceSituation) -> Iterator[Finding]:
     for stage in _skew_stages(situation):
         components = (Component(name, host, version) for (host, name), version in stage.versions.items() if version)
         for violation in violations(components):
-            key = (violation.part.node, violation.part.component)
+            key = (violation.part.node, violation.part.name)
             if key not in reported:
                 reported.add(key)
                 text = f"{stage.prefix}{violation}"

@@ -107,7 +107,7 @@ def _discover_external_etcd(app: Connection, survey: HostSurvey, *, with_files: 
     node_runs_etcd_service = any(ETCD in host.services for host in reachable)
     if not with_files and not node_runs_etcd_service:
         return ClusterServices()
-    discovered = Topology(app, survey.nodes).services(all_nodes=False)
+    discovered = Topology(app, survey.nodes).services(include_workers=False)
     # In a kubeadm cluster, an API server that runs as a service belongs to some application.
     etcd_only = {}
     for name, host in discovered.hosts.items():

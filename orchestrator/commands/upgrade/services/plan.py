@@ -19,7 +19,7 @@ from orchestrator.commands.upgrade.timeouts import SNAPSHOT_S
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.packages.staging_steps import STAGE_FILES_S, StageFiles
-from orchestrator.maintenance.rolling.plan import PATCH_S, MaintenanceOptions, MaintenanceSteps
+from orchestrator.maintenance.rolling.plan import QUICK_STEP_S, MaintenanceOptions, MaintenanceSteps
 from orchestrator.maintenance.rolling.steps import TidyHost
 
 if TYPE_CHECKING:
@@ -149,7 +149,7 @@ class ServicesMethod(UpgradeMethod):
     def tidy_hosts(self) -> None:
         """Remove the output files of detached commands from the hosts."""
         if self._touched:
-            self.build.wave(*([self.build.step(name, TidyHost.Params(), PATCH_S)] for name in self._touched))
+            self.build.wave(*([self.build.step(name, TidyHost.Params(), QUICK_STEP_S)] for name in self._touched))
 
     def snapshot(self, before: Version) -> None:
         """Take a snapshot of etcd, if a host can."""
@@ -237,7 +237,7 @@ class ServicesMethod(UpgradeMethod):
                 tools=tuple(file.host_path for file in self.files(instance, to)[1:]),  # all but the service's binary
                 api_server_units=None if instance.component == ETCD else servers,  # the skew policy does not cover etcd
                 # These earlier steps resolve the version skew, so the preview does not show this one as blocked.
-                after=dict(self._api_server_step_ids),
+                api_server_step_ids=dict(self._api_server_step_ids),
                 close_connections=self.options.close_connections,
             )
             steps.append(self.build.step(instance.host, params, SWITCH_S, f":{instance.component}"))
@@ -326,7 +326,7 @@ def rollback(
 
     lane = maintenance.out_of_service(name, work) if can_drain else work(drain=None)
     with_hooks = options.hooks.around(build, name, lane)
-    build.wave([*with_hooks, build.step(name, TidyHost.Params(), PATCH_S)])
+    build.wave([*with_hooks, build.step(name, TidyHost.Params(), QUICK_STEP_S)])
     target = f"etcd {to}" if services[0].component == ETCD else str(to)
     return build.plan("rollback", f"roll back {name} to {target}")
 

@@ -42,11 +42,11 @@ from orchestrator.maintenance.etcd.quorum import (
     QUORUM_WAIT_S,
     first_responding_member_list,
     read_members,
-    wait_for_quorum_without,
+    wait_until_member_may_restart,
 )
 from orchestrator.maintenance.health.baseline import problems_if_temporary
 from orchestrator.maintenance.packages import steps as packages
-from orchestrator.maintenance.poll import problem_after_polling
+from orchestrator.maintenance.poll import poll_until_resolved
 from orchestrator.shell import invocation, script
 from orchestrator.text import names
 
@@ -80,7 +80,7 @@ class SwitchService(Converge):
         tools: tuple[str, ...] = ()  # the paths of clients that get the same version
         #: Host -> the unit of its API server, for the version skew policy.
         api_server_units: dict[str, str] | None = msgspec.field(default=None, name="servers")
-        after: dict[str, str] | None = None  # host -> the id of the step that upgrades its API server
+        api_server_step_ids: dict[str, str] | None = msgspec.field(default=None, name="after")  # by host
         #: The hosts of etcd, if the step restarts a member.
         etcd_hosts: tuple[str, ...] = msgspec.field(default=(), name="members")
         has_leader_election: bool = msgspec.field(default=False, name="elected")  # the component has a leader
@@ -140,7 +140,7 @@ class SwitchService(Converge):
             is_etcd = step.params.component == ETCD
             restarts_etcd_pod = not is_etcd and bool(step.params.etcd_hosts)  # as a new kubelet does
             if restarts_etcd_pod:
-                wait_for_quorum_without(writer, step, facts.job_state, run)
+                wait_until_member_may_restart(writer, step, facts.job_state, run)
             elif is_etcd and facts.job_state != "running":
                 _wait_for_other_members(writer, step, run)
             run.guard()
@@ -180,7 +180,7 @@ def _check_version_skew(facts: SwitchService.Facts, step: Step[SwitchService.Par
             return Blocked(
                 f"{step.node}: {params.component} {version} is too new for the API server on {name} ({text or '?'})",
                 f"upgrade the API server on {name} first",
-                unblocked_by=(params.after or {}).get(name, ""),
+                unblocked_by=(params.api_server_step_ids or {}).get(name, ""),
                 preview_reason=work,
             )
     return None
@@ -220,7 +220,7 @@ def _wait_for_other_members(reader: ClusterReader, step: Step[SwitchService.Para
     # Starting a member that is down cannot cost the quorum.
     if step.params.rollback and not service.is_running:
         return
-    if why := problem_after_polling(run, find_problem, QUORUM_WAIT_S):
+    if why := poll_until_resolved(run, find_problem, QUORUM_WAIT_S):
         status = suggest.orchestrator("etcd status")
         raise Refused(
             f"{step.node}: cannot restart its etcd member: {why}",
@@ -276,7 +276,7 @@ def _client_port(service: SystemdService) -> str:
 
 def _wait_until_ready(reader: ClusterReader, step: Step[SwitchService.Params], run: StepContext) -> None:
     watch = _ReadinessWatch(reader, step)
-    if why := problem_after_polling(run, watch.find_problem, READY_S):
+    if why := poll_until_resolved(run, watch.find_problem, READY_S):
         raise _not_ready(step, why)
 
 

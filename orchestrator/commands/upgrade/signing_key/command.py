@@ -199,7 +199,7 @@ def _keyrings(offers: Mapping[str, AvailablePackages]) -> dict[str, tuple[PgpKey
 
 
 def _published_keys(offers: Mapping[str, AvailablePackages]) -> list[PgpKey]:
-    return [key for offer in offers.values() for key in offer.published]
+    return [key for offer in offers.values() for key in offer.published_keys]
 
 
 def _latest_copies(keys: Iterable[PgpKey]) -> dict[str, PgpKey]:

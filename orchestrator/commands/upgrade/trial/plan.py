@@ -57,13 +57,13 @@ class TrialMethod(KubeadmMethod):
         self.build.add(self.control_planes[0].name, emulation, FILE_S)
         checks = ("components", "api", "etcd", "leaders")
         for node in self.control_planes:
-            lane = self.begin_node(node, to)
-            lane += self.install_kubeadm(node, to)
-            lane += self.run_kubeadm(node, to)
+            lane = self.baseline_and_before_hook(node, to)
+            lane += self.install_kubeadm_once(node, to)
+            lane += self.run_kubeadm_once(node, to)
             lane.append(
                 self.maintenance.gate(node.name, "static-pods", *checks, version=str(to), require_stable_api=True)
             )
-            lane += self.maintenance.restore_virtual_ip(node.name)  # `run_kubeadm` moved it to another node
+            lane += self.maintenance.restore_virtual_ip(node.name)  # `run_kubeadm_once` moved it to another node
             lane += self.maintenance.end_node(node.name)
             lane.append(self.build.step(node.name, TidyHost.Params(), FILE_S))
             self.build.wave(lane)
@@ -78,7 +78,7 @@ class TrialMethod(KubeadmMethod):
         params = super().kubeadm_params(node, to)
         options = (*params.options, *_SKIP_FLAGS[params.mode])
         # While this API server restarts, redirect its new connections to another one, if there is one.
-        detour = self.options.detour and len(params.control_planes) > 1
+        detour = self.options.redirect_api_clients and len(params.control_planes) > 1
         return msgspec.structs.replace(params, options=options, emulated=previous_minor(to), detour=detour)
 
 

@@ -25,10 +25,10 @@ class TrialOptions(msgspec.Struct, frozen=True, rename="camel"):
 
     emulated: str  # the trial's minor version, such as `1.36`
     patches: str = ""
-    keep_edits: bool = False
+    keep_edits_requested: bool = msgspec.field(default=False, name="keepEdits")
     renews_certificates: bool = msgspec.field(default=True, name="renews")
     close_connections: bool = True
-    detour: bool = True
+    redirect_api_clients: bool = msgspec.field(default=True, name="detour")
     kubeadm_timeout_s: float = KUBEADM_S
 
     @classmethod
@@ -44,10 +44,10 @@ class TrialOptions(msgspec.Struct, frozen=True, rename="camel"):
 #: Field -> its flag.
 _FLAGS = {
     "patches": "--patches",
-    "keep_edits": "--keep-edits",
+    "keep_edits_requested": "--keep-edits",
     "renews_certificates": "--certificate-renewal",
     "close_connections": "--close-connections",
-    "detour": "--detour",
+    "redirect_api_clients": "--detour",
     "kubeadm_timeout_s": "--kubeadm-timeout",
 }
 

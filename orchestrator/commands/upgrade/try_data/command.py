@@ -43,7 +43,7 @@ _MAX_ERROR_LENGTH = 400
 _PULL_IMAGES = script(__file__, "pull_images.sh")
 
 
-def with_tried_data(
+def with_data_check(
     app: Connection, upgrade: PreparedUpgrade, accept: Collection[str], say: Callable[[str], None], *, fetch: bool
 ) -> PreparedUpgrade:
     """Check the current data with each new version. With `fetch`, a control plane node may pull and keep images."""
@@ -93,12 +93,12 @@ def _try_image(
     app: Connection, upgrade: PreparedUpgrade, node: str, version: str, say: Callable[[str], None], *, fetch: bool
 ) -> TriedData:
     parts = sections(app.reader.ask(node, FIND_IMAGE, version))
-    image = parts.text("wanted")
+    image = parts.text("api-server-image")
     manifest = parts.text("manifest")
     if not image:
         kubeadm_output = parts.text("said")
         return facts.not_tried(version, node, f"kubeadm did not list the image: {kubeadm_output}")
-    images_on_host = parts.text("there").split()
+    images_on_host = parts.text("host-images").split()
     if image not in images_on_host:
         if not fetch:
             check = suggest.orchestrator("upgrade plan --try-data --to", version.removeprefix("v"))

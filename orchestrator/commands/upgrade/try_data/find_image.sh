@@ -5,7 +5,7 @@
 set -u
 make_temp_dir
 # `$dir` is that directory. The function `wanted` lists kubeadm's images; `ask NAME COMMAND…` prints output as a section.
-heading wanted; wanted kubeadm "$1" 2> "$dir/errors" | grep /kube-apiserver | body
+heading api-server-image; wanted kubeadm "$1" 2> "$dir/errors" | grep /kube-apiserver | body
 heading said; tail -n 1 "$dir/errors" | body
-ask there ctr --namespace k8s.io images ls -q
+ask host-images ctr --namespace k8s.io images ls -q
 ask manifest cat /etc/kubernetes/manifests/kube-apiserver.yaml

@@ -35,13 +35,14 @@ class ServerKeys:
     problems: tuple[DecryptionProblem, ...]
 
 
-def stored_in_snapshot(path: Path, *, trailer: bool = True, prefix: str = "") -> tuple[StoredObjects, ...]:
+def stored_in_snapshot(path: Path, *, has_checksum: bool = True, prefix: str = "") -> tuple[StoredObjects, ...]:
     """Read how the objects of a snapshot are encrypted.
 
-    `trailer` is whether the file ends with a checksum. `prefix` is the API server's `--etcd-prefix`, if it has one.
+    `has_checksum` is whether the file ends with a checksum. `prefix` is the API server's `--etcd-prefix`, if it has
+    one.
     """
     prefix = _normalize_prefix(prefix)
-    live = entries(path, trailer=trailer, prefix=f"{prefix}/".encode())
+    live = entries(path, has_checksum=has_checksum, prefix=f"{prefix}/".encode())
     return facts.group_stored(((entry.key, entry.value) for entry in live), prefix)
 
 

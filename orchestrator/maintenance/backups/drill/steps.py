@@ -22,7 +22,7 @@ from orchestrator.maintenance.snapshot_format.snapshot import examine
 class DrillSnapshot(Converge):
     """Restore the snapshot into a temporary etcd on its node, and write the result into its record.
 
-    A failed drill does not fail this step, so the snapshot is still stored: see `backups.steps.CheckComplete`.
+    A failed drill does not fail this step, so the snapshot is still stored: see `backups.steps.ReportDeferredFailure`.
     """
 
     name = "etcd.drill"

@@ -63,8 +63,8 @@ def resolve_location(
 
 def server_input(copy: VerifiedSnapshot) -> list[str]:
     """Return the `api_server_input` for serve_api.sh: the snapshot's `--etcd-prefix`, and the CRDs to wait for."""
-    etcd_prefix = find_root(copy.path, trailer=copy.trailer).rstrip("/") or "/"
-    crds = object_keys(copy.path, "apiextensions.k8s.io/customresourcedefinitions/", trailer=copy.trailer)
+    etcd_prefix = find_root(copy.path, has_checksum=copy.has_checksum).rstrip("/") or "/"
+    crds = object_keys(copy.path, "apiextensions.k8s.io/customresourcedefinitions/", has_checksum=copy.has_checksum)
     return [f"prefix {etcd_prefix}", *(f"definition {crd.name}" for crd in crds)]
 
 
@@ -101,7 +101,7 @@ def run_on_temporary_server(
         job_script,
         directory=directory,
         programs=":".join(map(str, location.binary_dirs)),
-        trailer="yes" if copy.trailer else "no",  # whether the snapshot ends with a checksum
+        trailer="yes" if copy.has_checksum else "no",  # whether the snapshot ends with a checksum
         memory=str(etcd_memory_bytes),
         server_memory=str(api_server_memory_bytes),
         arguments=arguments,

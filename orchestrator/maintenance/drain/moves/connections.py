@@ -65,7 +65,7 @@ def _trigger_pdb_recount(writer: KubeWriter, pod: Pod, ready_siblings: Iterable[
     The change to `pod` itself does not do that: the controller finds a PDB by the new labels, which no longer match.
     """
     for sibling in ready_siblings:
-        still_exists = writer.note_replacement(sibling, pod)
+        still_exists = writer.annotate_replacement(sibling, pod)
         if still_exists:
             return
 
@@ -101,7 +101,7 @@ def _poll_endpoints(
     ends_at = min(until, clock.now() + ENDPOINTS_TIMEOUT_S)
     waited = False
     try:
-        while not reached(reader.connected_pods(namespace)) and clock.now() < ends_at:
+        while not reached(reader.ready_endpoint_pod_uids(namespace)) and clock.now() < ends_at:
             waited = True
             clock.sleep(POLL_S)
     except ApiForbidden:

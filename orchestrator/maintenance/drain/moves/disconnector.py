@@ -252,7 +252,7 @@ class Disconnector:
 
         def read() -> Callable[[], None]:
             try:
-                connected = self._drain.writer.connected_pods(namespace)
+                connected = self._drain.writer.ready_endpoint_pod_uids(namespace)
             except ApiError:  # without them, the pause has to be enough
                 connected = frozenset()
             return lambda: self._on_endpoints_read(namespace, connected)

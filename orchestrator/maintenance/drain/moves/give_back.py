@@ -1,7 +1,7 @@
 """Clean up unfinished moves, so that no pod is left without a controller.
 
 A move takes a pod out of its ReplicaSet by changing a label, so that its replacement starts before the eviction.
-`pod.move` is the record of that on the pod, with the original labels.
+`pod.move_record` is the record of that on the pod, with the original labels.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ TIMEOUT_S = 30.0
 
 def moving_pods(reader: KubeReader, node: str) -> tuple[Pod, ...]:
     """Return the pods on `node` that left their ReplicaSets, and are not terminating."""
-    return tuple(p for p in reader.pods_on(node).pods if p.move and p.deleting_since is None and not p.finished)
+    return tuple(p for p in reader.pods_on(node).pods if p.move_record and p.deleting_since is None and not p.finished)
 
 
 def finish_or_revert_moves(
@@ -60,8 +60,8 @@ def finish_or_revert_moves(
 
 
 def _revert_move(writer: KubeWriter, pod: Pod) -> None:
-    assert pod.move is not None  # noqa: S101  it is one of `moving_pods`
-    writer.relabel(pod, pod.move.labels, record=None)
+    assert pod.move_record is not None  # noqa: S101  it is one of `moving_pods`
+    writer.relabel(pod, pod.move_record.labels, record=None)
 
 
 def _finish_move(

@@ -1,7 +1,7 @@
 """Carry out the moves of one node, as a part of the loop in `drain.eviction_loop`.
 
 A move removes a pod's pod-template-hash label, so that its ReplicaSet starts a replacement while the pod still serves.
-`pod.move` is the record of that on the pod. The pod is then `Released` for eviction, or `Kept` on the node if the
+`pod.move_record` stores that on the pod. The pod is then `Released` for eviction, or `Kept` on the node if the
 replacement fails. With `--move-first always`, `move_required` is set: the pod is never evicted without it.
 
 The `…_in_worker` methods send the requests. Each returns a callback, which the loop runs in its own thread.
@@ -77,7 +77,7 @@ class Mover:
         self._notify = notify
         self._uids = {pod.uid for pod in pods}
         #: By UID, for the pods that have left their ReplicaSets, including those of an interrupted run.
-        self._records = {pod.uid: record_without_service_labels(pod) for pod in pods if pod.move}
+        self._records = {pod.uid: record_without_service_labels(pod) for pod in pods if pod.move_record}
         self._read_at: dict[WorkloadKey, float] = {}  # when to read each Deployment again
         self._warned_namespaces: set[str] = set()
         self._relabels_in_flight = 0  # requests in progress that change labels outside of an eviction
@@ -85,7 +85,7 @@ class Mover:
         self._moves = _create_queue(drain)
         self.disconnector = Disconnector(drain, evictions, self._moves, notify)
         for pod in pods:
-            is_moving_and_serving = pod.move is not None and not lost_service_labels(pod)
+            is_moving_and_serving = pod.move_record is not None and not lost_service_labels(pod)
             if is_moving_and_serving:
                 self._report_move_started(pod)
 
@@ -233,7 +233,7 @@ class Mover:
         """Return the pods outside their ReplicaSets that only wait for their eviction, such as for a PDB."""
         if not self.has_relabeled:
             return []
-        return [pod for pod in self._evictions.pods_in(State.QUEUED) if pod.move and pod.uid in self._uids]
+        return [pod for pod in self._evictions.pods_in(State.QUEUED) if pod.move_record and pod.uid in self._uids]
 
     def _read_deployments_in_worker(self, namespace: str, due: Sequence[_DeploymentToRead]) -> LoopCallback:
         """Read these Deployments, and why their stalled ReplicaSets create no pods."""
@@ -318,7 +318,7 @@ class Mover:
         drain_cannot_finish = self._drain.strategy(pod).move_required or self._drain.shared.has_failed_move
         if drain_cannot_finish:
             return []
-        stranded = stranded_workloads(self._drain.writer, self._drain.run.history())
+        stranded = stranded_workloads(self._drain.writer, self._drain.run.read_history())
         return [name for name in stranded if name.startswith(f"{pod.namespace}/")]
 
     def _pdbs_allow_evicting(self, pods: Sequence[Pod]) -> bool:
@@ -340,7 +340,7 @@ class Mover:
 
         Source: `pkg/controller/disruption`: a PDB whose pods have no controller may allow no eviction.
         """
-        record = pod.move or self._records.get(pod.uid)
+        record = pod.move_record or self._records.get(pod.uid)
         self._report_move_ended(pod)
         self._drain.run.guard()
         self._submit_relabel(pod, partial(self._reattach_in_worker, pod, record))

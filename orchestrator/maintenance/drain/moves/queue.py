@@ -4,7 +4,7 @@
 Services also leaves its ReplicaSet, so it takes its turn here too. A Deployment's `maxSurge` limits how many of its
 pods do so at once.
 
-To *move* a pod is to detach it from its ReplicaSet, wait for the replacement, and only then evict it. `pod.move` is
+To *move* a pod is to detach it from its ReplicaSet, wait for the replacement, and then evict it. `pod.move_record` is
 the record on a detached pod. In a pod's strategy, `move_required` stands for `--move-first always`: the pod is never
 evicted before its replacement serves. `FAILURES` are the delays that an eviction would not fix, such as a crash loop.
 """
@@ -124,7 +124,7 @@ class _Workload:
     def add_move(self, pod: Pod, strategy: EvictionStrategy) -> None:
         """Add a pod that has to leave the node. If it is already detached, continue from the baseline in its record."""
         state = MoveState.WAITING
-        if record := pod.move:
+        if record := pod.move_record:
             state = MoveState.REPLACING
             self.serving_before = max(self.serving_before, record.serving)
         self.moves[pod.uid] = _Move(pod, strategy, state)
@@ -147,7 +147,7 @@ class _Workload:
     def record_pod(self, pod: Pod, now: float, *, gone: bool = False) -> None:
         """Record the state of one of its pods."""
         move = self.moves.get(pod.uid)
-        is_detached = pod.move is not None or (move is not None and move.state in _IN_PROGRESS)
+        is_detached = pod.move_record is not None or (move is not None and move.state in _IN_PROGRESS)
         if gone or is_detached or pod.finished or pod.deleting_since is not None:
             self.forget_pod(pod)
             return

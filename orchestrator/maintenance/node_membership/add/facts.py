@@ -10,7 +10,7 @@ from typing import NamedTuple
 from orchestrator import suggest
 from orchestrator.addresses import is_loopback_url
 from orchestrator.cluster.facts.host import cgroup_version, go_architecture
-from orchestrator.cluster.facts.kubeadm import load_configuration
+from orchestrator.cluster.facts.kubeadm import load_yaml_mapping
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.model import Node
@@ -304,8 +304,8 @@ def parse_cluster(node: str, output: str) -> ClusterToJoin:
     parts = sections(output)
     if "end" not in parts:
         raise FactUnreadable(f"{node}: its API server does not respond", remedy=suggest.orchestrator("status"))
-    cluster_kubelet_config = load_configuration(parts.text("kubelets")) or {}
-    source_kubelet_config = load_configuration(parts.text("own-kubelet")) or {}
+    cluster_kubelet_config = load_yaml_mapping(parts.text("kubelets")) or {}
+    source_kubelet_config = load_yaml_mapping(parts.text("own-kubelet")) or {}
     proxy = _server_in(parts.text("proxy"))
     return ClusterToJoin(
         endpoint=_server_in(parts.text("endpoint")).removeprefix("https://").rstrip("/"),
@@ -325,7 +325,7 @@ def parse_cluster(node: str, output: str) -> ClusterToJoin:
 
 def _server_in(kubeconfig: str) -> str:
     try:
-        return str((load_configuration(kubeconfig) or {})["clusters"][0]["cluster"]["server"])
+        return str((load_yaml_mapping(kubeconfig) or {})["clusters"][0]["cluster"]["server"])
     except (LookupError, TypeError):
         return ""
 

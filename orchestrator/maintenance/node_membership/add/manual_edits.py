@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from orchestrator import suggest
-from orchestrator.cluster.facts.kubeadm import load_configuration
+from orchestrator.cluster.facts.kubeadm import load_yaml_mapping
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.errors import FactUnreadable, Refused
 from orchestrator.maintenance.edits.patches import patch_files
@@ -90,7 +90,7 @@ def _will_encrypt(reader: ClusterReader, comparison: FoundEdits) -> bool:
         return bool(as_manifest(_API_SERVER, comparison.with_edits[_API_SERVER]).flag(ENCRYPTION_FLAG))
     # Without a patched manifest, kubeadm's configuration decides.
     # Source: kubeadm.k8s.io: `extraArgs` is a mapping in v1beta3, and a list in v1beta4.
-    server = (load_configuration(reader.kubeadm_configuration()) or {}).get("apiServer") or {}
+    server = (load_yaml_mapping(reader.kubeadm_configuration()) or {}).get("apiServer") or {}
     extra_args = server.get("extraArgs") or ()
     if isinstance(extra_args, Mapping):
         return ENCRYPTION_FLAG in extra_args

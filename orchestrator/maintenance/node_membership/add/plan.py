@@ -115,7 +115,7 @@ def join_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> 
         checks=("node", *control_plane_checks, "daemons", "kubelet", "pods"),
         version=request.version,
         control_planes=(*request.control_planes, machine.name) if control_plane else request.control_planes,
-        lasts_s=LASTS_S if control_plane else 0.0,
+        api_stable_s=LASTS_S if control_plane else 0.0,
         baseline_step_id="",  # no earlier step has recorded a baseline to compare with
         **connection_params(machine),
     )
@@ -143,7 +143,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
 
     Refuse if all of them have finished.
     """
-    build = PlanBuilder(of_run=run)
+    build = PlanBuilder(undone_run=run)
     begun = [step for step in plan.steps_of(PrepareMachine.Params) if step.id in history]
     # Tidying is a host's last step, so it only starts once the node has joined and is healthy.
     joined = {step.node for step in plan.steps_of(TidyHost.Params) if step.id in history}
@@ -160,6 +160,6 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
 
 
 def _undo_params(prepared: PrepareMachine.Params) -> UndoMachine.Params:
-    """Copy the parameters of the step that prepared the host, except `of_run`, which the builder sets."""
-    fields = [name for name in UndoMachine.Params.__struct_fields__ if name != "of_run"]
+    """Copy the parameters of the step that prepared the host, except `undone_run`, which the builder sets."""
+    fields = [name for name in UndoMachine.Params.__struct_fields__ if name != "undone_run"]
     return UndoMachine.Params(**{name: getattr(prepared, name) for name in fields})

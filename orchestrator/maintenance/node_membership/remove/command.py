@@ -21,7 +21,7 @@ from orchestrator.maintenance.api_address import output as api_address
 from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.api_address.steps import DisableKeepalived
 from orchestrator.maintenance.api_address.survey import find_address
-from orchestrator.maintenance.drain_rules.fencing import leaving, out_of_service
+from orchestrator.maintenance.drain_rules.fencing import out_of_service, pods_evicted_by_taint
 from orchestrator.maintenance.drain_rules.params import AT_RISK, DrainParams
 from orchestrator.maintenance.drain_rules.placement import why_no_node
 from orchestrator.maintenance.etcd.member_changes import refuse_own_api_server
@@ -309,7 +309,7 @@ def _refuse_unfenced(reader: ClusterReader, node: Node) -> None:
     """Refuse an unreachable host that was not marked as lost: without its Node object, its pods start elsewhere."""
     if out_of_service(node):  # the taint that `node lost` sets
         return
-    evicted_by_taint = leaving(reader.pods_on(node.name).pods)
+    evicted_by_taint = pods_evicted_by_taint(reader.pods_on(node.name).pods)
     if pods := [pod for pod in evicted_by_taint if _restarts_elsewhere(pod)]:
         raise Refused(
             f"{node.name} may still be running, and its {count(len(pods), 'pod')} would start a second time elsewhere",

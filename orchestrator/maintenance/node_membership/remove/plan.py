@@ -13,7 +13,7 @@ from orchestrator.engine.plan import History, Plan, PlanBuilder, Step
 from orchestrator.maintenance.api_address import plan as handover
 from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.api_address.steps import DisableKeepalived
-from orchestrator.maintenance.drain.plan import PATCH_TIMEOUT_S, await_interrupted, end_drains
+from orchestrator.maintenance.drain.plan import PATCH_TIMEOUT_S, end_drains, wait_for_interrupted_pods
 from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, was_unschedulable
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
@@ -89,7 +89,7 @@ def remove_steps(
         yield from steps.drain_steps(name)
         drain_id = build.latest(name, DrainParams)
         yield build.step(name, WaitForVolumes.Params(), GRACE_S + PATCH_TIMEOUT_S)
-        yield from await_interrupted(build, name, request.flags, cordoned=True)
+        yield from wait_for_interrupted_pods(build, name, request.flags, cordoned=True)
         yield from handover.hand_over(build, name, request.api_address, leaving=leaving or (name,))
     yield from _leave_etcd_and_reset(build, target, request, drain_id)
     yield from _delete_node_with_hook(build, name, request.hooks)
@@ -170,7 +170,7 @@ def remove(name: str, targets: Sequence[RemoveTarget], request: RemoveRequest) -
 def undo(run: str, plan: Plan, history: History) -> Plan:
     """Uncordon the nodes that `run` cordoned, except those whose removal has started."""
     plan_name = next((step.params.plan for step in plan.steps_of(DeleteNode.Params)), "")
-    build = PlanBuilder(of_run=run, plan=plan_name)
+    build = PlanBuilder(undone_run=run, plan=plan_name)
     end_drains(build, plan, history)
     etcd_removals = {step.node: step.params for step in plan.steps_of(LeaveEtcd.Params) if step.id in history}
     reset_step_ids = {step.node: step.id for step in plan.steps_of(ResetHost.Params) if step.id in history}

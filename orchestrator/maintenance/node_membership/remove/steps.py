@@ -13,7 +13,7 @@ from orchestrator import suggest
 from orchestrator.cluster.commands import drop_cached_facts, run_command
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
-from orchestrator.cluster.facts.kubeadm import load_configuration
+from orchestrator.cluster.facts.kubeadm import load_yaml_mapping
 from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.cluster.nodes import find_node
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId
@@ -141,7 +141,7 @@ class LeaveEtcd(MemberListStep):
         """Blocked if the remaining members would have no healthy majority, or no API server would work."""
         if blocked := blocked_if_no_quorum(facts):
             return blocked
-        still_listed_ids = facts.old_ids
+        still_listed_ids = facts.old_ids_still_listed
         if not still_listed_ids:
             return Done("the node has no etcd member")
         if facts.quorum_problem:
@@ -172,7 +172,7 @@ class LeaveEtcd(MemberListStep):
             run.guard()
             # The result is ignored: this only spares clients a wait, and the removal does not depend on it.
             writer.host(step.node).run(invocation(STOP_API_SERVER), timeout_s=60.0, repeatable=True)
-        for member_id in facts.old_ids:
+        for member_id in facts.old_ids_still_listed:
             change_members(writer, step, facts, run, "remove", member_id)
 
 
@@ -275,7 +275,7 @@ def cri_socket(output: Sections) -> str:
     flags = "\n".join(section.text for section in output.get("kubelet-flags", ()))
     sockets = re.findall(r"""^[^#\n]*--container-runtime-endpoint[= ]([^\s"']+)""", flags, re.MULTILINE)
     for section in output.get("kubelet-config", ()):
-        sockets.append((load_configuration(section.text) or {}).get("containerRuntimeEndpoint"))
+        sockets.append((load_yaml_mapping(section.text) or {}).get("containerRuntimeEndpoint"))
     return str(next(filter(None, sockets), ""))
 
 

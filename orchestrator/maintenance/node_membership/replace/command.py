@@ -37,7 +37,7 @@ def find_machines(
     """
     hosts = new_names([node.name for node in old_nodes], provisioning, suffix)
     file_locations = files.locations if files else ()
-    if provisioning.create:  # the user's command will create the hosts under these names
+    if provisioning.create_command:  # the user's command will create the hosts under these names
         _refuse_before_creating(app, dict(zip(hosts, old_nodes, strict=True)), nodes)
         new_machines = [
             _machine_to_create(app, host, node, needs_architecture=bool(file_locations))

@@ -68,9 +68,9 @@ def _join(
     update: Callable[[add.NewMachine], Iterable[Step[Any]]],
 ) -> Iterator[Step[Any]]:
     """Create the machine if necessary, and make it a node with the labels and taints of the old worker."""
-    if provisioning.create:
+    if provisioning.create_command:
         create = CreateMachine.Params(
-            argv=provisioning.create,
+            argv=provisioning.create_command,
             run_timeout_s=provisioning.timeout_s,
             variables=provisioning.variables,
             replaces=replacement.old,
@@ -99,7 +99,12 @@ def _leave(
     # The old worker is reset only after its workloads and PDBs have recovered, and the pods on the new ones respond.
     id_suffix = "settled"
     settled = maintenance.gate(
-        replacement.old, id_suffix, _WORKLOADS_READY, _PDBS_HEALTHY, version=request.version, serving=new_node_names
+        replacement.old,
+        id_suffix,
+        _WORKLOADS_READY,
+        _PDBS_HEALTHY,
+        version=request.version,
+        reachability_nodes=new_node_names,
     )
     removal_steps = remove.remove_steps(maintenance.build, remove.RemoveTarget(replacement.old), removal)
     yield from _insert_after_drain(removal_steps, settled)

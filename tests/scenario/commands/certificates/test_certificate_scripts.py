@@ -63,7 +63,7 @@ def test_the_files_of_a_service_are_found_through_its_settings_also_with_windows
 
     [file] = parse_host_certificates("etcd-1", described(host)).files
 
-    assert (file.path, file.first.name, file.users) == ("/etc/ssl/member.pem", "etcd-1", ("etcd",))
+    assert (file.path, file.first.name, file.used_by) == ("/etc/ssl/member.pem", "etcd-1", ("etcd",))
 
 
 def test_a_file_that_is_listed_like_a_certificate_is_damaged_unless_it_has_a_public_key(host):
@@ -79,7 +79,7 @@ def test_the_certificates_of_k3s_are_found_in_its_directory(host):
 
     found = parse_host_certificates("server-1", described(host))
 
-    assert (found.rancher, [file.users for file in found.files]) == ("k3s", [("k3s",)])
+    assert (found.rancher_distribution, [file.used_by for file in found.files]) == ("k3s", [("k3s",)])
 
 
 def test_new_files_keep_modes_and_links_and_the_first_old_ones_are_kept(host):

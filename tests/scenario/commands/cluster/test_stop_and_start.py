@@ -9,7 +9,7 @@ from functools import cache, partial
 import pytest
 
 from orchestrator.commands.cluster.facts import RECORD_FILE
-from orchestrator.commands.cluster.order import LEFT_OUT
+from orchestrator.commands.cluster.order import SKIPPED_HOST_TAINT
 from orchestrator.kube.model import CordonRecord, PersistentVolume, PodStorage, StorageKind
 from orchestrator.kube.protocols import Denied
 from tests.fakes.crash import Crash
@@ -333,7 +333,7 @@ def test_a_host_that_does_not_come_back_is_left_out_and_started_later(run):
 
     refused = run(cluster, *START, code=11)
     said = run(cluster, *START, "--skip-node", "cp-1,node-1", "--stage-timeout", "1m")
-    tainted = [node.name for node in cluster.nodes.values() if LEFT_OUT in node.taints]
+    tainted = [node.name for node in cluster.nodes.values() if SKIPPED_HOST_TAINT in node.taints]
     placed = {pod.node for pod in cluster.pods.values() if pod.namespace == "shop"}
     power(cluster, on=True)
     run(cluster, *START)

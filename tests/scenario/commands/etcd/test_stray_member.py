@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from orchestrator.commands.etcd.replace_member.workloads import RETURN_S, exposed_workloads, wait_for_pods
+from orchestrator.commands.etcd.replace_member.workloads import RETURN_S, wait_for_pods, workloads_with_downtime
 from orchestrator.commands.status.control_plane import with_strays
 from orchestrator.engine import runs
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
@@ -140,7 +140,7 @@ def test_workloads_are_exposed_if_the_kubelet_uses_its_own_api_server(cluster, o
     pod = statuses.pod("lonely", node="cp-3", controller=None)
     cluster.site.pods[pod.key] = pod
 
-    assert exposed_workloads(cluster.site.reader(), "cp-3") == exposed
+    assert workloads_with_downtime(cluster.site.reader(), "cp-3") == exposed
 
 
 @pytest.mark.parametrize(("ready_after_s", "waited_s", "warns"), [(20, 20, False), (999, RETURN_S, True)])

@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 
 from orchestrator.errors import ApiForbidden
-from orchestrator.maintenance.holds.model import CLUSTER, HoldState, OperatorDecision, with_hold
+from orchestrator.maintenance.holds.model import CLUSTER, HoldState, OperatorDecision, with_decision
 from tests.fakes.crash import Crash
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.fakes.site_world import At
@@ -31,7 +31,7 @@ def held_at_the_first_node(cluster, command):
     hold = OperatorDecision(
         CLUSTER, HoldState.HELD, "bob", cluster.site.clock.wall() + 3600, "incident"
     )  # his clock is ahead
-    life = At(("cordon", "node-1"), lambda: cluster.records.update(partial(with_hold, hold)))
+    life = At(("cordon", "node-1"), lambda: cluster.records.update(partial(with_decision, hold)))
     return cluster.run(command, life=life, code=4)
 
 

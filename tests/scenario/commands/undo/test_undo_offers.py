@@ -19,7 +19,7 @@ from tests.fakes.pki import SERVER
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 
 CORDON = Cordon.Params(owner="ann@laptop", reason="maintenance")
-RETURN = UncordonAfterMaintenance.Params(cordon="0/node-1/node.cordon", owner="ann@laptop")
+RETURN = UncordonAfterMaintenance.Params(cordon_step_id="0/node-1/node.cordon", owner="ann@laptop")
 HOST_WORK = TidyHost.Params()
 
 
@@ -101,10 +101,10 @@ def test_playbook_stays_open_while_its_command_cannot_be_undone(cli, kind):
 
 
 def test_member_replacement_that_cannot_be_undone_cannot_be_abandoned(cli):
-    member = {"data": "/var/lib/etcd", "member": "node-1", "peers": (), "others": (), "old_ids": ()}
+    member = {"data_dir": "/var/lib/etcd", "member": "node-1", "peers": (), "others": (), "old_ids": ()}
     steps = (
-        members.StopMember.Params(names=("etcd",), **member),
-        members.StartMember.Params(names=("etcd",), set_aside_step_id="", **member),
+        members.StopComponents.Params(names=("etcd",), **member),
+        members.StartComponents.Params(names=("etcd",), set_aside_step_id="", **member),
     )
     run, _ = failed_run("replace-member", *steps, members.PromoteLearner.Params(**member))
 

@@ -14,7 +14,7 @@ from orchestrator.commands.upgrade.try_data.command import TRY_DATA
 from orchestrator.engine import runs
 from orchestrator.errors import CommandFailed
 from orchestrator.kube.discovery import ResourceType
-from orchestrator.maintenance.edits.patches import DIRECTORY
+from orchestrator.maintenance.edits.patches import SAVED_PATCH_DIR
 from tests.fakes.rollbacks import NEW_FLAG
 from tests.fakes.services import section
 from tests.fakes.simulation import Simulation, kubeadm_cluster
@@ -51,7 +51,7 @@ def test_refusal_lists_the_edits_and_its_first_command_keeps_them(site, run, scr
 
     assert f"{plan.out}\n{kept.out}" == screen
     assert has_edits(site)
-    assert f"--patches {DIRECTORY}" in done.out
+    assert f"--patches {SAVED_PATCH_DIR}" in done.out
 
 
 def test_no_accept_drops_encryption(site, run):
@@ -105,7 +105,7 @@ def test_trial_of_an_earlier_release_is_not_finished_without_its_edits(site, run
 def test_saved_patches_work_for_the_next_upgrade(site, run):
     run(f"{APPLY} --keep-edits")
 
-    run(f"upgrade apply --to 1.38 --patches {DIRECTORY} --yes")
+    run(f"upgrade apply --to 1.38 --patches {SAVED_PATCH_DIR} --yes")
 
     assert has_edits(site)
 
@@ -265,7 +265,7 @@ def test_etcd_gets_no_flag_that_it_has_as_a_variable(tmp_path, monkeypatch):
     Simulation(site, tmp_path / "home", monkeypatch)(APPLY)
 
     assert [len(machine.edits.flags["etcd"]) for machine in site.planes()] == [0, 1, 1]
-    assert DIRECTORY in site.machines["cp-1"].edits.directories, "kubeadm fails without it, even if it is empty"
+    assert SAVED_PATCH_DIR in site.machines["cp-1"].edits.directories, "kubeadm fails without it, even if it is empty"
 
 
 def test_outdated_coredns_is_upgraded_without_kube_proxy(site, run):

@@ -8,7 +8,7 @@ from orchestrator.cluster.facts.sections import sections
 from orchestrator.commands.upgrade.rollback.settings import READ_MANIFESTS, read_etcd_copy
 from orchestrator.commands.upgrade.rollback.steps import (
     RESTORE_STATIC_PODS,
-    kept_manifest,
+    generated_manifest_path,
     older_etcd_variables,
     rollback_directory,
 )
@@ -125,7 +125,7 @@ def test_manifests_from_two_kubeadm_runs_are_combined(tmp_path):
 def test_manifest_with_current_settings_is_used_and_the_replaced_ones_can_return(tmp_path):
     host = Host(tmp_path)
     newer = {file.name: file.read_text() for file in host.manifests.iterdir()}
-    kept = host.root / kept_manifest(PLAN, "kube-apiserver")[1:]
+    kept = host.root / generated_manifest_path(PLAN, "kube-apiserver")[1:]
     kept.parent.mkdir(parents=True)
     kept.write_text("older, with today's settings")
 

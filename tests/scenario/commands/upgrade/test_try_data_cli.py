@@ -133,7 +133,7 @@ def test_upgrade_continues_with_a_warning_if_the_data_check_cannot_run(run, apps
 
 
 def test_a_dry_run_does_not_fetch_the_image(run, apps):
-    answering(apps, FIND_IMAGE, lambda: "@@wanted\n registry.k8s.io/kube-apiserver:v1.37.2\n@@there\n")
+    answering(apps, FIND_IMAGE, lambda: "@@api-server-image\n registry.k8s.io/kube-apiserver:v1.37.2\n@@host-images\n")
 
     said = run("apply", "--dry-run")
 

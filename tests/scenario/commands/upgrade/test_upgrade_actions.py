@@ -284,7 +284,7 @@ def test_installing_an_unavailable_version_fails(world):
 )
 def test_node_is_uncordoned_only_if_this_run_cordoned_it(world, found, now, decision):
     stage = Stage(world, "node.return", "node-1")
-    previous = {} if found is None else {stage.step.params.cordon: {"unschedulable": found}}
+    previous = {} if found is None else {stage.step.params.cordon_step_id: {"unschedulable": found}}
     facts = {"unschedulable": now is not None, "reason": "disk", "run": "run-1", **(now or {"owner": None})}
 
     assert decision_of(stage.doing, facts, stage.step, previous) == decision

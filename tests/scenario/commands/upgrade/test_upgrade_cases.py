@@ -358,7 +358,7 @@ def test_each_api_server_is_asked_for_the_deprecated_apis_that_clients_use(tmp_p
 
 def test_a_host_without_packages_needs_files_or_is_left_out(site):
     def plain(node, _):
-        return ("@@boot", "@@programs files\n@@boot") if node == "node-2" else None
+        return ("@@boot", "@@install-method files\n@@boot") if node == "node-2" else None
 
     assert prepared(site, app=asking(site, plain), nodes=("cp-1", "node-1")).blocking_findings == ()
     with pytest.raises(Refused, match="node-2") as refused:
@@ -529,7 +529,7 @@ def test_rollback_of_a_single_etcd_member_reports_the_data_loss(site):
     assert "pods" in pods
     assert "/var/lib/etcd on cp-1" in rollback_confirmation(found, "prod", ())
     [step] = [s for s in found.plan.steps() if s.action == "kubeadm.rollback"]
-    assert step.params.data.endswith("2026-11-24-10-00-00/etcd")
+    assert step.params.etcd_data_copy.endswith("2026-11-24-10-00-00/etcd")
 
 
 def test_rollback_refuses_a_data_directory_with_other_contents(site):
@@ -554,8 +554,8 @@ def test_rollback_uses_the_data_from_the_first_of_two_kubeadm_runs(site):
 
     found = back(site)
     [step] = [s for s in found.plan.steps() if s.action == "kubeadm.rollback"]
-    assert step.params.data.endswith("2026-11-24-10-00-00/etcd")
-    assert step.params.etcd == "v3.6.8"
+    assert step.params.etcd_data_copy.endswith("2026-11-24-10-00-00/etcd")
+    assert step.params.etcd_version == "v3.6.8"
     assert [path.rpartition("manifests-2026-11-24-")[2] for path in step.params.manifests] == [
         *(f"10-00-00/{name}.yaml" for name in first),
         *(f"10-05-00/{name}.yaml" for name in second),
@@ -583,7 +583,7 @@ def test_etcd_upgraded_alone_is_rolled_back_if_it_can_keep_its_data(tmp_path):
     found = back(site)
 
     [step] = [s for s in found.plan.steps() if s.action == "kubeadm.rollback"]
-    assert (found.losses, step.params.data, step.params.etcd) == ((), "", "v3.6.8")
+    assert (found.losses, step.params.etcd_data_copy, step.params.etcd_version) == ((), "", "v3.6.8")
     assert [path.rpartition("/")[2] for path in step.params.manifests] == ["etcd.yaml"]
 
 
@@ -773,7 +773,7 @@ def test_unresponsive_etcd_is_rolled_back_during_an_unfinished_upgrade(site, upg
     found = goes_back(site)
 
     [step] = [s for s in found.plan.steps() if s.action == "kubeadm.rollback"]
-    assert step.params.data.endswith("2026-11-24-10-00-00/etcd")
+    assert step.params.etcd_data_copy.endswith("2026-11-24-10-00-00/etcd")
     assert nodes_of(found.plan, "etcd.snapshot") == []
 
 
@@ -798,7 +798,7 @@ def test_node_with_an_interrupted_rollback_is_not_mistaken_for_a_worker(site, up
     found = goes_back(site)
 
     [step] = [s for s in found.plan.steps() if s.action == "kubeadm.rollback"]
-    assert step.params.data.endswith("2026-11-24-10-00-00/etcd")
+    assert step.params.etcd_data_copy.endswith("2026-11-24-10-00-00/etcd")
     assert [path.rpartition("/")[2] for path in step.params.manifests] == [f"{name}.yaml" for name in STATIC_PODS]
 
 

@@ -15,7 +15,7 @@ from orchestrator.cli.main import main
 from orchestrator.cli.upgrade_flags import UpgradeFlags
 from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.cluster.user_commands import command_argv
-from orchestrator.commands.upgrade.arguments import read_options
+from orchestrator.commands.upgrade.arguments import options_from_flags
 from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
 from orchestrator.commands.upgrade.options import UpgradeOptions
 from orchestrator.engine import runs
@@ -65,7 +65,7 @@ def options_of(*words):
 
     @declare.command()
     def read(*, flags: UpgradeFlags, machines: MachineFlags, drains: DrainFlags) -> None:
-        found.append(read_options(App(ConnectionSettings(), None), flags, machines, drains))
+        found.append(options_from_flags(App(ConnectionSettings(), None), flags, machines, drains))
 
     read(args=list(words), standalone_mode=False)
     return found[0]

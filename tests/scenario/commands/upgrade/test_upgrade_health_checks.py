@@ -29,10 +29,10 @@ def three(tmp_path):
     return SiteWorld(tmp_path / "three", planes=3)
 
 
-def gate(world, node, *checks, lasts_s=0.0, more="upgraded"):
+def gate(world, node, *checks, api_stable_s=0.0, more="upgraded"):
     """A gate of a plan, with other checks."""
     stage = Stage(world, "cluster.gate", node, more=more, history=dict(BEGUN))
-    stage.change(checks=list(checks) or stage.step.params.checks, lasts_s=lasts_s)
+    stage.change(checks=list(checks) or stage.step.params.checks, api_stable_s=api_stable_s)
     return stage
 
 
@@ -260,7 +260,7 @@ def test_a_host_that_cannot_be_reached_is_waited_for(three):
 
 
 def test_a_preview_says_what_a_gate_will_wait_for(world):
-    stage = gate(world, "cp-1", "api", "etcd", lasts_s=15.0)
+    stage = gate(world, "cp-1", "api", "etcd", api_stable_s=15.0)
     stage.history.clear()
 
     assert stage.decide() == Needed(Mentions("etcd", "15"))
@@ -274,7 +274,7 @@ def test_a_preview_says_what_a_gate_will_wait_for(world):
 def test_all_api_servers_must_stay_up_for_the_whole_period(three, node, after_s):
     """A kubelet's first start with a new minor takes its API server away a few seconds later: one look sees nothing."""
     done(three, "cp-1")
-    stage = gate(three, "cp-1", lasts_s=API_STABLE_S)
+    stage = gate(three, "cp-1", api_stable_s=API_STABLE_S)
     three.machine(node).gone(STATIC_PODS, after_s, 5.0)
     ends_at = three.clock.wall() + after_s + 5.0
 
@@ -295,7 +295,7 @@ def test_all_api_servers_must_stay_up_for_the_whole_period(three, node, after_s)
 def test_brief_endpoint_outage_is_detected(three, where, why):
     """A load balancer may lose requests while every API server behind it answers."""
     done(three, "cp-1")
-    stage = gate(three, "cp-1", lasts_s=API_STABLE_S)
+    stage = gate(three, "cp-1", api_stable_s=API_STABLE_S)
     three.site.breaks[where] = 1
 
     assert stage.apply() == Done(Mentions("15"))
@@ -305,7 +305,7 @@ def test_brief_endpoint_outage_is_detected(three, where, why):
 
 def test_healthy_cluster_waits_only_for_the_required_period(world):
     done(world, "cp-1")
-    stage = gate(world, "cp-1", lasts_s=API_STABLE_S)
+    stage = gate(world, "cp-1", api_stable_s=API_STABLE_S)
     began = world.clock.now()
 
     assert stage.apply() == Done(Mentions("15"))
@@ -316,7 +316,7 @@ def test_healthy_cluster_waits_only_for_the_required_period(world):
 
 def test_outage_restarts_the_period(world):
     done(world, "cp-1")
-    stage = gate(world, "cp-1", lasts_s=API_STABLE_S)
+    stage = gate(world, "cp-1", api_stable_s=API_STABLE_S)
     stage.apply()
     world.machine("cp-1").components["kube-scheduler"] = "1.36.3"
     assert isinstance(stage.decide(), Needed)
@@ -329,7 +329,7 @@ def test_outage_restarts_the_period(world):
 
 def test_resume_restarts_the_period(world):
     done(world, "cp-1")
-    stage = gate(world, "cp-1", lasts_s=API_STABLE_S)
+    stage = gate(world, "cp-1", api_stable_s=API_STABLE_S)
     assert isinstance(stage.apply(), Done)
 
     stage.restart()
@@ -339,7 +339,7 @@ def test_resume_restarts_the_period(world):
 
 def test_timeout_reports_the_static_pods_and_suggests_a_rollback(three):
     done(three, "cp-1")
-    stage = gate(three, "cp-1", lasts_s=API_STABLE_S)
+    stage = gate(three, "cp-1", api_stable_s=API_STABLE_S)
     assert stage.step.timeout_s == 600
     stage.step = replace(stage.step, timeout_s=30.0)  # it looks every second
     three.machine("cp-1").components["kube-scheduler"] = "1.36.3"
@@ -362,7 +362,7 @@ ROLLBACK, BY_HAND = "orchestrator upgrade rollback cp-1", "help rollback"
     ids=["begun with an API server", "begun without one"],
 )
 def test_timeout_in_a_rollback_suggests_fixes_that_work_without_the_api(world, without_api, ways):
-    stage = gate(world, "cp-1", "components", lasts_s=API_STABLE_S)
+    stage = gate(world, "cp-1", "components", api_stable_s=API_STABLE_S)
     stage.change(rollback=True, **({"without_api": True} if without_api else {}))
     stage.step = replace(stage.step, timeout_s=30.0)
 
@@ -393,7 +393,7 @@ def test_baseline_does_not_look_up_why_pods_are_unready(world):
     facts = stage.doing.probe(reader, stage.step)
 
     assert facts.ready_by_owner["ReplicaSet default/web"] == 2
-    assert not {"warning", "pods_of"} & {what for what, _ in reader.requests}
+    assert not {"newest_warning", "pods_covered_by"} & {what for what, _ in reader.requests}
 
 
 def test_workloads_must_have_as_many_ready_pods_as_before(world):
@@ -531,7 +531,7 @@ def test_lasting_health_check_ignores_a_daemon_set_that_was_already_unready(worl
     daemon_unready(world)
     note = Stage(world, "cluster.note", "cp-1")
     note.apply()
-    stage = gate(world, "cp-1", lasts_s=API_STABLE_S)
+    stage = gate(world, "cp-1", api_stable_s=API_STABLE_S)
     stage.history |= note.history
     began = world.clock.now()
 

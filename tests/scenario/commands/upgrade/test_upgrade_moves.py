@@ -38,4 +38,4 @@ def test_an_upgrade_does_not_interrupt_an_application_with_one_replica_even_if_i
         world.resume()
 
         assert least_serving(world.site, "solo") == 1
-        assert not any(pod.move for pod in world.site.pods.values())
+        assert not any(pod.move_record for pod in world.site.pods.values())

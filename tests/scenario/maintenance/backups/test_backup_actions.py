@@ -401,7 +401,7 @@ def test_a_snapshot_is_stored_at_every_destination_with_its_record(world):
 )
 def test_stored_snapshot_matches_the_original(world, recipients, key, tmp_path, level, encrypted, ending):
     record = taken(world)
-    stage = stage_of(world, "etcd.store", level=level, recipients=recipients if encrypted else ())
+    stage = stage_of(world, "etcd.store", compression_level=level, recipients=recipients if encrypted else ())
 
     stage.apply()
 
@@ -501,7 +501,7 @@ def test_destination_on_a_node_fails_while_the_node_is_down(world):
 def test_a_destination_that_is_a_file_gets_it_plain_with_its_record(world, recipients):
     record = taken(world)
     file = world.destination("a") / "before.db"
-    plan = world.backup(destinations=(str(file),), recipients=recipients, level=3, pin="before the move")
+    plan = world.backup(destinations=(str(file),), recipients=recipients, compression_level=3, pin="before the move")
 
     found = Stage(world, "etcd.store", "cp-1", plan=plan).apply()
 
@@ -562,7 +562,7 @@ def test_modified_snapshot_is_not_stored(world, recipients, level, encrypted):
     staged(world).write_bytes(changed)
 
     with pytest.raises((StoreError, SnapshotInvalid), match=r"SHA-256"):
-        stage_of(world, "etcd.store", level=level, recipients=recipients if encrypted else []).apply()
+        stage_of(world, "etcd.store", compression_level=level, recipients=recipients if encrypted else []).apply()
 
     assert names_in(world) == []
 
@@ -580,7 +580,7 @@ def test_file_encrypted_by_an_earlier_process_is_encrypted_again(world, recipien
     taken(world)
     staged(world, "backup-1.db.zst.age").write_bytes(b"half of it")
 
-    stage_of(world, "etcd.store", level=3, recipients=recipients).apply()
+    stage_of(world, "etcd.store", compression_level=3, recipients=recipients).apply()
 
     assert len(good(world.destination("a"))) == 1
 
@@ -647,7 +647,7 @@ def test_pinned_snapshot_is_kept(world):
 def test_pre_upgrade_snapshot_is_kept_until_the_upgrade_completes(world, unfinished, goes):
     world.hold(world.destination("a"), 9 * DAY_S, reason="pre-upgrade", run="upgrade-1")
     stored(world)
-    stage = stage_of(world, "etcd.retain", keep="last=1", unfinished=unfinished)
+    stage = stage_of(world, "etcd.retain", keep="last=1", unfinished_runs=unfinished)
 
     assert sum(len(going) for going in stage.facts().to_delete.values()) == goes
 
@@ -705,7 +705,7 @@ def test_only_files_of_superseded_plans_are_deleted(world):
     taken(world)
     for name in ("backup-0.db", ".backup-0.recovery.tar.part", "backup-9.db.zst", "backup-1.db", "backup-91.db"):
         staged(world, name).write_bytes(b"x")
-    plan = world.backup(superseded=("backup-0", "backup-9"))
+    plan = world.backup(superseded_plans=("backup-0", "backup-9"))
     stage = Stage(world, "etcd.supersede", "cp-1", plan=plan)
     assert stage.decide().why.endswith(": backup-0, backup-9")
 
@@ -720,7 +720,7 @@ def test_only_files_of_superseded_plans_are_deleted(world):
 def test_only_this_backups_temporary_files_are_deleted(world, recipients):
     taken(world)
     stage_of(world, "etcd.recovery", recipients=recipients).apply()
-    stage_of(world, "etcd.store", level=3, recipients=recipients).apply()
+    stage_of(world, "etcd.store", compression_level=3, recipients=recipients).apply()
     for name in (".backup-1.json.part", "backup-2.db", "backup-12.db"):
         staged(world, name).write_bytes(b"x")
     world.hold(world.site.kept, DAY_S)

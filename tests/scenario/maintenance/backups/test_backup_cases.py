@@ -293,7 +293,7 @@ def test_while_the_api_takes_no_writes_the_lock_is_on_a_host(three, alarms, on_a
     three.site.alarms = [{"memberID": 2, "alarm": alarm} for alarm in alarms]
 
     steps = tuple(
-        three.prepare(recipients=(str(pyrage.x25519.Identity.generate().to_public()),), recovery=True).steps()
+        three.prepare(recipients=(str(pyrage.x25519.Identity.generate().to_public()),), with_recovery_set=True).steps()
     )
 
     assert any(step.params.without_api for step in steps) is on_a_host
@@ -549,7 +549,7 @@ def test_a_destination_that_cannot_be_queried_is_left_to_the_run(three):
 
 
 def test_without_a_recipient_keys_are_left_out_and_that_is_reported(desk):
-    plan = desk.prepare(recovery=True)
+    plan = desk.prepare(with_recovery_set=True)
 
     assert [step.action for step in plan.steps() if step.action == "etcd.recovery"] == []
     assert any("--recipient" in line for line in desk.said)
@@ -836,7 +836,12 @@ def test_a_file_is_verified_whoever_made_it(desk, tmp_path):
 def test_a_copy_of_a_database_has_no_checksum(desk, tmp_path):
     (tmp_path / "x.db").write_bytes(snapshot_of("cp-1", 9)[:-32])
 
-    assert library.verify(desk.library(trailer=False), str(tmp_path / "x.db")).first_intact.snapshot.revision == 9
+    assert (
+        library.verify(
+            desk.library(expects_checksum_trailer=False), str(tmp_path / "x.db")
+        ).first_intact.snapshot.revision
+        == 9
+    )
     with pytest.raises(SnapshotInvalid, match="member/snap/db"):
         library.verify(desk.library(), str(tmp_path / "x.db"))
 
@@ -876,7 +881,7 @@ def keys(directory, name="key"):
 @pytest.mark.parametrize("encrypt", [True, False])
 def test_stored_snapshot_is_verified_without_leftovers(desk, tmp_path, compress, encrypt):
     key = keys(tmp_path)
-    desk.take(compress=compress, recipients=(key.recipient,) if encrypt else (), recovery=encrypt)
+    desk.take(compress=compress, recipients=(key.recipient,) if encrypt else (), with_recovery_set=encrypt)
 
     verified = library.verify(desk.library(identities=(key.path,)), "last")
 
@@ -978,7 +983,7 @@ def test_a_record_that_cannot_be_written_does_not_spoil_a_verification_and_is_re
 def test_incomplete_recovery_set_is_reported(desk, tmp_path):
     key = keys(tmp_path)
     desk.site.machines["cp-1"].faults["collect"] = f"{DEFAULT_PKI}/ca.key"
-    desk.take(recipients=(key.recipient,), recovery=True)
+    desk.take(recipients=(key.recipient,), with_recovery_set=True)
 
     found = library.verify(desk.library(identities=(key.path,)), "last")
 
@@ -988,7 +993,7 @@ def test_incomplete_recovery_set_is_reported(desk, tmp_path):
 
 def test_modified_recovery_set_makes_the_copy_damaged(desk, tmp_path):
     key = keys(tmp_path)
-    desk.take(recipients=(key.recipient,), recovery=True)
+    desk.take(recipients=(key.recipient,), with_recovery_set=True)
     [file] = desk.world.destination("a").glob("*.recovery.tar.zst.age")
     file.write_bytes(file.read_bytes()[:-1] + b"?")
 
@@ -1234,7 +1239,7 @@ def test_resuming_with_an_incomplete_recovery_set_is_not_a_success(desk):
     desk.site.machines["cp-1"].faults["collect"] = f"{DEFAULT_PKI}/sa.key"
     recipient = str(pyrage.x25519.Identity.generate().to_public())
     with pytest.raises(BackupError, match="the snapshot is stored, but"):
-        desk.take(recipients=(recipient,), recovery=True)
+        desk.take(recipients=(recipient,), with_recovery_set=True)
 
     monitoring.resume(desk.app, "last", desk.app.resume)
 

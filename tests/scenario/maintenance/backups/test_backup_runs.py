@@ -66,7 +66,13 @@ class Backups:
     def __init__(self, root, identity, **request):
         self.world = SiteWorld(root, planes=3, workers=1)
         self.old = {name: [self._old(name, days) for days in (3, 2, 1)] for name in ("a", "b")}
-        asked = {"node": "cp-2", "recipients": (str(identity.to_public()),), "level": 3, "keep": "last=3", **request}
+        asked = {
+            "node": "cp-2",
+            "recipients": (str(identity.to_public()),),
+            "compression_level": 3,
+            "keep": "last=3",
+            **request,
+        }
         self.plan = self.world.backup(*NAMES, **asked)
         self.fewest = {}
         self.look()
@@ -339,7 +345,7 @@ def test_a_destination_that_goes_down_in_the_middle_is_caught_up_with(root, iden
 
 
 def test_a_host_that_loses_power_after_the_snapshot_is_tidied_when_it_is_back(root, identity):
-    backups = Backups(root, identity, recipients=(), recovery=False)
+    backups = Backups(root, identity, recipients=(), with_recovery_set=False)
     machine = backups.world.machine("cp-2")
     life = At(("store", str(backups.world.destination("a"))), machine.power_off, time=2)
     with pytest.raises(HostUnreachable):

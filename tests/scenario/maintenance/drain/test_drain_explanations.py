@@ -17,7 +17,7 @@ def budgeted(world, ready_after_s, replicas=8):
 
 
 def looked_up(world):
-    return [of for what, of in world.writer.requests if what == "pods_of"]
+    return [of for what, of in world.writer.requests if what == "pods_covered_by"]
 
 
 def test_a_pdb_that_lets_a_pod_go_every_second_is_not_investigated(world):
@@ -137,7 +137,7 @@ def test_a_workload_without_a_pdb_goes_with_the_reason_why_it_has_no_replacement
 def test_without_access_to_events_the_other_reasons_are_reported(world):
     budgeted(world, ready_after_s=1.0, replicas=3)
     world.cluster.refuse_pods("default", REFUSAL)
-    world.cluster.forbidden.add("warning")
+    world.cluster.forbidden.add("newest_warning")
 
     with pytest.raises(GoalNotReached, match="2 of 3 pods healthy"):
         world.start(drain("node-1", timeout_s=60.0))
@@ -152,7 +152,7 @@ def test_a_drain_that_waits_asks_for_few_events(world):
     with pytest.raises(GoalNotReached):
         world.start(drain("node-1", timeout_s=60.0))
 
-    assert len([1 for what, _ in world.writer.requests if what == "warning"]) <= 6
+    assert len([1 for what, _ in world.writer.requests if what == "newest_warning"]) <= 6
 
 
 def pending(world):

@@ -133,7 +133,7 @@ def test_concurrent_moves_are_limited_like_evictions(world, cluster):
     for number in range(5):
         cluster.add_deployment("shop", f"app-{number}", 1, on=("node-1",), ready_after_s=10.0)
     starting = []
-    cluster.after(8, lambda: starting.extend(p for p in cluster.pods.values() if p.move))
+    cluster.after(8, lambda: starting.extend(p for p in cluster.pods.values() if p.move_record))
 
     world.start(drain("node-1", parallel=2))
 
@@ -414,7 +414,7 @@ def test_a_run_that_is_killed_at_any_point_leaves_no_pod_behind_when_it_is_undon
         assert len(world.cluster.pods) == 5, death
         assert orphans(world.cluster) == [], death
         assert least_serving(world.cluster) == 2, death
-        assert not any(pod.move for pod in world.cluster.pods.values()), death
+        assert not any(pod.move_record for pod in world.cluster.pods.values()), death
 
 
 def test_a_pod_whose_deployment_is_deleted_in_the_meantime_is_not_left_behind(world, cluster):

@@ -1081,7 +1081,7 @@ def test_a_drain_does_without_the_permission_to_list_nodes(world, cluster):
 
 def test_a_failed_list_of_other_pods_is_retried(world, cluster):
     web(cluster, 2)
-    cluster.forbidden.add("pods_of")
+    cluster.forbidden.add("pods_covered_by")
     cluster.after(1, cluster.forbidden.clear)
 
     world.start(spared("node-1"))

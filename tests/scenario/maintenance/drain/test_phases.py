@@ -77,7 +77,7 @@ def test_no_other_pod_starts_while_the_only_backend_of_a_webhook_moves(world, cl
     web(cluster)
     cluster.add_deployment("vault", "injector", 1, on=("node-1",), ready_after_s=20)
     cluster.add_service("vault", name="injector", app="injector")
-    cluster.webhooks.append(Webhook("inject", "vault", "injector", required=False))
+    cluster.webhooks.append(Webhook("inject", "vault", "injector", fails_closed=False))
     meanwhile = look_at(cluster, 15)
 
     world.start(drain("node-1"))
@@ -90,7 +90,7 @@ def test_failed_move_of_a_webhook_backend_only_spares_pods_that_would_stay_down(
     local_database(cluster)
     cluster.add_deployment("vault", "injector", 1, on=("node-1",), ready_after_s=1e6, waiting_reason="ErrImagePull")
     cluster.add_service("vault", name="injector", app="injector")
-    cluster.webhooks.append(Webhook("inject", "vault", "injector", required=False))
+    cluster.webhooks.append(Webhook("inject", "vault", "injector", fails_closed=False))
 
     with pytest.raises(GoalNotReached, match=r"(?s)vault/injector.*also kept.*shop/db"):
         world.start(drain("node-1"))

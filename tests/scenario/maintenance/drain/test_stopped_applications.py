@@ -87,7 +87,7 @@ def test_a_workload_that_has_lost_a_zone_is_reported(world):
 
 def test_a_drain_ends_well_though_nobody_may_look_for_what_it_stopped(world):
     world.cluster.add_controller("ReplicaSet", "shop", "web", 1, on=("node-1",))
-    world.cluster.forbidden.add("pods_of")
+    world.cluster.forbidden.add("pods_covered_by")
 
     world.start(drain("node-1"))
 

@@ -421,7 +421,7 @@ def test_a_stopped_service_reports_what_its_process_would(host, make):
 
     assert {name: value for name, value in found.flags.items() if value} == SERVICE
     assert (found.start_method, found.units, found.data_path) == ("stopped", {"etcd": "etcd.service"}, "/nowhere/etcd")
-    assert (found.service.home, found.service.wrapped) == ("/opt/etcd/bin", False)
+    assert (found.service.binary_dir, found.service.wrapped) == ("/opt/etcd/bin", False)
     assert parse_etcd(host.answer(ETCD)).stacked
 
 

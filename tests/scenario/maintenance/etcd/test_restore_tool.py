@@ -181,7 +181,9 @@ def test_manifest_is_collected_only_as_it_was_planned(host, changed):
     moved = host.write("/root/kube-apiserver.yaml", SERVER + "# changed" if changed else SERVER)
     sha256 = hashlib.sha256(SERVER.encode()).hexdigest()
 
-    done = host.run(CollectManifests.shell, "plan", "", "", "", "kube-apiserver", sha256, "/root/kube-apiserver.yaml")
+    done = host.run(
+        CollectManifests.script_text, "plan", "", "", "", "kube-apiserver", sha256, "/root/kube-apiserver.yaml"
+    )
 
     assert done.returncode == (7 if changed else 0), done.stderr
     assert moved.exists() is changed

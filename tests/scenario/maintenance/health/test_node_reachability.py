@@ -19,10 +19,10 @@ def world(tmp_path):
     return SiteWorld(tmp_path / "world", workers=3)
 
 
-def gate(world, node="node-1", *checks, serving=()):
+def gate(world, node="node-1", *checks, reachability_nodes=()):
     """A gate after a baseline, as things are now."""
     stage, baseline = Stage(world, "cluster.gate", node, more="settled"), Stage(world, "cluster.note", node)
-    stage.change(checks=checks or ("kubelet", "pods"), serving=serving)
+    stage.change(checks=checks or ("kubelet", "pods"), reachability_nodes=reachability_nodes)
     baseline.apply()
     stage.history |= baseline.history
     return stage
@@ -74,7 +74,7 @@ def test_broken_pod_network_fails_the_health_check(world, begin, fault, why):
 
 def test_pods_on_a_new_worker_must_be_reachable(world):
     """The gate between the drain of an old worker and its reset."""
-    stage = gate(world, "node-1", "pods", serving=("node-2", "node-3"))
+    stage = gate(world, "node-1", "pods", reachability_nodes=("node-2", "node-3"))
     assert stage.decide() == Done(ANY)
 
     world.machine("node-3").faults["network"] = "firewall"

@@ -38,7 +38,7 @@ def prepared(desk, *nodes, policy=RebootPolicy.IF_REQUIRED, **how):
         drain_timeout_s=600.0,
         kind="os-upgrade",
         nodes=nodes or tuple(desk.site.machines),
-        hosts=HostOptions(selection=UpdateSelection(), policy=policy, is_local=lambda _: False),
+        host_options=HostOptions(selection=UpdateSelection(), policy=policy, is_local=lambda _: False),
         **how,
     )
     return prepare(desk.app, options, desk.said.append)
@@ -186,7 +186,7 @@ def test_local_machine_gets_updates_that_need_no_reboot(tmp_path):
         drain_timeout_s=None,
         kind="os-upgrade",
         nodes=("cp-1",),
-        hosts=here,
+        host_options=here,
     )
 
     plan = prepare(desk.app, options, desk.said.append).plan
@@ -222,9 +222,16 @@ def replacing(desk, *nodes, here=(), **how):
         selection=UpdateSelection(), policy=RebootPolicy.IF_REQUIRED, is_local=lambda node: node.name in here
     )
     options = SystemOptions(
-        name="os-1", owner="ann@laptop", drain_params=FLAGS, drain_timeout_s=600.0, kind="os-upgrade",
-        nodes=nodes or tuple(desk.site.machines), hosts=hosts, machines=Machines(create=("make",)), **how,
-    )  # fmt: skip
+        name="os-1",
+        owner="ann@laptop",
+        drain_params=FLAGS,
+        drain_timeout_s=600.0,
+        kind="os-upgrade",
+        nodes=nodes or tuple(desk.site.machines),
+        host_options=hosts,
+        machines=Machines(create_command=("make",)),
+        **how,
+    )
     return prepare(desk.app, options, desk.said.append)
 
 

@@ -25,7 +25,7 @@ def ready(desk, *nodes, policy=RebootPolicy.ALWAYS, here=(), **how):
         drain_timeout_s=None,
         kind="reboot",
         nodes=nodes,
-        hosts=HostOptions(policy=policy, is_local=lambda node: node.name in here),
+        host_options=HostOptions(policy=policy, is_local=lambda node: node.name in here),
         **how,
     )
     return prepare(desk.app, options, desk.said.append)

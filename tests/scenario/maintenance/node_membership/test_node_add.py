@@ -495,7 +495,13 @@ def test_replacement_of_workers_is_refused_before_a_machine_is_created(world, ch
 
     with pytest.raises(Refused, match="cp-1"):
         find_machines(
-            app, [world.node("node-2")], Machines(create="new"), "1", request, plan_name="p", nodes=world.nodes()
+            app,
+            [world.node("node-2")],
+            Machines(create_command="new"),
+            "1",
+            request,
+            plan_name="p",
+            nodes=world.nodes(),
         )
 
 

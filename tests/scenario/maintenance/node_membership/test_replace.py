@@ -24,7 +24,7 @@ from tests.fakes.time import FakeClock
 from tests.fakes.world import FLAGS
 from tests.scenario.commands.upgrade.test_upgrade_cases import application
 
-COMMAND = Machines(create=("make",))
+COMMAND = Machines(create_command=("make",))
 
 
 class Operator:

@@ -49,7 +49,9 @@ def test_balancers_get_time_before_a_reboot_and_before_the_next_node(operator):
 
 
 def test_drain_waits_for_balancers_that_send_requests_straight_to_its_pods(operator):
-    operator.site.balancers.append(LoadBalancer("default/web", local=True, nodes=frozenset({"node-1", "node-2"})))
+    operator.site.balancers.append(
+        LoadBalancer("default/web", local=True, endpoint_nodes=frozenset({"node-1", "node-2"}))
+    )
     life = Timed(operator.site)
 
     operator.run("reboot", "node-1", life=life)
@@ -60,7 +62,7 @@ def test_drain_waits_for_balancers_that_send_requests_straight_to_its_pods(opera
 def test_node_with_the_only_local_pod_is_labeled_after_the_drain(operator):
     def local():
         nodes = {"node-1"} if operator.site.evictable("node-1") else {"node-2"}
-        return LoadBalancer("default/web", local=True, nodes=frozenset(nodes))
+        return LoadBalancer("default/web", local=True, endpoint_nodes=frozenset(nodes))
 
     operator.site.balancers.append(local)
 

@@ -36,7 +36,7 @@ def test_control_plane_nodes_restart_one_after_another_and_then_the_workers_in_t
 def test_a_renewal_leaves_the_leader_of_etcd_running():
     plan = renew(replace(ROLLOUT, leader="cp-1"), ALL)
 
-    assert [step.node for step in plan.steps_of(RestartComponents.Params) if step.params.spare_etcd] == ["cp-1"]
+    assert [step.node for step in plan.steps_of(RestartComponents.Params) if step.params.keep_etcd_running] == ["cp-1"]
 
 
 def test_the_leader_of_etcd_changes_twice_in_a_replacement():
@@ -44,7 +44,7 @@ def test_the_leader_of_etcd_changes_twice_in_a_replacement():
 
     plan = replace_cas(rollout, tuple(CaKind), tuple(Phase), PODS, create=True)
 
-    stopped = [step.node for step in plan.steps_of(RestartComponents.Params) if not step.params.spare_etcd]
+    stopped = [step.node for step in plan.steps_of(RestartComponents.Params) if not step.params.keep_etcd_running]
     assert stopped == ["a", "b", "c", "b", "c", "a"]
 
 

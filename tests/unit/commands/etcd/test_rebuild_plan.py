@@ -78,7 +78,7 @@ def test_every_member_is_restored_from_one_snapshot_with_one_token_under_its_own
 
     assert {(p.token, p.bump, p.trailer) for p in data} == {("t", 1000, True)}
     assert {p.cluster for p in data} == {"m1=https://198.18.0.1:2380,m2=https://198.18.0.2:2380"}
-    assert [(p.name, p.peer) for p in data] == [(p.member, p.peer_url) for p in PLANES]
+    assert [(p.member_name, p.peer_url) for p in data] == [(p.member, p.peer_url) for p in PLANES]
 
 
 def test_plan_has_the_cluster_name_to_confirm_and_the_host_addresses(plan):

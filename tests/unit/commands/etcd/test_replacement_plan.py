@@ -13,7 +13,7 @@ from tests.fakes.static_pods import static_pod
 from tests.fakes.steps import decision_of
 
 MEMBER = MemberParams(
-    plan="replace-1", member="cp-3", peers=("https://198.18.0.3:2380",), data="/var/lib/etcd",
+    plan="replace-1", member="cp-3", peers=("https://198.18.0.3:2380",), data_dir="/var/lib/etcd",
     others=("cp-1", "cp-2"), old_ids=("cc",),
 )  # fmt: skip
 
@@ -76,7 +76,7 @@ def test_every_member_step_knows_the_other_members_and_the_old_one(plan):
 
     assert {p.others for p in reported} == {("cp-1", "cp-2")}
     assert {p.old_ids for p in reported} == {("cc",)}
-    assert {(p.plan, p.data, p.member, *p.peers) for p in reported} == {
+    assert {(p.plan, p.data_dir, p.member, *p.peers) for p in reported} == {
         ("replace-1", "/var/lib/etcd", "cp-3", "https://198.18.0.3:2380")
     }
 
@@ -162,13 +162,15 @@ STOPPED = {"manifests": ["kube-apiserver"], "aside": ["etcd"], "processes": []}
     ],
 )
 def test_stopped_means_no_manifest_and_no_process(plan, now, kind):
-    assert isinstance(decision_of(actions.StopMember(), now, step(plan, "member.stop", "etcd"), BEGUN), kind)
+    assert isinstance(decision_of(actions.StopComponents(), now, step(plan, "member.stop", "etcd"), BEGUN), kind)
 
 
 def test_stopping_other_static_pods_ignores_etcd(plan):
     now = host(manifests=["etcd"], processes=["etcd"])
 
-    assert isinstance(decision_of(actions.StopMember(), now, step(plan, "member.stop", "kube-apiserver"), BEGUN), Done)
+    assert isinstance(
+        decision_of(actions.StopComponents(), now, step(plan, "member.stop", "kube-apiserver"), BEGUN), Done
+    )
 
 
 @pytest.mark.parametrize(
@@ -260,17 +262,17 @@ def test_manifest_is_updated_outside_the_kubelets_directory_once_the_member_is_l
 )
 def test_a_new_member_starts_on_an_empty_directory(plan, now, kind):
     start = step(plan, "member.start", "etcd")
-    decision = decision_of(actions.StartMember(), now, start, BEGUN)
+    decision = decision_of(actions.StartComponents(), now, start, BEGUN)
 
     assert isinstance(decision, kind)
-    assert isinstance(decision_of(actions.StartMember(), now, start, {}), Needed)  # what will be done
+    assert isinstance(decision_of(actions.StartComponents(), now, start, {}), Needed)  # what will be done
 
 
 def test_api_server_starts_regardless_of_etcds_data(plan):
     now = host(manifests=["etcd"], aside=["kube-apiserver"])
 
     assert isinstance(
-        decision_of(actions.StartMember(), now, step(plan, "member.start", "kube-apiserver"), BEGUN), Needed
+        decision_of(actions.StartComponents(), now, step(plan, "member.start", "kube-apiserver"), BEGUN), Needed
     )
 
 

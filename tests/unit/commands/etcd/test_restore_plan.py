@@ -105,7 +105,7 @@ def test_every_member_is_restored_from_the_same_file_with_one_token_under_its_ow
 
     assert {(p.file, p.token, p.bump) for p in stages} == {("staging/x.db", "t", 1000)}
     assert {p.cluster for p in stages} == {",".join(f"m{n}=https://198.18.0.{n}:2380" for n in (1, 2, 3))}
-    assert [(p.name, p.peer) for p in stages] == [(f"m{n}", f"https://198.18.0.{n}:2380") for n in (1, 2, 3)]
+    assert [(p.member_name, p.peer_url) for p in stages] == [(f"m{n}", f"https://198.18.0.{n}:2380") for n in (1, 2, 3)]
     assert {p.cluster_name for p in stages} == {"prod"}  # what an operator types
 
 
@@ -140,9 +140,9 @@ def test_new_path_is_in_every_step_and_written_to_kubeadm_config_once_the_api_is
 
     assert waves(made)[-4:] == [(["restore.datadir"], ["cp-1"]), (["restore.compare"], ["cp-1"]), *CLEAR]
     of_hosts = [s for s in made.steps() if s.action.startswith("restore.") and s.action != "restore.quorum"]
-    assert {s.params.target for s in of_hosts} == {"/var/lib/new"}
+    assert {s.params.new_data_dir for s in of_hosts} == {"/var/lib/new"}
     assert step(made, "restore.datadir").params.path == "/var/lib/new"
-    assert step(restore.cleanup("run-1", made), "restore.forget").params.target == "/var/lib/new"
+    assert step(restore.cleanup("run-1", made), "restore.forget").params.new_data_dir == "/var/lib/new"
 
 
 def test_undo_writes_the_old_path_to_kubeadm_config():
@@ -152,7 +152,7 @@ def test_undo_writes_the_old_path_to_kubeadm_config():
 
     assert waves(back)[-3:] == [(["restore.datadir"], ["cp-1"]), *CLEAR]
     assert step(back, "restore.datadir").params.path == "/var/lib/etcd"
-    assert step(back, "restore.back").params.target == "/var/lib/new"
+    assert step(back, "restore.back").params.new_data_dir == "/var/lib/new"
 
 
 def _without(params, name):
@@ -165,8 +165,8 @@ def test_plan_of_an_older_version_without_a_target_can_be_undone_and_cleaned_up(
     waves_ = tuple(Wave((Lane(s.node, (s,)),)) for s in old)
     older = Plan(plan.kind, plan.title, waves_)
 
-    assert step(restore.cleanup("run-1", older), "restore.forget").params.target == ""
-    assert step(restore.undo("run-1", older, {s.id: {} for s in old}), "restore.back").params.target == ""
+    assert step(restore.cleanup("run-1", older), "restore.forget").params.new_data_dir == ""
+    assert step(restore.undo("run-1", older, {s.id: {} for s in old}), "restore.back").params.new_data_dir == ""
 
 
 def test_plan_contains_what_a_resume_needs_for_the_report():
@@ -217,7 +217,7 @@ def test_undo_uses_one_database_for_all_members_with_a_raised_revision(plan):
     raises = [s.params for s in back.steps() if s.action == "restore.raise"]
     assert {(p.file, p.bump, p.trailer) for p in raises} == {("staging/restore-1.old.db", 1_000_000_000, False)}
     assert {p.token for p in raises} == {"t-back"}  # neither the ids of the restored members nor the first ones
-    assert [(p.name, p.peer) for p in raises] == [(p.member, p.peer_url) for p in PLANES]
+    assert [(p.member_name, p.peer_url) for p in raises] == [(p.member, p.peer_url) for p in PLANES]
     assert step(back, "restore.fetch").params.file == "staging/restore-1.old.db"
     assert all(s.params.use_bumped_copy for s in back.steps() if s.action == "restore.back")
 

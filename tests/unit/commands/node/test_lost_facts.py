@@ -6,7 +6,7 @@ import pytest
 
 from orchestrator.commands.node.lost.facts import applications, signs_of_life, unready, why_not_returned
 from orchestrator.kube.model import Answer, LeaseRenewal, Node, OwnerRef, Pod, Taint, Toleration, Workload
-from orchestrator.maintenance.drain_rules.fencing import OUT_OF_SERVICE, leaving, out_of_service
+from orchestrator.maintenance.drain_rules.fencing import OUT_OF_SERVICE, out_of_service, pods_evicted_by_taint
 
 SILENT = (Answer(alive=False, text="ssh: no route"), Answer(alive=False, text="kubelet: timeout"))
 OLD, FRESH = LeaseRenewal(100.0, 400.0), LeaseRenewal(395.0, 400.0)
@@ -72,7 +72,7 @@ def test_static_pods_and_pods_that_tolerate_everything_stay():
     tolerant = pod("proxy", tolerations=(Toleration("", "Exists", "", ""),))
     usual = pod("web", tolerations=(Toleration("node.kubernetes.io/unreachable", "Exists", "", "NoExecute"),))
 
-    assert leaving([pod("etcd", mirror=True), tolerant, usual]) == (usual,)
+    assert pods_evicted_by_taint([pod("etcd", mirror=True), tolerant, usual]) == (usual,)
 
 
 def test_workloads_are_tracked_by_their_top_controller_except_daemon_sets_jobs_and_bare_pods():

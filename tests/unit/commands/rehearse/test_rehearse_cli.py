@@ -6,7 +6,7 @@ import pytest
 from typer.main import get_command
 
 from orchestrator.cli.command_line import parse
-from orchestrator.cli.main import app
+from orchestrator.cli.main import typer_app
 from orchestrator.commands.rehearse import copy_plan, output
 from orchestrator.commands.rehearse.production import CONTROL_PLANE, Production, ProductionNode
 from tests.fakes.terminal import terminal
@@ -16,7 +16,7 @@ from tests.fakes.terminal import terminal
     ("old", "new"), [("--keep", "--keep-cluster"), ("--packages=https://mirror", "--package-repo=https://mirror")]
 )
 def test_old_flag_is_an_alias_of_the_new_one(old, new):
-    root = get_command(app)
+    root = get_command(typer_app)
 
     [by_old], [by_new] = (parse(root, ["rehearse", flag]).arguments for flag in (old, new))
 

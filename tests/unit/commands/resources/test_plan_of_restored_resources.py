@@ -21,5 +21,5 @@ def test_undo_names_the_namespaces_that_the_run_created(plan):
     (begun,) = planner.undo("r", plan, {first: {}}).steps()
     (unchanged,) = planner.undo("r", plan, {}).steps()
 
-    assert (begun.params.plan, begun.params.of_run, begun.params.created) == ("p", "r", ("shop",))
+    assert (begun.params.plan, begun.params.undone_run, begun.params.created) == ("p", "r", ("shop",))
     assert unchanged.params.created == ()

@@ -45,7 +45,7 @@ def test_an_application_whose_pods_cannot_be_created_is_listed_with_the_api_serv
 def test_a_pod_that_a_drain_left_detached_has_the_command_to_reattach_it():
     record = MoveRecord("web-5d9c", {"pod-template-hash": "5d9c", "app": "web"}, 1, "drain-7", NOW - 3600)
     moving = replace(record, at=NOW - 60)
-    cluster = status([node()], [pod(move=record), pod("web-2", move=moving)])
+    cluster = status([node()], [pod(move_record=record), pod("web-2", move_record=moving)])
 
     assert found(cluster) == {FindingKind.POD_LEFT_BEHIND: ("shop/web-1",)}
     assert "drain-7" in attention(cluster)
@@ -59,7 +59,7 @@ def test_a_pdb_is_not_blamed_for_pods_that_are_missing():
 
     [blocking_budgets] = cluster.overview.blocking_budgets
 
-    assert not blocking_budgets.never
+    assert not blocking_budgets.is_permanent
     assert "missing" in blocking_budgets.why
 
 

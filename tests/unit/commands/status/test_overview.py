@@ -47,7 +47,7 @@ def budget(name="web", **fields):
 
 
 def look(nodes=(), pods=(), budgets=(), workloads=(), *, server="v1.36.3", answers=None):
-    return overview(nodes, pods, budgets, workloads, server_version=server, etcd_answers=answers)
+    return overview(nodes, pods, budgets, workloads, server_version=server, etcd_check_passes=answers)
 
 
 def test_replica_sets_old_and_new_belong_to_one_deployment():
@@ -295,7 +295,7 @@ def test_a_pdb_that_blocks_evictions_has_its_reason_and_its_unready_pods(fields,
 
     (blocking,) = look(pods=pods, budgets=[budget(**fields)]).blocking_budgets
 
-    assert (blocking.never, blocking.why, blocking.unready) == (
+    assert (blocking.is_permanent, blocking.why, blocking.unready) == (
         never,
         why_closed(budget(**fields)).why,
         ("shop/web-2",),

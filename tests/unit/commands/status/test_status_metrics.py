@@ -12,7 +12,7 @@ from orchestrator.commands.status.overview import LockHolder, NewestBackup
 from orchestrator.kube.server_info import Credentials
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.fleet.marks import RolloutMark, with_mark
-from orchestrator.maintenance.holds.model import CLUSTER, HoldState, OperatorDecision, with_hold
+from orchestrator.maintenance.holds.model import CLUSTER, HoldState, OperatorDecision, with_decision
 from tests.fakes.statuses import NOW, node, pod, status
 
 PAGE = (CHECKOUT / "docs/how-to/monitoring.md").read_text()
@@ -104,7 +104,7 @@ def busy(state=HoldState.HELD):
     unused = dict.fromkeys(("portable_key", "cluster_uid", "state", "why", "approved_by"), "")
     records = with_mark(RolloutMark(key="night", at=NOW, rollout_state="held", packed_record=b"", **unused), {})
     for subject in (CLUSTER, "night"):
-        records = with_hold(OperatorDecision(subject, state, "bob", NOW - DAY), records)
+        records = with_decision(OperatorDecision(subject, state, "bob", NOW - DAY), records)
     return status([node()], lock_holder=run, records=records, **KNOWN)
 
 

@@ -32,7 +32,7 @@ from orchestrator.kube.server_info import Credentials
 from orchestrator.maintenance.drain_rules.unmanaged import UnmanagedResult, unmanaged
 from orchestrator.maintenance.findings import Severity
 from orchestrator.output import bodies
-from orchestrator.output.text import WIDTH, columns, count, limited, wrap_long_lines
+from orchestrator.output.text import MAX_PARAGRAPH_WIDTH, columns, count, limited, wrap_long_lines
 from orchestrator.text import names
 from tests.fakes.terminal import COLUMNS, ROWS, terminal
 
@@ -70,7 +70,7 @@ def etcd(on, *, ready=True):
 
 
 def status(nodes=(), pods=(), budgets=(), workloads=(), *, version="v1.36.3", answers=None, **reached):
-    seen = overview(nodes, pods, budgets, workloads, server_version=version, etcd_answers=answers)
+    seen = overview(nodes, pods, budgets, workloads, server_version=version, etcd_check_passes=answers)
     known = {"server_expires": None, "credentials": Credentials("none", None), "context": "prod"}
     return StatusReport(server="https://10.0.0.1:6443", at=NOW, overview=seen, **{**known, **reached})
 
@@ -356,7 +356,7 @@ def test_unmanaged_pods(screen):
         ({"controller": None}, ["no controller", "lost", "--force"]),
         ({"controller": OwnerRef("CloneSet", "x", "apps.example.org/v1", "u")}, ["CloneSet x", "evicted"]),
         ({"controller": None, "node": ""}, ["shop/p - "]),
-        ({"controller": None, "move": MoveRecord("web-7d", {}, 1, "drain-7", NOW)}, ["detached", "deleted"]),
+        ({"controller": None, "move_record": MoveRecord("web-7d", {}, 1, "drain-7", NOW)}, ["detached", "deleted"]),
         ({}, ["controller deleted"]),
     ],
 )
@@ -415,7 +415,7 @@ def test_long_lines_are_wrapped_and_indented():
 
     lines = doctor([checks.warning("clock", "x", remedy.strip())]).splitlines()
 
-    assert all(len(line) <= WIDTH for line in lines)
+    assert all(len(line) <= MAX_PARAGRAPH_WIDTH for line in lines)
     assert all(line.startswith(" " * 9) for line in lines[1:3])
 
 

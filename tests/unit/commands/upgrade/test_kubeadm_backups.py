@@ -27,7 +27,7 @@ def files(found):
 def test_single_backup_has_everything():
     found = rollback_target([kept("2", OLD), kept("1", OLDER)], of(NEW), NEW)
 
-    assert (found.version, found.etcd, found.data) == (OLD, ETCD[OLD], "/kept/etcd-2/etcd")
+    assert (found.version, found.etcd_version, found.etcd_data_copy) == (OLD, ETCD[OLD], "/kept/etcd-2/etcd")
     assert files(found) == dict.fromkeys(STATIC_PODS, "2")
     assert found.files["etcd"] == "/kept/manifests-2/etcd.yaml"
 
@@ -39,7 +39,7 @@ def test_interrupted_and_repeated_run_are_combined():
     found = rollback_target(runs, of(NEW), NEW)
 
     assert files(found) == {"etcd": "2", SERVER: "2", MANAGER: "3", SCHEDULER: "3"}
-    assert (found.version, found.data) == (OLD, "/kept/etcd-2/etcd")
+    assert (found.version, found.etcd_data_copy) == (OLD, "/kept/etcd-2/etcd")
 
 
 def test_etcd_replaced_by_a_separate_run_is_marked():
@@ -48,9 +48,9 @@ def test_etcd_replaced_by_a_separate_run_is_marked():
     found = rollback_target(runs, of(NEW), NEW)
 
     assert files(found) == {"etcd": "2", **dict.fromkeys(CONTROL_PLANE, "3")}
-    assert (found.etcd_from_separate_run, found.data) == (True, "/kept/etcd-2/etcd")
+    assert (found.etcd_from_separate_run, found.etcd_data_copy) == (True, "/kept/etcd-2/etcd")
     assert files(found.without_etcd()) == dict.fromkeys(CONTROL_PLANE, "3")
-    assert (found.without_etcd().etcd, found.without_etcd().data) == (None, "")
+    assert (found.without_etcd().etcd_version, found.without_etcd().etcd_data_copy) == (None, "")
 
 
 def test_upgrade_that_stopped_after_etcd_rolls_back_only_etcd():
@@ -77,7 +77,7 @@ def test_backups_of_the_new_version_are_ignored():
 
     found = rollback_target([second, kept("2", OLD, "etcd", SERVER), kept("1", OLDER)], of(NEW), NEW)
 
-    assert (found.version, found.data) == (OLD, "/kept/etcd-2/etcd")
+    assert (found.version, found.etcd_data_copy) == (OLD, "/kept/etcd-2/etcd")
     assert files(found) == {"etcd": "2", SERVER: "2", MANAGER: "3", SCHEDULER: "3"}
 
 
@@ -88,7 +88,7 @@ def test_incomplete_version_is_skipped():
 
     found = rollback_target([second, kept("2", OLD, "etcd", SERVER)], of(NEW), NEW)
 
-    assert (found.version, found.etcd) == (OLD, ETCD[OLD])
+    assert (found.version, found.etcd_version) == (OLD, ETCD[OLD])
     assert files(found) == {"etcd": "2", SERVER: "2", MANAGER: "3", SCHEDULER: "3"}
     assert rollback_target([second], of(NEW), NEW) is None
 
@@ -114,4 +114,4 @@ def test_no_target_without_usable_backups(runs, now, kubeadm):
 
 def test_an_etcd_of_the_same_version_goes_back_with_the_run_that_replaced_its_manifest():
     """kubeadm replaces what differs in anything."""
-    assert rollback_target([kept("1", OLD)], {**of(NEW), **of(OLD, "etcd")}, NEW).etcd == ETCD[OLD]
+    assert rollback_target([kept("1", OLD)], {**of(NEW), **of(OLD, "etcd")}, NEW).etcd_version == ETCD[OLD]

@@ -32,7 +32,7 @@ def findings(made, check):
 
 
 def test_files_come_first_and_nodes_that_wait_get_the_images_of_addons():
-    plain = {"packages": False, "files": {V137.to: SENT}}
+    plain = {"uses_packages": False, "files": {V137.to: SENT}}
     nodes = [UpgradeNode("cp", control_plane=True, **plain), UpgradeNode("a", control_plane=False, **plain)]
 
     made = plan([*nodes, UpgradeNode("b", control_plane=False, selected=False, **plain)], V137)
@@ -63,7 +63,7 @@ def test_a_rollback_without_packages_changes_no_repository():
 
 
 def test_a_host_reports_its_source_and_architecture():
-    host = parse_host("w1", "@@architecture\n aarch64\n@@programs files\n@@readonly /usr/bin/kubelet\n")
+    host = parse_host("w1", "@@architecture\n aarch64\n@@install-method files\n@@readonly /usr/bin/kubelet\n")
 
     assert (host.install_method, host.architecture, host.read_only_binaries) == (
         "files",

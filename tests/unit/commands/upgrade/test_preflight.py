@@ -571,4 +571,4 @@ def test_fewer_errors_block_without_a_new_version(upgrades, accept, expected):
 def test_only_accepted_checks_with_findings_are_waived():
     errors = [Finding(name, Severity.ERROR, "w1", "", "") for name in ("SwapOn", "Skew", "DiskSpace", "SwapOn")]
 
-    assert all_checks.waived(errors, ("SwapOn", "ClockSkew", "DiskSpace")) == ("DiskSpace", "SwapOn")
+    assert all_checks.accepted_with_findings(errors, ("SwapOn", "ClockSkew", "DiskSpace")) == ("DiskSpace", "SwapOn")

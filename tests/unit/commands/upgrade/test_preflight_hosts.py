@@ -148,7 +148,7 @@ def test_a_version_without_one_of_its_packages_is_not_offered():
     made = situation()
     available = {
         **made.available_packages,
-        "w1": {"1.37": AvailablePackages({}, "", lacking={V137: ("kubelet", "kubectl")})},
+        "w1": {"1.37": AvailablePackages({}, "", missing_packages={V137: ("kubelet", "kubectl")})},
     }
 
     one = only(replace(made, available_packages=available), "PackageVersion")

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.cluster.facts.kubeadm import DataDirMismatch, keep_data_instructions
+from orchestrator.cluster.facts.kubeadm import DataDirMismatch, data_dir_remedy
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.commands.upgrade.preflight import removed_apis
 from orchestrator.kube.model import FieldManagerUse
@@ -112,7 +112,7 @@ def test_an_upgrade_that_would_start_etcd_on_old_data_is_forbidden_whatever_is_a
     ],
 )
 def test_hint_keeps_the_data_of_every_member(configuration, directories, line):
-    assert line in keep_data_instructions("cp1", OLD, configuration, directories)
+    assert line in data_dir_remedy("cp1", OLD, configuration, directories)
 
 
 @pytest.mark.parametrize(

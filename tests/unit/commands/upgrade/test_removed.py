@@ -29,7 +29,7 @@ from orchestrator.kube.versions import parse
     ],
 )
 def test_a_flag_of_the_kubelet_stops_working_at_its_minor_and_after_it(argument, target, since):
-    found = removed_apis.flags([argument], parse(target))
+    found = removed_apis.removed_flags([argument], parse(target))
 
     assert [each.since for each in found] == ([since] if since else [])
     assert all(each.name.startswith("--") and "=" not in each.name and "_" not in each.name for each in found)
@@ -38,14 +38,16 @@ def test_a_flag_of_the_kubelet_stops_working_at_its_minor_and_after_it(argument,
 def test_each_component_has_flags_of_its_own():
     arguments = ["kube-controller-manager", "--concurrent-service-syncs=2", "--containerd=x"]
 
-    assert removed_apis.flags(arguments, parse("1.37.0"), "kube-controller-manager") == (
+    assert removed_apis.removed_flags(arguments, parse("1.37.0"), "kube-controller-manager") == (
         RemovedFeature("--concurrent-service-syncs", "1.37"),
     )
-    assert removed_apis.flags(arguments, parse("1.37.0"), "kube-scheduler") == ()
+    assert removed_apis.removed_flags(arguments, parse("1.37.0"), "kube-scheduler") == ()
 
 
 def test_repeated_flag_is_reported_once():
-    found = removed_apis.flags(["--machine-id-file=a", "--boot-id-file=b", "--machine-id-file=c"], parse("1.38.0"))
+    found = removed_apis.removed_flags(
+        ["--machine-id-file=a", "--boot-id-file=b", "--machine-id-file=c"], parse("1.38.0")
+    )
 
     assert [each.name for each in found] == ["--machine-id-file", "--boot-id-file"]
 
@@ -65,7 +67,7 @@ def test_repeated_flag_is_reported_once():
     ],
 )
 def test_a_feature_gate_is_unknown_at_its_minor_and_after_it(gate, target, since):
-    found = removed_apis.gates({gate: True}, parse(target))
+    found = removed_apis.rejected_gates({gate: True}, parse(target))
 
     assert found == ((RemovedFeature(gate, since),) if since else ())
 
@@ -74,23 +76,25 @@ def test_a_feature_gate_is_unknown_at_its_minor_and_after_it(gate, target, since
     ("target", "found"),
     [
         ("1.33.4", ()),
-        ("1.34.3", (RemovedFeature("NodeSwap", "1.34", locked=True),)),
-        ("1.37.2", (RemovedFeature("NodeSwap", "1.34", locked=True),)),
+        ("1.34.3", (RemovedFeature("NodeSwap", "1.34", locked_value=True),)),
+        ("1.37.2", (RemovedFeature("NodeSwap", "1.34", locked_value=True),)),
         ("1.38.0", (RemovedFeature("NodeSwap", "1.38"),)),
     ],
 )
 def test_a_feature_gate_is_locked_before_it_is_removed(target, found):
-    assert removed_apis.gates({"NodeSwap": False}, parse(target)) == found
+    assert removed_apis.rejected_gates({"NodeSwap": False}, parse(target)) == found
 
 
 def test_kubeadm_has_gates_of_its_own():
     names = dict.fromkeys(("NodeLocalCRISocket", "RootlessControlPlane", "EtcdLearnerMode", "SidecarContainers"), True)
 
-    assert removed_apis.gates(names, parse("1.37.2"), kubeadm=True) == (
+    assert removed_apis.rejected_gates(names, parse("1.37.2"), kubeadm=True) == (
         RemovedFeature("NodeLocalCRISocket", "1.37"),
         RemovedFeature("EtcdLearnerMode", "1.33"),
     )
-    assert removed_apis.gates(names, parse("1.36.3"), kubeadm=True) == (RemovedFeature("EtcdLearnerMode", "1.33"),)
+    assert removed_apis.rejected_gates(names, parse("1.36.3"), kubeadm=True) == (
+        RemovedFeature("EtcdLearnerMode", "1.33"),
+    )
 
 
 @pytest.mark.parametrize(

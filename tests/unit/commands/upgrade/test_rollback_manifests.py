@@ -4,7 +4,7 @@ import pytest
 import yaml
 
 from orchestrator.cluster.facts.emulation import dump_as_kubeadm
-from orchestrator.commands.upgrade.rollback.manifests import with_current_settings, without_copy
+from orchestrator.commands.upgrade.rollback.manifests import from_current_manifest, with_current_settings
 from orchestrator.kube.versions import parse
 from tests.fakes.situations import plane
 
@@ -123,7 +123,7 @@ def test_probes_and_volumes_that_kubeadm_changed_between_versions_are_not_settin
 def test_without_a_copy_the_manifest_gets_the_older_image(version, expected):
     server = edited(captured("kube-apiserver"), encrypt)
 
-    older = without_copy(edited(server, on_trial).replace("v1.36.3", "v1.37.2"), parse(version))
+    older = from_current_manifest(edited(server, on_trial).replace("v1.36.3", "v1.37.2"), parse(version))
 
     assert older.text == expected(server)
 

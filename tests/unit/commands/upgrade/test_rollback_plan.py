@@ -71,10 +71,10 @@ def test_the_copy_of_the_data_is_named_in_the_plan():
     [step] = [
         s
         for s in plan(etcd_data_copy="/etc/kubernetes/tmp/kubeadm-backup-etcd-1/etcd").steps()
-        if getattr(s.params, "data", None)
+        if getattr(s.params, "etcd_data_copy", None)
     ]
 
-    assert (step.params.data, step.params.manifests) == (
+    assert (step.params.etcd_data_copy, step.params.manifests) == (
         "/etc/kubernetes/tmp/kubeadm-backup-etcd-1/etcd",
         (FILES["kube-apiserver"], FILES["kube-scheduler"]),
     )
@@ -85,7 +85,7 @@ def test_ids_are_unique_and_the_node_returns_as_its_cordon_found_it():
 
     assert len({step.id for step in steps}) == len(steps)
     [back] = [step for step in steps if step.action == "node.return"]
-    assert back.params.cordon in {step.id for step in steps if step.action == "node.cordon"}
+    assert back.params.cordon_step_id in {step.id for step in steps if step.action == "node.cordon"}
 
 
 def test_without_an_api_server_nothing_is_asked_of_it_before_its_static_pods_are_back():
@@ -104,9 +104,9 @@ def upgrading(step=UPGRADE):
     return Plan("upgrade", "upgrade to v1.37.2", (Wave((Lane(step.node, (step,)),)),))
 
 
-def lost(*, unanswered=True):
+def lost(*, api_was_down=True):
     err = LeaseLost("in vain", remedy="look")
-    err.unanswered = unanswered
+    err.api_was_down = api_was_down
     return err
 
 
@@ -120,7 +120,7 @@ def test_losing_the_only_api_server_suggests_a_rollback(err):
     [
         (upgrading(), {}, lost()),
         (upgrading(), {UPGRADE.id: {}}, Refused("no", remedy="look")),
-        (upgrading(), {UPGRADE.id: {}}, lost(unanswered=False)),
+        (upgrading(), {UPGRADE.id: {}}, lost(api_was_down=False)),
         (upgrading(replace(UPGRADE, node="node-1")), {UPGRADE.id: {}}, lost()),
         (
             upgrading(steps.step("kubeadm.upgrade", control_planes=["cp-1", "cp-2"])),
@@ -143,7 +143,7 @@ def test_unhealthy_cluster_suggests_a_rollback_until_a_worker_is_upgraded(tmp_pa
 
 
 def test_missing_images_are_pulled_before_the_node_is_cordoned():
-    assert actions(plan(lacks_images=True))[1:3] == ["packages.prefetch", "node.cordon"]
+    assert actions(plan(pulls_images=True))[1:3] == ["packages.prefetch", "node.cordon"]
 
 
 BEFORE = {

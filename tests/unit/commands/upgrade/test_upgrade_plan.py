@@ -10,7 +10,7 @@ from orchestrator.commands.upgrade.options import PAUSES, UpgradeOptions, check_
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import Stage, WorkerOrder, parse
-from orchestrator.maintenance.edits.patches import DIRECTORY
+from orchestrator.maintenance.edits.patches import SAVED_PATCH_DIR
 from orchestrator.maintenance.edits.steps import KeptEdit
 from orchestrator.maintenance.hook_steps import HookCommand, NodeHooks
 from orchestrator.maintenance.host_updates.options import SystemOptions
@@ -124,7 +124,7 @@ def test_steps_refer_only_to_earlier_steps(name):
     for step in PLANS[name].steps():
         named = [
             getattr(step.params, key)
-            for key in ("cordon", "drained", "drain_step_id", "install_step_id", "kubeadm")
+            for key in ("cordon", "cordon_step_id", "drained", "drain_step_id", "install_step_id", "kubeadm")
             if hasattr(step.params, key)
         ]
         named += getattr(step.params, "after", {}).values()
@@ -170,7 +170,7 @@ def test_api_servers_must_stay_up_after_the_static_pod_upgrade():
     gates = [s for s in PLANS["mixed"].steps() if s.id.endswith(":static-pods")]
 
     assert [s.node for s in gates] == ["p1", "p2"]
-    assert all(s.params.lasts_s > 0 for s in gates)
+    assert all(s.params.api_stable_s > 0 for s in gates)
 
 
 def test_one_control_plane_leads_the_upgrade_and_the_others_follow():
@@ -221,10 +221,10 @@ def test_each_hop_goes_over_all_nodes_before_the_next_and_has_a_snapshot_of_its_
 
 def test_the_snapshot_is_taken_where_there_is_a_member_or_not_at_all():
     first, second = planes("p1", "p2")
-    mixed = [replace(first, etcd=False), second]
+    mixed = [replace(first, has_etcd=False), second]
 
     assert [s.node for s in steps(plan(mixed, V137), "etcd.snapshot")] == ["p2"]
-    assert steps(plan([replace(p, etcd=False) for p in (first, second)], V137), "etcd.snapshot") == []
+    assert steps(plan([replace(p, has_etcd=False) for p in (first, second)], V137), "etcd.snapshot") == []
 
 
 def test_workers_wait_for_the_hop_that_they_are_in():
@@ -378,7 +378,7 @@ def test_options_reach_the_steps():
         assert {p for _, p in params(made, action, "close_connections")} == {False}
     assert {s.timeout_s for s in steps(made, "cluster.gate")} == {300.0}
     assert [s.timeout_s for s in steps(made, "node.drain")] == [None, None]
-    lasting = {s.id: s.params.lasts_s for s in steps(made, "cluster.gate") if s.params.lasts_s}
+    lasting = {s.id: s.params.api_stable_s for s in steps(made, "cluster.gate") if s.params.api_stable_s}
     assert lasting == {"2/cp/cluster.gate:upgraded": 40.0}
 
 
@@ -487,7 +487,7 @@ def test_upgrades_wait_longer_for_lasting_health_than_reboots():
 
 @pytest.mark.parametrize("accept", [(), ("SystemVerification",)])
 def test_kubeadm_ignores_system_verification_in_a_container(accept):
-    made = plan(planes("cp", container=True), V137, accept=accept)
+    made = plan(planes("cp", is_container=True), V137, accept=accept)
 
     assert [s.params.accept for s in made.steps() if s.action == "kubeadm.upgrade"] == [("SystemVerification",)]
 
@@ -505,4 +505,4 @@ def test_edits_are_patched_before_kubeadm_and_verified_before_the_drain():
     made = plan([edited, *workers("a")])
 
     assert "kubeadm.patches, kubeadm.upgrade, kubeadm.edits, cluster.gate:followed, node.cordon" in shown(made)
-    assert params(made, "kubeadm.upgrade", "options") == [("cp", (f"--patches={DIRECTORY}",)), ("a", ())]
+    assert params(made, "kubeadm.upgrade", "options") == [("cp", (f"--patches={SAVED_PATCH_DIR}",)), ("a", ())]

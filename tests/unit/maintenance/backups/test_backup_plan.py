@@ -35,7 +35,7 @@ def test_order_of_the_steps():
 
 
 @pytest.mark.parametrize(
-    ("changes", "missing"), [({"keep": ""}, "etcd.retain"), ({"recovery": False}, "etcd.recovery")]
+    ("changes", "missing"), [({"keep": ""}, "etcd.retain"), ({"with_recovery_set": False}, "etcd.recovery")]
 )
 def test_optional_steps_can_be_omitted(changes, missing):
     assert missing in actions(keep="daily=7")
@@ -43,7 +43,7 @@ def test_optional_steps_can_be_omitted(changes, missing):
 
 
 def test_cleanup_of_failed_runs_comes_first():
-    found = steps(superseded=("backup-1", "backup-2"))
+    found = steps(superseded_plans=("backup-1", "backup-2"))
 
     assert [step.action for step in found][:2] == ["etcd.supersede", "etcd.snapshot"]
     assert found[0].params.plans == ("backup-1", "backup-2")
@@ -85,7 +85,7 @@ def test_keys_are_collected_for_the_recipients_only():
 
 
 def test_store_step_has_all_destinations_and_options():
-    assert params("etcd.store", level=None, pin="before the migration") == {
+    assert params("etcd.store", compression_level=None, pin="before the migration") == {
         "plan": NAME,
         "file": f"staging/{NAME}.db",
         "recovery": f"staging/{NAME}.recovery.tar",
@@ -97,11 +97,11 @@ def test_store_step_has_all_destinations_and_options():
 
 
 def test_store_step_without_a_recovery_set():
-    assert params("etcd.store", recovery=False)["recovery"] == ""
+    assert params("etcd.store", with_recovery_set=False)["recovery"] == ""
 
 
 def test_retention_step_covers_the_same_destinations():
-    assert params("etcd.retain", keep="daily=7", unfinished=("upgrade-1",)) == {
+    assert params("etcd.retain", keep="daily=7", unfinished_runs=("upgrade-1",)) == {
         "plan": NAME,
         "file": f"staging/{NAME}.db",
         "destinations": ["s3://b/prod", "/srv"],

@@ -9,7 +9,7 @@ from orchestrator.kube.model import Budget, Pod, PodChange
 from orchestrator.kube.protocols import BudgetExhausted, Denied, Evicted, Gone, TryLater
 from orchestrator.kube.selectors import Selector
 from orchestrator.maintenance.drain.eviction_queue import RETRY_MAX_S, TRY_ANYWAY_S, EvictionQueue, State
-from orchestrator.maintenance.drain.waits import RESPONSE, TURN
+from orchestrator.maintenance.drain.waits import WAITING_FOR_RESPONSE, WAITING_FOR_TURN
 from orchestrator.maintenance.drain_rules.budgets import ALLOW_UNHEALTHY, ONE_BUDGET, OVERLAP_S, describe_wait
 from orchestrator.maintenance.drain_rules.filters import FINALIZER_GRACE_S
 
@@ -396,8 +396,8 @@ def test_each_pod_that_waits_says_what_it_waits_for():
             ("default/web-0", "default/web-1"),
         ),
         "the API server is restarting": ("", ("default/db-0",)),
-        RESPONSE: ("", ("default/db-1",)),
-        TURN: ("", ("default/api-0",)),
+        WAITING_FOR_RESPONSE: ("", ("default/db-1",)),
+        WAITING_FOR_TURN: ("", ("default/api-0",)),
     }
 
 

@@ -22,7 +22,7 @@ def pod(name, node="node-1", *, ready=True, **facts):
 
 def isolated(old, serving):
     record = MoveRecord("web-5d9c", {"pod-template-hash": "5d9c"}, serving, "run-1", 0.0)
-    return replace(old, controller=None, labels={"app": "web"}, move=record)
+    return replace(old, controller=None, labels={"app": "web"}, move_record=record)
 
 
 def moves(pods, others=(), *, surge=1, waits_end_at=math.inf, min_ready_s=0.0, unavailable=0, locks=None, **how):

@@ -4,8 +4,8 @@ from orchestrator.kube.model import MoveRecord, Pod
 from orchestrator.maintenance.drain.order import groups
 
 
-def pod(name, move=None, **labels):
-    return Pod("shop", name, f"uid-{name}", "n1", "Running", ready=True, labels=labels, move=move)
+def pod(name, move_record=None, **labels):
+    return Pod("shop", name, f"uid-{name}", "n1", "Running", ready=True, labels=labels, move_record=move_record)
 
 
 def order(pods, *selectors):

@@ -24,7 +24,7 @@ def queue():
 
 def test_a_requested_pod_counts_for_its_pdb_and_holds_up_no_stop(queue):
     queue.eviction_request_created("a", 0.0)
-    queue.explain("a", "its responder")
+    queue.set_wait_reason("a", "its responder")
 
     assert list(queue.pop_due(1.0)) == []
     assert (tuple(queue.pods_in(State.REQUESTED)), queue.is_evicting) == ((A,), False)

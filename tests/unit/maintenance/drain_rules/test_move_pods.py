@@ -31,7 +31,7 @@ POD = Pod("shop", "web-5d9c-x", "u2", "node-1", "Running", ready=True, controlle
             {
                 "controller": None,
                 "labels": {},
-                "move": MoveRecord("web-5d9c", {"pod-template-hash": "5d9c"}, 1, "run-1", 0.0),
+                "move_record": MoveRecord("web-5d9c", {"pod-template-hash": "5d9c"}, 1, "run-1", 0.0),
             },
             "web",
         ),
@@ -46,7 +46,7 @@ def test_a_pod_in_its_replica_set_needs_no_relabel_command():
 
     assert reattach_command(POD) == ""
     assert (
-        reattach_command(replace(POD, move=record))
+        reattach_command(replace(POD, move_record=record))
         == "kubectl label --overwrite pod -n shop web-5d9c-x pod-template-hash=5d9c"
     )
 
@@ -54,7 +54,7 @@ def test_a_pod_in_its_replica_set_needs_no_relabel_command():
 def test_the_record_of_an_earlier_run_is_kept_but_for_the_labels_of_services():
     first = record_of_move(POD, 2, "run-1", 5.0)
     out = replace(POD, controller=None, labels={"app": "moved", "tier": "front"})
-    out = replace(out, move=replace(first, labels={**first.labels, "app": "web"}))
+    out = replace(out, move_record=replace(first, labels={**first.labels, "app": "web"}))
 
     assert first == MoveRecord("web-5d9c", {"pod-template-hash": "5d9c"}, 2, "run-1", 5.0)
     assert deployment_key_of(out) == "shop/web"

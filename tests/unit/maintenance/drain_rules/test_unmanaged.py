@@ -44,7 +44,7 @@ def test_pods_that_come_back_or_have_finished_are_left_out(subject):
     [
         (pod(), UnmanagedKind.NAKED, "no controller"),
         (
-            pod(move=MoveRecord("web-5d9c", {"pod-template-hash": "5d9c"}, 1, "drain-7", 0.0)),
+            pod(move_record=MoveRecord("web-5d9c", {"pod-template-hash": "5d9c"}, 1, "drain-7", 0.0)),
             UnmanagedKind.NAKED,
             "kubectl label --overwrite pod -n default p pod-template-hash=5d9c",
         ),
@@ -139,7 +139,7 @@ def test_pods_are_sorted_by_node_and_kind():
 
 
 def test_a_drain_ends_a_pod_that_an_earlier_one_took_from_its_replica_set():
-    moved = pod(move=MoveRecord("web-5d9c", {"pod-template-hash": "5d9c"}, 1, "drain-7", 0.0))
+    moved = pod(move_record=MoveRecord("web-5d9c", {"pod-template-hash": "5d9c"}, 1, "drain-7", 0.0))
 
     [found] = judged(moved)
 

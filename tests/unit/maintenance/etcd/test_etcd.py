@@ -14,7 +14,7 @@ from orchestrator.maintenance.etcd.members import (
     absent_members,
     find_problems,
     quorum,
-    why_none_may_stop,
+    why_stopping_one_loses_quorum,
     without_absent,
 )
 
@@ -254,7 +254,7 @@ def test_without_responses_every_member_is_reported(members):
 def test_member_may_stop_only_if_quorum_remains(voters, learners, healthy, allowed):
     members = [Member(i, f"m{i}", (), (), learner=i >= voters) for i in range(voters + learners)]
 
-    found = why_none_may_stop(members, range(healthy))
+    found = why_stopping_one_loses_quorum(members, range(healthy))
 
     assert (found == "") is allowed
 
@@ -262,10 +262,10 @@ def test_member_may_stop_only_if_quorum_remains(voters, learners, healthy, allow
 def test_refusal_has_the_member_counts():
     members = [Member(i, f"m{i}", (), ()) for i in range(3)]
 
-    assert why_none_may_stop(members, [0, 1]) == (
+    assert why_stopping_one_loses_quorum(members, [0, 1]) == (
         "2 of 3 etcd members healthy; stopping one more would lose quorum (needs 2)"
     )
-    assert "the only member" in why_none_may_stop(members[:1], [0])
+    assert "the only member" in why_stopping_one_loses_quorum(members[:1], [0])
 
 
 @given(st.integers(1, 9))

@@ -172,7 +172,7 @@ def test_a_backup_on_a_host_of_etcd_takes_the_recovery_set_of_a_control_plane():
 
 
 MEMBER = MemberParams(
-    plan="replace-1", member="etcd3", peers=("https://c:2380",), data="/data", others=("a", "b"), units=UNITS
+    plan="replace-1", member="etcd3", peers=("https://c:2380",), data_dir="/data", others=("a", "b"), units=UNITS
 )
 
 

@@ -95,7 +95,12 @@ def test_status_passes_a_pdb_that_an_operator_opens(owner, spec, healthy, needs_
     )
 
     seen = overview(
-        cluster.nodes, cluster.pods, cluster.budgets, cluster.workloads, server_version="v1.34.3", etcd_answers=True
+        cluster.nodes,
+        cluster.pods,
+        cluster.budgets,
+        cluster.workloads,
+        server_version="v1.34.3",
+        etcd_check_passes=True,
     )
 
     assert ("PDB blocks" in attention.summary(seen)) is needs_attention
@@ -123,14 +128,16 @@ def test_last_healthy_longhorn_replica_is_refused(policy, failed_at, stops):
     owner = m.owned_by("InstanceManager", "manager", "longhorn.io/v1beta2")
     cluster = facts(NODES, m.pod("manager", "n1", owner=owner, labels={"app": "manager"}), m.budget("manager", 1, of=1))
 
-    [found] = drains.forecast(replace(cluster, last_replicas=last), plan.drain_stages([["n1"]]), DEFAULTS).applications
+    [found] = drains.forecast(
+        replace(cluster, last_longhorn_replicas=last), plan.drain_stages([["n1"]]), DEFAULTS
+    ).applications
 
     assert (found.blocks_command, "pvc-1" in found.why) == (stops, stops)
 
 
 def test_only_backend_of_a_webhook_moves_by_itself():
     cluster = facts(NODES, m.deployment("web", "n1"), m.deployment("hook", "n1"), m.service("hook", app="hook"))
-    cluster = replace(cluster, webhooks=(Webhook("inject", "shop", "hook", required=False),))
+    cluster = replace(cluster, webhooks=(Webhook("inject", "shop", "hook", fails_closed=False),))
 
     handlings = drains.forecast(cluster, plan.drain_stages([["n1"]]), DEFAULTS).eviction_strategies["n1"]
 

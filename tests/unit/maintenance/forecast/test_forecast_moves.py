@@ -318,7 +318,7 @@ def test_a_pod_that_keeps_its_replacement_out_of_its_zone_keeps_its_labels():
 def test_a_pod_of_a_killed_run_continues_with_the_labels_that_it_lacks():
     known = m.facts(NODES, deployment("web", "n1", "n2", strategy="Recreate"), service("web"))
     record = MoveRecord("web-5d9c", {**HASH, "app": "web"}, 2, "run-1", 0.0)
-    out = replace(known.pods[0], controller=None, labels={"app": "moved"}, move=record)
+    out = replace(known.pods[0], controller=None, labels={"app": "moved"}, move_record=record)
 
     handling, _ = judge(FRONT, pods=(out, known.pods[1]), deployments=known.deployments, flags={"move_first": "never"})
 

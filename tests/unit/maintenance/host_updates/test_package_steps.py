@@ -56,4 +56,4 @@ def test_undo_restores_the_holds_of_a_machine_that_has_not_joined():
     [wave] = hold_again("run-1", build.plan("os-upgrade", "os-upgrade"), {update: {"held": ["curl"]}})
 
     [hold] = wave.lanes[0].steps
-    assert hold.params == HoldPackages.Params(of_run="run-1", held=("curl",), **place)
+    assert hold.params == HoldPackages.Params(undone_run="run-1", held=("curl",), **place)

@@ -173,7 +173,7 @@ def test_before_another_node_is_drained_the_api_is_stable_and_kubelets_watch_the
     subject = plan(plane("cp-1", reboot=True), plane("cp-2", reboot=True), planes=("cp-1", "cp-2"))
 
     gates = {step.id.rpartition("/")[2] + step.node: step.params for step in subject.steps_of(HealthGate.Params)}
-    assert [gates[f"cluster.gate:back{node}"].lasts_s > 0 for node in ("cp-1", "cp-2")] == [True, False]
+    assert [gates[f"cluster.gate:back{node}"].api_stable_s > 0 for node in ("cp-1", "cp-2")] == [True, False]
     assert ["watches" in gates[f"cluster.gate:settled{node}"].checks for node in ("cp-1", "cp-2")] == [True, False]
 
 

@@ -84,7 +84,7 @@ def test_undo_covers_each_touched_node_and_knows_what_cannot_be_undone():
     assert set(back) == {"worker-1", "cp-3"}
     assert (back["worker-1"].found_unschedulable, back["worker-1"].reset_step_id) == (False, "1/worker-1/remove.reset")
     assert (back["cp-3"].found_unschedulable, back["cp-3"].member_ids, back["cp-3"].reset_step_id) == (True, ("3",), "")
-    assert {(params.of_run, params.plan) for params in back.values()} == {("run-7", "p")}
+    assert {(params.undone_run, params.plan) for params in back.values()} == {("run-7", "p")}
 
 
 def test_undo_first_ends_the_pod_moves_that_the_drain_started():

@@ -18,7 +18,7 @@ from tests.fakes.world import FLAGS
 
 TO = parse("1.37.2")
 HOSTS = Machines(hosts=("x", "y"))
-COMMANDS = Machines(create=("make",), destroy=("scrap", "now"), timeout_s=30.0)
+COMMANDS = Machines(create_command=("make",), destroy=("scrap", "now"), timeout_s=30.0)
 
 LEAVES = (
     "cluster.note, node.cordon, node.drain, cluster.gate:settled, remove.detach, remove.reset, host.tidy, remove.node"

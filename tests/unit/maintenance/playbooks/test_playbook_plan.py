@@ -25,7 +25,7 @@ def test_the_undo_undoes_the_command_that_was_in_progress():
 
     [undone] = undo("run-1", PLAN, {command.id: {}}).steps_of(UndoCommand.Params)
 
-    assert (undone.node, undone.params.step, undone.params.of_run) == (command.node, command.id, "run-1")
+    assert (undone.node, undone.params.step, undone.params.undone_run) == (command.node, command.id, "run-1")
 
 
 def test_the_undo_of_a_playbook_that_began_nothing_is_empty():

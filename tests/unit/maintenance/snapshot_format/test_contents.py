@@ -277,7 +277,7 @@ def test_copy_without_a_checksum_can_be_compared(tmp_path):
     (tmp_path / "two.db").write_bytes(database(keys.put(POD + b"new").pairs))
     sides = (tmp_path / "one.db", tmp_path / "two.db")
 
-    assert [change.key.name for change in compare(*sides, trailer=False)] == ["new"]
+    assert [change.key.name for change in compare(*sides, has_checksum=False)] == ["new"]
     with pytest.raises(SnapshotInvalid, match="member/snap/db"):
         next(compare(*sides))
 

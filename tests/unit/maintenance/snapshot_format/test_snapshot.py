@@ -33,9 +33,9 @@ def seen(keys, **described):
     return examine(opened(boltfiles.snapshot(keys.pairs, **described)))
 
 
-def refused(content, *, trailer=True):
+def refused(content, *, has_checksum=True):
     with pytest.raises(SnapshotInvalid) as caught:
-        examine(opened(content), trailer=trailer)
+        examine(opened(content), has_checksum=has_checksum)
     return str(caught.value)
 
 
@@ -255,14 +255,14 @@ def test_one_valid_meta_is_enough(number, size):
 def test_database_copy_is_accepted_only_without_the_hash_check():
     copy = WHOLE[:-32]
 
-    assert examine(opened(copy), trailer=False).sha256 == hashlib.sha256(copy).hexdigest()
-    assert len(list(entries(opened(copy), trailer=False))) == 20
+    assert examine(opened(copy), has_checksum=False).sha256 == hashlib.sha256(copy).hexdigest()
+    assert len(list(entries(opened(copy), has_checksum=False))) == 20
     assert "member/snap/db" in refused(copy)
-    assert "it is a snapshot" in refused(WHOLE, trailer=False)
+    assert "it is a snapshot" in refused(WHOLE, has_checksum=False)
 
 
 def test_unused_space_after_the_pages_is_accepted():
-    assert examine(opened(WHOLE[:-32] + bytes(8 * PAGE)), trailer=False).keys == 20
+    assert examine(opened(WHOLE[:-32] + bytes(8 * PAGE)), has_checksum=False).keys == 20
 
 
 def test_changed_byte_fails_the_checksum():

@@ -37,13 +37,13 @@ def written(database):
     return [at for at, byte in enumerate(database) if byte]
 
 
-def tried(content, *, trailer=True):
+def tried(content, *, has_checksum=True):
     """Return the result. Any other exception, or taking too long, fails the test."""
     begun = time.process_time()
     outcomes = []
-    for read in (examine, lambda file, trailer: list(entries(file, trailer=trailer))):
+    for read in (examine, lambda file, has_checksum: list(entries(file, has_checksum=has_checksum))):
         try:
-            outcomes.append(read(opened(content), trailer=trailer))
+            outcomes.append(read(opened(content), has_checksum=has_checksum))
         except SnapshotInvalid as err:
             assert err.remedy  # noqa: PT017 - nothing else may be raised
             outcomes.append(None)
@@ -55,7 +55,7 @@ def tried(content, *, trailer=True):
 @pytest.mark.parametrize("database", [INLINE, APART])
 def test_fuzzing_starts_from_intact_files(database):
     assert tried(sealed(database)).keys == 13
-    assert tried(database, trailer=False).keys == 13
+    assert tried(database, has_checksum=False).keys == 13
 
 
 @pytest.mark.parametrize("database", [INLINE, APART])
@@ -66,7 +66,7 @@ def test_a_flipped_bit_under_a_valid_checksum_is_refused_or_does_no_harm(databas
     for at in places if WHOLE else places[::7]:
         damaged = bytearray(database)
         damaged[at] ^= 1 << chosen.randrange(8)
-        tried(bytes(damaged), trailer=False)
+        tried(bytes(damaged), has_checksum=False)
 
 
 def test_a_flipped_bit_under_the_old_checksum_is_always_refused():
@@ -81,7 +81,7 @@ def test_a_truncated_file_is_always_refused():
 
     for length in {*range(0, len(whole), 512), *range(0, len(whole), 331), *range(len(whole) - 40, len(whole))}:
         assert tried(whole[:length]) is None
-        assert tried(whole[:length], trailer=False) is None or length == len(INLINE)
+        assert tried(whole[:length], has_checksum=False) is None or length == len(INLINE)
 
 
 def test_a_truncated_database_is_refused_under_a_valid_checksum_too():
@@ -164,6 +164,6 @@ def test_a_page_that_says_it_is_huge_costs_nothing(tmp_path):
     begun = time.process_time()
 
     with pytest.raises(SnapshotInvalid, match=r"page 2 \(length 16777216\)|page 2 has \d+ bytes"):
-        next(entries(path, trailer=False))
+        next(entries(path, has_checksum=False))
 
     assert time.process_time() - begun < SECONDS

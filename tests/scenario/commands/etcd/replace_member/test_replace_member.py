@@ -30,7 +30,7 @@ from tests.fakes.site_world import At
 pytestmark = pytest.mark.slow
 
 MEMBER = MemberParams(
-    plan="replace-1", member=LOST, peers=("https://198.18.0.13:2380",), data="/var/lib/etcd",
+    plan="replace-1", member=LOST, peers=("https://198.18.0.13:2380",), data_dir="/var/lib/etcd",
     others=("cp-1", "cp-2"), old_ids=("3",),
 )  # fmt: skip
 
@@ -235,13 +235,13 @@ def test_script_killed_at_any_call_can_be_repeated(world, plan, at, mounted):
     host = site.host_of(site.machines[LOST], Life())
 
     def repeat_if_killed(action, *words):
-        argv = command_line(action.shell, ["replace-1", "/var/lib/etcd", "", "", *words])
+        argv = command_line(action.script_text, ["replace-1", "/var/lib/etcd", "", "", *words])
         site.shell.kill_at(at)
         host.run(argv, timeout_s=30.0)
         site.shell.heal()
         assert host.run(argv, timeout_s=30.0).rc == 0
 
-    repeat_if_killed(actions.StopMember, "no", "4", "etcd")
+    repeat_if_killed(actions.StopComponents, "no", "4", "etcd")
     repeat_if_killed(actions.SetDataAside)
     assert not site.at("/var/lib/etcd/member").exists()
     before = site.at("/var/lib/etcd/.before-replace-1" if mounted else "/var/lib/etcd.before-replace-1")

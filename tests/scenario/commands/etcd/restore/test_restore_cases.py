@@ -116,7 +116,7 @@ class Desk:
         self.reader.told.setdefault(node, []).append((before, after))
 
     def prepare(self, **wish):
-        library = Repository(self.app, (), trailer=wish.pop("trailer", True))
+        library = Repository(self.app, (), expects_checksum_trailer=wish.pop("trailer", True))
         wish = RestoreOptions(str(self.file), **wish)
         return restores.prepare(self.app, library, wish, self.said.append, drill=False)
 

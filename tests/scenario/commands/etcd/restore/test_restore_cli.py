@@ -134,7 +134,9 @@ def test_failed_undo_is_reported_with_the_undo_command(desk):
 
 # ---- etcd cleanup -----------------------------------------------------------------------------------------------
 
-MEMBER = MemberParams(plan="replace-1", member="cp-3", data="/var/lib/etcd", others=("cp-1", "cp-2"), old_ids=("3",))
+MEMBER = MemberParams(
+    plan="replace-1", member="cp-3", data_dir="/var/lib/etcd", others=("cp-1", "cp-2"), old_ids=("3",)
+)
 REPLACEMENT = replace_member("cp-3", MEMBER, "cp-2")
 
 

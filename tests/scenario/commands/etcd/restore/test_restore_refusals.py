@@ -112,8 +112,8 @@ def shown(found, identities=(), sources=()):
     return restores._diff_arguments(found, Repository(None, sources, identities=identities))
 
 
-def proven(held=None, *, trailer=True):
-    return VerifiedSnapshot(Path("x.db"), "", None, held.record if held else None, held, trailer=trailer)
+def proven(held=None, *, has_checksum=True):
+    return VerifiedSnapshot(Path("x.db"), "", None, held.record if held else None, held, has_checksum=has_checksum)
 
 
 def test_local_snapshot_is_found_by_its_name():
@@ -147,4 +147,4 @@ def test_previous_state_is_found_if_the_restore_had_another_source():
 
 
 def test_database_copy_without_a_checksum_gets_no_diff_command():
-    assert shown(proven(trailer=False)) == ()
+    assert shown(proven(has_checksum=False)) == ()

@@ -60,7 +60,7 @@ def _strategy(
         move_required=mode is MoveFirst.ALWAYS,
         obstacle=None if moves_first else obstacle_to_moving_first(rules, first),
         exits_immediately=rules.may_drop_requests_on_exit(pod),
-        goes_down=_plain_eviction_causes_outage(first, fits_elsewhere=fits_elsewhere),
+        causes_downtime=_plain_eviction_causes_outage(first, fits_elsewhere=fits_elsewhere),
         operator_releases_pdb=_waits_for_pdb_to_open(lookup, first),
     )
     if mode is MoveFirst.NEVER or first.removal in _NEVER_RELABELED:
@@ -73,7 +73,7 @@ def _strategy(
         plain_eviction,
         moves_first=moves_first,
         service_labels=service_labels,
-        goes_down=plain_eviction.goes_down and not hands_over_traffic,
+        causes_downtime=plain_eviction.causes_downtime and not hands_over_traffic,
         is_sole_webhook_backend=moves_first and _is_last_webhook_backend(lookup, first),
         in_service=bool(services),
         headless=any(service.headless for service in services),
