@@ -9,8 +9,10 @@ from typing import NamedTuple
 from urllib.parse import quote
 
 import msgspec
+from urllib3.exceptions import ReadTimeoutError
 
 from orchestrator.decoding import decoder
+from orchestrator.engine import retry
 from orchestrator.errors import ApiForbidden, ApiNotFound, ApiUnreachable
 from orchestrator.kube import metrics
 from orchestrator.kube.cluster import ApiReader
@@ -99,19 +101,25 @@ class KubeMaintenance(ApiReader):
         return self._lease_renewal("kube-node-lease", node)
 
     def ask_kubelet(self, node: str) -> Answer:
-        failure = self.kubelet_failure(node)
+        failure = self._retried(retry.API_READ, lambda: self.kubelet_failure(node))
         is_silent = any(text in failure for text in (*_UNREACHABLE_ERRORS, NO_TUNNEL))
         return Answer(alive=not is_silent, text=failure or "its kubelet responds to the API server")
 
-    def kubelet_failure(self, node: str) -> str:
-        """Return why the API server cannot reach the kubelet; "" if it responds, even with a TLS error."""
+    def kubelet_failure(self, node: str, *, timeout_s: float = KUBELET_S) -> str:
+        """Return why the API server cannot reach the kubelet; "" if it responds, even with a TLS error.
+
+        Raise ApiUnreachable if the API server itself does not respond, which says nothing about the kubelet.
+        """
         # Source: API server, `nodes/proxy`: 503 with the network error if the connection fails. A kubelet that rejects
         # the request responds without a Status.
         path = f"/api/v1/nodes/{quote(node)}/proxy/healthz"
         try:
-            answer = self._session.send("GET", path, timeout_s=KUBELET_S)
-        except ApiUnreachable:
-            return f"its kubelet did not respond to the API server within {KUBELET_S:g}s"
+            answer = self._session.send("GET", path, timeout_s=timeout_s)
+        except ApiUnreachable as unreachable:
+            if not isinstance(unreachable.__cause__, ReadTimeoutError):
+                raise
+            self.ping_api()  # raises if it is the API server that hangs
+            return f"its kubelet did not respond to the API server within {timeout_s:g}s"
         api_server_error = read_status(answer.body)
         if api_server_error is None:  # the response is from the kubelet itself
             return ""

@@ -43,7 +43,7 @@ WATCH_S = 60
 SILENCE_S = 15.0
 #: The pauses before a watch is reopened. The last one repeats.
 REOPEN_S = (0.1, 0.25, 0.5, 1.0, 2.0, 5.0)
-#: This many rejections in a row (about 19 s) are final. Until then, the server may still be loading RBAC objects.
+#: This many rejections in a row (19 to 40 s) are final. Until then, the server may still be loading RBAC objects.
 MAX_REJECTIONS = 8
 
 GONE = 410
@@ -240,6 +240,7 @@ def _list_and_watch(
     object_decoder = decoder(wire_type)
     version = start_version  # empty when a list is due
     failures = 0
+    rejections = 0  # consecutive errors that are not retryable
     while not watch.closed:
         try:
             if not version:
@@ -247,11 +248,13 @@ def _list_and_watch(
                 yield Listed(tuple(items))
             for event in watch.events(path, {**query, "resourceVersion": version}):
                 failures = 0
+                rejections = 0
                 obj = watch.decode(object_decoder, event.object)
                 version = obj.metadata.resource_version or version
                 if event.type != "BOOKMARK":
                     yield Changed(obj, deleted=event.type == "DELETED")
         except Expired:
+            rejections = 0
             version = ""
             yield Gap("the watch has expired", silent_s=0.0)
             watch.back_off(failures)
@@ -261,9 +264,11 @@ def _list_and_watch(
                 version = ""
             timed_out = isinstance(err.__cause__, ReadTimeoutError)
             yield Gap(str(err), silent_s=WATCH_S + SILENCE_S if timed_out else 0.0)
-            if not err.retryable and failures >= MAX_REJECTIONS:
+            rejections = 0 if err.retryable else rejections + 1
+            if rejections > MAX_REJECTIONS:
                 raise
             watch.back_off(failures)
             failures += 1
         else:  # the request has ended normally, so the shortest pause is enough
+            rejections = 0
             watch.back_off(failures=0)

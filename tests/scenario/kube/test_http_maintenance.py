@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.errors import ApiError, ApiForbidden
+from orchestrator.errors import ApiError, ApiForbidden, ApiUnreachable
 from orchestrator.kube.maintenance import KubeMaintenance
 from orchestrator.kube.model import FieldManagerUse, LeaseRenewal
-from tests.fakes.server import HangUp, ok, page, said
+from tests.fakes.server import HangUp, Silence, ok, page, said
 from tests.fakes.sink import Recorder
 
 LEASES = "/apis/coordination.k8s.io/v1/namespaces"
@@ -60,10 +60,9 @@ PROXY = "/api/v1/nodes/n1/proxy"
         (said(503, "error trying to reach service: dial tcp 10.0.0.1:10250: i/o timeout"), False, "i/o timeout"),
         (said(503, "dial tcp 10.0.0.1:10250: connect: no route to host"), False, "no route to host"),
         (said(503, "dial tcp 10.0.0.1:10250: connect: connection refused"), True, "connection refused"),
-        (HangUp(), False, "10s"),
         (said(503, "proxy error from 127.0.0.1:6443 while dialing 10.0.0.1:10250, code 502"), False, "code 502"),
     ],
-    ids=["well", "refuses", "timeout", "no route", "no kubelet on a machine that runs", "no answer", "no tunnel"],
+    ids=["well", "refuses", "timeout", "no route", "no kubelet on a machine that runs", "no tunnel"],
 )
 def test_a_kubelet_is_asked_once_by_the_api_server(server, reader, answer, alive, text):
     server.on("GET", f"{PROXY}/healthz", answer)
@@ -99,6 +98,29 @@ def test_a_server_that_has_just_started_does_not_ask_kubelets_yet(server, reader
     server.on("GET", "/readyz", said(403, "forbidden", reason="Forbidden"))
 
     assert "starting" in reader.kubelet_failure("n1")
+
+
+def test_unreachable_api_server_is_not_a_dead_kubelet(server, reader):
+    server.on("GET", f"{PROXY}/healthz", HangUp())
+
+    with pytest.raises(ApiUnreachable):
+        reader.ask_kubelet("n1")
+
+
+def test_kubelet_is_asked_again_after_a_lost_api_connection(server, reader):
+    server.on("GET", f"{PROXY}/healthz", HangUp(), page(200, "ok"))
+
+    assert reader.ask_kubelet("n1").alive
+
+
+def test_kubelet_timeout_only_counts_if_the_api_server_responds(server, reader):
+    server.on("GET", f"{PROXY}/healthz", Silence())
+    server.on("GET", "/api/v1/nodes", ok())
+    assert "did not respond" in reader.kubelet_failure("n1", timeout_s=0.1)
+
+    server.on("GET", "/api/v1/nodes", HangUp())
+    with pytest.raises(ApiUnreachable):
+        reader.kubelet_failure("n1", timeout_s=0.1)
 
 
 def test_missing_permission_for_kubelets_is_reported(server, reader):

@@ -269,6 +269,17 @@ def test_lasting_rejection_is_raised(server, reader, path):
     assert len(server.asked("WATCH")) == watch.MAX_REJECTIONS + 1
 
 
+def test_api_downtime_does_not_count_as_rejections(server, reader):
+    downtime = [HangUp()] * watch.MAX_REJECTIONS
+    startup = [said(403, "loading")] * watch.MAX_REJECTIONS
+    server.on("WATCH", PODS, *downtime, *startup, Stream(("DELETED", wire.pod("a"))))
+    source = reader.watch_pods("n1", NOTHING)
+    source._closed = Pauses(100)
+
+    with source as changes:
+        assert taken(changes, 1) == ["a gone"]
+
+
 def test_pdbs_are_reported_as_they_are_and_one_that_was_deleted_covers_nothing(server, reader):
     changes = [("BOOKMARK", wire.bookmark("9")), ("MODIFIED", wire.budget(allowed=1)), ("DELETED", wire.budget())]
     server.on("GET", BUDGETS, ok(wire.listed(wire.budget(allowed=0), version="5")))
