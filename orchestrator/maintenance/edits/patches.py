@@ -45,6 +45,7 @@ _SUFFIX = "~edits"
 _PATCH_TARGETS = {KUBELET: "kubeletconfiguration", COREDNS: "corednsdeployment", KUBE_PROXY: "kubeproxydaemonset"}
 #: The name of a patch file for the kubelet. The group is the type of the patch.
 _KUBELET_FILE = re.compile(r"kubeletconfiguration[^.+]*(?:\+(json|merge|strategic))?.*\.(?:yaml|json)")
+_FEATURE_GATES = "--feature-gates"
 _HEADER = f"# Repeats manual edits. To use it: kubeadm upgrade ... --patches {SAVED_PATCH_DIR}\n"
 
 
@@ -119,7 +120,7 @@ def _set_flag(edit: Edit, pod: Document) -> Iterator[Operation]:
     container = _Location(f"/spec/containers/{index}", pod["spec"]["containers"][index])
     old_args = _existing_arguments(container, edit.flag)
     new_args = [f"{edit.flag}={value}" for value in edit.value or ()]
-    if len(old_args) == 1 and len(new_args) == 1:
+    if len(old_args) == 1 and len(new_args) == 1 and not _other_feature_gates(old_args[0].value, edit.flag):
         old = old_args[0]
         yield {"op": "test", "path": old.pointer, "value": old.value}
         yield {"op": "replace", "path": old.pointer, "value": new_args[0]}
@@ -127,7 +128,10 @@ def _set_flag(edit: Edit, pod: Document) -> Iterator[Operation]:
     # Many flags accumulate their values if they are repeated, so kubeadm's own values have to go.
     for old in reversed(old_args):  # last first, so that the other positions stay valid
         yield {"op": "test", "path": old.pointer, "value": old.value}
-        yield {"op": "remove", "path": old.pointer}
+        if gates := _other_feature_gates(old.value, edit.flag):
+            yield {"op": "replace", "path": old.pointer, "value": f"{_FEATURE_GATES}={','.join(gates)}"}
+        else:
+            yield {"op": "remove", "path": old.pointer}
     for arg in new_args:
         yield {"op": "add", "path": f"{container.pointer}/command/-", "value": arg}
 
@@ -138,9 +142,18 @@ def _existing_arguments(container: _Location, flag: str) -> list[_Location]:
     found = []
     for key in ("command", "args"):
         for position, arg in enumerate(container.value.get(key) or ()):
-            if arg.partition("=")[0] == flag or _is_etcd_3_6_form(arg, flag):
+            name, _, values = arg.partition("=")
+            if name == flag or any(_is_etcd_3_6_form(f"{name}={value}", flag) for value in values.split(",")):
                 found.append(_Location(f"{container.pointer}/{key}/{position}", arg))
     return found
+
+
+def _other_feature_gates(arg: str, flag: str) -> list[str]:
+    """Return the feature gates in `arg` that an edit of `flag` must keep."""
+    name, _, gates = arg.partition("=")
+    if name != _FEATURE_GATES or flag == _FEATURE_GATES:
+        return []
+    return [gate for gate in gates.split(",") if not _is_etcd_3_6_form(f"{name}={gate}", flag)]
 
 
 def _is_etcd_3_6_form(arg: str, flag: str) -> bool:

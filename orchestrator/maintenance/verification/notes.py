@@ -25,6 +25,7 @@ class RunBaseline(StepFacts, frozen=True, kw_only=True):
     probes: dict[str, ProbeResult] | None = None  # by node; None if no probe could run before the change
     probes_enabled: bool = False
     checks: tuple[HealthCheck, ...] = ()  # the user's checks, unless the plan has steps of its own for them
+    skipped_checks: dict[str, str] = {}  # name of a check -> why it could not be run for the baseline
     displaced: tuple[str, ...] = ()  # workloads for which the forecast found no node
     changed_nodes: tuple[str, ...] = ()  # by the unfinished run that this one follows
 

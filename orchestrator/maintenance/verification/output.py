@@ -38,6 +38,8 @@ def verification_of(run: Contents) -> VerificationShape | None:
     checks = next((gate.params.custom_checks for gate in started_gates if gate.params.custom_checks), baseline_checks)
     if checks:
         checked.append(f"health checks: {check_names(checks)}")
+    for name, error in baseline.skipped_checks.items():
+        not_checked.append(f"health check {name}: unavailable before the run: {error}")
 
     nodes_by_passed_checks: dict[tuple[str, ...], list[str]] = {}
     nodes_by_skip_reason: dict[str, list[str]] = {}

@@ -17,7 +17,7 @@ from orchestrator.engine.plan import Decision, History, Needed, Step, StepFacts,
 from orchestrator.errors import ApiError, ApiForbidden
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.custom_checks.ask import validate_and_run
-from orchestrator.maintenance.custom_checks.model import HealthCheck
+from orchestrator.maintenance.custom_checks.model import CheckResult, HealthCheck
 from orchestrator.maintenance.health.excuses import InitialRevisions
 from orchestrator.maintenance.probe.facts import ALL_CHECKS, START, ProbeResult, nodes_to_retry
 from orchestrator.maintenance.probe.prober import sample_of
@@ -76,7 +76,8 @@ class RecordBaseline(RunOnce):
             run.note(notes.BASELINE, _baseline_without_api(params, why))
             return
 
-        results = [result for result in validate_and_run(writer, params.checks, self.clock.wall) if not result.error]
+        all_results = self._run_user_checks(writer, params.checks)
+        results = [result for result in all_results if not result.error]
         health = replace(health, checks=check_problems(results))
         # If Prometheus' Watchdog alert fires now, later checks require it, as proof that alerting still works.
         checks = tuple(replace(result.check, needs_watchdog=result.has_watchdog) for result in results)
@@ -92,12 +93,20 @@ class RecordBaseline(RunOnce):
         baseline = RunBaseline(
             health=health,
             checks=checks,
+            skipped_checks={result.check.name: result.error for result in all_results if result.error},
             probes=probes,
             probes_enabled=params.probes_enabled,
             displaced=params.displaced,
             changed_nodes=changed_nodes,
         )
         run.note(notes.BASELINE, baseline)
+
+    def _run_user_checks(self, writer: ClusterWriter, checks: Sequence[HealthCheck]) -> list[CheckResult]:
+        """Run the checks. Retry once after an error, because it turns off that check for the whole run."""
+        results = validate_and_run(writer, checks, self.clock.wall)
+        completed = [result for result in results if not result.error]
+        to_retry = [result.check for result in results if result.error]
+        return completed + validate_and_run(writer, to_retry, self.clock.wall)
 
     def _run_probe_pods(self, writer: ClusterWriter, params: Params, run: StepContext) -> dict[str, ProbeResult] | None:
         """Return the probe results by node; None if later probes will have no baseline to compare with.
@@ -140,7 +149,9 @@ def _baseline_without_api(params: RecordBaseline.Params, why: str) -> RunBaselin
     earlier = params.earlier
     if earlier and earlier.health:
         still_configured = tuple(check for check in earlier.checks if _as_configured(check) in params.checks)
-        return replace(earlier, probes_enabled=params.probes_enabled, checks=still_configured)
+        configured_names = {check.name for check in params.checks}
+        skipped = {name: error for name, error in earlier.skipped_checks.items() if name in configured_names}
+        return replace(earlier, probes_enabled=params.probes_enabled, checks=still_configured, skipped_checks=skipped)
     return RunBaseline(probes_enabled=params.probes_enabled, displaced=params.displaced, why_unreadable=why)
 
 

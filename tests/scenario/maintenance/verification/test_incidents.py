@@ -240,3 +240,18 @@ def test_quiet_run_ends_with_what_it_ignored(cluster, site):
 
     assert not output.out
     assert "shop/ingress" in output.err.partition("Ignored:")[2]
+
+
+def test_check_with_an_error_at_the_baseline_is_retried_and_then_reported(cluster, site):
+    cluster.run("etcd backup")
+    first_results = iter([(7, "connection refused")])
+    site.commands["flaky"] = lambda: next(first_results, (0, ""))
+    site.commands["broken"] = lambda: (7, "connection refused")
+    cluster.use_settings("health-checks: [{name: shop, command: flaky}, {name: db, command: broken}]\n")
+
+    result = json.loads(cluster.run("etcd restore last --yes -o json").out)["verification"]
+
+    assert "health checks: shop" in result["checked"]
+    (skipped,) = result["notChecked"]
+    assert "health check db" in skipped
+    assert "connection refused" in skipped

@@ -131,3 +131,21 @@ def test_patch_gives_any_new_manifest_every_edit(current, old, new):
 
     assert [edit for edit in found if not edit.is_present_in(patched)] == []
     assert new == untouched
+
+
+@pytest.mark.parametrize(
+    ("gates", "kept"),
+    [
+        ("InitialCorruptCheck=true", []),
+        ("InitialCorruptCheck=true,A=true", ["--feature-gates=A=true"]),
+        ("A=true,InitialCorruptCheck=true,B=false", ["--feature-gates=A=true,B=false"]),
+    ],
+)
+def test_etcd_3_5_flag_replaces_only_its_own_feature_gate(gates, kept):
+    flag = "--experimental-initial-corrupt-check"
+    planned = pod(name="etcd", command=["etcd", f"--feature-gates={gates}"])
+
+    (patch,) = patches.patch_files([Edit("etcd", (flag,), ["false"])], {"etcd": planned}, {}).values()
+
+    patched = patches.apply_json_patch(planned, yaml.safe_load(patch))
+    assert patched["spec"]["containers"][0]["command"] == ["etcd", *kept, f"{flag}=false"]
