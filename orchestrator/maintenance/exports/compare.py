@@ -150,6 +150,9 @@ def _outline(secret: Mapping[str, Any]) -> Mapping[str, Any]:
 def _compare(before: Any, after: Any, path: _Path) -> Iterator[tuple[_Path, str | None, str | None]]:
     """Yield the path and both values, as JSON, of each part that differs."""
     if isinstance(before, list) and isinstance(after, list):
+        # Source: Kubernetes documentation, "Init Containers": they run in the order of the list.
+        if path[-1] == "initContainers" and _is_reordered(before, after):
+            yield path, _json(_item_names(before)), _json(_item_names(after))
         before, after = _as_maps(before, after)
     if isinstance(before, dict) and isinstance(after, dict):
         for key in sorted(before.keys() | after.keys()):
@@ -164,6 +167,19 @@ def _compare(before: Any, after: Any, path: _Path) -> Iterator[tuple[_Path, str 
         new = _json(after)
         if old != new:
             yield path, old, new
+
+
+def _is_reordered(before: list[Any], after: list[Any]) -> bool:
+    """Return whether the named items that are in both lists have a different order."""
+    if not (_has_unique_names(before) and _has_unique_names(after)):
+        return False  # they are compared by index
+    old = _item_names(before)
+    new = _item_names(after)
+    return [name for name in old if name in new] != [name for name in new if name in old]
+
+
+def _item_names(items: list[Any]) -> list[str]:
+    return [str(item["name"]) for item in items]
 
 
 def _as_maps(*lists: list[Any]) -> Iterator[dict[str, Any]]:

@@ -66,7 +66,7 @@ class Export:
         else:
             name = self.source.name
             # Add a suffix if needed, because `objects_of` skips files with an unknown one.
-            path = name if name.endswith(MANIFEST_SUFFIXES) else f"{name}.yaml"
+            path = name if name.endswith((*MANIFEST_SUFFIXES, ENCRYPTED_SECRET_SUFFIX)) else f"{name}.yaml"
             yield path, self.single_file_content
 
     def name_of(self, path: str) -> str:
@@ -80,7 +80,7 @@ class Export:
             yield f"skipped {count(len(skipped), 'file')} without objects: {names(skipped, 5)}"
 
     def objects(self, decrypt: Callable[[bytes], bytes] | None = None) -> Iterator[ExportedObject]:
-        """Yield the objects of all manifests. Without `decrypt`, encrypted Secrets are skipped."""
+        """Yield the objects of all manifests. Without `decrypt`, skip encrypted Secrets, but refuse a single one."""
         for path, content in self.files():
             yield from self.objects_of(path, content, decrypt)
 
@@ -90,6 +90,11 @@ class Export:
         """Yield the objects of one of `files`, like `objects`."""
         if path.endswith(ENCRYPTED_SECRET_SUFFIX) and decrypt:
             content = decrypt(content)
+        elif path.endswith(ENCRYPTED_SECRET_SUFFIX) and self.is_single_file:
+            raise BadUsage(
+                f"{self.source} is encrypted",
+                remedy="to restore it, add --identity FILE; to compare it, decrypt it first with age --decrypt",
+            )
         elif not path.endswith(MANIFEST_SUFFIXES):
             return
         name = self.name_of(path)

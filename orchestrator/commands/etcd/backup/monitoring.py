@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.etcd.backup import metrics
 from orchestrator.engine import journal, runs
+from orchestrator.engine.stopping import interrupted_by_sigterm
 from orchestrator.errors import OrchestratorError, StoreError
 from orchestrator.maintenance.backup_store.catalogue import Catalogue, all_copies
 from orchestrator.maintenance.backup_store.records import Record
@@ -54,7 +55,11 @@ def resume(app: Connection, name: str, resume_run: Callable[[str], T]) -> T:
     urls = next(plan.steps_of(StoreSnapshot.Params)).params.destinations
     attempt = Attempt(Path(path), urls, journalled.started, plan.nodes()[0])
     try:
-        outcome = resume_run(journalled.run)
+        with interrupted_by_sigterm():  # so that the metrics record the failure
+            outcome = resume_run(journalled.run)
+    except KeyboardInterrupt as err:
+        write_failure(app, attempt, err, run=journalled.run)
+        raise
     except OrchestratorError as err:
         was_resumed = bool(err.run)
         if was_resumed:
@@ -66,10 +71,10 @@ def resume(app: Connection, name: str, resume_run: Callable[[str], T]) -> T:
     return outcome
 
 
-def write_failure(app: Connection, attempt: Attempt, err: BaseException) -> None:
+def write_failure(app: Connection, attempt: Attempt, err: BaseException, *, run: str = "") -> None:
     """Like `write_metrics`, for a backup that failed with `err`. If writing fails too, `err` gets a note."""
     try:
-        write_metrics(app, attempt, err.run if isinstance(err, OrchestratorError) else "", failed=True)
+        write_metrics(app, attempt, err.run if isinstance(err, OrchestratorError) else run, failed=True)
     except StoreError as write_error:
         err.add_note(str(write_error))
 

@@ -37,6 +37,28 @@ from orchestrator.maintenance.exports.write_objects import open_new_export, writ
 from orchestrator.output import manifests
 from orchestrator.text import bare_node_name
 
+#: Common namespaced kinds, with their plural and short names. Source: `kubectl api-resources --namespaced`.
+_WELL_KNOWN_KINDS = (
+    "configmap", "configmaps", "cm",
+    "cronjob", "cronjobs", "cj",
+    "daemonset", "daemonsets", "ds",
+    "deployment", "deployments", "deploy",
+    "horizontalpodautoscaler", "horizontalpodautoscalers", "hpa",
+    "ingress", "ingresses", "ing",
+    "job", "jobs",
+    "networkpolicy", "networkpolicies", "netpol",
+    "persistentvolumeclaim", "persistentvolumeclaims", "pvc",
+    "pod", "pods", "po",
+    "poddisruptionbudget", "poddisruptionbudgets", "pdb",
+    "replicaset", "replicasets", "rs",
+    "role", "roles",
+    "rolebinding", "rolebindings",
+    "secret", "secrets",
+    "service", "services", "svc",
+    "serviceaccount", "serviceaccounts", "sa",
+    "statefulset", "statefulsets", "sts",
+)  # fmt: skip
+
 
 class OutputFormat(StrEnum):
     YAML = "yaml"
@@ -181,8 +203,25 @@ def extract(
 
 def _export_path(kind_or_path: str) -> Path | None:
     """Return the argument KIND|DIR as the path of a directory or an archive; None if it is a kind."""
-    is_path = "/" in kind_or_path or kind_or_path.endswith(ARCHIVE_SUFFIX)
-    return Path(kind_or_path) if is_path else None
+    if kind_or_path.endswith(ARCHIVE_SUFFIX):
+        return Path(kind_or_path)
+    if "/" not in kind_or_path:
+        return None
+    _refuse_kind_and_name(kind_or_path)
+    return Path(kind_or_path)
+
+
+def _refuse_kind_and_name(path: str) -> None:
+    """Refuse kubectl's KIND/NAME. As a path, it would receive the whole namespace, including Secret values."""
+    kind, _, name = path.partition("/")
+    if not name or "/" in name:
+        return
+    kind_without_group = kind.partition(".")[0].lower()
+    if kind_without_group in _WELL_KNOWN_KINDS and not Path(kind).is_dir():
+        raise BadUsage(
+            f"{path} is ambiguous: it could be an object or a directory",
+            remedy=f"pass `{kind} {name}` to print the object, or `./{path}` to write the whole namespace there",
+        )
 
 
 def server_location(

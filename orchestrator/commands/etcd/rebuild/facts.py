@@ -128,7 +128,7 @@ def _software_problems(
     if etcd_version and storage_version and etcd_version.major_minor < storage_version.major_minor:
         yield (
             f"the recovery set's etcd {etcd_version} cannot read a snapshot "
-            f"with storage version {snapshot_storage_version}"
+            f"with storage version {snapshot_storage_version or _DEFAULT_STORAGE_VERSION}"
         )
 
 

@@ -55,8 +55,17 @@ def describe_downtime(pods: Iterable[Pod], stored: Iterable[tuple[bytes, bytes]]
 def _is_same_pod(pod: Pod, value: bytes) -> bool:
     """Return whether the stored pod has the same UID and addresses. An encrypted one is assumed to."""
     # A StatefulSet's pods keep their names, and a reboot changes addresses. Protobuf stores these as plain text.
-    texts = (pod.uid, *(address for address, _ in pod.endpoints))
-    return form_of(value) == "encrypted" or all(text.encode() in value for text in texts)
+    if form_of(value) == "encrypted":
+        return True
+    return pod.uid.encode() in value and all(_contains_address(value, address) for address, _ in pod.endpoints)
+
+
+def _contains_address(value: bytes, address: str) -> bool:
+    """Return whether a stored object has the address as a whole string, and not only as part of a longer one."""
+    # Source: Protocol Buffers, "Encoding": a string follows its length, which is one byte if it is less than 128.
+    as_protobuf = bytes([len(address)]) + address.encode()
+    as_json = f'"{address}"'.encode()
+    return as_protobuf in value or as_json in value
 
 
 def _workload(pod: Pod) -> str:

@@ -102,7 +102,7 @@ class ObjectStore(StoreBase):
         parts = urlsplit(url)
         self._cloud = "az" if parts.scheme == "abfs" else parts.scheme
         if not parts.netloc or parts.fragment:
-            raise BadUsage(f"{url} has no bucket name", remedy=f"use {parts.scheme}://BUCKET/PREFIX")
+            raise BadUsage(f"{_without_query(url)} has no bucket name", remedy=f"use {parts.scheme}://BUCKET/PREFIX")
         self._prefix = f"{parts.scheme}://{parts.netloc}{parts.path.rstrip('/')}"
         self._settings = _parse_settings(url, self._cloud, parts.query)
         variables = (os.environ.get(name) for name in _ENDPOINT_VARIABLES[self._cloud])
@@ -263,15 +263,20 @@ def _xml_text(xml: str, name: str) -> str:
     return match[1] if match else ""
 
 
+def _without_query(url: str) -> str:
+    """Return a URL for an error message. Until its settings are validated, they may contain a password."""
+    return url.partition("?")[0]
+
+
 def _parse_settings(url: str, cloud: str, query: str) -> dict[str, str]:
     settings = dict(parse_qsl(query, keep_blank_values=True))
     if unknown := sorted(set(settings) - set(_SETTINGS[cloud])):
         raise BadUsage(
-            f"{url.partition('?')[0]} has unknown settings: {', '.join(unknown)}",
+            f"{_without_query(url)} has unknown settings: {', '.join(unknown)}",
             remedy=f"use only {', '.join(_SETTINGS[cloud])}; credentials belong in the environment",
         )
     if settings.get("allow_http", "true") not in ("true", "false"):
-        raise BadUsage(f"{url}: allow_http must be true or false", remedy="use allow_http=true")
+        raise BadUsage(f"{_without_query(url)}: allow_http must be true or false", remedy="use allow_http=true")
     return settings
 
 

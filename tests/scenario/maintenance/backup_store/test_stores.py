@@ -579,6 +579,9 @@ def test_invalid_url_is_refused_with_a_hint(text, said):
         "sftp://me:hunter2@vault/srv",
         "s3://b/p?secret_access_key=hunter2",
         "s3://b/p?endpoint=https://me:hunter2@minio",
+        "s3://b/p?endpoint=https://me:hunter2@minio&allow_http=1",
+        "s3:///p?endpoint=https://me:hunter2@minio",
+        "s3://b/p?endpoint=https://me:hunter2#@minio",
     ],
 )
 def test_credentials_in_a_destination_are_refused_and_not_repeated(text):

@@ -4,6 +4,7 @@ import os
 import re
 import shlex
 import shutil
+import signal
 import tempfile
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -1272,6 +1273,24 @@ def test_failed_resume_is_a_failed_attempt(desk):
     found = desk.told()
     assert (found.attempt_ok, found.attempt_at) == (False, desk.clock.wall())
     assert [c.ok for c in found.copies] == [True, False]
+
+
+def test_terminated_resume_is_a_failed_attempt(desk):
+    desk.world.take_away("b")
+    with pytest.raises(StoreError):
+        desk.take("a", "b")
+    desk.clock.sleep(HOUR_S)
+
+    def terminate(_run):
+        handler = signal.getsignal(signal.SIGTERM)
+        handler(signal.SIGTERM, None)
+
+    with pytest.raises(KeyboardInterrupt):
+        monitoring.resume(desk.app, "last", terminate)
+
+    found = desk.told()
+    assert (found.attempt_ok, found.attempt_at) == (False, desk.clock.wall())
+    assert [copy.ok for copy in found.copies] == [True, False]
 
 
 def test_resume_that_does_nothing_writes_no_metrics(desk):

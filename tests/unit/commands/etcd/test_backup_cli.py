@@ -176,6 +176,26 @@ def test_credentials_in_a_destination_are_refused_and_not_repeated(run):
     assert "AWS_SECRET_ACCESS_KEY" in found.err
 
 
+@pytest.mark.parametrize("kind", ["deploy", "Secret", "deployment.apps"])
+def test_extract_refuses_kind_slash_name(run, tmp_path, monkeypatch, kind):
+    monkeypatch.chdir(tmp_path)
+
+    found = run("extract", "last", "-n", "shop", f"{kind}/web")
+
+    assert found.code == 2
+    assert f"`{kind} web`" in found.err
+    assert f"`./{kind}/web`" in found.err
+    assert not (tmp_path / kind).exists()
+
+
+@pytest.mark.parametrize("path", ["deploy/web", "out/web", "./svc/web", "svc/", "svc/a/b", "svc/web.tar.zst"])
+def test_extract_treats_other_paths_as_exports(run, tmp_path, monkeypatch, path):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "deploy").mkdir()
+
+    assert "cannot be used with a directory" in run("extract", "last", "-n", "shop", path, "-o", "json").err
+
+
 def test_misspelled_rule_gets_a_suggestion(run):
     assert "daily?" in run("backup", "--keep", "dayly=7").err
 

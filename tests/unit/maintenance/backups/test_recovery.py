@@ -500,6 +500,14 @@ def test_etcd_older_than_the_data_is_refused():
     assert re.search("v3.6.8-0.*3.7.0", *why)
 
 
+def test_default_storage_version_is_reported():
+    recovery_set = known(etcd=ETCD.format(**NODE).replace("3.6.8", "3.4.13"))
+
+    [problem] = machine_problems(parse_machine("cp-1", answer()), recovery_set, ONE, "")
+
+    assert problem.endswith("storage version 3.5.0")
+
+
 def test_image_without_a_version_is_refused():
     here = known(kube_apiserver=SERVER.format(**NODE).replace("v1.36.3", "latest"))
 

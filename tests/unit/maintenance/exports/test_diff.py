@@ -46,6 +46,21 @@ def test_objects_are_added_removed_and_changed():
     assert (found.removed, found.added, found.same) == ((KEY,), (ObjectKey("", "apps", "Deployment", "api"),), False)
 
 
+@pytest.mark.parametrize(
+    ("names", "expected"),
+    [
+        (["b", "a"], FieldChange("spec.initContainers", '["a", "b"]', '["b", "a"]')),
+        (["b"], FieldChange("spec.initContainers[a]", '{"name": "a"}', None)),
+        (["a", "a"], FieldChange("spec.initContainers[1].name", '"b"', '"a"')),
+    ],
+)
+def test_order_of_init_containers_is_compared(names, expected):
+    before = changed(initContainers=[{"name": "a"}, {"name": "b"}])
+    after = changed(initContainers=[{"name": name} for name in names])
+
+    assert fields(before, after) == [expected]
+
+
 def test_last_duplicate_object_wins():
     other = changed(replicas=3)
 

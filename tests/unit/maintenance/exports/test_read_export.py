@@ -20,3 +20,15 @@ def test_directory_that_cannot_be_listed_is_an_error(tmp_path, monkeypatch):
 
     with pytest.raises(BadUsage, match="File name too long"):
         list(read_export(tmp_path).objects())
+
+
+def test_single_encrypted_file_is_decrypted_or_refused(tmp_path):
+    file = tmp_path / "db.yaml.age"
+    file.write_bytes(b"ciphertext")
+    export = read_export(file)
+
+    [secret] = export.objects(decrypt=lambda _: b"{apiVersion: v1, kind: Secret, metadata: {name: db}}")
+
+    assert secret.manifest["metadata"] == {"name": "db"}
+    with pytest.raises(BadUsage, match="is encrypted"):
+        list(export.objects())
