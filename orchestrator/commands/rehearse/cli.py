@@ -19,7 +19,7 @@ from orchestrator.cli.declare import command
 from orchestrator.cli.main import usage_mistake
 from orchestrator.cli.metrics_file import check_output_file
 from orchestrator.cli.options import Common
-from orchestrator.cli.output import say, show
+from orchestrator.cli.output import say, show, warn
 from orchestrator.cli.playbooks import complete_playbooks, given_variables, playbook_path, read_playbook
 from orchestrator.commands.rehearse import output, production
 from orchestrator.commands.rehearse.command import REPOSITORY, Rehearsal, Settings, check_upgrades
@@ -133,6 +133,8 @@ def rehearse(
         raise BadUsage("nothing to rehearse: WHAT is missing", remedy=f"pass a playbook, or run: {example}")
     if report and report.suffix not in _FORMATS:
         raise BadUsage(f'invalid --report "{report}": unknown format', remedy=f"use one of {', '.join(_FORMATS)}")
+    if what == UPGRADE and variable:
+        warn("warning: -e is ignored without a playbook. To choose a version, pass --to VERSION")
 
     tasks = _upgrade_tasks(to, flags or ()) if what == UPGRADE else _playbook_tasks(what, to, flags, variable or ())
     original = _read_cluster(common, load_from)

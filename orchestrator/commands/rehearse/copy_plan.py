@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from copy import deepcopy
 from dataclasses import dataclass
 from typing import Any
 
@@ -12,6 +13,9 @@ from orchestrator.commands.rehearse.production import Production, ProductionNode
 #: A kubelet runs 110 pods by default; the rest is for system pods, and for pods that a drain moves.
 MAX_PODS_PER_NODE = 60
 _MAX_CONTROL_PLANES = 3
+_HOSTNAME_LABEL = "kubernetes.io/hostname"
+#: The label and the field that hold a node's name. Other labels have the same values on the copy.
+_NODE_NAME_KEYS = (_HOSTNAME_LABEL, "metadata.name")
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,13 +34,30 @@ class CopyPlan:
         versions = (node.version for node in self.nodes.values() if node.control_plane)
         return min(versions, key=version_key)
 
-    def with_copy_node_names(self, value: Any) -> Any:
-        """Return a JSON value with real node names replaced by those of the copy."""
-        if isinstance(value, dict):
-            return {key: self.with_copy_node_names(each) for key, each in value.items()}
-        if isinstance(value, (list, tuple)):
-            return [self.with_copy_node_names(each) for each in value]
-        return self.copy_by_node.get(value, value) if isinstance(value, str) else value
+    def with_copy_node_names(self, workloads: Sequence[Mapping[str, Any]]) -> Sequence[Mapping[str, Any]]:
+        """Return the workloads with the copy's node names wherever they select a node by name."""
+        renamed = deepcopy(workloads)
+        for workload in renamed:
+            pod = workload["spec"]["template"]["spec"]
+            selector = pod.get("nodeSelector") or {}
+            if hostname := selector.get(_HOSTNAME_LABEL):
+                selector[_HOSTNAME_LABEL] = self.copy_by_node.get(hostname, hostname)
+            affinity = pod.get("affinity") or {}
+            for requirement in _node_name_requirements(affinity.get("nodeAffinity")):
+                requirement["values"] = [self.copy_by_node.get(name, name) for name in requirement["values"]]
+        return renamed
+
+
+def _node_name_requirements(value: Any) -> Iterator[dict[str, Any]]:
+    """Yield the requirements that list node names, at any depth of a node affinity."""
+    if isinstance(value, list):
+        for item in value:
+            yield from _node_name_requirements(item)
+    elif isinstance(value, dict):
+        if value.get("key") in _NODE_NAME_KEYS and value.get("values"):
+            yield value
+        else:
+            yield from _node_name_requirements(list(value.values()))
 
 
 def version_key(version: str) -> list[int]:

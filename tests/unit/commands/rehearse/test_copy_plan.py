@@ -32,8 +32,6 @@ def test_every_node_maps_to_a_copy_of_its_type():
     assert copy.copy_by_node["ssd2"] == copy.copy_by_node["ssd0"] == "copy-worker"
     assert copy.copy_by_node["hdd2"] == "copy-worker2"
     assert copy.copy_by_node["tape0"] in ("copy-worker", "copy-worker2")
-    terms = {"affinity": [{"values": ["ssd1", "other"]}], "number": 1}
-    assert copy.with_copy_node_names(terms) == {"affinity": [{"values": ["copy-worker", "other"]}], "number": 1}
 
 
 def test_there_is_at_least_one_node_of_each_role():
@@ -71,3 +69,24 @@ def test_omitted_workload_takes_no_room():
     budget = {"metadata": {"namespace": "shop", "name": "oversized"}}
     known = Production("prod", [*planes(1), *workers(1)], applications=[oversized, small], budgets=[budget])
     assert plan(known, "copy", 5).applications == [small]
+
+
+def pinned_to(node):
+    term = {
+        "matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}],
+        "matchExpressions": [
+            {"key": "kubernetes.io/hostname", "operator": "In", "values": [node, "unknown"]},
+            {"key": "kubernetes.io/hostname", "operator": "Exists"},
+            {"key": "role", "operator": "In", "values": ["worker"]},
+        ],
+    }
+    affinity = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}}
+    return application("db", nodeSelector={"kubernetes.io/hostname": node, "role": "worker"}, affinity=affinity)
+
+
+def test_node_name_is_only_replaced_where_it_selects_a_node():
+    copy = plan(Production("prod", [*planes(1), ProductionNode("worker", "1.36.3")]), "copy", 5)
+    namesake = application("worker", namespace="worker")
+    namesake["spec"]["template"]["metadata"] = {"labels": {"app": "worker"}}
+
+    assert copy.with_copy_node_names([namesake, pinned_to("worker")]) == [namesake, pinned_to("copy-worker")]

@@ -6,7 +6,7 @@ import pytest
 from typer.main import get_command
 
 from orchestrator.cli.command_line import parse
-from orchestrator.cli.main import typer_app
+from orchestrator.cli.main import main, typer_app
 from orchestrator.commands.rehearse import copy_plan, output
 from orchestrator.commands.rehearse.production import CONTROL_PLANE, Production, ProductionNode
 from tests.fakes.terminal import terminal
@@ -36,3 +36,13 @@ def test_result_screen(screen, exit_code):
         text = output.text(result)
     assert result.ok is (exit_code == 0)
     assert f"{text}\n" == screen
+
+
+@pytest.mark.parametrize(("flags", "warns"), [(["-e", "version=1.37"], True), (["--to", "1.37"], False)])
+def test_upgrade_warns_that_variables_are_ignored(tmp_path, capsys, flags, warns):
+    with pytest.raises(SystemExit):
+        main(["rehearse", "upgrade", *flags, "--saved", str(tmp_path / "missing.json")])
+
+    stderr = capsys.readouterr().err
+    assert ("-e is ignored" in stderr) is warns
+    assert "cannot read" in stderr  # the warning does not stop the command
