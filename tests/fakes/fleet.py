@@ -148,11 +148,9 @@ class _Executor:
         fleet.on_run(cluster, run)
         outcome = (member.outcomes or [RunState.FINISHED]).pop(0)
         ended = self.journals[cluster.run_name] = ClusterRun(outcome() if callable(outcome) else outcome, run)
-        if cluster.upgrade_to_by_step and ended.state is RunState.FINISHED:
-            to = (
-                cluster.variables.get("step1.to")
-                or cluster.upgrade_to_by_step[1]
-                or f"1.{int(member.version.split('.')[1]) + 1}"
-            )
-            member.version = f"v{to}" if to.count(".") == 2 else f"v{to}.{fleet.newest_patch}"
+        if ended.state is RunState.FINISHED:
+            for step, requested in cluster.upgrade_to_by_step.items():
+                next_minor = f"1.{int(member.version.split('.')[1]) + 1}"
+                to = cluster.variables.get(f"step{step}.to") or requested or next_minor
+                member.version = f"v{to}" if to.count(".") == 2 else f"v{to}.{fleet.newest_patch}"
         return ended

@@ -44,9 +44,10 @@ class RunAdmission:
         """Return whether to start, resume or attach to the cluster's run. For a new run, also prepare its record."""
         status = self._round.status
         is_startable = status.runs[name].state in _STARTABLE
-        if is_startable:  # forget the obstacles of the previous pass
+        # Forget the obstacles of the previous pass.
+        status.blocked.pop(name, None)
+        if is_startable:
             status.waiting.pop(name, None)
-            status.blocked.pop(name, None)
         self._note_cluster_hold(name)
         if self._is_stopped_by_operator(name):
             return False

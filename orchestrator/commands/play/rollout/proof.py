@@ -114,16 +114,41 @@ def proven_version(cluster: RolloutCluster, running_text: str, finished: Sequenc
     proven = list(filter(None, (versions.parse(other.record.version) for other in finished)))
     requested_text = requested_version(cluster)
     requested = versions.parse(requested_text)
+    minor_by_step = _minor_after_each_step(cluster, running)
+    # A step without `to` is not pinned here, so it must stay below the requested version.
+    if requested and any(minor_by_step[step] >= requested.minor for step in _steps_without_to(cluster)):
+        return None
     if requested and _has_patch_number(requested_text):
         return requested if requested in proven else None
-    # Without `to`, prefer the next minor version. If no finished cluster has that, stay on the current one.
-    preferred_minors = [requested.minor] if requested else [running.minor + 1, running.minor]
+    if requested:
+        preferred_minors = [requested.minor]
+    elif len(minor_by_step) > 1:
+        # Only the last step is pinned, so the others could overshoot any lower version.
+        preferred_minors = [max(minor_by_step.values())]
+    else:
+        # Prefer the next minor version. If no finished cluster has that, stay on the current one.
+        preferred_minors = [running.minor + 1, running.minor]
     for minor in preferred_minors:
         lowest = min((version for version in proven if version.minor == minor), default=None)
         if lowest is not None:
             has_later_patch = running.major_minor == lowest.major_minor and running > lowest
             return running if has_later_patch else lowest
     return None
+
+
+def _minor_after_each_step(cluster: RolloutCluster, running: Version) -> dict[int, int]:
+    """Return step number -> the minor version that the cluster runs after that upgrade, if nothing is pinned."""
+    minor = running.minor
+    minor_by_step = {}
+    for step, to in sorted(cluster.upgrade_to_by_step.items()):
+        requested = versions.parse(to)
+        minor = max(minor, requested.minor) if requested else minor + 1
+        minor_by_step[step] = minor
+    return minor_by_step
+
+
+def _steps_without_to(cluster: RolloutCluster) -> list[int]:
+    return [step for step, to in cluster.upgrade_to_by_step.items() if not to]
 
 
 def _has_patch_number(version_text: str) -> bool:
@@ -138,6 +163,13 @@ def why_version_unproven(
         return ""
     if proven_version(cluster, running_text, finished):
         return ""
+    running = versions.parse(running_text)
+    if running and len(cluster.upgrade_to_by_step) > 1 and _steps_without_to(cluster):
+        final_minor = max(_minor_after_each_step(cluster, running).values())
+        return (
+            f"its upgrade steps could install a {running.major}.{final_minor} release that no earlier stage runs; "
+            f"if that is intended: {accept_flag(UNPROVEN_VERSION)}"
+        )
     wanted = requested_version(cluster) or f"the version after {running_text}"
     return f"no earlier stage runs {wanted}; if that is intended: {accept_flag(UNPROVEN_VERSION)}"
 

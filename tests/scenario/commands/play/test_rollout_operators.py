@@ -127,3 +127,19 @@ def test_fresh_machines_report_the_same_refusal_once_and_then_the_recovery(fleet
     fleet.call(by="ci-3")
 
     assert (tmp_path / "told").read_text().split() == ["waiting", "refused", "waiting"]
+
+
+def test_stopped_run_resumes_once_the_earlier_records_are_readable_again(fleet):
+    def restore_access():
+        fleet["staging"].records.before = lambda: None
+
+    fleet["a"].outcomes = [RunState.PAUSED, RunState.STOPPED]
+    fleet["b"].outcomes = [RunState.PAUSED]
+    fleet.call(stage("staging"), stage("a", "b"))
+    fleet["b"].outcomes = [RunState.RUNNING]
+    fleet.call()
+    fleet["staging"].records.before = failing_with(ApiUnreachable)
+    fleet.on_sample = lambda _: restore_access()  # too late for `a`, but attaching to `b` reads the records again
+    fleet.started.clear()
+
+    assert (fleet.call(), fleet.started) == (0, ["b", "a"])

@@ -190,3 +190,23 @@ def test_exact_or_different_versions_start_together(fleet, first, second):
     fleet["a"].outcomes, fleet["b"].outcomes = [RunState.PAUSED], [RunState.PAUSED]
 
     assert (fleet.call(stage("a", "b", parallel=2)), set(fleet.started)) == (4, {"a", "b"})
+
+
+@pytest.mark.parametrize(("first", "second"), [(None, None), ({"to": "1.35"}, None), (None, {"to": "1.36"})])
+def test_two_upgrade_steps_reach_the_patch_of_staging(fleet, first, second):
+    fleet.playbook = {"steps": [{"upgrade apply": first}, {"upgrade apply": second}]}
+    fleet.call(*STAGES)
+    fleet.newest_patch = 2
+
+    assert (later(fleet), fleet["prod"].version) == (0, "v1.36.1")
+
+
+@pytest.mark.parametrize("second", [None, {"to": "1.36"}])
+@pytest.mark.parametrize("running", ["v1.35.1", "v1.36.1"])
+def test_two_upgrade_steps_must_not_overtake_staging(fleet, running, second):
+    fleet.playbook = {"steps": [{"upgrade apply": None}, {"upgrade apply": second}]}
+    fleet["prod"].version = running
+    fleet.call(*STAGES)
+
+    assert (later(fleet), fleet.started) == (20, ["staging"])
+    assert "UnprovenVersion" in fleet.rows["prod"]["why"]
