@@ -116,6 +116,13 @@ def _require_readable_data(member: HostService, to: Version, etcd: EtcdFacts) ->
     # The cluster keeps to the older minor version until its last member has the new one.
     minor_versions = {version.major_minor for status in etcd.statuses if (version := parse(status.version))}
     if minor_versions and min(minor_versions) > to.major_minor:
+        if not member.service.is_running:
+            show_status = suggest.orchestrator("etcd status")
+            raise Refused(
+                f"{member.host}: etcd is down, but cannot be rolled back: the members that respond are already "
+                f"upgraded, and etcd {to} cannot read their data",
+                remedy=f"start etcd on {member.host} at the new version, then check it: {show_status}",
+            )
         raise Refused(
             f"{member.host}: only etcd is left to roll back, but all members are already upgraded, and "
             f"etcd {to} cannot read their data",

@@ -367,6 +367,13 @@ def test_etcd_is_rolled_back_only_while_a_member_has_the_older_minor_version():
         rolled_back(member, etcd=members(*"abc", version="3.6.5"))
 
 
+def test_refused_rollback_says_that_etcd_is_down():
+    member = placed("b", "etcd", "3.6.5", kept=("3.5.26",), pid=0)
+
+    with pytest.raises(Refused, match="etcd is down"):
+        rolled_back(member, *new("b", "kube-apiserver"), etcd=members(*"ac", version="3.6.5"))
+
+
 def test_rollback_needs_kept_binaries():
     with pytest.raises(Refused, match="binaries"):
         rolled_back()
