@@ -307,7 +307,7 @@ class App(Connection):
             sink,
             start_thread=self._start_thread,
             reverts_etcd=may_revert_etcd,
-            has_process_exited=runs.owner_process_dead,
+            has_process_exited=self._has_process_exited,
             title=display_title(plan.title),
         )
         is_undo = bool(plan.undone_run)  # an undo continues even if another run holds the Lease

@@ -235,7 +235,8 @@ def _accepted(values: list[str] | None) -> tuple[str, ...]:
 
     Any well-formed name is valid, because it may be one of the checks that kubeadm runs on new machines.
     """
-    typed_checks = [name for name in split_commas(values) if "=" not in name and name != AT_RISK]
+    # An item with a slash is another subject, as in `NAME=shop/db,shop/web`.
+    typed_checks = [name for name in split_commas(values) if "=" not in name and "/" not in name and name != AT_RISK]
     check_accepted(typed_checks)
     own_checks = (*ACCEPTABLE, *safeguards.ACCEPTABLE, VERSION_SKEW)
     # What is left is to reject an unknown `NAME=SUBJECT`, and to normalize the spelling. The last match decides that,

@@ -110,6 +110,11 @@ class Keyring:
                 return key
             if not self.secrets.reject(prompt, passphrase):
                 raise HostAuthFailed(f"wrong passphrase for {path}", remedy="try again with the correct passphrase")
+        if self.secrets.can_prompt:
+            raise HostAuthFailed(
+                f"{path} needs a passphrase, but none was entered",
+                remedy=f"try again and enter the passphrase, or first run: ssh-add {path}",
+            )
         raise HostAuthFailed(
             f"{path} needs a passphrase, and there is no terminal to ask for it",
             remedy=f"run this command in a terminal, or first run: ssh-add {path}",

@@ -365,6 +365,11 @@ class Machine:
     def _password(self, prompt: str) -> str:
         if password := self.secrets.ask_once(prompt):
             return password
+        if self.secrets.can_prompt:
+            raise HostAuthFailed(
+                f"{self.name}: sudo needs a password for {self._user}, but none was entered",
+                remedy=f"try again and enter the password, or give {self._user} passwordless sudo",
+            )
         raise HostAuthFailed(
             f"{self.name}: sudo needs a password for {self._user}, and there is no terminal to ask for it",
             remedy=f"run this command in a terminal, or give {self._user} passwordless sudo",

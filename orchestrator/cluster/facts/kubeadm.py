@@ -41,8 +41,8 @@ NO_MESSAGE = "kubeadm failed without a message"
 _EXIT_CODE_0 = ("0",)
 _MAX_ERROR_LENGTH = 512
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
-#: Such as `[ERROR Port-6443]: Port 6443 is in use`.
-_PREFLIGHT_LINE = re.compile(r"^\s*\[(?P<level>ERROR|WARNING) (?P<check>\w[\w-]*)\]: (?P<text>.*)$")
+#: Such as `[ERROR Port-6443]: Port 6443 is in use`. A check's name can include a file name, such as `ca.crt`.
+_PREFLIGHT_LINE = re.compile(r"^\s*\[(?P<level>ERROR|WARNING) (?P<check>\w[\w.-]*)\]: (?P<text>.*)$")
 _REPLACED = re.compile(
     r'^\[upgrade/staticpods\] Moving new manifest to "([^"]+)" and backing up old manifest to "([^"]+)"'
 )

@@ -235,6 +235,17 @@ def test_run_holds_both_the_lease_and_the_node_lock(application, api):
     assert api.lease is None
 
 
+def test_undo_takes_over_the_lease_of_the_dead_run_immediately(application):
+    plan = restore.undo("restore-1", RESTORE, {step.id: {} for step in RESTORE.steps()})
+    lease(application.leases, application.clock, "restore-1").__enter__()  # a killed run never releases it
+    application._dead_run = "restore-1"
+
+    with pytest.raises(Refused, match="as far as this goes"):
+        application.start("release-1", plan)
+
+    assert application.held == [("cp-1", "release-1")]
+
+
 def test_a_run_does_not_start_in_the_middle_of_another(application):
     with lease(application.leases, application.clock, "upgrade-1"), pytest.raises(Locked) as caught:
         application.start("restore-1", RESTORE)

@@ -148,6 +148,13 @@ def test_wrong_password_does_not_consume_the_commands_input(sudo):
     assert "wrong" not in str(caught.value)
 
 
+def test_empty_sudo_password_is_reported(sudo):
+    sudo("password")
+
+    with pytest.raises(HostAuthFailed, match="none was entered"):
+        machine(Ann(), secrets=Secrets(lambda _: "")).sudo()
+
+
 def test_sudo_password_without_a_terminal_is_reported(sudo):
     sudo("password")
 

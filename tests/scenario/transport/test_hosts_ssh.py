@@ -144,6 +144,13 @@ def test_a_passphrase_that_was_mistyped_is_asked_for_again(config, key, tmp_path
     assert hello(over_ssh(config, secrets=Secrets(lambda _: next(answers)))) == "hello"
 
 
+def test_empty_passphrase_is_reported(config, key, tmp_path):
+    key.write_private_key_file(tmp_path / "id", password="open")
+
+    with pytest.raises(HostAuthFailed, match="none was entered"):
+        hello(over_ssh(config, secrets=Secrets(lambda _: "")))
+
+
 def test_missing_agent_is_ignored(config, tmp_path):
     text = config.read_text().replace("IdentityAgent none", f"IdentityAgent {tmp_path}/no-agent")
     config.write_text(text)

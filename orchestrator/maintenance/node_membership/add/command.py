@@ -14,6 +14,7 @@ from orchestrator import suggest
 from orchestrator.addresses import join_host_port
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.host import parse_clock
+from orchestrator.cluster.facts.kubeadm import data_dir
 from orchestrator.cluster.facts.limits import CLOCK_ERROR_S
 from orchestrator.cluster.facts.packages import KUBERNETES_BINARIES, parse_available, pattern
 from orchestrator.cluster.facts.queries import CLOCK
@@ -71,7 +72,7 @@ _LABEL = re.compile(f"{_KEY}={_VALUE}", re.ASCII)
 _TAINT = re.compile(f"{_KEY}(?:={_VALUE})?:(?:NoSchedule|PreferNoSchedule|NoExecute)", re.ASCII)
 
 #: A name such as `Port-6443`, but not `all`, which would also hide unexpected failures.
-_PREFLIGHT_CHECK = re.compile("(?!(?i:all)$)[A-Za-z][A-Za-z0-9-]*")
+_PREFLIGHT_CHECK = re.compile("(?!(?i:all)$)[A-Za-z][A-Za-z0-9_.-]*")
 _PLACEHOLDER_TOKEN_ID = "000000"  # noqa: S105  not a secret
 INSTALLING = "https://kubernetes.io/docs/setup/production-environment/tools/kubeadm/install-kubeadm/"
 
@@ -167,6 +168,7 @@ def _with_control_plane_notes(
         *addition.warnings,
         *_skipped_pod_warnings(inheritances),
         *_follow_up_warnings(nodes, machines, cluster, address, api_port),
+        *_even_member_count_warnings(reader, nodes, machines),
     )
     return replace(addition, text=text, warnings=warnings)
 
@@ -522,7 +524,14 @@ def _follow_up_warnings(
     elif endpoint_is_load_balancer:
         new = ", ".join(join_host_port(machine.address, api_port) for machine in new_control_planes)
         warnings.append(f"add {new} to the load balancer at {cluster.endpoint} afterwards")
-    total = len(new_control_planes) + sum(node.control_plane for node in nodes)
-    if total % 2 == 0:
-        warnings.append(f"{total} etcd members tolerate no more failures than {total - 1}: add another one soon")
     return tuple(warnings)
+
+
+def _even_member_count_warnings(
+    reader: ClusterReader, nodes: Sequence[Node], new_control_planes: Sequence[planner.NewMachine]
+) -> tuple[str, ...]:
+    has_stacked_etcd = bool(data_dir(reader.kubeadm_configuration()))
+    total = len(new_control_planes) + sum(node.control_plane for node in nodes)
+    if has_stacked_etcd and total % 2 == 0:
+        return (f"{total} etcd members tolerate no more failures than {total - 1}: add another one soon",)
+    return ()

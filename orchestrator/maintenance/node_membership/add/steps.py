@@ -544,21 +544,22 @@ class UndoMachine(Converge):
         return Needed("remove what was installed, and the node" if owns_node else "remove what was installed")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        owns_node = _owns_node(facts, run.first_facts(facts))
         run.guard()
         _delete_token(writer, step)
-        _remove_members(writer, step)
+        if owns_node:  # otherwise, a member with this name belongs to another machine
+            _remove_members(writer, step)
         timeout_s = step.timeout_s or 0.0  # never None in practice: the undo plan sets one
         argv = invocation(UNDO, plan=step.params.plan)
         remedy = f"fix that on {step.node}, then try again"
         run_command(writer, step.node, argv, timeout_s=timeout_s, remedy=remedy)
-        initial_facts = run.first_facts(facts)
-        if _owns_node(facts, initial_facts):
+        if owns_node:
             # The Node object goes last, when no kubelet is left that could register it again.
             _delete_token_and_node(writer, step)
 
 
 def _owns_node(facts: UndoMachine.Facts, initial_facts: UndoMachine.Facts) -> bool:
-    """Return whether the Node object is from this join.
+    """Return whether the Node object and the etcd member, if either exists, are from this join.
 
     Cleaning the host removes its `joining` marker, so the facts from before the first attempt count too.
     """

@@ -46,6 +46,7 @@ def run(kubeconfig, capsys):
         (("node-1", "--max-unavailable", "0"), "max-unavailable"),
         (("node-1", "--window", "never"), "window"),
         (("node-1", "--accept", "NotEnabled=node-1"), "NotEnabled=node-1"),
+        (("node-1", "--accept", "shop/web"), "shop/web"),
         (("node-1", "--accept", "ApplicationsAtRisk=db"), "ApplicationsAtRisk"),
     ],
 )
@@ -99,6 +100,12 @@ def test_workload_at_risk_is_accepted_by_the_new_and_the_old_flag(site, flag):
     assert [drain.accepted_risks for drain in started(site, "reboot", "node-1", flag).params("node.drain")] == [
         ("shop/db",)
     ]
+
+
+def test_accept_takes_a_comma_separated_list_of_workloads(site):
+    reboot = started(site, "reboot", "node-1", "--accept", "ApplicationsAtRisk=shop/db,shop/web")
+
+    assert [drain.accepted_risks for drain in reboot.params("node.drain")] == [("shop/db", "shop/web")]
 
 
 @pytest.mark.parametrize(("name", "starts"), [("NotEnabled", True), ("not-enabled", True), ("Swap", False)])

@@ -408,6 +408,28 @@ def test_join_that_is_still_running_keeps_its_token(world):
     assert "open" not in [what for _, what, *_ in world.ran]
 
 
+@pytest.mark.parametrize(
+    "check", ["FileAvailable--etc-kubernetes-kubelet.conf", "FileContent--proc-sys-net-ipv4-ip_forward"]
+)
+def test_failed_check_of_a_file_is_reported_and_can_be_accepted(world, check):
+    assert f"Accepted: {check}" in prepared(world, accept=(check,)).text
+    world.fails["join"] = f"\t[ERROR {check}]: not as expected\n"
+
+    with pytest.raises(CommandFailed) as failed:
+        Run(world, prepared(world).plan)()
+
+    assert f"--accept {check}" in failed.value.remedy
+
+
+@pytest.mark.parametrize(("etcd", "warns"), [("local", True), ("external", False)])
+def test_even_member_count_is_only_reported_for_stacked_etcd(world, etcd, warns):
+    world.configuration = json.dumps({"controlPlaneEndpoint": "api.example", "etcd": {etcd: {}}})
+
+    warnings = prepared(world, role=PLANE).warnings
+
+    assert any("2 etcd members" in warning for warning in warnings) is warns
+
+
 def test_a_control_plane_does_not_join_while_a_member_of_etcd_is_unhealthy(world):
     run = Run(world, prepared(world, role=PLANE).plan)
     world.etcd = world.etcd.replace('"health":true', '"health":false')
@@ -438,6 +460,35 @@ def test_a_node_of_that_name_that_joined_meanwhile_is_left_alone(world):
 
 
 # ---- what is undone ---------------------------------------------------------------------------------------------
+
+
+def test_undo_keeps_the_etcd_member_of_another_machine_with_the_same_name(world):
+    run = Run(world, prepared(world, role=PLANE).plan)
+    run.reach(next(step for step in run.plan.steps() if step.action == "machine.prepare"))
+    world.nodes_there["node-4"] = node("node-4", PLANE)
+    world.etcd = world.etcd.replace("dev-control-plane", "node-4")
+    with pytest.raises(Refused, match="already exists"):
+        run()
+    world.ran.clear()
+
+    Run(world, undo("run-1", run.plan, run.history))()
+
+    assert [what for _, what, *_ in world.ran] == ["close", "undo"]
+    assert "node-4" in world.nodes_there
+
+
+def test_undo_removes_the_etcd_member_of_a_join_that_failed_before_the_node_existed(world):
+    run = Run(world, prepared(world, role=PLANE).plan)
+    world.fails["join"] = "timed out"
+    with pytest.raises(CommandFailed):
+        run()
+    world.marks["node-4"].append("joining")
+    world.etcd = world.etcd.replace("dev-control-plane", "node-4")
+    assert "node-4" not in world.nodes_there
+
+    Run(world, undo("run-1", run.plan, run.history))()
+
+    assert "etcdctl" in [what for _, what, *_ in world.ran]
 
 
 def test_undo_cleans_the_host_and_deletes_the_node_its_member_and_the_token(world):
