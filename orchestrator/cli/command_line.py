@@ -1,6 +1,7 @@
 """The command line of this process, and the suggested commands that inherit its flags.
 
-A pasted command must go to the same cluster as the one that suggested it.
+A pasted command must go to the same cluster as the one that suggested it. After `drain w1 --context prod`, for example,
+the hint `orchestrator uncordon w1` also gets the `--context`. The global `process` holds the command line.
 """
 
 from __future__ import annotations
@@ -130,7 +131,7 @@ class SuggestionRenderer:
     def repeat_with(self, flags: Sequence[str]) -> str:
         """Return a hint on how to try again with these flags; "" if the command does not have them."""
         journal = self._resumed_journal
-        if journal and journal.run:
+        if journal and journal.run:  # its plan is stored, so other flags need a new run
             return self._undo_and_start_again(journal.run, flags)
         return self._text_with_flags(self._line.typed, flags)
 

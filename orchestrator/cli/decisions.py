@@ -1,6 +1,8 @@
 """Store the operator's decision to hold, continue or abandon a run, a rollout or the maintenance of a cluster.
 
-A rollout spans a fleet of clusters, so a decision about it is stored in each of them.
+Decisions are kept in the cluster's `Records`, the annotations of a Lease, where runs on any machine see them.
+A rollout runs a playbook on a fleet of clusters, so a decision about it is stored in each of them, under the rollout's
+key: its name and a hash. The rollout itself leaves marks of its progress in the same records.
 """
 
 from __future__ import annotations
@@ -328,7 +330,7 @@ def _store_rollout_decision(decision: OperatorDecision, clusters: Sequence[Fleet
     if decision.blocks_work:
         _refuse_finished_rollout(key, list(by_name), cluster_records)
 
-    dated_decision = superseding(decision, earlier)
+    dated_decision = superseding(decision, earlier)  # dated after it, even if its author's clock was ahead
     if is_local_rollout:
         save_local_hold(dated_decision)
     members = _member_clusters(key, cluster_records, is_local_rollout=is_local_rollout)

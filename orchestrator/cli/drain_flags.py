@@ -146,7 +146,7 @@ Despite = Annotated[
 class DrainFlags:
     """The options of every command that drains nodes.
 
-    Only `ApplicationsAtRisk` is read from `accept`. The command must reject unknown names itself, with
+    Only AT_RISK (`ApplicationsAtRisk`) is read from `accept`. The command must reject unknown names itself, with
     `accepted_names(flags.accept, ITS_OWN_NAMES, with_subject=[AT_RISK])`.
     """
 

@@ -6,7 +6,8 @@ import re
 
 from orchestrator.errors import BadUsage
 
-#: The settings of drains. A setting applies to the options that have its variable, whatever their flags are called.
+#: Key in the settings file -> environment variable. A key sets each option that has this `envvar`, whatever its flag is
+#: called: `force-drain` sets `--force`.
 DRAIN_VARIABLES = {
     "force-drain": "ORCHESTRATOR_FORCE_DRAIN",
     "delete-emptydir-data": "ORCHESTRATOR_DELETE_EMPTYDIR_DATA",
@@ -27,7 +28,10 @@ _NAMESPACE_AND_NAME = re.compile(r"[^/\s]+/[^/\s]+")
 
 
 def parse_risk(subject: str, *, error_prefix: str) -> tuple[str, ...]:
-    """Return what runs store for an accepted workload or impact; "" accepts all impacts."""
+    """Return what runs store for `--accept ApplicationsAtRisk=SUBJECT`, which drains despite a bad forecast.
+
+    The subject is one workload (`shop/db`), all workloads with an impact (`data-loss`), or "" for every impact.
+    """
     if not subject:
         return tuple(_STORED_IMPACTS.values())
     if subject in _STORED_IMPACTS:

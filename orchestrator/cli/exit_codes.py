@@ -18,7 +18,10 @@ MEANINGS: Mapping[int, str] = {
 
 
 def exit_codes(*, cluster: bool, ssh: bool, changes: bool, overrides: Mapping[int, str | None]) -> dict[int, str]:
-    """Return the exit codes of a command. `overrides` adds and rewords codes; a meaning of None removes one."""
+    """Return the exit codes of a command. `overrides` adds and rewords codes; a meaning of None removes one.
+
+    The flags say whether the command uses the Kubernetes API, connects to hosts, and changes anything.
+    """
     codes = [0, 2]
     if cluster:
         codes.append(12)

@@ -1,4 +1,8 @@
-"""`--fleet` and `--contexts`: run a command that only reads for several clusters, and show a row for each."""
+"""`--fleet` and `--contexts`: run a command that only reads for several clusters, and show a row for each.
+
+A command passes `read_rows` a function that reads one cluster, and prints the result with `show_rows`. That function
+can call `repeat_for`, which runs the same command line in a child process and captures its JSON output.
+"""
 
 from __future__ import annotations
 

@@ -60,9 +60,9 @@ def read_hooks(flags: HookFlags) -> NodeHooks:
         if not text.strip():
             return None
         try:
-            return HookCommand(
-                command_argv(text), timeout_s, on_node=flags.hooks_on_node, variables=used_variables(text)
-            )
+            argv = command_argv(text)
+            playbook_variables = used_variables(text)
+            return HookCommand(argv, timeout_s, on_node=flags.hooks_on_node, variables=playbook_variables)
         except ValueError as err:
             remedy = "quote the command as you would in a shell"
             raise BadUsage(f'invalid {option} "{text}": {err}', remedy=remedy) from err

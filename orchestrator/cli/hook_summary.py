@@ -1,4 +1,7 @@
-"""Show the hooks of a plan."""
+"""Show, along with a plan, which of the user's commands it will run: `Hooks: before-node, after-node, on-end`.
+
+Node hooks are steps of the plan. `on-end` runs when the command exits, and comes from the environment or the settings.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,8 @@ def show_hooks(plan: Plan) -> None:
     """List the hooks, if there are any, and warn if those of several nodes overlap."""
     hooks = hook_names(plan)
     line = command_line.process.line
-    if os.environ.get(ON_END, line.settings.get(ON_END) if line else ""):
+    on_end_in_settings = line.settings.get(ON_END) if line else ""
+    if os.environ.get(ON_END, on_end_in_settings):
         hooks.append("on-end")
     if hooks:
         say(f"Hooks: {', '.join(hooks)}")

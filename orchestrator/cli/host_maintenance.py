@@ -237,10 +237,9 @@ def _accepted(values: list[str] | None) -> tuple[str, ...]:
     """
     # An item with a slash is another subject, as in `NAME=shop/db,shop/web`.
     typed_checks = [name for name in split_commas(values) if "=" not in name and "/" not in name and name != AT_RISK]
-    check_accepted(typed_checks)
+    check_accepted(typed_checks)  # rejects malformed names
     own_checks = (*ACCEPTABLE, *safeguards.ACCEPTABLE, VERSION_SKEW)
-    # What is left is to reject an unknown `NAME=SUBJECT`, and to normalize the spelling. The last match decides that,
-    # so our own checks are spelled as in the code, and kubeadm's as typed.
+    # Every typed name counts as known. If it is also one of our own checks, our spelling wins, because it comes last.
     spellings = (*typed_checks, *own_checks)
     return accepted_names(values, known=spellings, with_subject=(AT_RISK,))
 
@@ -264,7 +263,10 @@ def _why_nothing_to_do(work: HostWork, command: HostCommand | None) -> str:
 
 
 def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:
-    """Return the additional JSON fields, the last lines and the exit code of a resumed run."""
+    """Return the additional JSON fields, the last lines and the exit code of a resumed run.
+
+    `resume` calls this. `shown` says whether it will print the lines.
+    """
     text = _finished_run_text(work_of(outcome.plan), outcome, took_s=None) if shown else ""
     return {}, text, 0
 

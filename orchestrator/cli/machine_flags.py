@@ -1,4 +1,7 @@
-"""The options for strategies, and for the machines of the `replace` strategy."""
+"""The options that choose how workers are updated: in place, or by replacing each one with a new machine.
+
+New machines are either hosts that the user has prepared (`--machines`), or are created by the user's own command.
+"""
 
 from __future__ import annotations
 
@@ -65,17 +68,18 @@ class MachineFlags:
 
 
 def read_machines(flags: MachineFlags, timeout: str) -> Machines:
-    """Return the machines, read from a file if `--machines` is one."""
+    """Parse the options. `timeout` is the value of `--hook-timeout`, which also limits the two commands."""
     return Machines(
-        parse_hosts(_hosts(flags.machines)),
-        _argv("--create-machine", flags.create_machine),
-        _argv("--destroy-machine", flags.destroy_machine),
-        duration(timeout, "--hook-timeout") or COMMAND_S,
+        hosts=parse_hosts(_read_host_list(flags.machines)),
+        create_command=_argv("--create-machine", flags.create_machine),
+        destroy=_argv("--destroy-machine", flags.destroy_machine),
+        timeout_s=duration(timeout, "--hook-timeout") or COMMAND_S,  # 0 means the default
         variables=used_variables(f"{flags.create_machine} {flags.destroy_machine}"),
     )
 
 
-def _hosts(text: str) -> str:
+def _read_host_list(text: str) -> str:
+    """Return the value of `--machines`, or the contents of the file if it is a path."""
     path = Path(text).expanduser()
     # `Path.is_file` raises an error for a list of hosts that is too long to be a file name.
     is_file_name = bool(text) and ("/" in text or os.path.isfile(path))  # noqa: PTH113

@@ -11,7 +11,8 @@ import typer
 
 from orchestrator.errors import BadUsage
 
-#: No environment variable: the key `metrics-file` of the settings file is for backups.
+#: Unlike `options.MetricsFile`, which backups use, it has no `envvar`. With one, it would get its default from the key
+#: `metrics-file` of the settings file, which is meant for backups only.
 MetricsFile = Annotated[
     Path | None,
     typer.Option(
@@ -38,5 +39,5 @@ def check_output_file(path: Path, flag: str = "--metrics-file") -> None:
 
 
 def series_in(text: str) -> set[str]:
-    """Return the series in the text of a metrics file: their names with their labels."""
+    """Return the series in the text of a metrics file: `up{job="a"}` for the line `up{job="a"} 1`."""
     return {line.rpartition(" ")[0] for line in text.split("\n") if line and not line.startswith("#")}

@@ -77,4 +77,5 @@ def known_nodes(nodes: Sequence[str], known: Sequence[str]) -> tuple[str, ...]:
 
 
 def _without_kind(nodes: Sequence[str]) -> tuple[str, ...]:
+    """Turn `node/NAME` into `NAME`, and drop duplicates."""
     return tuple(dict.fromkeys(bare_node_name(name) for name in nodes))

@@ -1,4 +1,8 @@
-"""Run the user's `on-end` hook after a run or a refusal."""
+"""Run the user's `on-end` hook after a run or a refusal.
+
+The hook is a shell script from the settings, such as one that sends a notification. A refusal is a command that was
+meant to begin a run, and failed before that.
+"""
 
 from __future__ import annotations
 
