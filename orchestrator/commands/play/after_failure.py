@@ -1,4 +1,8 @@
-"""Run a playbook's failure steps (`when: failed` or `always`), such as a message to the team."""
+"""Run a playbook's failure steps (`when: failed` or `always`), such as a message to the team.
+
+The run has already stopped at the failed step, so they are started here directly. A step is either an orchestrator
+command (`PlayCommand`) or a shell script (`RunShell`).
+"""
 
 from __future__ import annotations
 
@@ -23,19 +27,19 @@ def run(plan: Plan, failed_run: str, error: str, choice: Choice, *, quiet: bool)
 
     `choice` is the kubeconfig context. With `quiet`, the output of a step is only shown if the step fails, too.
     """
-    finished = journal.read(runs.directory(failed_run)).done
+    finished_step_ids = journal.read(runs.directory(failed_run)).done
     problems = []
     steps: list[Step[Any]] = [*plan.steps_of(PlayCommand.Params), *plan.steps_of(RunShell.Params)]
     # A step's ID starts with the number of its wave, so this is the order of the playbook.
     for step in sorted(steps, key=lambda step: int(step.id.partition("/")[0])):
         params: TaskParams = step.params
-        if step.id in finished or params.when not in _RUN_AFTER_FAILURE:
+        if step.id in finished_step_ids or params.when not in _RUN_AFTER_FAILURE:
             continue
         if isinstance(params, PlayCommand.Params):
             argv = own_command(*params.args_without_prompt(quiet=quiet))
         else:
             argv = list(script_argv(step.params.script))
-        save_report = isinstance(params, RunShell.Params)
+        save_report = isinstance(params, RunShell.Params)  # a script can read it from $ORCHESTRATOR_REPORT
         variables = run_variables(params.variables, "failed", run=failed_run, error=error, save_report=save_report)
         try:
             with local_environment(choice, variables) as env, program_output(quiet=quiet) as output:

@@ -1,4 +1,8 @@
-"""`play`."""
+"""`play`: run a playbook on one cluster, or roll it out to a fleet.
+
+A playbook is one run. Each of its commands is a child process, which has its own run if it changes something. A
+rollout (`--fleet`) starts `play` again for each cluster, without that flag.
+"""
 
 from __future__ import annotations
 
@@ -160,7 +164,7 @@ def play(
         write(f"{json.dumps(schema(root_command()), indent=1)}\n")
         return
     if playbook is None:
-        rows = ((name, _summary(path)) for name, path in playbooks.built_in_playbooks().items())
+        rows = ((name, _description(path)) for name, path in playbooks.built_in_playbooks().items())
         write("\n".join(columns(("PLAYBOOK", "DESCRIPTION"), rows)) + "\n")
         return
     variables = playbooks.given_variables(variable or ())
@@ -223,7 +227,7 @@ def _start_new_run(
     quiet: bool,
 ) -> None:
     """Check the playbook, give its steps a dry run, and start its run."""
-    playbook, step_args = playbooks.read_playbook(path, variables)
+    playbook, step_args = playbooks.read_playbook(path, variables)  # arguments by step number, counted from 1
     invocation = command_line.process.line
     if invocation and invocation.settings_file:  # the commands must have the same health checks and hooks
         playbook = replace(
@@ -315,7 +319,8 @@ def cordoned_by_commands(app: App, playbook_run: str) -> list[str]:
     return cordoned
 
 
-def _summary(path: Path) -> str:
+def _description(path: Path) -> str:
+    """Return the comment on the first line of a playbook."""
     return path.read_text(encoding="utf-8").partition("\n")[0].lstrip("# ")
 
 

@@ -12,6 +12,7 @@ FEATURE = Feature(
             resume_wrapper="commands.play.cli:resume_with_failure_steps",
             undo_result="commands.play.cli:undo_result",
         ),
+        # `play --fleet`, which starts a "play" run for each cluster.
         "rollout": RunKind(
             undo="",  # it cannot be undone
             shows_progress=False,

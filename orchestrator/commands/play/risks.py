@@ -30,7 +30,10 @@ _RISKS = {
 
 
 def describe_risks(commands: Iterable[Sequence[str]]) -> str:
-    """Say what the commands do to hosts. The dry runs have scrolled away by the time of the question."""
+    """Return a suffix for the playbook's summary: "; hosts may reboot; nodes are drained" for `[["reboot", "--all"]]`.
+
+    The dry runs of the steps show this too, but they have scrolled away by the time of the confirmation prompt.
+    """
     names = set()
     for args in commands:  # a command's name is its first word, or its first two
         names.add(" ".join(args[:1]))

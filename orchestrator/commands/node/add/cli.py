@@ -70,12 +70,15 @@ def add(
     for warning in prepared.warnings:
         warn(f"warning: {warning}")
     outcome = perform.run_plan(app, prepared.plan, summary=f"Cluster {app.cluster_label}: {prepared.text}")
-    table = _last_lines(prepared.plan.nodes(), f" in {elapsed(outcome.took_s)}") if outcome.run else ""
-    perform.finish(app, outcome, common.output, "added", result_text=table)
+    result_text = _last_lines(prepared.plan.nodes(), f" in {elapsed(outcome.took_s)}") if outcome.run else ""
+    perform.finish(app, outcome, common.output, "added", result_text=result_text)
 
 
 def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:
-    """Return the extra JSON fields, the last lines and the exit code of a resumed run."""
+    """Return the extra JSON fields, the last lines and the exit code of a resumed run.
+
+    `orchestrator resume` calls this; see ../feature.py. `shown` says whether it will print the result.
+    """
     text = _last_lines(outcome.plan.nodes(), duration="") if shown else ""
     return {}, text, 0
 

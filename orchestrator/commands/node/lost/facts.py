@@ -14,7 +14,10 @@ LEASE_STALE_AFTER_S = 40.0
 
 
 def signs_of_life(node: Node, lease: LeaseRenewal | None, answers: Iterable[Answer]) -> tuple[str, ...]:
-    """Return evidence that the machine may still be running; empty if there is none."""
+    """Return evidence that the machine may still be running; empty if there is none.
+
+    `answers` are the results of contacting the machine over SSH, and its kubelet.
+    """
     signs = [answer.text for answer in answers if answer.alive]
     if lease is not None and lease.age_s < LEASE_STALE_AFTER_S:
         signs.append(f"its kubelet renewed its lease {elapsed(lease.age_s)} ago")
@@ -48,7 +51,7 @@ def unready(names: Collection[str], workloads: Sequence[Workload], pods: Iterabl
     degraded = {_name(w): f"{w.ready} of {w.wanted} ready" for w in workloads if w.wanted and w.ready < w.wanted}
     owners = Owners(workloads)
     reasons = {_name(w): f" ({w.failure})" for w in workloads if w.failure}
-    for pod in pods:
+    for pod in pods:  # the reason of a waiting pod replaces that of its controller
         owner = owners.identity(pod)
         if not pod.ready and pod.deleting_since is None and pod.waiting_reason:
             reasons[_name(owner)] = f" ({pod.waiting_reason_and_message})"

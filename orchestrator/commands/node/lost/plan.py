@@ -1,4 +1,8 @@
-"""Plans that mark a node as lost, and return it to service."""
+"""Plans that mark a node as lost, and return it to service.
+
+A node is lost if its machine is dead. The out-of-service taint lets Kubernetes move its pods and volumes without the
+kubelet. That is only safe if the machine is `fenced`: the operator has confirmed that its power is off.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +10,7 @@ from orchestrator.commands.node.lost.steps import ClearOutOfService, SetOutOfSer
 from orchestrator.engine.plan import History, Plan, PlanBuilder, read_facts
 
 KIND = "node-lost"
-#: Seconds to ask the machine, and to change the node.
+#: Seconds to check that the machine does not respond, and to set the taint.
 TAINT_S = 120.0
 #: Seconds for a returned kubelet to stop the pods that were deleted while it was down.
 RETURN_S = 300.0
@@ -34,4 +38,4 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
         # The recorded facts are from before the step, so a taint that was already there stays.
         if step.id in history and not read_facts(history[step.id], SetOutOfService.Facts).tainted:
             build.add(step.node, ClearOutOfService.Params(), RETURN_S)
-    return build.plan("release", f"release {run}")
+    return build.plan("release", f"release {run}")  # "release" is the stored kind of an undo

@@ -103,8 +103,8 @@ def remove(
     for warning in prepared.warnings:
         warn(f"warning: {warning}")
     outcome = perform.run_plan(app, prepared.plan, summary=removals.summary(prepared.plan, app.cluster_label))
-    table = _last_lines(prepared.plan.nodes(), f" in {elapsed(outcome.took_s)}") if outcome.run else ""
-    perform.finish(app, outcome, common.output, "removed", result_text=table)
+    result_text = _last_lines(prepared.plan.nodes(), f" in {elapsed(outcome.took_s)}") if outcome.run else ""
+    perform.finish(app, outcome, common.output, "removed", result_text=result_text)
 
 
 def _with_safeguards(app: App, request: RemoveRequest, names: Sequence[str]) -> RemoveRequest:
@@ -116,7 +116,10 @@ def _with_safeguards(app: App, request: RemoveRequest, names: Sequence[str]) -> 
 
 
 def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:
-    """Return the extra JSON fields, the last lines and the exit code of a resumed run."""
+    """Return the extra JSON fields, the last lines and the exit code of a resumed run.
+
+    `orchestrator resume` calls this; see ../feature.py. `shown` says whether it will print the result.
+    """
     text = _last_lines(outcome.plan.nodes(), duration="") if shown else ""
     return {}, text, 0
 

@@ -78,6 +78,7 @@ def run(
     connection breaks, and `resume` does not repeat it where it has succeeded. The next node starts once the cluster is
     healthy again.
     """
+    # If this is a step of a playbook, its commands can use the playbook's variables.
     playbook_variables = used_variables(f"{text} {prepare or ''}")
     main = _read(text, playbook_variables, if_empty="put it at the end, after --, as in: -- ./install.sh")
     preparation = CommandArguments()
@@ -115,6 +116,7 @@ def _read(text: str, variables: Variables, *, if_empty: str) -> CommandArguments
 
 def _version(text: str) -> versions.Version | None:
     version = versions.parse(text)
-    if text and (version is None or text.count(".") < 2):
+    lacks_patch = text.count(".") < 2
+    if text and (version is None or lacks_patch):
         raise BadUsage(f'invalid --kubelet-version "{text}"', remedy="pass a full version, such as v1.37.2+k3s1")
     return version

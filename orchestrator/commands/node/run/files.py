@@ -93,6 +93,7 @@ def on_host(argv: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def _is_local(argv: Sequence[str]) -> bool:
+    """Return whether the program is on this machine: `bin/install.sh` is, but `apt` and `/usr/bin/apt` are not."""
     return bool(argv) and "/" in argv[0] and not argv[0].startswith("/")
 
 

@@ -1,4 +1,9 @@
-"""Decide whether the run of a rollout's cluster may start or continue now, and what a new run is to install."""
+"""Decide whether the run of a rollout's cluster may start or continue now, and what a new run is to install.
+
+A rollout runs a playbook on the clusters of a fleet, stage by stage. A cluster may only get the playbook and the
+version that the earlier stages have run, and after which they have stayed healthy for a while (the soak). A cluster's
+record is kept between calls; the status only describes the current round of checks and runs.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Decide whether a cluster of a rollout is healthy, compared with how it was before its run."""
+"""Decide whether a cluster of a rollout is healthy, compared with how it was before its run.
+
+A sample is taken before the run, and the keys of its problems are stored. The samples after the run (the soak) use
+those keys to tell new problems from old ones. `accepted` holds the names from `--accept Unhealthy=NAME`.
+"""
 
 from __future__ import annotations
 
@@ -68,17 +72,18 @@ class HealthSample:
         return [each.text for each in compare(baseline, self.health, scope) if not each.excuse]
 
     def failure(self, keys_before_run: Collection[str], accepted: Collection[str], *, ignores_preexisting: bool) -> str:
-        """Return which nodes and checks are failing; "" if none is."""
+        """Return which nodes and checks are failing; "" if none is.
+
+        `ignores_preexisting` is for runs that an older release started: it needed no `--accept` for old problems.
+        """
         recorded = set(self.without_recovered(keys_before_run))
         failures = []
         for key, text in self.problems.items():
             source = _source_of(key)
-            is_new = key not in recorded
-            if is_new and self._counts_new_problem(source, accepted):
-                failures.append(text)
-            if is_new or ignores_preexisting:
-                continue
-            if _counts_preexisting_problem(key, accepted):
+            if key not in recorded:
+                if self._counts_new_problem(source, accepted):
+                    failures.append(text)
+            elif not ignores_preexisting and _counts_preexisting_problem(key, accepted):
                 failures.append(f"{text} (already before its run; to ignore that: {accept_flag(UNHEALTHY, source)})")
         return names([*self.errors, *failures, *self._silent_watchdogs(recorded)], MAX_PROBLEMS)
 

@@ -1,7 +1,11 @@
 """Bring the records of a rollout in line with its files, and with the operator's flags.
 
-Edits are detected by digests. If `dry_run_digest` changes, a cluster that has not started is planned again. If
-`steps_digest` changes, a cluster that has started no longer proves the playbook to later stages.
+A rollout takes many calls of `play --fleet`, and its files may be edited in between. So each cluster's stored record
+is compared with the digests of the current files:
+
+- Before its run is started, a new `dry_run_digest` means that the cluster needs another dry run.
+- Once a start was attempted (`is_claimed`), a new `steps_digest` means that the cluster has not tested the current
+  playbook, so later stages must not get it.
 """
 
 from __future__ import annotations
@@ -61,7 +65,7 @@ def migrate(rollout_record: RolloutRecord, rollout: FleetRollout, journal_locati
 def planned_identities(
     rollout_record: RolloutRecord, rollout: FleetRollout, to_replan: Collection[str]
 ) -> dict[str, str]:
-    """Return the clusters that need no new dry run, with their identities."""
+    """Return the clusters that need no new dry run, with their kube-system UIDs."""
     identities = {}
     for name, cluster in rollout.clusters.items():
         record = rollout_record.clusters.get(name)

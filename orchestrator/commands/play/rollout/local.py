@@ -1,4 +1,8 @@
-"""Carry out the runs of a rollout in child processes."""
+"""Carry out the runs of a rollout in child processes.
+
+A rollout runs one playbook on many clusters. Each `play` process checks that it has reached the right cluster by its
+`identity`, the UID of kube-system.
+"""
 
 from __future__ import annotations
 
@@ -40,8 +44,9 @@ class LocalExecutor:
     def states(self) -> Mapping[str, ClusterRun]:
         """Read the journals."""
         oldest_first = runs.listing()[::-1]
-        own_runs = [run for run in oldest_first if run.rollout == self._rollout.key and run.cluster]
-        newest_by_cluster = {run.cluster: run for run in own_runs}  # later runs overwrite earlier ones
+        # The rollout also has a run of its own, which has no cluster.
+        cluster_runs = [run for run in oldest_first if run.rollout == self._rollout.key and run.cluster]
+        newest_by_cluster = {run.cluster: run for run in cluster_runs}  # later runs overwrite earlier ones
         states = {cluster: _state_of(run) for cluster, run in newest_by_cluster.items()}
         partly_undone = _partly_undone_playbooks(oldest_first)
         for cluster, run in states.items():

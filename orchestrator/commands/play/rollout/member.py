@@ -1,4 +1,8 @@
-"""`play` for one cluster of a rollout. However often it is started, the playbook runs once."""
+"""`play` for one cluster of a rollout. However often it is started, the playbook runs once.
+
+A rollout (`play --fleet`) starts a `play` process or Job for each cluster, and starts it again after an interruption.
+Environment variables tell that process which rollout (`key`) and which cluster it belongs to.
+"""
 
 from __future__ import annotations
 
@@ -25,12 +29,15 @@ def identity_of(cluster: Connection) -> str:
 
 
 def earlier_run() -> runs.RunSummary | None:
-    """Return the run that this rollout has already started on the cluster, if it is finished or can be resumed."""
+    """Return the run that this rollout has already started on the cluster, or None if a new one is needed."""
     key, cluster = runs.rollout_member()
     if not key:
         return None
     newest = next((run for run in runs.of_rollout(key) if run.cluster == cluster), None)
-    return newest if newest and (newest.open or newest.state in ("stopped", "finished")) else None
+    if newest is None:
+        return None
+    is_running_or_resumable = newest.open
+    return newest if is_running_or_resumable or newest.state in ("stopped", "finished") else None
 
 
 def check_identity(app: Connection) -> None:

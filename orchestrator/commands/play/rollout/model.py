@@ -1,4 +1,8 @@
-"""What a rollout consists of, and how it starts the runs of its clusters."""
+"""What a rollout consists of, and how it starts the runs of its clusters.
+
+A rollout (`play --fleet`) runs one playbook on many clusters, stage by stage. The user repeats the same command until
+it is finished, and each of these calls does what is due.
+"""
 
 from __future__ import annotations
 
@@ -70,14 +74,14 @@ class RolloutCluster:
     dry_run_digest: str = ""  # changes if the cluster has to be planned and approved again
     steps_digest: str = ""  # a digest of what its steps do; comments, checks and windows do not count
     environment: Mapping[str, str] = field(default_factory=dict)  # all variables, with their defaults
-    #: The number of each `upgrade apply` step -> its `to`.
+    #: The number of each `upgrade apply` step -> the version in its `--to`.
     upgrade_to_by_step: Mapping[int, str] = field(default_factory=dict)
     hooks: tuple[str, ...] = ()
     attempt: int = 0  # how often it was started over
 
     @property
     def run_name(self) -> str:
-        """What its run is filed under. Each attempt has its own run."""
+        """The cluster's name in journals and Jobs. Each attempt has its own run: `prod`, then `prod.2`."""
         return f"{self.name}.{self.attempt + 1}" if self.attempt else self.name
 
     @property

@@ -1,4 +1,9 @@
-"""Tell the `on-end` hook and the metrics file about the state of a rollout."""
+"""Tell the `on-end` hook and the metrics file about the state of a rollout.
+
+A timer may call `play --fleet` many times, but the user's hook should only run when something has changed. So the
+records keep digests of the last state and the last refusal (an error that ended a call) that it received. The cluster
+records are also stored in the clusters, so that another machine does not repeat a notification.
+"""
 
 from __future__ import annotations
 
@@ -28,6 +33,7 @@ def notify_state(
     state_digest = digest_of(result.state, cluster_states, sorted(held))
     first_record = rollout_record.clusters[rows[0].name]  # it stores what the hook was last sent
     was_refused = rollout_record.refusal or any(record.notified_refusal for record in cluster_records.values())
+    # After a refusal, even an unchanged state is sent, to report the recovery.
     if first_record.notified_state == state_digest and not was_refused:
         return
     delivered = _run_hook(rollout, rollout_record.run, result, rows)

@@ -1,4 +1,8 @@
-"""`--on`: carry out the runs of a rollout as Jobs in a management cluster."""
+"""`--on`: carry out the runs of a rollout as Jobs in a management cluster.
+
+Each Job runs `play` against one cluster of the fleet, whose kube-system UID is its `identity`. The playbook is in a
+ConfigMap, this machine's settings are in a Secret, and the run's journal is on a PVC.
+"""
 
 from __future__ import annotations
 
@@ -93,7 +97,7 @@ class JobExecutor:
         return result.exit_code if result else Interrupted.exit_code
 
     def run(self, cluster: RolloutCluster, identity: str, show: Show, stop: Stop) -> ClusterRun:
-        """Attach to the cluster's Job. Create it if there is none, or if it has ended without finishing."""
+        """Attach to the cluster's Job. Create it if there is none, or if it has exited with a nonzero code."""
         name = self._job_name(cluster.run_name)
         job = self._jobs.read(name)
         if job and (ended := job_result(job)) and ended.exit_code != 0:
@@ -204,6 +208,7 @@ class JobExecutor:
 
 
 def _connection_flags(cluster: RolloutCluster) -> str:
+    """Return the flags that reach the cluster from this machine, for the commands that the Job's log suggests."""
     entry = cluster.entry
     kubeconfig = ["--kubeconfig", str(entry.kubeconfig.absolute())] if entry.kubeconfig else []
     return shlex.join([*kubeconfig, "--context", entry.context])

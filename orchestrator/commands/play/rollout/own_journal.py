@@ -1,4 +1,8 @@
-"""The rollout's own journal. It only makes the rollout appear in `runs` and `runs show`."""
+"""The rollout's own journal. It only makes the rollout appear in `runs` and `runs show`.
+
+Its plan, with a wave for each stage and a lane for each cluster, is never executed. The real progress is in the
+rollout's records, and `write_progress` copies it from there.
+"""
 
 from __future__ import annotations
 

@@ -51,6 +51,7 @@ def _executor(rollout: FleetRollout, fleet: Fleet, common: Common, *, quiet: boo
 
 @contextmanager
 def _open_cluster(cluster: FleetCluster) -> Iterator[tuple[str, RecordStore]]:
+    """Yield the cluster's kube-system UID, and the store in it where rollouts share their progress."""
     with connected(cluster, RETRY_TIMEOUT_S) as connection:
         yield identity_of(connection), connection.records
 
