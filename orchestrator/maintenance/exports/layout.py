@@ -1,4 +1,10 @@
-"""The names of the files of an export. Pure."""
+"""The names of the files of an export. Pure.
+
+`resources export` writes one file for each object, as NAMESPACE/RESOURCE.GROUP/NAME.yaml. For example:
+
+    shop/deployments.apps/web.yaml
+    _cluster/clusterroles.rbac.authorization.k8s.io/system%3Anode.yaml
+"""
 
 from __future__ import annotations
 
@@ -52,7 +58,8 @@ def parse_path(path: str) -> ObjectPath | None:
     namespace, resource, name = (_ESCAPED.sub(_unescape, part) for part in parts)
     plural, _, group = resource.partition(".")
     ref = ObjectPath("" if namespace == _CLUSTER else namespace, plural, group, name)
-    return ref if path_of(ref, suffix) == path else None
+    is_canonical = path_of(ref, suffix) == path
+    return ref if is_canonical else None
 
 
 def _escape(name: str) -> str:

@@ -35,7 +35,7 @@ def read_file(path: Path) -> bytes:
 
 
 def read_stream(name: str, stream: IO[bytes] | gzip.GzipFile) -> bytes:
-    """Read a stream to its end, or up to the size limit."""
+    """Read a stream to its end. Raise BadUsage as soon as it exceeds the size limit."""
     content = io.BytesIO()
     while chunk := stream.read(_CHUNK_BYTES):
         content.write(chunk)

@@ -80,7 +80,10 @@ class Export:
             yield f"skipped {count(len(skipped), 'file')} without objects: {names(skipped, 5)}"
 
     def objects(self, decrypt: Callable[[bytes], bytes] | None = None) -> Iterator[ExportedObject]:
-        """Yield the objects of all manifests. Without `decrypt`, skip encrypted Secrets, but refuse a single one."""
+        """Yield the objects of all manifests.
+
+        Without `decrypt`, encrypted Secrets are skipped. If the source itself is such a file, that is an error.
+        """
         for path, content in self.files():
             yield from self.objects_of(path, content, decrypt)
 
@@ -100,7 +103,7 @@ class Export:
         name = self.name_of(path)
         text = as_text(name, content)
         manifests = list(list_items(parse_documents(name, text)))
-        facts = _parse_restore_metadata(name, text)
+        restore_metadata = _parse_restore_metadata(name, text)
         # A directory may also contain other tools' files. A file that the user named has to be a manifest.
         if not self.is_single_file and manifests and not any(map(is_meant_for_clusters, manifests)):
             self.skipped_files.add(path)
@@ -111,7 +114,7 @@ class Export:
                     f"{self.name_of(path)}: not a Kubernetes object: it needs apiVersion, kind and metadata.name",
                     remedy="fix or remove the file; a numeric name needs quotes",
                 )
-            yield ExportedObject(path, manifest, facts)
+            yield ExportedObject(path, manifest, restore_metadata)
 
 
 def read_export(source: Path) -> Export:

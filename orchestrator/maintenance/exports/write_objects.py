@@ -1,4 +1,7 @@
-"""Write objects that are in memory in the form of an export: `etcd extract`."""
+"""Save the objects that `etcd extract` has read from a snapshot.
+
+The format is that of `resources export`: one manifest for each object, and an index file that describes them.
+"""
 
 from __future__ import annotations
 
@@ -61,7 +64,7 @@ def write_objects(
         "selection": {"namespaces": [namespace]},
         "kinds": [kinds[key] for key in sorted(kinds)],
         "unread": {"objects": why_incomplete} if why_incomplete else {},
-        "encrypted": {},
+        "encrypted": {},  # the fingerprints of encrypted Secrets
     }
     writer.finish(index, should_keep=lambda _: False)  # a new export has no earlier files to keep
     return len(to_write)

@@ -14,7 +14,10 @@ from orchestrator.maintenance.fleet.model import FleetCluster
 
 @contextmanager
 def connected(cluster: FleetCluster, retry_timeout_s: float, check_variables: Variables = ()) -> Iterator[Connection]:
-    """Return a connection that only reads. It is closed afterwards, so that open files do not pile up."""
+    """Return a connection that only reads. It is closed afterwards, so that open files do not pile up.
+
+    `check_variables` are environment variables for a playbook's health checks.
+    """
     kubeconfig = str(cluster.kubeconfig) if cluster.kubeconfig else None
     settings = ConnectionSettings(
         kubeconfig,
@@ -27,12 +30,12 @@ def connected(cluster: FleetCluster, retry_timeout_s: float, check_variables: Va
     try:
         yield connection
     finally:
-        if connection.connected:
+        if connection.connected:  # `session` connects on first use
             connection.session.close()
 
 
 @contextmanager
 def records_of(cluster: FleetCluster) -> Iterator[RecordStore]:
-    """Open the cluster's holds and rollouts."""
+    """Open the Lease in kube-system whose annotations store the cluster's holds and the progress of rollouts."""
     with connected(cluster, RETRY_TIMEOUT_S) as connection:
         yield connection.records

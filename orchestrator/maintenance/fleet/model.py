@@ -1,4 +1,7 @@
-"""The clusters of a fleet, and the stages in which a rollout reaches them."""
+"""The clusters of a fleet, and the stages in which a rollout reaches them.
+
+A rollout runs one playbook on each cluster, either from this machine or as Jobs in a management cluster.
+"""
 
 from __future__ import annotations
 
@@ -15,14 +18,14 @@ class FleetCluster:
     context: str
     kubeconfig: Path | None = None
     config: Path | None = None  # its settings file
-    variables: Mapping[str, str] = field(default_factory=dict)
-    window: str = ""
+    variables: Mapping[str, str] = field(default_factory=dict)  # for the playbook
+    window: str = ""  # its maintenance window, such as `sat,sun 22:00-04:00 Europe/Berlin`
     secret: str = ""  # the Secret with its credentials, for Jobs
-    env_secrets: tuple[str, ...] = ()  # as in `JobSettings`, whose variables they override
+    env_secrets: tuple[str, ...] = ()  # Secrets with environment variables for its Job; override the fleet's
 
     @property
     def flags(self) -> list[str]:
-        """The flags that lead a command on this machine to the cluster."""
+        """The flags that select this cluster in a command on this machine."""
         files = {"--kubeconfig": self.kubeconfig, "--config": self.config}
         return [f"--context={self.context}", *(f"{flag}={path}" for flag, path in files.items() if path)]
 

@@ -30,7 +30,10 @@ def _is_from_karpenter(node: Node) -> bool:
 
 
 def may_add_node(unfit: scheduler.Unfit) -> bool:
-    """Return whether a new node could run the pod. It cannot if the pod needs another node's disk."""
+    """Return whether a new node could run a Pending pod, given why the existing nodes reject it.
+
+    If its volume is the only reason, the pod needs the disk of one particular node, so a new node does not help.
+    """
     reasons_on_available_nodes = set(unfit.reasons) - set(scheduler.NODE_UNAVAILABLE_REASONS)
     only_volume_blocks = reasons_on_available_nodes == {scheduler.VOLUME}
     return not only_volume_blocks

@@ -1,4 +1,7 @@
-"""Report the forecast of a plan before it runs. Nothing is changed."""
+"""Report the forecast of a plan before it runs. Nothing is changed.
+
+The forecast simulates the plan's drains, and gives each workload a verdict, such as rescheduled, downtime or blocked.
+"""
 
 from __future__ import annotations
 
@@ -33,13 +36,18 @@ def _read_and_forecast(app: Connection, plan: Plan) -> NodeForecast:
 def _affects_workloads(app: Connection, plan: Plan, now: float) -> bool:
     """Return whether the plan evicts a pod, or drains and removes a node."""
     drain_steps = list(plan.steps_of(DrainParams))
-    if drain_steps and any(stage.removed for stage in stages_of(plan)):
+    if drain_steps and _removes_nodes(plan):
         return True
     for step in drain_steps:
         verdicts = classify_pods(app.reader, step.node, step.params, now).verdicts
-        if any(verdict.outcome is not PodAction.LEAVE for verdict in verdicts):
+        all_pods_stay = all(verdict.outcome is PodAction.LEAVE for verdict in verdicts)
+        if not all_pods_stay:
             return True
     return False
+
+
+def _removes_nodes(plan: Plan) -> bool:
+    return any(stage.removed for stage in stages_of(plan))
 
 
 def precheck(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
@@ -50,8 +58,11 @@ def precheck(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
 
 
 def displaced_workloads(app: Connection, plan: Plan) -> tuple[str, ...]:
-    """Return the workloads that are not simply rescheduled, if the plan removes nodes."""
-    if not any(stage.removed for stage in stages_of(plan)):
+    """Return the workloads that are not simply rescheduled, if the plan removes nodes.
+
+    The verification after the run uses this list.
+    """
+    if not _removes_nodes(plan):
         return ()
     applications = _read_and_forecast(app, plan).applications
     return tuple(each.name for each in applications if each.worst_impact.verdict.is_worse_than(Verdict.RESCHEDULED))

@@ -1,6 +1,7 @@
 """Merge the results of several simulations, and report as unknown what they disagree on. Pure.
 
-The simulations vary the eviction order and the scheduler's choices.
+A forecast simulates the same drains several times, and varies the eviction order and the scheduler's choices.
+An impact with a `verdict_to_accept` blocks the command until the user accepts that verdict with `--accept`.
 """
 
 from __future__ import annotations

@@ -37,12 +37,12 @@ class ClusterFacts:
     volumes: tuple[PersistentVolume, ...] = ()
     webhooks: tuple[Webhook, ...] = ()
     namespaces: Mapping[str, Mapping[str, str]] = field(default_factory=dict)  # the labels of each
-    autoscaled: bool = False  # the Cluster Autoscaler runs
+    autoscaled: bool = False  # the Cluster Autoscaler's status ConfigMap exists
     unread: frozenset[str] = frozenset()  # the fields that are empty because they could not be read
     now: float = 0.0
     policies: tuple[PolicySelector, ...] = ()
     policy_engines: tuple[str, ...] = ()  # other software that identifies pods by label, such as Istio or Cilium
-    #: Workloads whose pods cannot be relabeled (by a dry run), so that their replacements cannot start first.
+    #: Refused dry runs of relabeling a pod. A drain relabels a pod to start its replacement before the eviction.
     refused_moves: Mapping[ApplicationKey, Refusal] = field(default_factory=dict)
     #: Refused dry runs of creating a new pod.
     refused_pods: Mapping[ApplicationKey, Refusal] = field(default_factory=dict)
@@ -178,7 +178,7 @@ def worst(impacts: Iterable[F]) -> F:
 
 def _worst_first(impact: PodImpact) -> tuple[int, ...]:
     return (
-        0 if impact.verdict_to_accept else 1,  # what stops the command comes first
+        0 if impact.needs_acceptance else 1,  # what stops the command comes first
         0 if not impact.has_mild_verdict else 1,  # then what does harm
         impact.verdict.rank,
         0 if impact.pending else 1,  # within a verdict: a pod without a node,
@@ -208,7 +208,7 @@ class ApplicationForecast:
     @property
     def blocks_command(self) -> bool:
         """Whether it blocks a command until the user accepts the risk."""
-        return not self.accepted and any(impact.verdict_to_accept for impact in self.impacts)
+        return not self.accepted and any(impact.needs_acceptance for impact in self.impacts)
 
     @property
     def refusals(self) -> tuple[Reason, ...]:
@@ -254,7 +254,7 @@ class ApplicationForecast:
         """Its word on screens. Losing emptyDir data outweighs any verdict that does not block the command."""
         return (
             Verdict.DATA_LOSS.shown
-            if self.data_paths and not self.worst_impact.verdict_to_accept
+            if self.data_paths and not self.worst_impact.needs_acceptance
             else self.worst_impact.label
         )
 

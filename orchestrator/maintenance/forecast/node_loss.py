@@ -42,7 +42,10 @@ _UNREACHABLE = Taint("node.kubernetes.io/unreachable", "", "NoExecute")
 
 
 def forecast(facts: ClusterFacts, nodes: Sequence[str], *, fenced: bool = False) -> NodeForecast:
-    """Forecast the loss of nodes: without help, or with `fenced` after `orchestrator node lost`."""
+    """Forecast the loss of nodes.
+
+    `fenced` assumes that `orchestrator node lost` has added the out-of-service taint. Otherwise, nobody intervenes.
+    """
     lost = set(nodes)
     lookup = Lookup(_with_nodes_not_ready(facts, lost))
     pods = [pod for node in nodes for pod in lookup.pods_on[node]]
@@ -201,7 +204,8 @@ class _Loss:
         rounded_s = round(gap_s / 60) * 60 if gap_s > 120 else gap_s
         when = "immediately" if self._fenced else f"after about {short_duration(rounded_s)}"
         known_gap_s = None if pod.manual_step else gap_s
-        if self._serves_elsewhere(pod) or not pod.ready or workload_key_of(pod).kind == "Job":
+        was_serving = pod.ready and workload_key_of(pod).kind != "Job"
+        if self._serves_elsewhere(pod) or not was_serving:
             return replace(
                 self._impact(pod, Verdict.RESCHEDULED, f"a new pod starts on another node {when}"), gap_s=known_gap_s
             )
