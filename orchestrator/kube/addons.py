@@ -82,6 +82,7 @@ class KubeAddons(ApiReader):
         return WebAnswer(answer.body, server_time(answer.headers, self._clock.wall()))
 
     def load_balancers(self) -> tuple[LoadBalancer, ...]:
+        """List the LoadBalancer Services, except kube-vip's: it ignores the label that excludes a node."""
         balancers = []
         for service in self._list_cached(_ALL_NAMESPACES, "/api/v1", "services", wire.ServiceObject):
             if service.spec.type == "LoadBalancer" and not _is_served_by_kube_vip(service):
@@ -119,8 +120,8 @@ class KubeAddons(ApiReader):
 
 
 def _is_served_by_kube_vip(service: wire.ServiceObject) -> bool:
-    # Source: kube-vip sets `VipHost` on the Services that it announces. The marks of its cloud provider prove nothing,
-    # because another load balancer may announce the addresses that it assigns.
+    # Source: kube-vip sets `VipHost` on the Services that it announces. Its cloud provider assigns addresses that
+    # another load balancer may announce, so what the provider sets on a Service proves nothing.
     if service.spec.load_balancer_class == "kube-vip.io/kube-vip-class":
         return True
     return "kube-vip.io/vipHost" in (service.metadata.annotations or {})

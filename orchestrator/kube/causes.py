@@ -29,8 +29,8 @@ class Cause:
 def find_causes(reader: KubeReader, unready: Iterable[Pod], awaiting_replacement: Iterable[Pod]) -> tuple[Cause, ...]:
     """Return why the `unready` pods are not ready. Each message appears once.
 
-    `awaiting_replacement` are old pods. If no pod is starting, their replacements were never created, so
-    return the warnings of their controllers instead.
+    `awaiting_replacement` are the old pods that new ones should replace. If `unready` is empty or only has terminating
+    pods, no replacement was created, so return the warnings of the old pods' controllers instead.
     """
     starting = [pod for pod in unready if pod.deleting_since is None]
     causes = _pod_causes(reader, starting) if starting else _controller_causes(reader, awaiting_replacement)
@@ -73,7 +73,7 @@ def pods_in(reader: KubeReader, namespace: str, labels: Mapping[str, str] | None
 
 
 def find_warnings(reader: KubeReader, pods: Iterable[Pod]) -> tuple[Cause, ...]:
-    """Return the newest event about each of the first pods, if the event is a warning."""
+    """Return the newest event about each of the first `MAX_CAUSES` pods, if the event is a warning."""
     warnings = ((pod, newest_warning(reader, pod.namespace, pod.uid)) for pod in islice(pods, MAX_CAUSES))
     return tuple(Cause(pod.name, message) for pod, message in warnings if message)
 

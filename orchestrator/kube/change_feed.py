@@ -1,5 +1,8 @@
 """The changes to one resource since a list, and the proof that none is missing.
 
+An open watch cannot tell a quiet cluster from a dead connection. So before each read, `catch_up` gets the current
+resource version and waits for an event or a bookmark that reaches it. Events arrive in order, so that is the proof.
+
 A gap is a time in which changes may have been missed, such as after a watch broke or etcd was restored.
 `docs/dev/decisions/0025-one-view-per-run.md` has the reasoning.
 """

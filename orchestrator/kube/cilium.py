@@ -1,6 +1,7 @@
 """Decide from Cilium's settings and policies whether a pod can leave its Services without breaking connections.
 
-A new label gives the pod a new identity, which is harmless if the policies treat both alike.
+A drain can take a running pod out of its Services by removing labels from it. Cilium derives a pod's identity from its
+labels, so the pod gets a new one. That is harmless if the policies treat both identities alike.
 Source: Cilium, `pkg/endpoint/endpoint.go`: it uses the new identity only after the other nodes had time to learn it.
 """
 

@@ -1,6 +1,9 @@
 """Read and change a cluster through its API server. `kube.protocols` documents the methods.
 
 Responses are decoded into `wire` types, whose `fact()` returns the matching type of `kube.model`.
+
+A drain can move a pod: it removes labels to detach the running pod from its ReplicaSet, so that a replacement starts
+first. `relabel` does that, and stores the removed labels on the pod in a `MoveRecord`.
 """
 
 from __future__ import annotations
@@ -90,7 +93,7 @@ _REFUSED = (400, 403, INVALID)
 CHECK_TIMEOUT_S = 3.0
 
 _ALL_NAMESPACES = ""
-#: With these, it depends on the pod whether relabeling is safe. Every other engine rules it out for all pods.
+#: Service meshes and network plugins with which relabeling is safe for some pods. Any other rules it out for all pods.
 _ENGINES_THAT_ALLOW_RELABELING = frozenset({ISTIO, CILIUM_SOCKET_LB})
 
 _NODE = decoder(wire.NodeObject)
@@ -184,8 +187,8 @@ class ApiReader(ApiRequester):
         self._cache = _ReadCache(clock)
         self._run_view: ClusterView | None = None
         self._largest_list_size = 0
-        #: When `as_of_now` created this reader, on the counter with which the view orders reads; otherwise None.
-        #: Such a reader must see every earlier change, so it skips cached cluster-wide lists.
+        #: Only set in a copy that `as_of_now` returns: the view's logical time at that call. The copy must see every
+        #: change before that time, so it skips cached cluster-wide lists.
         self._as_of_tick: int | None = None
 
     @contextlib.contextmanager

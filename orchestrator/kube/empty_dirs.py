@@ -1,4 +1,8 @@
-"""Tell emptyDir volumes that hold data from scratch space. One that is not recognized counts as data."""
+"""Tell emptyDir volumes that hold data from scratch space. One that is not recognized counts as data.
+
+Evicting a pod deletes its emptyDir volumes, and the forecast of a drain reports the data that would be lost.
+The pod's annotation takes precedence, then the list of known products, and then a guess from the name and the path.
+"""
 
 from __future__ import annotations
 

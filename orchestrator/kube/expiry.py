@@ -1,4 +1,4 @@
-"""Read when certificates and tokens expire."""
+"""Read when certificates and tokens expire, in seconds since the epoch."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import json
 
 from orchestrator.kube.pem import load_certificates
 
-#: The year 10000, the first that `datetime` cannot represent. An `exp` in milliseconds is later.
+#: The year 10000, the first that `datetime` cannot represent. A later `exp`, such as one in milliseconds, is ignored.
 _YEAR_10000 = 253402300800.0
 
 
@@ -26,7 +26,8 @@ def of_token(token: str) -> float | None:
     """Return the `exp` of a JWT; None for other tokens, whose expiry only the server knows."""
     try:
         claims = token.split(".")[1]
-        expires = float(json.loads(base64.urlsafe_b64decode(claims + "=" * (-len(claims) % 4)))["exp"])
+        padding = "=" * (-len(claims) % 4)  # a JWT omits it
+        expires = float(json.loads(base64.urlsafe_b64decode(claims + padding))["exp"])
     except (IndexError, ValueError, KeyError, TypeError):
         return None
     return expires if 0 < expires < _YEAR_10000 else None

@@ -39,12 +39,15 @@ _ERRORS_BY_STATUS: Mapping[int, tuple[type[ApiError], str]] = {
 #: The fix for expired kubeadm certificates. They all expire on the same day, so an API server with only a new serving
 #: certificate could no longer connect to etcd.
 RENEWAL = suggest.orchestrator("certificates renew")
-#: Source: "Certificate Management" in the documentation of each.
+#: Source: "Certificate Management" in the documentation of k3s and of RKE2.
 RENEWAL_BY_RESTART = "k3s and RKE2 renew them when their service restarts"
 
 
 def from_response(status: int, headers: Mapping[str, str], body: bytes, what: str, choice: Choice) -> ApiError:
-    """Return the error for a failed response. `what` is the request in words, such as `read node n1`."""
+    """Return the error for a failed response. `what` is the request in words, such as `read node n1`.
+
+    `choice` is the kubeconfig context in use.
+    """
     status_object = read_status(body)
     error_type, remedy = _classify(status)
     if status_object and _ETCD_FULL in status_object.message:

@@ -1,4 +1,8 @@
-"""Group objects by a key, with indexes that are updated incrementally as the objects change. Pure."""
+"""Group objects by a key, with indexes that are updated incrementally as the objects change. Pure.
+
+A run checks the cluster once for each node, so looping over all pods each time would be quadratic. In a large cluster,
+readers return `IndexedObjects`, for which `by_node(pods)` and the like reuse an index. Other iterables are scanned.
+"""
 
 from __future__ import annotations
 

@@ -23,7 +23,7 @@ from orchestrator.kube.wire import ListObject, Wire, read_status
 PING_TIMEOUT_S = 5.0
 #: The timeout of a request to a kubelet. The API server itself waits 30 s for a connection.
 KUBELET_S = 10.0
-#: Errors that mean that nothing is there. Any other, such as a refused connection, comes from a running machine.
+#: Errors that mean that no machine responds. Any other, such as a refused connection, comes from a running machine.
 _UNREACHABLE_ERRORS = ("i/o timeout", "no route to host", "host is down", "network is unreachable", "did not respond")
 #: The error of a proxy through which API servers reach kubelets. It gives no reason, so it is not a sign of life.
 #: Source: k3s, `pkg/daemons/control/tunnel.go`: 502 if the agent has no tunnel to this server; RKE2 has the same.
@@ -101,6 +101,7 @@ class KubeMaintenance(ApiReader):
         return self._lease_renewal("kube-node-lease", node)
 
     def ask_kubelet(self, node: str) -> Answer:
+        """Return whether the node's machine shows a sign of life when the API server connects to its kubelet."""
         failure = self._retried(retry.API_READ, lambda: self.kubelet_failure(node))
         is_silent = any(text in failure for text in (*_UNREACHABLE_ERRORS, NO_TUNNEL))
         return Answer(alive=not is_silent, text=failure or "its kubelet responds to the API server")
