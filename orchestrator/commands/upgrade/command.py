@@ -1,4 +1,8 @@
-"""Prepare a Kubernetes upgrade: read the cluster and its hosts, run the preflight checks, and build the plan."""
+"""Prepare a Kubernetes upgrade: read the cluster and its hosts, run the preflight checks, and build the plan.
+
+The control plane runs either as kubeadm's static pods or as systemd services. A systemd service, such as an external
+etcd, may run on a host that is not a node, so the selection of hosts is only final once the services are discovered.
+"""
 
 from __future__ import annotations
 
@@ -26,6 +30,7 @@ from orchestrator.maintenance.rolling.command import read_safeguards
 from orchestrator.maintenance.verification.earlier_runs import unfinished_run
 from orchestrator.output.text import count
 
+#: Unfinished work that the preflight reports, under names that scripts and `--accept` use.
 _REPORTED_AS_FINDINGS = (UnfinishedState.TRIAL, UnfinishedState.STRAY_MANIFEST)
 _COMMANDS = {
     TrialPhase.NONE: "upgrade apply",
@@ -56,7 +61,7 @@ def prepare(
     if app.settings.dry_run is DryRun.NONE:
         app.check_not_locked()
     nodes = app.reader.nodes()  # workers are upgraded in this order
-    check_kubeadm_upgrades(nodes)
+    check_kubeadm_upgrades(nodes)  # refuses a cluster that another tool manages
     node_names = tuple(node.name for node in nodes)
     control_planes = [node.name for node in nodes if node.control_plane]
     requested = _resolve_request(options, node_names, control_planes)
@@ -67,9 +72,11 @@ def prepare(
 
     # This comes before the survey, which would otherwise read hosts that are still changing.
     host_findings = _wait_for_idle_hosts(app, requested.nodes, options, say)
-    at_once = len(requested.nodes) if options.strategy == "all-at-once" else options.max_unavailable
+    max_unavailable = len(requested.nodes) if options.strategy == "all-at-once" else options.max_unavailable
     earlier_run = unfinished_run("upgrade", app.session.server)
-    safeguards = read_safeguards(app.reader, options.settings, nodes, max_unavailable=at_once, unfinished=earlier_run)
+    safeguards = read_safeguards(
+        app.reader, options.settings, nodes, max_unavailable=max_unavailable, unfinished=earlier_run
+    )
 
     say(f"Checking {count(len(nodes), 'host')}")
     survey = survey_hosts(app, nodes)

@@ -1,4 +1,8 @@
-"""The commands, permissions and kinds of runs of `upgrade`. A `module:function` string is imported when needed."""
+"""The commands, permissions and kinds of runs of `upgrade`. A `module:function` string is imported when needed.
+
+A `RunKind` tells the shared code how to verify, resume and undo a run. An upgrade compares the cluster's health with a
+baseline from before the run after each node. A rollback does so only at the end, because the cluster may be broken.
+"""
 
 from orchestrator.features import Command, Feature, Holding, RunKind, Verification
 from orchestrator.kube import permissions as need
@@ -25,9 +29,10 @@ FEATURE = Feature(
         "upgrade": RunKind(
             holding=Holding.WITH_CLUSTER,  # `hold` pauses it, even if it starts after the hold
             verification=Verification.EACH_NODE,
+            # An undo returns nodes to service, and keeps the installed versions.
             undo="maintenance.node_membership.replace.plan:undo",
             takes_nodes_out_of_service=True,
-            records_all_hosts=True,
+            records_all_hosts=True,  # so that later commands can look up the hosts
             rollback_hint="commands.upgrade.rollback.plan:rollback_hint",
             result="commands.upgrade.cli:after_resume",
         ),

@@ -1,4 +1,4 @@
-"""`upgrade plan` for several clusters."""
+"""`upgrade plan` for several clusters: run it once for each, and summarize each JSON result as a row of a table."""
 
 from __future__ import annotations
 

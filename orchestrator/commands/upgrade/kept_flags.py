@@ -1,4 +1,8 @@
-"""Check that the new binaries accept the flags preserved by `--keep-edits`. `--try-data` has pulled their images."""
+"""Check that the new binaries accept the flags preserved by `--keep-edits`.
+
+`--keep-edits` carries flags that the user added to a static pod over to the new version, which does not start if it no
+longer knows one. Asking a new binary requires its image, so this only checks versions that `--try-data` has pulled.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +54,8 @@ def _check_on_node(reader: ClusterReader, upgrade: PreparedUpgrade, node: str, v
         unknown = unknown_settings(reader, node, image, component, flags)
         if unknown is None:
             yield _not_checked(component, version, f"the binary in its image does not run on {node}")
-        for setting in unknown or ():
+            continue
+        for setting in unknown:
             text = f"{component} {version} does not know {setting}, which you have added to its manifest"
             remedy = f"remove {setting} from /etc/kubernetes/manifests/{component}.yaml on each control plane node"
             yield Finding("RemovedFlags", Severity.ERROR, CLUSTER, text, remedy)

@@ -1,4 +1,8 @@
-"""Ask the binary in an image whether it knows flags, feature gates and admission plugins."""
+"""Ask the binary in an image whether it knows flags, feature gates and admission plugins.
+
+A component does not start with an unknown one, so this is checked before its version changes. The script reports the
+unknown flags. Feature gates and admission plugins are looked up in the binary's help.
+"""
 
 from __future__ import annotations
 

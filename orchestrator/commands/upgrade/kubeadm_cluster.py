@@ -148,7 +148,7 @@ def find_path(cluster: KubeadmCluster, options: UpgradeOptions, wanted: Version,
     if options.to or wanted.major_minor in {version.major_minor for version in offered}:
         missing_minor = ""
         release = _choose_release(cluster.current, wanted, offered, options, packages)
-    else:  # fall back to the newest patch of the current minor version
+    else:  # the next minor version is not offered, so take the newest patch of the current one
         missing_minor = minor(wanted)
         release = _choose_release(
             cluster.current, wanted=cluster.current, offered=offered, options=options, packages=packages

@@ -43,7 +43,7 @@ class UpgradeScope:
     path: UpgradePath  # empty if Kubernetes stays at its version
     missing_minor: str  # the next minor version, if no repository offers it
     files: ReleaseFiles
-    key_renewals: signing_key.KeyRenewals
+    key_renewals: signing_key.KeyRenewals  # the repositories' signing keys that are renewed first
     etcd_service: services.ServiceUpgrade  # without services if etcd is a static pod
     outdated_addons: OutdatedAddons | None
     replacements: tuple[Replacement, ...] = ()
@@ -87,6 +87,7 @@ def _read_offered_scope(
         app.reader, packages, options.trusted_keys, inputs.confirm_key, app.clock.wall()
     )
 
+    involves_trial = options.trial_phase is not TrialPhase.NONE
     offered = OfferedPath()
     if cluster.selected:
         offered = kubeadm_cluster.find_path(cluster, kubernetes_options, wanted, key_renewals.packages_after_renewal)
@@ -97,7 +98,7 @@ def _read_offered_scope(
         files=files,
         key_renewals=key_renewals,
         etcd_service=etcd_service,
-        outdated_addons=None if options.trial_phase else kubeadm_cluster.find_outdated_addons(app.reader, cluster),
+        outdated_addons=None if involves_trial else kubeadm_cluster.find_outdated_addons(app.reader, cluster),
     )
 
 

@@ -1,4 +1,8 @@
-"""The checks of `upgrade plan` that only need the API: for clusters that another tool upgrades, and without SSH."""
+"""The checks of `upgrade plan` that only need the API.
+
+They are used if another tool upgrades the cluster, or if there is no SSH access. Any upgrade drains the nodes, so the
+usual checks of nodes and workloads run on a plan that only has drains. The result lists what could not be checked.
+"""
 
 from __future__ import annotations
 
@@ -33,9 +37,9 @@ _NEED_HOSTS = (
 class ApiOnlyPlan:
     """What the API shows about an upgrade."""
 
-    managed_by: str
+    managed_by: str  # the tool or provider that upgrades the cluster; "" if none was detected
     current: str
-    target: Version | None
+    target: Version | None  # None if the current version is unknown, or `--to` is an older minor version
     findings: tuple[Finding, ...]
     unchecked: tuple[str, ...]
 
@@ -51,8 +55,9 @@ class ApiOnlyPlan:
         """Return the JSON document."""
         hops = [schema.HopShape(f"v{versions.minor(self.target)}", workers=True)] if self.target else []
         findings = finding_list(self.findings, ())
-        empty = {"strategy": "rolling", "strategy_why": "", "behind": [], "steps": []}
-        return build(schema.UpgradePlan, self, hops=hops, findings=findings, **empty)
+        # The schema requires these fields, although no upgrade was planned.
+        placeholders = {"strategy": "rolling", "strategy_why": "", "behind": [], "steps": []}
+        return build(schema.UpgradePlan, self, hops=hops, findings=findings, **placeholders)
 
 
 def _with_all_names(finding: Finding) -> Finding:

@@ -1,4 +1,4 @@
-"""What the methods of an upgrade have in common: kubeadm, a trial, and systemd services. Pure.
+"""The base class of the three ways to plan an upgrade: with kubeadm, as a trial, and for systemd services. Pure.
 
 Canaries are the first workers to be upgraded. A soak watches the cluster's health for a while before the run continues.
 """
@@ -99,7 +99,7 @@ class UpgradeMethod(ABC):
             self.build.wave([self.maintenance.soak_control_plane(upgraded[0])])
 
     def pause_if_requested(self, after: str, node: str) -> None:
-        """Add the pause that the user asked for, if this is its stage and the plan has none yet."""
+        """Add a pause if `--pause-after` is the stage `after`, such as "first-worker". A plan pauses only once."""
         if self.pause_after == after:
             self.pause_after = ""
             self.build.add(node, PauseRun.Params(why=f"after the {after.replace('-', ' ')}"), timeout_s=None)

@@ -1,4 +1,7 @@
-"""The preflight findings and the steps of an upgrade, as text and as JSON."""
+"""The preflight findings and the steps of an upgrade, as text and as JSON.
+
+Each step is shown with the time that it last took, if `durations` has a record of it.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from orchestrator.commands.upgrade.prepared import PreparedUpgrade
 from orchestrator.commands.upgrade.services import output as services
 from orchestrator.engine.plan import Plan, Step
 from orchestrator.maintenance.findings import finding_list
-from orchestrator.maintenance.host_updates import output as systems
+from orchestrator.maintenance.host_updates import output as host_updates
 from orchestrator.maintenance.rolling.durations import Durations, last_duration
 from orchestrator.output.bodies import build
 from orchestrator.output.console import step_label
@@ -39,7 +42,7 @@ def document(upgrade: PreparedUpgrade, durations: Durations) -> schema.UpgradePl
             for step in lane.steps
         ],
         trial=trials.document(upgrade.trial),
-        hosts=systems.document(upgrade.host_updates) if upgrade.host_updates.tasks else None,
+        hosts=host_updates.document(upgrade.host_updates) if upgrade.host_updates.tasks else None,
     )
 
 

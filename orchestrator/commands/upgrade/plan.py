@@ -1,4 +1,9 @@
-"""The plan of a Kubernetes upgrade, whichever method installs the versions. Pure."""
+"""The plan of a Kubernetes upgrade, whichever method installs the versions. Pure.
+
+This module decides the order. The method, such as kubeadm's, adds the waves of each phase to its plan builder.
+An upgrade from 1.34 to 1.36 has two stages, 1.35 and 1.36; the workers may skip the first. If the user asks for a soak,
+the run watches the cluster's health for a while after the control plane, and after the first workers (the canaries).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Preflight checks of what kubeadm writes into the cluster: CoreDNS, kube-proxy and a test Job. Pure."""
+"""Preflight checks of what kubeadm writes into the cluster: CoreDNS, kube-proxy and a test Job. Pure.
+
+An admission policy that rejects one of these objects would fail the upgrade, so they have been sent to the API server
+as a dry run. kubeadm also reinstalls an addon that the user has replaced, such as kube-proxy with Cilium, unless its
+configuration disables it. `situation.edits` has the facts for both cases.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +19,7 @@ def addons(situation: Situation) -> Iterator[Finding]:
     edits = situation.edits
     for name, reason in edits.rejected_addons.items():
         yield _refused("AddonRefused", f"the new {name}", reason)
-    # Source: kubeadm 1.33 to 1.37, `cmd/phases/upgrade/addons.go`. kubeadm 1.31 left out what had no ConfigMap.
+    # Source: kubeadm 1.33 to 1.37, `cmd/phases/upgrade/addons.go`. 1.31 skipped an addon without a ConfigMap.
     for name in edits.absent_addons:
         text = f"the cluster has no {name}, and kubeadm would install it alongside its replacement"
         remedy = f"add `{ADDON_SECTIONS[name]}: {{disabled: true}}` to the ClusterConfiguration:\n{EDIT_KUBEADM_CONFIG}"

@@ -1,4 +1,8 @@
-"""Preflight checks of what the drains will do to workloads, according to the forecast. Pure."""
+"""Preflight checks of what the drains will do to workloads, according to the forecast. Pure.
+
+The forecast predicts each drain of the plan. It gives each affected pod an impact with a verdict, such as DOWNTIME, and
+groups the impacts by workload, which it calls an application.
+"""
 
 from __future__ import annotations
 
@@ -29,13 +33,15 @@ def applications(situation: Situation) -> Iterator[Finding]:
     if blocking := [each for each in forecast.applications if each.blocks_command]:
         _, remedy = refusal(forecast)
         yield _finding(AT_RISK, Severity.FORBIDDEN, blocking, _RISK, remedy)
-    # `evicted` includes workloads that need --delete-emptydir-data. PodsRefused reports the missing flag.
+
+    # This includes workloads that still need --delete-emptydir-data: the finding PodsRefused reports the missing flag.
     evicted = [each for each in forecast.applications if not each.blocks_command and each.is_evictable]
     # A mild verdict needs no warning: the workload is only degraded, or its delay is expected.
     harmed = [each for each in evicted if not each.worst_impact.has_mild_verdict]
     for check, verdicts, what, remedy in _WARNINGS:
         if affected := [each for each in harmed if each.worst_impact.verdict in verdicts]:
             yield _finding(check, Severity.WARNING, affected, what, remedy)
+
     if losing_data := [each for each in forecast.applications if each.data_paths]:
         listed = ", ".join(f"{each.name} ({', '.join(each.data_paths)})" for each in losing_data)
         text = f"a drain deletes the data of {listed}"

@@ -15,8 +15,6 @@ GUIDE = "https://kubernetes.io/docs/tasks/administer-cluster/cluster-upgrade/"
 
 def other_installation(hosts: Mapping[str, HostFacts]) -> ManagedCluster | None:
     """Return what manages the cluster instead of kubeadm: Cluster API, or a manual installation. None for kubeadm."""
-    # kubeadm runs the API server as a static pod, so the control plane hosts in `hosts` have its manifest.
-    # Any other API servers on those hosts belong to workloads, such as tenant clusters.
     machines = [pair for host in hosts.values() for pair in host.capi_machines.items()]
     if machines:
         node, machine = machines[0]
@@ -26,6 +24,9 @@ def other_installation(hosts: Mapping[str, HostFacts]) -> ManagedCluster | None:
             "in the management cluster, set the version in spec.topology of its Cluster, or in its KubeadmControlPlane "
             "and then in its MachineDeployments (https://cluster-api.sigs.k8s.io/tasks/upgrading-clusters)",
         )
+
+    # kubeadm runs the API server as a static pod. If any host has that manifest, other API server processes belong to
+    # workloads, such as tenant clusters.
     with_server_process = [host for host in hosts.values() if "kube-apiserver" in host.services]
     if with_server_process and not any("kube-apiserver" in host.manifests for host in hosts.values()):
         evidence = f"{with_server_process[0].node} runs an API server that has no manifest in /etc/kubernetes/manifests"

@@ -1,4 +1,4 @@
-"""What the preflight checks read, and what they report. Pure."""
+"""The input of an upgrade's preflight checks: a `Situation`, which is read once before they run. Pure."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class ClusterEdits:
 
 @dataclass(frozen=True, slots=True)
 class Membership:
-    """The two copies of the member list that one etcd member keeps."""
+    """The two copies of the member list that one etcd member keeps. etcd 3.6 switches to the stored one."""
 
     member_id: int
     active: tuple[Member, ...]  # the list that the member uses now
