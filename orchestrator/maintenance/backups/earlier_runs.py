@@ -28,9 +28,9 @@ _NO_EMULATION = ""
 class ScheduledBackup:
     """An earlier scheduled backup, which may have left temporary files."""
 
-    plan: str
-    node: str
-    ended: bool
+    plan: str  # the plan's name, which is part of the paths of its files
+    node: str  # where it took the snapshot
+    finished_or_undone: bool
 
 
 def unfinished_runs() -> tuple[str, ...]:
@@ -48,11 +48,11 @@ def _open_trials(upgrades: Iterable[journal.Contents]) -> list[str]:
     run_ids_by_server: dict[str, list[str]] = {}
     for upgrade in sorted(upgrades, key=lambda upgrade: upgrade.started):
         server = str(upgrade.meta.get("server"))
-        run_ids_by_server.setdefault(server, [])
+        open_on_this_cluster = run_ids_by_server.setdefault(server, [])
         if _starts_trial(upgrade.plan):
-            run_ids_by_server[server].append(upgrade.run)
+            open_on_this_cluster.append(upgrade.run)
         elif _has_ended_trial(upgrade):
-            run_ids_by_server[server] = []
+            open_on_this_cluster.clear()
     return [run_id for run_ids in run_ids_by_server.values() for run_id in run_ids]
 
 
@@ -61,7 +61,7 @@ def _starts_trial(plan: Plan) -> bool:
 
 
 def _has_ended_trial(upgrade: journal.Contents) -> bool:
-    has_completed = upgrade.last == "ended"  # the last state in its journal
+    has_completed = upgrade.last == "ended"  # as opposed to stopped, failed or undone
     stops_emulating = _NO_EMULATION in _emulated_minors(upgrade.plan)
     # Only the rollback of the last control plane node resets kubeadm's configuration.
     rolls_back_all = any(step.action == "kubeadm.settings" for step in upgrade.plan.steps())
@@ -83,21 +83,27 @@ def vanished_directories(urls: Sequence[str]) -> tuple[str, ...]:
     for run in runs.journals():
         if run.plan.kind != planner.KIND:
             continue
+        finished_step_ids = run.done
         for step in run.plan.steps_of(StoreSnapshot.Params):
-            if step.id in run.done:
+            if step.id in finished_step_ids:
                 used_before.update(step.params.destinations)
     return tuple(sorted(missing & used_before))
 
 
 def scheduled_backups(server: str) -> Iterator[ScheduledBackup]:
-    """Yield this cluster's scheduled backups that are no longer running."""
+    """Yield the scheduled backups that are no longer running, of the cluster with this API server URL."""
     # Steps of the new run delete their files under the cluster's lock, so a resumed run cannot interfere.
     for run in runs.journals():
-        is_ours = run.plan.kind == planner.KIND and run.meta.get("server") == server
-        if is_ours and not journal.locked(runs.directory(run.run)):
-            for step in run.plan.steps_of(TakeSnapshot.Params):
-                if step.params.reason == "scheduled":
-                    yield ScheduledBackup(step.params.plan, step.node, ended=bool(run.ended))
+        is_backup_of_cluster = run.plan.kind == planner.KIND and run.meta.get("server") == server
+        if not is_backup_of_cluster or _is_running(run_id=run.run):
+            continue
+        for step in run.plan.steps_of(TakeSnapshot.Params):
+            if step.params.reason == "scheduled":
+                yield ScheduledBackup(step.params.plan, step.node, finished_or_undone=run.ended)
+
+
+def _is_running(run_id: str) -> bool:
+    return journal.locked(runs.directory(run_id))
 
 
 def plans_with_local_files(earlier: Iterable[ScheduledBackup]) -> tuple[str, ...]:
@@ -112,8 +118,9 @@ def plans_with_files_on_hosts(
     """List the node and plan of earlier scheduled backups that left files on a reachable host."""
     abandoned = []
     for backup in earlier:
-        if backup.ended or backup.node not in etcd.hosts:
+        if backup.finished_or_undone:  # both clean up the host
             continue
-        if backup.plan in app.reader.ask(backup.node, queries.JOB_PLANS).split():
+        is_reachable = backup.node in etcd.hosts
+        if is_reachable and backup.plan in app.reader.ask(backup.node, queries.JOB_PLANS).split():
             abandoned.append((backup.node, backup.plan))
     return tuple(abandoned)

@@ -31,7 +31,10 @@ _BEST_COMPRESSION_RATIO = 10
 
 
 def check_local(etcd: Etcd, node: str, superseded_plans: Sequence[str]) -> None:
-    """Refuse if this machine has too little space. The files of `superseded_plans` count as free."""
+    """Refuse if this machine has too little space to download a snapshot from `node`.
+
+    `superseded_plans` are failed backups. The new one first deletes their temporary files, so those count as free.
+    """
     # Prefer this member's size: others may be many times as large if they were never defragmented.
     status = etcd.hosts[node].status
     size_bytes = status.db_size_bytes if status else max((s.db_size_bytes for s in etcd.facts.statuses), default=0)
@@ -56,8 +59,9 @@ def check_destinations(
     shortages = []
     for url in request.destinations:
         destination = parse_destination(url)
-        uncompressed = bool(destination.file) or request.compression_level is None
-        needed = 0
+        is_plain_file = bool(destination.file)  # `--to FILE.db`, as opposed to a directory
+        uncompressed = is_plain_file or request.compression_level is None
+        needed = 0  # if the database's size is unknown
         if host.status:
             needed = host.status.db_size_bytes if uncompressed else host.status.in_use_bytes // _BEST_COMPRESSION_RATIO
         try:

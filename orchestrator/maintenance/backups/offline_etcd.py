@@ -176,8 +176,8 @@ def ensure_address_known(
 ) -> None:
     """Make sure that the node's SSH address is known, even if the API server is down.
 
-    A snapshot's record contains the addresses of its members. If the node is `from_via` and no address is
-    known, its name is used. A host that belongs to a different cluster is refused.
+    A snapshot's record contains the addresses of its members. If the user has named the node with --via (`from_via`)
+    and no address is known, its name is used. A host that belongs to a different cluster is refused.
     """
     try:
         app.host(node)  # raises if its address cannot be looked up
@@ -211,7 +211,7 @@ def _add_address_offline(
     if match := topology.find_host(app, node, recorded_hosts):
         host, source = match
     elif from_via:
-        (host,) = cluster.via_hosts
+        (host,) = cluster.via_hosts  # `node` itself, as passed above
         source = "its name"
     else:
         api_error.remedy += "\nor pass --via HOST with a control plane node, or --here to use this machine"

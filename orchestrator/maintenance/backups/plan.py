@@ -19,7 +19,7 @@ from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.rolling.steps import TidyHost
 
 KIND = "backup"
-_UNDO_KIND = "release"
+_UNDO_KIND = "release"  # what journals call the plan of `orchestrator undo`
 #: The timeouts of the steps. Enough for a large database over a slow link.
 SNAPSHOT_S = 1800.0
 RECOVERY_S = 300.0

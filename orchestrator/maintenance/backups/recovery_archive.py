@@ -174,7 +174,7 @@ def _path_in_set(name: str) -> str:
 def pack_for_node(
     source: RecoverySet, node: NewMember, members: Iterable[NewMember], parked_manifests_dir: str
 ) -> bytes:
-    """Pack the files of one control plane node as a tar archive.
+    """Pack the tar archive from which `node` is rebuilt: the set's files, adapted to its name and address.
 
     Its manifests go into `parked_manifests_dir`, so that the kubelet does not start them before etcd's data is there.
     """

@@ -1,8 +1,11 @@
 """Parse a recovery set, and adapt its files to another node. Pure.
 
-A set comes from one control plane node. The CAs, the service account key, the API server's own files and the structure
-of the manifests are the same on every control plane node, so they are copied. Certificates, kubeconfigs, names and
-addresses differ, so they are created or replaced.
+A recovery set is an archive of one control plane node's files. `etcd backup` stores it next to the snapshot, and
+`etcd restore --onto` rebuilds the control plane on new machines from it.
+
+The CAs, the service account key, the API server's own files and the structure of the manifests are the same on every
+control plane node, so they are copied. Certificates, kubeconfigs, names and addresses differ, so they are created or
+replaced.
 """
 
 from __future__ import annotations
@@ -154,7 +157,10 @@ def _configured_pki(text_by_path: Mapping[str, str]) -> str:
 
 
 def parse_set(text_by_path: Mapping[str, str], paths_in_set: Collection[str]) -> RecoverySetInfo:
-    """Parse a set for a rebuild. Raise Refused if it is incomplete, or its node cannot be rebuilt."""
+    """Parse a set for a rebuild. Raise Refused if it is incomplete, or its node cannot be rebuilt.
+
+    `text_by_path` has only the set's configuration files; `paths_in_set` also lists its keys and binaries.
+    """
     manifests = _manifests(text_by_path)
     if missing := missing_files(text_by_path, paths_in_set):
         raise Refused(

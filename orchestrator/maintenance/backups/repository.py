@@ -93,9 +93,8 @@ class Repository:
         self._app = app
         self._snapshot_node = node  # the destination `node:/DIR` is a directory on it
         self.identities = tuple(identities)  # the key files that decrypt snapshots
-        self.expects_checksum_trailer = (
-            expects_checksum_trailer  # False to read a copy of `member/snap/db`, which has no checksum at its end
-        )
+        #: False to read a copy of `member/snap/db`, which has no checksum at its end.
+        self.expects_checksum_trailer = expects_checksum_trailer
         urls = [parse_destination(destination).url for destination in destinations]
         unique_urls = tuple(dict.fromkeys(urls))
         self.urls = unique_urls or (str(default_directory()),)
@@ -104,6 +103,7 @@ class Repository:
         return open_store(url, resolve_host=self._host)
 
     def _host(self, name: str) -> Host:
+        """Return the host of a destination: an SFTP server, a node by name, or the snapshot's node for `node`."""
         if name.startswith("sftp://"):
             return self._app.external_host(name)
         node = self._snapshot_node if name == "node" else name

@@ -75,7 +75,7 @@ class CollectRecoverySet(Converge):
         # An incomplete set does not fail this step, so that the snapshot is still stored: see `ReportDeferredFailure`.
         run.guard()
         drop_cached_facts(writer, step.node)
-        timeout_s = step.timeout_s or 0.0
+        timeout_s = step.timeout_s or 0.0  # the plan always sets one
         layout = writer.layout(step.node)
         paths = [*kubelet_files(layout), *_files_read_by_static_pods(writer, step.node)]
         remedy = f"check that tar works on {step.node}, or skip the set with --no-recovery-set"
@@ -371,7 +371,7 @@ class ApplyRetention(Converge):
         recovery_set = step.params.recovery
         if recovery_set and has_problem(reader.local_path(recovery_set)):
             return self.Facts(to_delete={}, why="the new recovery set is incomplete")
-        directories = (url for url in step.params.destinations if not parse_destination(url).file)
+        directories = (url for url in step.params.destinations if not parse_destination(url).file)  # not `FILE.db`
         return self.Facts(to_delete={url: self._expired(reader, step, url, record) for url in directories})
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:

@@ -116,8 +116,10 @@ def _read_image(reader: ClusterReader, resource: str, name: str) -> _AddonImage:
         found = []
     if not found:
         return _AddonImage()
-    pod = Manifest(name, json.dumps(found[0]["spec"]["template"]))
-    return _AddonImage(pod.version, by_kubeadm=_image_managers(found[0], name) == {"kubeadm"} and "@" not in pod.image)
+    addon = found[0]
+    pod = Manifest(name, json.dumps(addon["spec"]["template"]))
+    is_pinned_by_digest = "@" in pod.image
+    return _AddonImage(pod.version, by_kubeadm=_image_managers(addon, name) == {"kubeadm"} and not is_pinned_by_digest)
 
 
 def _image_managers(addon: Mapping[str, Any], container: str) -> set[str]:

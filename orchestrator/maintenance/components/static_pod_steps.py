@@ -1,5 +1,8 @@
 """Steps that stop and start the control plane components around a change of etcd's data.
 
+A restore prepares ("stages") the snapshot's data in a separate directory, sets the old data aside while etcd is
+stopped, and starts etcd on the restored data. Its undo puts the old data back.
+
 Nothing is deleted: manifests are moved next to the kubelet's directory, and data next to the data directory. A
 systemd service is kept down by a drop-in instead; only static_pod_units.sh knows the difference.
 """
@@ -64,9 +67,8 @@ class HostParams(StepParams, frozen=True, kw_only=True):
     LOCK_LOCATION = "both"  # the API server stops, so the run's lock is on a node's disk as well as in the API
 
     data_dir: str = msgspec.field(default="", name="data")  # etcd's data directory on the host
-    new_data_dir: str = msgspec.field(
-        default="", name="target"
-    )  # a new directory for the restored data; "" if it replaces the old data
+    #: A new directory for the restored data; "" if it replaces the old data.
+    new_data_dir: str = msgspec.field(default="", name="target")
     units: tuple[str, ...] = ()  # `NAME=UNIT` of each component that is a service
 
 
@@ -273,10 +275,10 @@ class StartStaticPods(HostStep):
         return {"names": _startable_components(step, facts)}
 
     def apply(self, writer: ClusterWriter, step: Step[Any], facts: StaticPodFacts, run: StepContext) -> None:
-        stopped_leaders = [name for name in step.params.names if name in LEADERS and name in facts.stopped_by_run]
-        if stopped_leaders and self.releases_leases:
+        stopped_lease_holders = [name for name in step.params.names if name in LEADERS and name in facts.stopped_by_run]
+        if stopped_lease_holders and self.releases_leases:
             run.guard()
-            self.run_script(writer, step, RELEASE_LEASES, names=stopped_leaders)
+            self.run_script(writer, step, RELEASE_LEASES, names=stopped_lease_holders)
         super().apply(writer, step, facts, run)
 
 

@@ -58,7 +58,10 @@ def _running_versions(host: HostFacts) -> dict[str, str]:
 
 
 def outdated_static_pods(reader: ClusterReader, node: str, *, mirrors_may_lag: bool = False) -> tuple[str, ...]:
-    """Return the components whose pod, or mirror pod in the API, does not match the manifest."""
+    """Return the components whose pod, or mirror pod in the API, does not match the manifest.
+
+    With `mirrors_may_lag`, mirror pods count only if the kubelet does not respond.
+    """
     return parse_outdated_static_pods(reader.ask(node, queries.STATIC_PODS, node), mirrors_may_lag=mirrors_may_lag)
 
 

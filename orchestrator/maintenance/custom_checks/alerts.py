@@ -26,7 +26,7 @@ DEFAULT_MATCHERS = ('severity!="none"',)
 #: Alertmanager keeps alerts only in memory, so after a restart it lacks them until Prometheus sends them again.
 #: Source: Prometheus, `--rules.alert.resend-delay` and `evaluation_interval`: one minute each by default.
 REFILL_S = 120.0
-WATCHDOG = "Watchdog"
+WATCHDOG = "Watchdog"  # always fires, to prove that alerting works
 NO_WATCHDOG = f"{WATCHDOG} has stopped firing, so Prometheus may be down"
 #: Alerts that a run has to cause, and that only finishing it clears.
 #: Source: kube-prometheus, `kubernetesControlPlane-prometheusRule.yaml`: it fires after 15 minutes of mixed minors.
@@ -133,7 +133,10 @@ def _stable_labels(alert: _Alert) -> dict[str, str]:
 
 
 def _subject(alert: _Alert) -> str:
-    """Return a key that stays the same when the alert's exporter moves."""
+    """Return a key that stays the same when a drain moves the alert's exporter.
+
+    A run tolerates alerts that fired before it. The fingerprint changes with any label, so they would look new.
+    """
     labels = _stable_labels(alert)
     if labels == alert.labels:
         return alert.fingerprint  # no label locates the exporter, so the fingerprint is already stable

@@ -116,6 +116,7 @@ class _ValidatingRunner:
         return result
 
     def _find_mistake(self, check: HealthCheck, manifests: references.Manifests) -> str:
+        """Describe a condition, field or namespace that the check refers to but that does not exist; else ""."""
         kind, _ = objects.kind_and_name(check)
         resource = objects.find_type(kind, self._types())
         if why := references.unknown_condition(check, resource, manifests):
@@ -148,7 +149,10 @@ class _ValidatingRunner:
 
 
 def run_checks(source: CheckSource, checks: Sequence[HealthCheck], now: float | None = None) -> list[CheckResult]:
-    """Run checks at the same time. With `now`, also check the age of Ceph's status."""
+    """Run checks at the same time. They must come from `validate_and_run`, which fills in their API paths.
+
+    With `now`, a check of a Rook CephCluster also verifies that its status is recent.
+    """
     return list(run_all(checks, partial(_run_check, source, now)).values())
 
 

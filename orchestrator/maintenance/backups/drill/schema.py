@@ -1,4 +1,4 @@
-"""The result of a drill."""
+"""The result of a drill: a test restore of a snapshot into a temporary etcd."""
 
 from __future__ import annotations
 

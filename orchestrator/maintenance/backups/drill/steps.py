@@ -1,4 +1,8 @@
-"""The step of a backup that restores the new snapshot into a temporary etcd, before anything is encrypted."""
+"""The step of a backup that restores the new snapshot into a temporary etcd, before anything is encrypted.
+
+This test restore is the "drill" of `etcd backup --drill`. Its result goes into the snapshot's record: the JSON file
+that is stored next to the snapshot.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +33,7 @@ class DrillSnapshot(Converge):
     label = "test the snapshot"
 
     class Params(StepParams, frozen=True):
-        file: str
+        file: str  # the downloaded snapshot on this machine
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         drilled: bool

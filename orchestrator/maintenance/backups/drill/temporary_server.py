@@ -18,7 +18,7 @@ from orchestrator.maintenance.snapshot_format.contents import find_root, object_
 from orchestrator.shell import invocation, script
 
 _MIB = 1 << 20
-#: For the upload of a large snapshot, and for the whole script.
+#: The timeouts for the upload of a large snapshot, and for the whole script.
 SEND_S = SERVE_S = 1800.0
 
 #: Prints the manifest of the host's API server, even if a run has moved the manifest away.
@@ -100,7 +100,7 @@ def run_on_temporary_server(
     argv = invocation(
         job_script,
         directory=directory,
-        programs=":".join(map(str, location.binary_dirs)),
+        programs=":".join(map(str, location.binary_dirs)),  # like PATH; "" for the host's own binaries
         trailer="yes" if copy.has_checksum else "no",  # whether the snapshot ends with a checksum
         memory=str(etcd_memory_bytes),
         server_memory=str(api_server_memory_bytes),
@@ -120,7 +120,7 @@ def run_on_temporary_server(
 
 
 def _api_server_files(host: Host, location: ServerLocation) -> dict[str, bytes]:
-    """Return the files for an API server: a key for tokens, encryption keys, and facts from the host's manifest."""
+    """Return name -> content of the files that api_server.sh expects in its working directory."""
     files = {"accounts.key": _new_key()}
     if location.encryption:
         try:
