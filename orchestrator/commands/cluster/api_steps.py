@@ -1,6 +1,8 @@
 """The steps that use the API: taint nodes, delete pods, and wait for nodes and applications.
 
 Applications stop and start in groups called stages. The taint `STOPPED` keeps their pods pending in between.
+The stop records how many pods were ready, and the start waits for as many. After a power outage, there is no record.
+
 The screen completes each `progress_label` with the word "cluster", as in "deleting pods of the cluster".
 """
 
@@ -461,6 +463,7 @@ class StartStage(RunOnce):
     ) -> str:
         """Add the toleration to the pods that are due. Return the first error, or "".
 
+        With `in_order`, an ordered StatefulSet starts one pod at a time; otherwise all pending pods are due.
         A pod that does not get it stays pending until the taint is removed.
         """
         groups = order.group_pods(writer.pods(), writer.workloads())
@@ -505,11 +508,8 @@ class UntaintNodes(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         if self.tools.shared(ApiProbe).why_down(reader, self.clock):
             return self.Facts(tainted=None)
-        return self.Facts(
-            tainted=[
-                node.name for node in reader.nodes() if _is_tainted(node) and node.name not in step.params.skipped_hosts
-            ]
-        )
+        started = [node for node in reader.nodes() if node.name not in step.params.skipped_hosts]
+        return self.Facts(tainted=[node.name for node in started if _is_tainted(node)])
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if facts.tainted is None:
@@ -523,7 +523,10 @@ class UntaintNodes(Converge):
 
 
 def _release_lock_of_stop(writer: ClusterWriter) -> None:
-    """Delete the lock that the stop could not release. The next run would otherwise wait for it to expire."""
+    """Delete the lock that the stop could not release, because it had stopped the API.
+
+    The next run would otherwise wait for it to expire.
+    """
     lease = writer.objects().get_or_none(_RUN_LOCK) or {}
     metadata = lease.get("metadata", {})
     holding_run = metadata.get("annotations", {}).get(RUN_ANNOTATION, "")

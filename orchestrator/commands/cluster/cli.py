@@ -179,7 +179,10 @@ def start(
 
 
 def _run(app: App, plan: Plan, text: str) -> RunOutcome:
-    """Show the order, and run the plan. A line for each step would hide the order, so only `-o json` lists steps."""
+    """Run the plan, with `text` as its preview: the order in which applications and hosts stop or start.
+
+    The usual line for each step would hide that order, so only `-o json` lists steps.
+    """
     return app.perform(plan, on_preview=lambda _: write_stderr(text))
 
 
@@ -198,12 +201,13 @@ def start_result(app: App, outcome: RunOutcome, *, shown: bool = True) -> StartR
         return StartResult(json_fields={}, text="")
     states = read_application_states(app.reader, wait_step.params)
     skipped_hosts = next(outcome.plan.steps_of(UntaintNodes.Params)).params.skipped_hosts
-    text = output.started_text(states, skipped_hosts, outcome.took_s if outcome.run else None)
+    was_already_running = not outcome.run  # no run is created if there is nothing to do
+    text = output.started_text(states, skipped_hosts, took_s=None if was_already_running else outcome.took_s)
     return StartResult(output.start_document(states), text)
 
 
 def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
-    """Return the result of undoing a stop: its JSON outcome, and its text."""
+    """Return the result of undoing a stop, which starts the cluster: its JSON outcome, and its text."""
     is_preview = outcome.exit_code == WORK_NEEDED
     text = "" if is_preview else start_result(app, outcome).text
     return _UNDONE_IN_JSON, text

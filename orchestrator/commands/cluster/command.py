@@ -118,7 +118,9 @@ def _new_record(
     app: Connection, plan_name: str, survey: PowerSurvey, running: RunningCluster, options: StopOptions
 ) -> StopRecord:
     applications = order.stage_applications(running, options.stages, delete_emptydir_data=options.delete_emptydir_data)
-    applications = order.with_earlier_ready_pods(applications, survey.record.applications if survey.record else ())
+    # An interrupted stop has already deleted pods, and the start has to wait for those too.
+    before_interrupted_stop = survey.record.applications if survey.record else ()
+    applications = order.with_earlier_ready_pods(applications, before_interrupted_stop)
     # The start rejects a clock that shows a time before the stop. One that was slow all along must pass.
     slowest_clock = min(facts.clock for facts in survey.facts_by_host.values())
     return StopRecord(
@@ -322,7 +324,8 @@ def check_not_superseded(app: Connection, run: str) -> None:
 def _write_still_in_effect(run_journal: Contents) -> Step[WriteRecord.Params] | None:
     """Return a step that has written the record, unless the run itself has begun to remove the record again."""
     plan = run_journal.plan
-    if any(step.id in run_journal.history for step in plan.steps_of(ForgetRecord.Params)):
+    removal_has_begun = any(step.id in run_journal.history for step in plan.steps_of(ForgetRecord.Params))
+    if removal_has_begun:
         return None
     finished = [step for step in plan.steps_of(WriteRecord.Params) if step.id in run_journal.done]
     return min(finished, key=lambda step: step.node, default=None)
@@ -331,6 +334,7 @@ def _write_still_in_effect(run_journal: Contents) -> Step[WriteRecord.Params] | 
 def find_matching_stop(start: Plan, server: str) -> Contents | None:
     """Return the journal of the run that stopped the cluster, if this machine has it, and if all nodes are started.
 
+    The start has to restore the health that this journal recorded before the stop.
     A start writes the stop's record again and keeps its time, so that time identifies the stop.
     """
     skips_nodes = any(step.params.skipped_hosts for step in start.steps_of(UntaintNodes.Params))

@@ -1,4 +1,8 @@
-"""The record of a stop, and the queries and parsers for what runs on a host. Pure."""
+"""The record of a stop, and the queries and parsers for what runs on a host. Pure.
+
+`cluster start` cannot ask the API of a stopped cluster. So `cluster stop` leaves a record of the hosts and applications
+on the control plane nodes' disks.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`cluster`."""
+"""The names, permissions and kinds of runs of `cluster stop` and `cluster start`."""
 
 from orchestrator.features import Command, Feature, Rule, RunKind, Verification
 from orchestrator.kube import permissions as need
@@ -47,6 +47,7 @@ FEATURE = Feature(
         ),
         "cluster-start": RunKind(
             verification=Verification.AFTER_A_REPAIR,  # checks the cluster at the end, but not beforehand
+            # The start has to restore the health that was recorded before this stop.
             find_baseline_run="commands.cluster.command:find_matching_stop",
             undo="",  # cannot be undone
             resume_wrapper="commands.cluster.cli:resume",

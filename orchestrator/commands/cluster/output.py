@@ -1,4 +1,8 @@
-"""The plans and results of `cluster stop` and `cluster start`, as text and as JSON."""
+"""The plans and results of `cluster stop` and `cluster start`, as text and as JSON.
+
+Applications stop in stages. Their pods are deleted, unless they have a `stay_reason`. Those are stopped in place: the
+pods stay in the API, and only their containers stop.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,8 @@
 
 Applications stop in `STAGES`. Their pods are deleted, unless they have a `stay_reason`: those pods stay in the API, and
 their containers are halted on the hosts.
+
+The stop leaves a record of the hosts and applications on the control plane nodes. The start removes it at its end.
 """
 
 from __future__ import annotations
@@ -233,6 +235,7 @@ def start(request: StartRequest) -> Plan:
     build = _PowerBuilder(request.name, request.hosts, request.timeout_s, undone_run=request.undone_run)
     servers = [host for host in build.control_plane_hosts if host.has(API_SERVER)]
     if record:
+        # With this plan's name in the record, `resume` refuses to continue an interrupted stop.
         new_record = msgspec.structs.replace(record, plan=request.name)
         build.on_hosts(build.control_plane_hosts, host_steps.WriteRecord.Params(record=new_record))
 

@@ -132,7 +132,7 @@ def permissions(missing_by_command: Mapping[str, MissingPermissions]) -> tuple[F
 
 
 def current_name(command: str) -> str:
-    """Return the name that users type for a set of permissions."""
+    """Return the name that users type for a set of permissions, such as `undo` for `release`."""
     return next((name for name, old in PERMISSION_ALIASES.items() if old == command), command)
 
 
