@@ -1,4 +1,8 @@
-"""Turn stored objects into manifests that can be applied again. Pure."""
+"""Turn stored objects into manifests that can be applied again. Pure.
+
+`stored` is an object as the cluster had it. A `manifest` is its cleaned copy, for an export or a restore. This module
+also recognizes the objects that need no restore, because Kubernetes recreates them.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +45,7 @@ _JOB_LABELS = (
     "controller-uid",
     "job-name",
 )
-_TOKEN = "kubernetes.io/service-account-token"  # noqa: S105  a type of Secret
+_TOKEN_SECRET_TYPE = "kubernetes.io/service-account-token"  # noqa: S105  a type of Secret
 _OWNER_FIELDS = ("apiVersion", "kind", "name")
 _RETAIN = "Retain"
 #: Kinds that hold what a controller cannot recreate: random passwords, and data.
@@ -60,7 +64,8 @@ class RestorableManifest:
 
     manifest: Mapping[str, Any]
     #: What a restore needs but a manifest cannot contain: `ownerReferences` without UIDs, `managedFields` of tools that
-    #: use Server-Side Apply, `lastApplied` of `kubectl apply`, a volume's original `reclaimPolicy`, and `finished`.
+    #: use Server-Side Apply, `lastApplied` of `kubectl apply`, a volume's original `reclaimPolicy`, and whether a Job
+    #: or a Pod had `finished`.
     restore_metadata: Mapping[str, Any]
     notes: tuple[str, ...]
 
@@ -79,7 +84,7 @@ def prepare_for_apply(stored: Mapping[str, Any]) -> RestorableManifest:
     if owners:
         names = ", ".join(f"{owner.get('kind')} {owner.get('name')}" for owner in owners)
         notes.append(f"its owner reference was removed; {names} may recreate it")
-    restore_info = {
+    restore_metadata = {
         "ownerReferences": [_without_uid(owner) for owner in owners],
         "managedFields": _server_side_apply_entries(stored.get("metadata") or {}),
         "lastApplied": (metadata.get("annotations") or {}).get(LAST_APPLIED),
@@ -89,13 +94,15 @@ def prepare_for_apply(stored: Mapping[str, Any]) -> RestorableManifest:
     kind = (_group(manifest), manifest.get("kind"))
     if kind in _CLEANERS:
         cleaned = _CLEANERS[kind](manifest, stored)
-        restore_info.update(cleaned.restore_metadata)
+        restore_metadata.update(cleaned.restore_metadata)
         if cleaned.note:
             notes.append(cleaned.note)
     if metadata.get("finalizers"):
         notes.append(f"it has finalizers ({', '.join(metadata['finalizers'])}), so their controllers must be running")
     _drop_null_template_timestamp(manifest)
-    return RestorableManifest(manifest, {name: value for name, value in restore_info.items() if value}, tuple(notes))
+    return RestorableManifest(
+        manifest, {name: value for name, value in restore_metadata.items() if value}, tuple(notes)
+    )
 
 
 def _without_server_fields(stored: Mapping[str, Any]) -> dict[str, Any]:
@@ -217,7 +224,7 @@ class _Cleaned(NamedTuple):
 
 
 def _clean_namespace(manifest: dict[str, Any], _: Mapping[str, Any]) -> _Cleaned:
-    """Remove the finalizers of the server."""
+    """Remove the spec, which only lists the finalizers that the server adds."""
     manifest.pop("spec", None)
     return _Cleaned()
 
@@ -290,7 +297,7 @@ def _clean_volume(manifest: dict[str, Any], _: Mapping[str, Any]) -> _Cleaned:
 
 def _clean_secret(manifest: dict[str, Any], _: Mapping[str, Any]) -> _Cleaned:
     """Remove the token of a service account. The server deletes a token for another UID, and fills an empty Secret."""
-    if manifest.get("type") != _TOKEN:
+    if manifest.get("type") != _TOKEN_SECRET_TYPE:
         return _Cleaned()
     manifest.pop("data", None)
     return _Cleaned(note="its token was removed; a new one is issued when it is applied")
@@ -353,7 +360,7 @@ def _is_generated_token(stored: Mapping[str, Any]) -> bool:
     # Source: Kubernetes 1.23, `pkg/controller/serviceaccount/tokens_controller.go`: the name is ACCOUNT-token-xxxxx.
     metadata = stored["metadata"]
     account = (metadata.get("annotations") or {}).get("kubernetes.io/service-account.name", "")
-    if stored.get("type") == _TOKEN:
+    if stored.get("type") == _TOKEN_SECRET_TYPE:
         return bool(re.fullmatch(re.escape(account) + "-token-[^-]{5}", metadata["name"]))
     return stored.get("type") == "bootstrap.kubernetes.io/token"
 

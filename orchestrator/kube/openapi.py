@@ -1,5 +1,6 @@
 """Find out from the API server's OpenAPI v3 schema whether objects can have a field or a value. Pure.
 
+This catches typos in a user's health check, such as `.status.phse`, which would otherwise just never match.
 Only what the schema rules out is reported. Whatever it leaves open may exist.
 """
 
@@ -83,7 +84,10 @@ class KindSchema:
         return ""
 
     def _validate_path(self, path: JsonPath, schema: Schema, where: str) -> Schema:
-        """Raise ValueError if the schema rules out the path. Otherwise return the schema of what it selects."""
+        """Raise ValueError if the schema rules out the path. Otherwise return the schema of what it selects.
+
+        `where` is the location of `schema` for messages, such as `Pod.status`.
+        """
         for part in path.parts:
             if part.name:
                 schema = self._resolve_ref(_require_field(schema, part.name, where))

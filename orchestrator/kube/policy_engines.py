@@ -1,6 +1,8 @@
 """Recognize software other than NetworkPolicies that identifies pods by their labels. Pure.
 
-Such an engine is a service mesh, a network plugin or a kind of policy, and is represented by its display name.
+A drain can take a running pod out of its Services by removing labels from it. That is unsafe if a service mesh, a
+network plugin or a kind of policy also depends on those labels. Each of these is an "engine", represented by its
+display name.
 """
 
 from __future__ import annotations

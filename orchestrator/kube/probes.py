@@ -1,4 +1,8 @@
-"""Create and delete probe pods and their Services. They are in kube-system, next to the DNS servers that they ask."""
+"""Create and delete probe pods and their Services.
+
+A probe pod is a temporary pause container that tests a node. The probe Service is a second Service for the cluster's
+DNS servers, which the test connects to. Both are in kube-system, next to those servers.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,8 @@ class ApiProbes(ApiObjects):
     """Implements `cluster.protocols.ProbeObjects`. Each object is labeled with its `owner`, a step or a command."""
 
     def dns_service(self) -> DnsService | None:
-        # kubeadm and k3s call it kube-dns, Kubespray coredns, and RKE2 rke2-coredns-rke2-coredns.
+        # Find it by label, because its name varies: kube-dns in kubeadm and k3s, coredns in Kubespray, and
+        # rke2-coredns-rke2-coredns in RKE2.
         services = self.list_objects(_SERVICES, "k8s-app in (kube-dns,coredns)")
         for spec in (service["spec"] for service in services):
             for port in spec.get("ports") or ():
@@ -31,11 +36,13 @@ class ApiProbes(ApiObjects):
         return None
 
     def create_service(self, owner: str, dns: DnsService) -> tuple[str, ...]:
+        """Create another Service for the DNS servers. Return its address in each IP family."""
         port = {"port": DNS_PORT, "targetPort": dns.target_port}
         spec = {"selector": dict(dns.selector), "ipFamilyPolicy": "PreferDualStack", "ports": [port]}
         return tuple(self._create(_SERVICES, "Service", owner, spec)["spec"]["clusterIPs"])
 
     def create_pod(self, owner: str, node: str, image: str) -> str:
+        """Create a probe pod from an image that is already on the node. Return its UID."""
         # Source: "Pod Security Standards": this passes the level `restricted`. The pause image has this user.
         security = {
             "allowPrivilegeEscalation": False,

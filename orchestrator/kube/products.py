@@ -1,4 +1,8 @@
-"""Look up what `products.toml` says about a pod, unless its annotations override that."""
+"""Look up what `products.toml` says about a pod, unless its annotations override that.
+
+That file lists what the forecast of a drain cannot see in the pod specs of well-known software. For example, the
+emptyDir volume `data` of Argo CD's Redis is only a cache, and Strimzi gives a new pod the name of the old one.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,7 @@ from pathlib import Path
 import msgspec
 
 from orchestrator.decoding import convert
-from orchestrator.kube.model import EmptyDirContent, Pod
+from orchestrator.kube.model import EmptyDirContent, OwnerRef, Pod
 from orchestrator.text import shorten
 
 #: What a person has to do after the pod restarts; "" for nothing.
@@ -76,16 +80,21 @@ def read_trait_overrides(annotations: Mapping[str, str]) -> tuple[tuple[str, boo
 
 def has_trait(pod: Pod, trait: Trait) -> bool:
     """Return whether the pod has the trait, by its annotation or else by the kind of its controller."""
-    owner = pod.controller
+    default = pod.controller is not None and _controller_has_trait(pod.controller, trait)
+    return dict(pod.trait_overrides).get(trait, default)
+
+
+def _controller_has_trait(controller: OwnerRef, trait: Trait) -> bool:
     kinds = _products().traits[trait]
-    by_kind = owner is not None and (
-        owner.kind in kinds or f"{owner.kind}.{owner.api_version.partition('/')[0]}" in kinds
-    )
-    return dict(pod.trait_overrides).get(trait, by_kind)
+    group, _, _ = controller.api_version.partition("/")
+    return controller.kind in kinds or f"{controller.kind}.{group}" in kinds
 
 
 def manual_step(labels: Mapping[str, str], annotations: Mapping[str, str], names: Iterable[str]) -> str:
-    """Return what a person has to do after a pod restarts, or "". `names`: its containers and their variables."""
+    """Return what a person has to do after a pod restarts, or "".
+
+    `names` are the names of the pod's containers and of their environment variables.
+    """
     if MANUAL_STEP_ANNOTATION in annotations:
         printable = "".join(char if char.isprintable() else " " for char in annotations[MANUAL_STEP_ANNOTATION])
         return shorten(" ".join(printable.split()), _MAX_STEP_LENGTH)

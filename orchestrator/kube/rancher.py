@@ -1,5 +1,7 @@
 """Recognize k3s and RKE2 from their nodes, and point to their own commands. Pure.
 
+These distributions manage their own certificates, nodes and datastore, so hints refer the user to their tools.
+
 Source: k3s 1.35, on which RKE2 is built, and the documentation of both.
 """
 
@@ -13,7 +15,8 @@ from orchestrator.kube.model import Node
 
 #: The role of a server with an embedded etcd member. Such a server may lack the control-plane role.
 ETCD_ROLE = "etcd"
-#: The condition of such a node. Source: `pkg/etcd/etcd.go`, `manageLearners`: the leader asks each member every 15 s.
+#: The node condition that says whether its etcd member is a voting member.
+#: Source: `pkg/etcd/etcd.go`, `manageLearners`: the leader asks each member every 15 s.
 VOTER = "EtcdIsVoter"
 
 
@@ -23,7 +26,7 @@ class Rancher:
 
     name: str
     program: str
-    mark: str  # in the version of its kubelets
+    mark: str  # what identifies it in a version, such as `+k3s` in `v1.35.0+k3s1`
     server_unit: str
     docs: str
 
@@ -49,12 +52,12 @@ RKE2 = Rancher(name="RKE2", program="rke2", mark="+rke2r", server_unit="rke2-ser
 
 
 def of_version(version: str) -> Rancher | None:
-    """Return the distribution of a kubelet or an API server; None for any other."""
+    """Return the distribution of a kubelet or an API server; None unless it is k3s or RKE2."""
     return next((each for each in (K3S, RKE2) if each.mark in version), None)
 
 
 def distribution(nodes: Iterable[Node]) -> Rancher | None:
-    """Return the distribution of the nodes; None for any other."""
+    """Return the distribution of the nodes; None unless it is k3s or RKE2."""
     return next(filter(None, (of_version(node.kubelet_version) for node in nodes)), None)
 
 

@@ -17,26 +17,29 @@ MAX_AGE_S = 60.0
 
 
 class RecentReads:
-    """Results that describe a cluster at about the same moment. Thread-safe: each key is read only once."""
+    """Results that describe a cluster at about the same moment. Thread-safe: each key is read only once.
+
+    All results expire together. `get` does not check that: the owner replaces the whole object once it is `expired`.
+    """
 
     def __init__(self, now: Callable[[], float] = lambda: 0.0) -> None:
         self._now = now
         self._lock = threading.RLock()
         self._results: dict[Hashable, Any] = {}
         self._created_at = self._used_at = now()
-        self._readers = 0
+        self._reads_in_progress = 0  # a slow read does not count as idle time
 
     def get(self, key: Hashable, read: Callable[[], T]) -> T:
         """Return the result of `read`, or the one that is already known under `key`."""
         with self._lock:
-            self._readers += 1
+            self._reads_in_progress += 1
             try:
                 if key not in self._results:
                     self._results[key] = read()
                 return cast("T", self._results[key])
             finally:
                 self._used_at = self._now()
-                self._readers -= 1
+                self._reads_in_progress -= 1
 
     def forget(self, key: Hashable) -> None:
         """Drop one result."""
@@ -47,5 +50,5 @@ class RecentReads:
     def expired(self) -> bool:
         """Whether the results are too old to use."""
         now = self._now()
-        idle = not self._readers and now - self._used_at > IDLE_S
+        idle = not self._reads_in_progress and now - self._used_at > IDLE_S
         return idle or now - self._created_at > MAX_AGE_S

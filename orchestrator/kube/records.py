@@ -1,6 +1,8 @@
 """Small records that everyone who works on a cluster can see: the annotations of a Lease in kube-system.
 
-Unlike the run lock, this Lease stays. It is not a ConfigMap, because every role with the run lock may create Leases.
+They store `orchestrator hold` requests and the progress of rollouts. The run lock is a different Lease, which is
+deleted after each run, while this one stays. A ConfigMap would need another permission, but every role that can take
+the run lock may already create Leases.
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ from orchestrator.kube.permissions import KUBE_SYSTEM, RECORDS_NAME
 _PREFIX = "kube-orchestrator.io/"
 _LEASES = f"/apis/coordination.k8s.io/v1/namespaces/{KUBE_SYSTEM}/leases"
 _PATH = f"{_LEASES}/{RECORDS_NAME}"
+#: The size that callers should keep all records under.
 #: Source: apimachinery, `TotalAnnotationSizeLimitB`: all annotations of an object may have 256 KiB.
 CAPACITY_BYTES = 200_000
 #: Short, because callers can do without a cluster that is down.
@@ -52,6 +55,7 @@ class LeaseRecords(ApiObjects):
                 metadata: dict[str, Any] = lease["metadata"] if lease else {"name": RECORDS_NAME}
                 foreign = {k: v for k, v in metadata.get("annotations", {}).items() if not k.startswith(_PREFIX)}
                 annotations = foreign | {_PREFIX + name: text for name, text in after.items()}
+                # The metadata includes the resource version, so a concurrent write causes a conflict and a retry.
                 method, path = ("PUT", _PATH) if lease else ("POST", _LEASES)
                 body = {"metadata": {**metadata, "annotations": annotations}}
                 self._attempt(method, path, "store holds and rollouts", body=body)

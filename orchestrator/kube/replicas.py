@@ -1,4 +1,7 @@
-"""How many ready pods workloads and PDBs have, and how many they need."""
+"""How many ready pods workloads and PDBs have, and how many they need.
+
+A run watches these counts to report the availability of workloads during maintenance.
+"""
 
 from __future__ import annotations
 
@@ -12,8 +15,8 @@ from orchestrator.kube.wire import BudgetObject, ObjectMeta, Wire
 BUDGET = "PodDisruptionBudget"
 #: Kind -> its path, and the label selector of the objects that count.
 #:
-#: Source: the Deployment controller labels its ReplicaSets with `pod-template-hash`. The server leaves them out: there
-#: are up to ten old ones for each Deployment.
+#: Source: the Deployment controller labels its ReplicaSets with `pod-template-hash`. The selector excludes those,
+#: because their Deployment is already counted, and it keeps up to ten old ones.
 PATHS = {
     BUDGET: ("/apis/policy/v1/poddisruptionbudgets", ""),
     "Deployment": ("/apis/apps/v1/deployments", ""),

@@ -15,11 +15,11 @@ NODE_NAME = "metadata.name"
 
 @dataclass(frozen=True, slots=True)
 class PodTerm:
-    """A required term of pod affinity or anti-affinity."""
+    """A term of pod affinity or anti-affinity."""
 
     topology_key: str
     selector: Selector | None  # None selects no pod
-    namespaces: tuple[str, ...] = ()  # with neither these nor their selector, the namespace of the pod itself
+    namespaces: tuple[str, ...] = ()  # if this and `namespace_selector` are unset, the pod's own namespace
     namespace_selector: Selector | None = None
 
 
@@ -53,7 +53,7 @@ class HostPort:
 
 @dataclass(frozen=True, slots=True)
 class Scheduling:
-    """The rules of a pod. Only those in `avoided_pods` can be preferences."""
+    """The scheduling rules of a pod. All are hard requirements, except `avoided_pods`."""
 
     node_terms: tuple[Selector, ...] | None = None  # a node has to match one of them; None for any node
     affinity: tuple[PodTerm, ...] = ()
@@ -64,7 +64,9 @@ class Scheduling:
     priority: int = 0
     preempts: bool = True  # the scheduler may delete pods of a lower priority for it
     devices: bool = False  # it claims devices by dynamic resource allocation
-    avoided_pods: tuple[PodTerm, ...] = ()  # the pods that it avoids: all topology spread, preferred anti-affinity
+    #: The pods that the scheduler tries to keep it away from: its preferred anti-affinity, and all its topology spread
+    #: constraints, even with `ScheduleAnyway`. Starting a replacement while the old pod runs could worsen that spread.
+    avoided_pods: tuple[PodTerm, ...] = ()
 
 
 #: Most pods have no rules.

@@ -140,7 +140,7 @@ class Session:
         self.server = cluster.server.rstrip("/")
         self.proxy = cluster.proxy_url or proxies.of_environment(self.server, os.environ)
         self.choice = choice
-        self.offline_error: OrchestratorError | None = None  # the error that all requests raise
+        self.offline_error: OrchestratorError | None = None  # set by `unconnected`; every request then raises it
         self._first_contact = _FirstContact(clock or SystemClock())
         self._lock = threading.Lock()
         self._tls_material: tuple[bytes, ...] = ()
