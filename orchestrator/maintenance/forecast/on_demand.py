@@ -1,4 +1,8 @@
-"""Recognize PDBs that allow no evictions ("closed") on purpose, until an operator reacts to the drain. Pure."""
+"""Recognize PDBs that allow no evictions ("closed") on purpose, until an operator reacts to the drain. Pure.
+
+For example, CloudNativePG protects its primary with such a PDB. When the primary's node is cordoned, the operator
+promotes a replica, and the old primary can then be evicted. So this PDB delays a drain, but does not block it.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +38,8 @@ def _operator_can_release(lookup: Lookup, pod: Pod, budget: Budget) -> bool:
     # Source: Rook, `design/ceph/ceph-managed-disruptionbudgets.md`: Rook deletes the OSD PDB once an OSD is down.
     has_own_disk = not all(volume.shared for volume in lookup.volumes_of(pod))
     is_only_instance = budget.expected <= 1 and not _siblings(lookup, pod)
-    return not (is_only_instance and has_own_disk) or has_trait(pod, Trait.RESTARTED_BY_OPERATOR)
+    can_fail_over = not (is_only_instance and has_own_disk)
+    return can_fail_over or has_trait(pod, Trait.RESTARTED_BY_OPERATOR)
 
 
 def _role_successors(lookup: Lookup, pod: Pod, budget: Budget) -> list[str]:

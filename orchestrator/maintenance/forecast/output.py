@@ -63,6 +63,7 @@ def _why(application: ApplicationForecast, *, brief: bool = False) -> str:
 
 
 def _is_fine(each: ApplicationForecast) -> bool:
+    """Return whether the workload needs no attention, so that a long table can leave it out."""
     return (
         each.worst_impact.is_expected
         and each.worst_impact.has_mild_verdict
@@ -129,7 +130,8 @@ def text(
 ) -> str:
     """Return a summary, a line for each workload, and what to do. With a `width` of None, no line is wrapped.
 
-    With `show_pods`, each pod gets a line too. `command` would carry out what was forecast.
+    `event` is `drain`, `reboot`, `remove` or `lost`. With `show_pods`, each pod gets a line too. `command` would carry
+    out what was forecast.
     """
     ordered = sorted(forecast.applications, key=_most_harmful_first)
     brief = not show_pods and len(ordered) > _MAX_ROWS

@@ -1,4 +1,7 @@
-"""Find out from a plan, or from the arguments of `forecast`, which nodes are out of service when. Pure."""
+"""Find out from a plan, or from the arguments of `forecast`, which nodes are out of service when. Pure.
+
+The result is what a forecast simulates: a `NodeStage` for each wave, with the nodes that it cordons, drains, and so on.
+"""
 
 from __future__ import annotations
 
@@ -17,11 +20,12 @@ _REMOVE = "remove.node"
 def stages_of(plan: Plan) -> tuple[NodeStage, ...]:
     """Return a stage for each wave that changes which nodes are schedulable.
 
-    If the plan also joins a node, every removed node counts as replaced.
+    If the plan also joins a node, as `node replace` does, every removed node counts as replaced.
     """
     plan_joins_node = any(step.action == _JOIN for step in plan.steps())
     stages = (_stage(wave, plan_joins_node=plan_joins_node) for wave in plan.waves)
-    return tuple(stage for stage in stages if stage != NodeStage())
+    empty_stage = NodeStage()
+    return tuple(stage for stage in stages if stage != empty_stage)
 
 
 def _stage(wave: Wave, *, plan_joins_node: bool) -> NodeStage:

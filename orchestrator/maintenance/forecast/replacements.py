@@ -62,7 +62,7 @@ class ReplacementForecast:
         return self._first_by(lambda risk: workload_key_of(risk.pod))
 
     def by_pod(self) -> dict[str, Risk]:
-        """Return the same for each pod, by its key."""
+        """Return one risk for each pod that has any, by `namespace/name`: the first in the order of `RiskKind`."""
         return self._first_by(lambda risk: risk.pod.key)
 
     def _first_by(self, key: Callable[[Risk], K]) -> dict[K, Risk]:
@@ -94,9 +94,13 @@ def _owner_risks(facts: ClusterFacts, owners: Owners, pod: Pod) -> Iterator[Risk
     owner = pod.controller
     if owner is None or ("workloads" not in facts.unread and owners.is_missing(owner)):
         yield Risk(pod, RiskKind.NO_OWNER, "no controller", "no controller would recreate it")
-    elif replicated_application(pod) is None and not of_daemon_set(pod):
+    elif not _has_controller_that_recreates(pod):
         why = f"{owner.kind} {owner.name} may not recreate it"
         yield Risk(pod, RiskKind.NO_OWNER, f"run by a {owner.kind}", why)
+
+
+def _has_controller_that_recreates(pod: Pod) -> bool:
+    return replicated_application(pod) is not None or of_daemon_set(pod)
 
 
 def _data_risks(lookup: Lookup, pod: Pod) -> Iterator[Risk]:

@@ -56,7 +56,10 @@ class BySelector(Generic[T]):
 def possible_matches(
     selector: Selector, with_label: Callable[[str, str], Collection[T]], all_items: Collection[T]
 ) -> list[T]:
-    """Return a small superset of what the selector matches: the items that have its rarest required label."""
+    """Return a small superset of what the selector matches: the items that have its rarest required label.
+
+    `with_label(key, value)` looks up the items with that label. A selector that requires none may match `all_items`.
+    """
     buckets_per_label = (
         [with_label(key, value) for value in dict.fromkeys(values)] for key, values in _required_labels(selector)
     )

@@ -1,4 +1,7 @@
-"""Count pods or nodes in each topology domain, such as a zone. Pure."""
+"""Count pods or nodes in each topology domain, such as a zone. Pure.
+
+The simulated scheduler needs these counts for topology spread constraints, pod affinity and anti-affinity.
+"""
 
 from __future__ import annotations
 
@@ -34,4 +37,5 @@ class Tally:
     @property
     def min_count(self) -> int:
         """The smallest of `counts`."""
+        # Skip what `add` leaves behind: the entry for a count of 0, and counts that no domain has any more.
         return min(count for count, domains in self._histogram.items() if count and domains)

@@ -37,16 +37,16 @@ class Baseline(StepFacts, frozen=True, kw_only=True):
     watches: int | None = None  # the watches on pods and Services; None if an API server did not respond
     #: etcd members on other nodes that were not running, such as the learner of a failed join.
     absent_etcd_members: list[str] = msgspec.field(name="members", default_factory=list)
-    kubelet: KubeletReach | None = None
-    pods: PodReach | None = None
+    kubelet: KubeletReach | None = None  # whether the API server reached the node's kubelet
+    pods: PodReach | None = None  # the results of connections to and from the node
     reports_no_access: bool = False  # show the note about the missing `nodes/proxy` permission; set for one node only
     #: Owner of a pod on the node -> its workload, such as `ReplicaSet shop/web-5d9f` -> `Deployment shop/web`.
     workload_by_owner: dict[str, str] = msgspec.field(name="workloads", default_factory=dict)
-    #: PDB -> those of these workloads that it covers.
+    #: PDB -> the workloads on the node that it covers.
     workloads_by_pdb: dict[str, list[str]] = msgspec.field(name="covered", default_factory=dict)
 
     def without_excused(self, accepted: Collection[str], redeployed: Collection[str]) -> Baseline:
-        """Return the baseline without the workloads that were accepted, or redeployed since."""
+        """Return the baseline without the workloads that the user has accepted as unhealthy, or has redeployed."""
         excused = {key for key in self.workload_by_owner.values() if subject_of(key) in accepted or key in redeployed}
         if not excused:
             return self

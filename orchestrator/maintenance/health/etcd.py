@@ -1,4 +1,4 @@
-"""The health of etcd, as the condition `etcd` checks it."""
+"""The health condition `etcd`: check etcd's members, alarms and versions before a run continues."""
 
 from __future__ import annotations
 
@@ -17,7 +17,11 @@ from orchestrator.maintenance.packages.steps import host_facts
 def etcd_problems(
     reader: ClusterReader, node: str, control_planes: tuple[str, ...], wanted: Version | None
 ) -> list[str]:
-    """Query every etcd member. Return the problems, except for members that `find_absent_members` returns."""
+    """Query every etcd member. Return the problems of those that respond.
+
+    Absent members are left to `find_absent_members`, because they only count if they were running before the change.
+    `node` is the node being changed. `wanted` is the Kubernetes version of an upgrade, or None.
+    """
     facts = read_members(reader, control_planes)
     if not facts.members:
         # Only a stacked etcd has members on the control plane nodes.

@@ -1,4 +1,8 @@
-"""What health checks ignore: objects that the user accepted, and workloads redeployed during the run. Pure."""
+"""What health checks ignore: objects that the user accepted, and workloads redeployed during the run. Pure.
+
+After changing a node, a run waits until the cluster is as healthy as before. A workload whose own rollout fails would
+block it. So the run's journal has a fingerprint of each workload, which shows which were redeployed.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +42,7 @@ def changed_workloads(history: History, current: Mapping[str, str]) -> set[str]:
 
 
 def accepted_in(history: History) -> tuple[str, ...]:
-    """Return the nodes and workloads that the operator has accepted for this run."""
+    """Return the nodes and workloads that the user has accepted for this run."""
     return (recorded(history, ACCEPTED, AcceptedSubjects) or AcceptedSubjects()).subjects
 
 
@@ -49,7 +53,7 @@ def workload_key(workload: Workload) -> str:
 
 
 def subject_of(key: str) -> str:
-    """Return how `--accept` names the workload with this key."""
+    """Return a workload's name for `--accept`: `Deployment shop/web` becomes `shop/web`."""
     return key.partition(" ")[2]
 
 

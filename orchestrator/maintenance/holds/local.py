@@ -1,4 +1,7 @@
-"""This machine's copy of the decision about a rollout. It also works while no cluster is reachable."""
+"""Store on this machine that a user has held, continued or abandoned a fleet rollout.
+
+The rollout's clusters store the decision too, but this copy also works while none of them is reachable.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ def _path(key: str) -> Path:
 
 
 def local_hold(key: str) -> OperatorDecision | None:
-    """Return the decision that was made on this machine."""
+    """Return the latest decision made on this machine about the rollout with this key; None if there is none."""
     try:
         return decoder(OperatorDecision).decode(_path(key).read_bytes())
     except FileNotFoundError:
@@ -28,7 +31,7 @@ def local_hold(key: str) -> OperatorDecision | None:
 
 
 def save_local_hold(hold: OperatorDecision) -> None:
-    """Keep the decision about a rollout that this machine knows."""
+    """Store a decision. Its `subject` must be the key of a rollout that has a directory on this machine."""
     try:
         replace_file(_path(hold.subject), msgspec.json.encode(hold))
     except OSError as err:

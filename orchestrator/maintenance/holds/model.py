@@ -1,4 +1,8 @@
-"""An operator's decision, as it is stored in a cluster."""
+"""A person's decision to pause, continue or give up maintenance, made with `hold`, `continue` or `abandon`.
+
+Decisions are stored in the cluster, so that a run on any machine sees them. `Records` are the annotations of a Lease in
+kube-system, and `hold.SUBJECT` contains the latest decision about a subject, as JSON.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +39,7 @@ class OperatorDecision(msgspec.Struct, frozen=True):
     by: str
     at: float
     reason: str = ""
-    #: A hold on the cluster normally pauses only runs that take nodes out of service. This run pauses in any case.
+    #: For a hold on the cluster: the ID of a run that must pause even if it takes no nodes out of service.
     run: str = ""
 
     @property
