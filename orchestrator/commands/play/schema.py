@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from orchestrator.maintenance.custom_checks import settings as roll
+from orchestrator.maintenance.custom_checks import settings as check_settings
 from orchestrator.maintenance.playbooks.commands import (
     NOT_STEPS,
     PLAYBOOK_OPTIONS,
@@ -22,7 +22,7 @@ _DEPRECATED: dict[str, Any] = {"deprecated": True}
 
 
 def schema(root: Any) -> dict[str, Any]:
-    """Return the schema. `root` is the tree of commands."""
+    """Return the schema. `root` is the Click group with all commands."""
     common = {"name": {"type": "string"}, "when": {"enum": list(WHEN)}}
     commands = dict(_commands(root, ()))
     step = {"type": "object", "properties": {**common, "run": {"type": "string"}, **commands}}
@@ -40,10 +40,11 @@ def schema(root: Any) -> dict[str, Any]:
                 "description": "A maintenance window, such as sat,sun 22:00-04:00 Europe/Berlin.",
             },
             "vars": {"type": "object", "additionalProperties": {**_TEXT, "type": [*_TEXT["type"], "null"]}},
-            **roll.schema(),
+            **check_settings.schema(),
             "steps": {
                 "type": "array",
                 "minItems": 1,
+                # A step is a mapping, or only the name of a command.
                 "items": {"anyOf": [{**step, "additionalProperties": False}, {"enum": sorted(commands)}]},
             },
         },
@@ -72,9 +73,11 @@ def _value_schema(option: Any) -> dict[str, Any]:
 
 
 def _step(command: Any, path: str) -> dict[str, Any]:
+    """Return the schema of the value after a command's name: its flags, its positional arguments, or nothing."""
     properties: dict[str, Any] = {}
     for parameter in command.params:
         for name in (*parameter.opts, *parameter.secondary_opts):
+            # `PLAYBOOK_OPTIONS` apply to a whole playbook, so a step cannot set them.
             if name.startswith("--") and name not in PLAYBOOK_OPTIONS and name != "--help":
                 about = {"description": parameter.help or ""} if is_current(name, parameter) else _DEPRECATED
                 properties[name.removeprefix("--")] = {**_value_schema(parameter), **about}

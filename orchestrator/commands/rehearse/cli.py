@@ -195,6 +195,7 @@ def _read_cluster(common: Common, load_from: Path | None) -> Production:
 
 
 def _upgrade_tasks(to: str, flags: Sequence[str]) -> list[Task]:
+    """Turn `rehearse upgrade` into a playbook whose only step is `upgrade apply`."""
     version_flags = [f"--to={to}"] if to else []
     args = ("upgrade", "apply", *version_flags, *flags)
     if mistake := usage_mistake(args):

@@ -234,6 +234,7 @@ class Rehearsal:
 
     def _runs(self) -> list[RunDetails]:
         """Return the runs of the playbook's commands, without IDs, because they cannot be resumed."""
+        # Their journals are in the copy's own state directory, which only a child process uses.
         # The ID prefix `play-` selects the copy's only playbook run. `last` would select its newest command.
         argv = own_command("runs", "show", "play-", "--output=json")
         shown = child_process.run(argv, capture_output=True, env=self._prepare_environment())

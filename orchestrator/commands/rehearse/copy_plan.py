@@ -1,4 +1,8 @@
-"""Choose what goes into a copy: some nodes of each type, and the workloads that fit on them. Pure."""
+"""Choose what goes into a copy: some nodes of each type, and the workloads that fit on them. Pure.
+
+`rehearse` tries maintenance on a small kind cluster that resembles the real one (`production`). Nodes are of the same
+type if they have the same role, labels and taints.
+"""
 
 from __future__ import annotations
 

@@ -60,7 +60,7 @@ _ADDRESS = re.compile(r"/|\d+\.\d+\.\d+\.\d+|:.*:")
 
 
 class ProductionNode(msgspec.Struct, frozen=True):
-    """A node."""
+    """A node of the real cluster."""
 
     name: str
     version: str  # of its kubelet, without the `v`
@@ -76,7 +76,7 @@ class ProductionNode(msgspec.Struct, frozen=True):
 
 
 class Production(msgspec.Struct, frozen=True):
-    """A cluster."""
+    """The real cluster, of which `rehearse` builds a copy with kind. `--save` writes this as JSON."""
 
     name: str  # the name of its context, or of its cluster
     nodes: list[ProductionNode]

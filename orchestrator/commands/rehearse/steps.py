@@ -2,6 +2,9 @@
 
 Flags are matched by their primary name, so aliases need no entry. A unit test fails if a flag
 here is renamed, or if a new command or a new flag that takes a host or a destination is not covered.
+
+The copy is the disposable kind cluster on which `rehearse` runs a playbook that was written for a real cluster.
+`copy_by_node` maps the name of each real node to the node that represents it there.
 """
 
 from __future__ import annotations

@@ -38,7 +38,7 @@ def read_clusters(
     declared = with_defaults.variables
     _warn_about_misspelled_variables(fleet, declared)
     # Most clusters share a settings file.
-    roll_settings = cache(roll_settings_of)
+    health_settings = cache(roll_settings_of)
     settings_values = cache(_settings_values)
     clusters = {}
     commands = set[tuple[str, ...]]()
@@ -51,7 +51,7 @@ def read_clusters(
             err.add_note(f"with the variables of cluster {name}")
             raise
         commands.update(step_args.values())
-        checks = roll_settings(entry.config).overridden_by(playbook.settings).enabled_checks
+        checks = health_settings(entry.config).overridden_by(playbook.settings).enabled_checks
         clusters[name] = RolloutCluster(
             entry=entry,
             variables=variables,
@@ -106,6 +106,7 @@ def _upgrades(step_args: Mapping[int, Sequence[str]]) -> dict[int, str]:
 
 
 def _settings_values(path: Path | None) -> Mapping[str, object]:
+    """Return a cluster's own settings, or else this command's. The keys are names of environment variables."""
     if path:
         return settings_file.read_settings(path)
     line = command_line.process.line
@@ -113,13 +114,15 @@ def _settings_values(path: Path | None) -> Mapping[str, object]:
 
 
 def _hooks(settings: Mapping[str, object], commands: Collection[Sequence[str]]) -> tuple[str, ...]:
-    """Return the names of the hooks that are set. Their commands may contain secrets."""
+    """Return the names of the hooks that are set, but not their commands, which may contain secrets."""
     values = {**settings, **os.environ}
     flags = {arg.partition("=")[0] for args in commands for arg in args}
-    variables = {
-        hook: f"ORCHESTRATOR_{hook.upper().replace('-', '_')}" for hook in ("before-node", "after-node", "on-end")
-    }
-    return tuple(hook for hook, name in variables.items() if f"--{hook}" in flags or values.get(name))
+    hooks = []
+    for hook in ("before-node", "after-node", "on-end"):
+        variable = f"ORCHESTRATOR_{hook.upper().replace('-', '_')}"
+        if f"--{hook}" in flags or values.get(variable):
+            hooks.append(hook)
+    return tuple(hooks)
 
 
 def plan_clusters(

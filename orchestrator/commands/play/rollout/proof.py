@@ -1,6 +1,9 @@
 """Make sure that a cluster only gets what the finished clusters of a rollout have tried.
 
 A version or a variable's value is "proven" if a cluster has finished the playbook with it.
+
+For example, a playbook upgrades with `to: 1.37`, and the first stage gets 1.37.2. Later clusters are then pinned to
+1.37.2, even if 1.37.3 has been released meanwhile. A cluster's peers are the clusters of its own stage.
 """
 
 from __future__ import annotations
@@ -115,7 +118,7 @@ def proven_version(cluster: RolloutCluster, running_text: str, finished: Sequenc
     requested_text = requested_version(cluster)
     requested = versions.parse(requested_text)
     minor_by_step = _minor_after_each_step(cluster, running)
-    # A step without `to` is not pinned here, so it must stay below the requested version.
+    # Only steps that request this version get pinned. One without `to` could reach it first, with an untried patch.
     if requested and any(minor_by_step[step] >= requested.minor for step in _steps_without_to(cluster)):
         return None
     if requested and _has_patch_number(requested_text):
@@ -179,11 +182,8 @@ def peer_choosing_patch(cluster: RolloutCluster, record: ClusterRecord, peers: M
     if not cluster.upgrade_to_by_step or _has_patch_number(record.target_version) or record.is_claimed:
         return ""
     for name, peer in peers.items():
-        if (
-            peer.is_claimed
-            and not peer.finished
-            and peer.target_version.removeprefix("v") == record.target_version.removeprefix("v")
-        ):
+        is_in_progress = peer.is_claimed and not peer.finished
+        if is_in_progress and peer.target_version.removeprefix("v") == record.target_version.removeprefix("v"):
             return name
     return ""
 

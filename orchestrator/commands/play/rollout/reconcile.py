@@ -1,4 +1,9 @@
-"""Bring the record of a rollout's cluster up to date with what its run has done."""
+"""Bring the record of a rollout's cluster up to date with what its run has done.
+
+The two can differ: the rollout may have been killed, a Job may have continued without it, or an operator may have
+undone the run. Before a machine starts a run, it sets `is_claimed` in the record, so that no other machine does.
+`run_exists` is only set once the run has an ID.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The state that the parts of one round through a rollout's stages share."""
+"""The state that the parts of one round through a rollout's stages share.
+
+In a round, `play --fleet` visits each stage, runs the playbook on the clusters that are due, and samples the health of
+the finished ones. A call makes one round, or several with `--wait`.
+"""
 
 from __future__ import annotations
 

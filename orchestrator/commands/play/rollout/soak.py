@@ -1,4 +1,8 @@
-"""Sample the finished clusters of a rollout: they must keep the playbook's change, and stay healthy with it."""
+"""Sample the finished clusters of a rollout: they must keep the playbook's change, and stay healthy with it.
+
+A cluster's soak is the time for which it must stay healthy after its run, before the next stage starts. Nothing
+watches it continuously: each call of `play --fleet` takes samples, and a bad one restarts an unfinished soak.
+"""
 
 from __future__ import annotations
 

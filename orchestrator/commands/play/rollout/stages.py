@@ -145,12 +145,12 @@ class StageRunner:
         status = self._round.status
         record = self._round.record(name)
         attempt = record.attempt
-        self._write_claim(record)
+        self._claim_locally(record)
 
         # During the health samples, somebody may have held the rollout, undone a run, or claimed this cluster.
         earlier = self._round.clusters_before(name)
         had_finished = [other for other in earlier if self._round.record(other).finished]
-        self._round.shared.exchange([name, *earlier])  # updates the records in place
+        self._round.shared.exchange([name, *earlier])  # stores the claim; updates the records in place
         self._refresh_hold()
         is_earlier_reverted = any(map(self._is_reverted, had_finished))
         is_claimed_elsewhere = (record.journal_location, record.attempt) != (self._round.journal_location, attempt)
@@ -169,7 +169,7 @@ class StageRunner:
         self._save()
         return True
 
-    def _write_claim(self, record: ClusterRecord) -> None:
+    def _claim_locally(self, record: ClusterRecord) -> None:
         record.is_claimed = True
         record.journal_location = self._round.journal_location
         record.started_by = self._owner

@@ -1,4 +1,4 @@
-"""Where a rollout is during one call."""
+"""What one round of `play --fleet` has found out about its clusters. The next round starts with an empty status."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from orchestrator.commands.play.rollout.model import ClusterRun, RunState
 from orchestrator.maintenance.holds.model import OperatorDecision
 
-#: While a run is in one of these states, no other one starts.
+#: While a run is in one of these states, no new one starts in its stage.
 FAILURES = (RunState.FAILED, RunState.REFUSED, RunState.STOPPED)
 
 

@@ -92,7 +92,7 @@ def _notes(before: Export, after: Export) -> Iterator[str]:
 
 
 def _objects(source: Export) -> Iterator[dict[str, Any]]:
-    """Yield the objects, and what is known of Secrets without values."""
+    """Yield the objects, and a placeholder for each Secret whose values are omitted or encrypted."""
     for path, content in source.files():
         for exported in source.objects_of(path, content):
             yield exported.manifest
@@ -101,6 +101,7 @@ def _objects(source: Export) -> Iterator[dict[str, Any]]:
             type_and_keys = yaml.safe_load(content)
             yield _placeholder_secret(ref, type_and_keys)
         elif ref and path.endswith(ENCRYPTED_SECRET_SUFFIX):
+            # Ciphertext differs each time. The fingerprint changes with the Secret's resourceVersion or recipients.
             fingerprint = source.index.get("encrypted", {}).get(path)
             yield _placeholder_secret(ref, {"encrypted": fingerprint})
 

@@ -1,6 +1,7 @@
 """Read all objects of a cluster, and write each to its own file.
 
-The index is the file that describes an export.
+An index file records the options and the kinds of the export. Exporting to the same directory again updates it, and
+deletes the files of objects that are no longer found.
 """
 
 from __future__ import annotations
