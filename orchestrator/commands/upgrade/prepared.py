@@ -27,10 +27,10 @@ class PreparedUpgrade:
     """The plan of an upgrade, with the findings of the preflight checks."""
 
     current: Version  # the version of the oldest API server
-    hops: UpgradePath
+    hops: UpgradePath  # the versions to go through; empty if Kubernetes keeps its version
     findings: tuple[Finding, ...]  # all findings, worst first; `blocking_findings` has those that block the upgrade
     blocking_findings: tuple[Finding, ...]
-    accepted: tuple[str, ...]
+    accepted: tuple[str, ...]  # the checks in `--accept` that have found something
     strategy: str  # if `auto` chose it, `strategy_reason` has the reason
     strategy_reason: str
     plan: Plan
@@ -78,7 +78,7 @@ class PreparedUpgrade:
     @property
     def blocked_by_trial(self) -> bool:
         """Whether a trial has to end before this upgrade can start."""
-        return self.trial is not None and not self.phase
+        return self.trial is not None and self.phase is TrialPhase.NONE
 
 
 @dataclass(frozen=True, slots=True)

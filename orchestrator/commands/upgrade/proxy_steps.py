@@ -1,4 +1,7 @@
-"""Keep kube-proxy on a load balancer that runs on each node, which kubeadm would replace by the cluster's endpoint.
+"""Restore the API server URL in kube-proxy's kubeconfig after kubeadm has overwritten it.
+
+Some clusters run a load balancer for the API on each node, and kube-proxy uses a URL such as https://127.0.0.1:6443.
+An upgrade replaces that with the cluster's endpoint, so the plan records the URL first, and this step puts it back.
 
 Source: kubeadm 1.34, `createKubeProxyConfigMap` rewrites the kubeconfig in each upgrade. Kubespray,
 `roles/kubernetes/kubeadm/tasks/main.yml`, points it to loopback afterwards: its endpoint is only the first control

@@ -61,7 +61,8 @@ def _achievement(run: Contents, cluster: str) -> str:
     if _upgrades_only_addons(run):
         return f"Upgraded the add-ons of {cluster} to {to}"
     nodes = {step.node for step in plan.steps() if step.action in _UPGRADING}
-    nodes -= set(noted_nodes(run.history, DELETED))
+    deleted_during_run = noted_nodes(run.history, DELETED)
+    nodes -= set(deleted_during_run)
     origin = f" from {before}" if before and before != to else ""
     return f"Upgraded {count(len(nodes), 'node')} of {cluster}{origin} to {to}"
 
@@ -75,14 +76,14 @@ def _next_steps(run: Contents) -> list[tuple[str, str]]:
             ("To finish", str(suggest.orchestrator("upgrade finish"))),
             ("To roll back", str(suggest.orchestrator("upgrade rollback"))),
         ]
-    control_planes = [
+    upgraded_control_planes = [
         step.node for step in plan.steps_of(UpgradeWithKubeadm.Params) if step.node in step.params.control_planes
     ]
-    if control_planes and not _workers_block_rollback(run):
-        node = control_planes[0] if len(set(control_planes)) == 1 else "NODE"
+    if upgraded_control_planes and not _workers_block_rollback(run):
+        node = upgraded_control_planes[0] if len(set(upgraded_control_planes)) == 1 else "NODE"
         return [("To roll back", str(suggest.orchestrator("upgrade rollback", node)))]
     guide = suggest.orchestrator("help rollback")
-    if control_planes:
+    if upgraded_control_planes:
         return [("Rollback", f"downgrade the workers manually first: {guide}")]
     if any(step.action in _UPGRADING for step in plan.steps()):
         return [("Rollback", f"see the guide: {guide}")]

@@ -43,6 +43,7 @@ KUBESPRAY_KUBELET_CONFIG = "/etc/kubernetes/kubelet-config.yaml"
 _PACKAGE_CACHES = {"apt": "/var/cache/apt/archives", "dnf": "/var/cache/dnf"}
 _CLEAN_COMMANDS = {"apt": "apt-get clean", "dnf": "dnf clean packages"}
 _MAX_VERSIONS_SHOWN = 3
+#: "files" needs no entry: plain binaries are always reported as fully installed (`cluster/facts/files/installed.sh`).
 _REPAIR_COMMANDS = {"apt": "dpkg --configure -a && apt-get --fix-broken install", "dnf": "dnf remove --duplicates"}
 _NO_REPOSITORY = "no Kubernetes repository is configured"
 

@@ -63,10 +63,10 @@ def kubelets(situation: Situation) -> Iterator[Finding]:
     for host in situation.hosts_to_upgrade:
         files_by_flag = _kubelet_flags(host)
         for removed in removed_apis.removed_flags(files_by_flag.keys(), target):
-            where = files_by_flag[removed.name]
-            if where == [KUBELET_ENV] and _kubeadm_removes_flag(situation, host, removed.name):
+            files = files_by_flag[removed.name]
+            if files == [KUBELET_ENV] and _kubeadm_removes_flag(situation, host, removed.name):
                 continue
-            remedy = f"remove {removed.name} from {' and '.join(where)} on {host.node}"
+            remedy = f"remove {removed.name} from {' and '.join(files)} on {host.node}"
             yield _removal_finding("RemovedFlags", host.node, "kubelet flag", removed, remedy)
         if _kubelet_config(host) is None:
             path = host.layout.kubelet_config
@@ -179,7 +179,7 @@ def _remove_hint(removed: RemovedFeature) -> str:
 
 
 def _removed_from(component: str, arguments: list[str], target: Version) -> Iterator[tuple[str, str, RemovedFeature]]:
-    """Return check, kind and name for each argument with which the component does not start at `target`."""
+    """Yield (check, kind of setting, removed feature) for each argument that the component rejects at `target`."""
     for removed in removed_apis.removed_flags(arguments, target, component):
         yield "RemovedFlags", f"{component} flag", removed
     for removed in removed_apis.rejected_gates(_gates(arguments), target):

@@ -1,4 +1,7 @@
-"""`upgrade rollback`."""
+"""The arguments and flags of `upgrade rollback`.
+
+It rolls back one node, or a trial: an upgrade in which the new control plane still emulates the old version.
+"""
 
 from __future__ import annotations
 
@@ -70,6 +73,7 @@ def rollback(
     choice = SettingsChoice(keep_settings, accepted, node)
     app = create_app(common)
     timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None  # 0 means no limit
+    # --detour redirects new connections while an API server restarts. Its default must not override the trial's option.
     detour_was_given = any(argument.option == "--detour" for argument in typed_arguments())
     prepared = rollbacks.prepare(
         app,

@@ -1,6 +1,8 @@
 """Prepare the rollback of a control plane node to the version before its last upgrade.
 
 Trials (`upgrade apply --trial`) and systemd services have their own rollbacks, to which `prepare` delegates.
+Otherwise, the node gets the manifests that kubeadm backed up during the upgrade; a `RollbackTarget` lists them. If the
+older etcd cannot read the current data, kubeadm's copy of the data is restored too, and later changes are lost.
 """
 
 from __future__ import annotations

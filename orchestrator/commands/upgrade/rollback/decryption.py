@@ -1,4 +1,8 @@
-"""Check that the API server can decrypt the data that it will have after a rollback."""
+"""Check that the API server can decrypt the data that it will have after a rollback.
+
+With encryption at rest, a rollback can separate the data from its keys in two ways: the API server gets a manifest with
+a different EncryptionConfiguration, or etcd gets its old data, whose key may have been removed since.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +55,8 @@ def check_decryption(
         now=_config_path(manifests.current.get(_API_SERVER)),
         after_rollback=encryption_config_path(next_manifest),
     )
-    if not _may_lack_keys(paths, restores_old_data=restores_old_data) or check.ACCEPT in choice.accept:
+    user_accepts_risk = check.ACCEPT in choice.accept
+    if not _may_lack_keys(paths, restores_old_data=restores_old_data) or user_accepts_risk:
         return
 
     prefix = Manifest(_API_SERVER, next_manifest).flag("etcd-prefix")

@@ -42,59 +42,66 @@ class TrialRollback:
 def rollback(request: TrialRollback) -> Plan:
     """Plan the rollback of a trial. etcd and the kubelets never left the old version, so they are not touched."""
     build = PlanBuilder(plan=request.name)
-    returning = request.nodes_to_roll_back
+    nodes = request.nodes_to_roll_back
 
-    def prepare(node: TrialRollbackNode) -> Iterator[Step[Any]]:
-        if node.name == request.snapshot_node:
-            yield build.step(
-                node.name, TakeSnapshot.Params(file=f"{request.name}.db", reason="pre-upgrade"), SNAPSHOT_S
-            )
-        if node.lacks_images:
-            images = PrefetchPackages.Params(version=str(node.version), packages=("kubeadm",), images=True)
-            yield build.step(node.name, images, FETCH_S)
-
-    def static_pods(node: TrialRollbackNode, rolled_back: tuple[str, ...]) -> Iterator[Step[Any]]:
-        version = str(node.version)
-        manifests = RollBackStaticPods.Params(
-            version=version,
-            manifests=node.manifests,
-            etcd_data_copy="",  # etcd keeps its data and its version
-            etcd_version="",
-            control_planes=request.control_planes,
-            detour=request.detour,
-            keep_settings=request.keep_settings,
-            without_backup=node.without_backup,
-            address=node.address,
-            provider=node.provider,
-        )
-        yield from handover.hand_over(build, node.name, request.api_address)
-        yield build.step(node.name, manifests, KUBEADM_S)
-        # Only rolled-back API servers have to respond: the new version may be broken on the others.
-        gate = HealthGate.Params(
-            checks=("components", "api"),
-            version=version,
-            control_planes=rolled_back,
-            api_stable_s=API_STABLE_S,
-            baseline_step_id="",
-            rollback=True,
-        )
-        yield build.step(node.name, gate, GATE_S, ":back")
-        yield from handover.take_back(build, node.name, request.api_address)
-
-    build.wave(*map(prepare, returning))
-    for count, node in enumerate(returning, start=1):
+    build.wave(*(_back_up_and_pull_images(build, request, node) for node in nodes))
+    for count, node in enumerate(nodes, start=1):
         if node.manifests or node.without_backup:  # it has static pods to roll back, with or without kubeadm's backup
-            build.wave(static_pods(node, tuple(each.name for each in returning[:count])))
-    version = min(node.version for node in returning)
+            rolled_back = tuple(each.name for each in nodes[:count])
+            build.wave(_roll_back_static_pods(build, request, node, rolled_back))
+    version = min(node.version for node in nodes)
     if request.ends_trial:
-        build.add(returning[0].name, RestoreKubeadmSettings.Params(version=str(version)), FILE_S)
+        build.add(nodes[0].name, RestoreKubeadmSettings.Params(version=str(version)), FILE_S)
     # Last, so that a repository outage cannot block the rollback.
-    build.wave(*(_downgrade_kubeadm(build, node, ends_trial=request.ends_trial) for node in returning))
+    build.wave(*(_downgrade_kubeadm(build, node, ends_trial=request.ends_trial) for node in nodes))
     return build.plan(KIND, f"roll back the trial to {version}")
 
 
+def _back_up_and_pull_images(
+    build: PlanBuilder, request: TrialRollback, node: TrialRollbackNode
+) -> Iterator[Step[Any]]:
+    if node.name == request.snapshot_node:
+        yield build.step(node.name, TakeSnapshot.Params(file=f"{request.name}.db", reason="pre-upgrade"), SNAPSHOT_S)
+    if node.lacks_images:
+        images = PrefetchPackages.Params(version=str(node.version), packages=("kubeadm",), images=True)
+        yield build.step(node.name, images, FETCH_S)
+
+
+def _roll_back_static_pods(
+    build: PlanBuilder, request: TrialRollback, node: TrialRollbackNode, rolled_back: tuple[str, ...]
+) -> Iterator[Step[Any]]:
+    """Restore the node's old manifests, and wait for the API servers in `rolled_back`, which includes its own."""
+    version = str(node.version)
+    manifests = RollBackStaticPods.Params(
+        version=version,
+        manifests=node.manifests,
+        etcd_data_copy="",  # etcd keeps its data and its version
+        etcd_version="",
+        control_planes=request.control_planes,
+        detour=request.detour,
+        keep_settings=request.keep_settings,
+        without_backup=node.without_backup,
+        address=node.address,
+        provider=node.provider,
+    )
+    # Move the API's virtual IP, if there is one, to another node until this one is healthy again.
+    yield from handover.hand_over(build, node.name, request.api_address)
+    yield build.step(node.name, manifests, KUBEADM_S)
+    # Only rolled-back API servers have to respond: the new version may be broken on the others.
+    gate = HealthGate.Params(
+        checks=("components", "api"),
+        version=version,
+        control_planes=rolled_back,
+        api_stable_s=API_STABLE_S,
+        baseline_step_id="",
+        rollback=True,
+    )
+    yield build.step(node.name, gate, GATE_S, id_suffix=":back")
+    yield from handover.take_back(build, node.name, request.api_address)
+
+
 def _downgrade_kubeadm(build: PlanBuilder, node: TrialRollbackNode, *, ends_trial: bool) -> Iterator[Step[Any]]:
-    if node.packages:
+    if node.packages:  # its binaries come from a package repository
         yield build.step(node.name, SetPackageRepository.Params(minor=minor(node.version)), FILE_S)
     yield build.step(node.name, DowngradePackages.Params(version=str(node.version), packages=("kubeadm",)), PACKAGE_S)
     if ends_trial:

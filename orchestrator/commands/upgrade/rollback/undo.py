@@ -50,6 +50,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
         build.wave(_reinstate_static_pods(build, step, history, lock_node=lock_node))
     # Packages follow the manifests, because a kubelet must not be newer than its API server.
     build.wave(*(_reinstall_packages(build, plan, history, node) for node in plan.nodes()))
+    # The uncordons need the API, so they are made to depend on the first step that brings manifests back.
     first_reinstated_node = manifest_steps[-1].node if manifest_steps else ""
     reinstate_step_id = build.latest(first_reinstated_node, ReinstateStaticPods.Params)
     _add_uncordons(build, drains.undo(run, plan, history), reinstate_step_id)
