@@ -1,4 +1,8 @@
-"""Explain that the API is unreachable because the cluster is stopped or being restored."""
+"""Explain that the API is unreachable because the cluster is stopped or being restored.
+
+`cluster stop` and an etcd restore take the API down on purpose, and leave traces on the control plane hosts. Those
+hosts can still be asked, at the addresses that an earlier command saved.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,8 @@ def explain_outage(app: Connection, typed: ParsedCommand, err: ApiUnreachable) -
     """
     command = " ".join(typed.path)
     if command == "etcd status":  # do not suggest the command that has just failed
-        err.remedy = "\n".join(line for line in err.remedy.splitlines() if line != outage_remedy())
+        etcd_status_hint = outage_remedy()
+        err.remedy = "\n".join(line for line in err.remedy.splitlines() if line != etcd_status_hint)
     control_planes = [host for host in saved_hosts(app).values() if host.control_plane]
     if not control_planes:
         return

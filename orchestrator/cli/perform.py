@@ -84,7 +84,10 @@ def with_health_checks(app: App, plan: Plan) -> Plan:
 
 
 def verification_result(outcome: RunOutcome, *, only_ignored: bool = False) -> tuple[dict[str, Any], str]:
-    """Return what a run has checked: its JSON fields, and the lines that follow its result."""
+    """Return what a run has checked: its JSON fields, and the lines that follow its result.
+
+    `only_ignored` keeps only the problems that did not stop the run.
+    """
     if not outcome.run or run_kind(outcome.plan.kind).verification is None:
         return {}, ""
     from orchestrator.cli.verification import verification_report  # noqa: PLC0415  slow to import
@@ -133,8 +136,9 @@ def undo_run(app: App, run: str, output: Output, *, abandon: bool = False) -> No
         finish(app, outcome, output, _OUTCOME_NOT_UNDONE, result_text="\n".join(lines))
         return
     undone_run = outcome.plan.undone_run
-    if result_function := run_kind(runs.kind_of(undone_run)).undo_result:
-        json_outcome, text = load(result_function)(app, outcome)
+    if import_path := run_kind(runs.kind_of(undone_run)).undo_result:  # this kind of run words its own result
+        describe_undo = load(import_path)
+        json_outcome, text = describe_undo(app, outcome)
     else:
         json_outcome = _OUTCOME_UNDONE
         text = _undo_result_text(app, outcome)

@@ -1,4 +1,8 @@
-"""The settings of this process, prepared for a run in a pod."""
+"""The settings of this process, prepared for a run in a pod.
+
+Schedules and rollouts can run as Jobs, which cannot read this machine's settings file or environment. So they get a
+copy: in a Secret, or else in a ConfigMap, without the settings that may contain credentials.
+"""
 
 from __future__ import annotations
 

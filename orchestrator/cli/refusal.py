@@ -1,4 +1,8 @@
-"""Recognize and describe a refusal: a command that should have started a run, but ended before it."""
+"""Recognize and describe a refusal: a command that should have started a run, but ended before it.
+
+An example is a nightly `os-upgrade` that fails a safety check. The `on-end` hook and the metrics file still have to
+report it, but there is no journal, so its title and cluster come from the command line.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Remember why a rollout could not read its input, so that its timer does not report the same error on each call."""
+"""Tell the `on-end` hook only once that a rollout cannot start.
+
+A timer may call a rollout (`play --fleet`) again and again. With a broken fleet file, for example, each call would send
+the same notification. So a hash of the last reported error is stored, in one file for each command line.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,8 @@ _UNUSABLE = (OSError, RuntimeError)
 
 def notify_unless_repeated(line: CommandLine, error: str, notify: Callable[[], bool]) -> None:
     """Call `notify`, unless it has succeeded for the same rollout and error. Other commands report each refusal."""
-    if not (line.typed and line.typed.value_of("--fleet")):
+    is_rollout = line.typed and line.typed.value_of("--fleet")
+    if not is_rollout:
         notify()
         return
     digest = _digest(error).encode()

@@ -1,4 +1,8 @@
-"""The health checks and durations that apply to this process."""
+"""Load the `RollSettings`: the user's health checks, and the timeouts and delays of node-by-node maintenance.
+
+They have no flags. The settings file supplies them, and so can a playbook, which passes its own to each of its commands
+as JSON in the environment variable FROM_PLAYBOOK.
+"""
 
 from __future__ import annotations
 
@@ -33,4 +37,5 @@ def roll_settings_of(path: Path | None) -> RollSettings:
 
 
 def _with_file(values: Mapping[str, Any]) -> RollSettings:
+    """Apply the values of a settings file to the defaults. Their entry CHECKS is a whole `RollSettings`."""
     return defaults().overridden_by(values[CHECKS]) if CHECKS in values else defaults()

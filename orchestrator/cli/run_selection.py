@@ -1,4 +1,4 @@
-"""Find the run that `last` refers to."""
+"""Find the run that the word `last` refers to, which users can type instead of a run ID, as in `resume last`."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ def resolve_last(run: str, *, include_undos: bool = True, log: Callable[[str], N
     last = engine_runs.last(include_undos=include_undos) if run == "last" else None
     if last is None:
         return run, ""
-    state = formatting.state(last.state, last.id)
-    log(f"last: {last.id} ({display_title(last.title)}), {state}, started {local_time(last.started)}")
+    shown_state = formatting.state(last.state, last.id)
+    log(f"last: {last.id} ({display_title(last.title)}), {shown_state}, started {local_time(last.started)}")
     return last.id, last.state
 
 

@@ -1,4 +1,8 @@
-"""Turn the flags that a playbook's step lacks into flags of `play`."""
+"""Turn the flags that a playbook's step lacks into flags of `play`.
+
+When a command is refused, its hint says which flags to add. In a playbook, the user never typed that command, so the
+hint has to say what to add to `play` instead.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
 """Set options of playbook steps without editing the file: `-e drain.KEY=VALUE` and `-e stepN.KEY=VALUE`.
 
 They are passed like variables, so they also reach schedules, rehearsals and the clusters of a fleet.
+
+`-e drain.force-drain=true` adds `--force` to every step that drains. `-e step2.canary=1` adds `--canary 1` to step 2.
 """
 
 from __future__ import annotations

@@ -31,7 +31,7 @@ def add_checks(app: App, plan: Plan, mode: Verification) -> Plan:
         timeout_s=settings.recovery_timeout_s or None,
         probes_enabled=bool(settings.probe_pods),
         checks=settings.enabled_checks,
-        displaced=displaced_workloads(app, plan),
+        displaced=displaced_workloads(app, plan),  # on nodes that the plan removes, and not simply rescheduled
         earlier=_earlier_baseline(app, plan, mode),
     )
     return with_verification(plan, request)
@@ -39,15 +39,21 @@ def add_checks(app: App, plan: Plan, mode: Verification) -> Plan:
 
 def _earlier_baseline(app: App, plan: Plan, mode: Verification) -> RunBaseline | None:
     """Return the baseline of an earlier run, if this one reverses or repeats it."""
-    if finder_path := run_kind(plan.kind).find_baseline_run:
-        return _baseline_of_reversed_run(app, plan, finder_path)
+    if _reverses_another_run(plan):
+        return _baseline_of_reversed_run(app, plan)
     if mode in (Verification.AFTER_A_REPAIR, Verification.BY_A_LATER_RUN):
         return None  # a repair may start on a broken cluster, and a run such as `cluster stop` compares nothing
     return _adopt_baseline_of_unfinished_run(app, plan)
 
 
-def _baseline_of_reversed_run(app: App, plan: Plan, finder_path: str) -> RunBaseline | None:
-    find_reversed_run = load(finder_path)
+def _reverses_another_run(plan: Plan) -> bool:
+    """Whether the plan must restore the health from before another run, as `cluster start` after `cluster stop`."""
+    return bool(run_kind(plan.kind).find_baseline_run)
+
+
+def _baseline_of_reversed_run(app: App, plan: Plan) -> RunBaseline | None:
+    import_path = run_kind(plan.kind).find_baseline_run  # `module:function`
+    find_reversed_run = load(import_path)
     reversed_run = find_reversed_run(plan, app.session.server)
     return inherited_baseline(reversed_run) if reversed_run else None
 
@@ -71,7 +77,10 @@ def _adopt_baseline_of_unfinished_run(app: App, plan: Plan) -> RunBaseline | Non
 
 
 def verification_report(run: str, *, only_ignored: bool = False) -> tuple[dict[str, Any], str]:
-    """Return what a finished run has checked: as JSON fields, and as text."""
+    """Return what a finished run has checked: as JSON fields, and as text.
+
+    `only_ignored` is for `--quiet`, which still reports what is unhealthy but did not stop the run.
+    """
     result = verification_of(journal.read(runs.directory(run)))
     if result is None:
         return {}, ""

@@ -1,4 +1,8 @@
-"""Work on a cluster's only control plane node while its API server is down."""
+"""Work on a cluster's only control plane node while its API server is down.
+
+`upgrade rollback` needs this after an upgrade has broken that server. The nodes cannot be listed, so they come from
+what this machine has kept: the node list that an earlier command saved, or the journal of a run.
+"""
 
 from __future__ import annotations
 

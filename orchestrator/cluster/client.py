@@ -121,7 +121,8 @@ class NodeHosts:
         self._nodes: dict[str, tuple[Node, Machine]] = {}
         self._cache = _AnswerCache(self.clock)
         self._query_locks: dict[_QueryKey, threading.Lock] = {}
-        self._arguments_from_last_answer: dict[_QueryKey, tuple[str, ...]] = {}  # see `Query.remembers`
+        # A query that `remembers` prints values which its next call gets as additional arguments.
+        self._arguments_from_last_answer: dict[_QueryKey, tuple[str, ...]] = {}
         self._mutex = threading.Lock()
 
     def machine(self, reader: ApiReader, node: str) -> Machine:
@@ -312,16 +313,20 @@ class WriteClient(ReadClient, ApiWriter):
         on_line: Callable[[str], None] | None = None,
         on_unreachable: Callable[[Exception, float], None] | None = None,
     ) -> Completed:
-        """Run a detached command, or reattach to it. `ClusterWriter` describes when it starts again.
+        """Run a detached command, or reattach to it if the same `job` is still running.
 
-        The host keeps the result of a job, and returns that until `detached.clean` has removed it.
+        The host keeps the result of a finished job, and returns that until `detached.clean` has removed it. By default,
+        an earlier success is returned, and a failed job starts again. Pass at most one flag to change that:
+
+        - `restart`: a job that succeeded starts again, too.
+        - `report_earlier_failure`: any earlier result is returned. A failed job starts again only on the next call.
         """
         self._machines.invalidate_cache(node)
+        # Starting and polling a job takes many commands. The run's log gets one entry for the whole job instead.
         unrecorded_host = self._unrecorded_host(node)
         unit = detached.Unit(job.plan, job.step)
         state, rc = detached.state(unrecorded_host, unit)
         recorded_host = self._host(node)
-        # To report an earlier failure, keep its result: `run_detached` returns that instead of starting again.
         if not report_earlier_failure and _should_start_again(JobStatus(state, rc), restart=restart):
             detached.clean(recorded_host, unit)
 

@@ -274,10 +274,9 @@ class Connection:
         self._adopt_settings(run)
         steps = [step.with_typed_params(StepParams) for step in run.plan.steps()]
         without_api = any(step.params.without_api for step in steps)
-        # Only an explicit "" shows that the run itself began without a URL. A missing key does not.
-        needs_server_url = run.meta.get("server") != ""
+        began_without_server_url = run.meta.get("server") == ""  # a missing key only means that it was not recorded
         try:
-            self._open_session(without_api=without_api, needs_server_url=needs_server_url)
+            self._open_session(without_api=without_api, needs_server_url=not began_without_server_url)
         except ApiUnreachable as err:  # there is no kubeconfig
             err.remedy, err.with_flags = _kubeconfig_hint(run)
             raise

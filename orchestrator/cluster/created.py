@@ -1,4 +1,7 @@
-"""Machines that a run created. Until they join the cluster, a local file stores their addresses."""
+"""Remember the addresses of the machines that a run has created with the user's `--create-machine` command.
+
+A host's address normally comes from its Node. A new machine has none until it joins, so a local file stores it.
+"""
 
 from __future__ import annotations
 

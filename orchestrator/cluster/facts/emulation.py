@@ -1,5 +1,8 @@
 """The version that a control plane emulates, in kubeadm's ClusterConfiguration, in manifests and in pods. Pure.
 
+A trial (`upgrade apply --trial`) runs the new binaries while they emulate the old version, so that it can be rolled
+back without losing data.
+
 Source: KEP-4330, "Compatibility Versions". With `--emulated-version`, a component has the APIs, the feature gates and
 the storage versions of that minor version. The version skew policy then counts the emulated version.
 """

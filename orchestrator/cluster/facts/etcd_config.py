@@ -1,4 +1,8 @@
-"""The file of etcd's `--config-file`, as YAML or JSON. This is the only code that parses one. Pure."""
+"""The file of etcd's `--config-file`, as YAML or JSON. This is the only code that parses one. Pure.
+
+Scripts on the host need its values, such as the data directory, but do not parse YAML. So the file is read with
+ETCD_CONFIGS, and its values are passed back to them in an environment variable.
+"""
 
 from __future__ import annotations
 
@@ -14,6 +18,7 @@ ETCD_CONFIGS = Query("etcd-configs", script(__file__, "read_etcd_configs.sh"), 3
 #: The variable that `etcd_config_values.sh` reads.
 CONFIG_VALUES_VARIABLE = "ORCHESTRATOR_ETCD_CONFIG_VALUES"
 #: Source: etcd's `etcd.conf.yml.sample`: the keys have the names of the flags, those for TLS in two sections.
+#: Section -> the prefix of its flags.
 _TLS_SECTIONS = {"client-transport-security": "", "peer-transport-security": "peer-"}
 #: The flags whose values scripts get. They become arguments of `env`, so none of them may hold a secret.
 _PUBLIC_FLAGS = frozenset({
@@ -45,7 +50,7 @@ def config_flags(text: str) -> dict[str, str]:
 
 
 def script_values(configs: Mapping[str, str]) -> str:
-    """Return the lines `SOURCE FLAG VALUE` for `etcd_config_values.sh`."""
+    """Return the lines `SOURCE FLAG VALUE` for `etcd_config_values.sh`. SOURCE is a process ID or a unit."""
     lines = []
     for source, text in configs.items():
         for name, value in config_flags(text).items():

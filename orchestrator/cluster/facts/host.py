@@ -249,7 +249,8 @@ def parse_endpoint(answer: str) -> str:
 def parse_outdated_static_pods(answer: str, *, mirrors_may_lag: bool = False) -> tuple[str, ...]:
     """Return the components in the answer of `queries.STATIC_PODS` that still run as an earlier pod.
 
-    A running pod is outdated if its hash is unknown to the kubelet or to the API. One that lists no hashes is ignored.
+    The kubelet and the API each list the hashes of the pods that should run. A running pod is outdated if either list
+    lacks its hash. An empty list is ignored.
     With `mirrors_may_lag`, the API's mirror pods count only if the kubelet did not respond.
     """
     parts = sections(answer)
