@@ -32,7 +32,7 @@ class StartupDetector:
         self._unready_since: float | None = None
 
     def record_success(self) -> None:
-        """Note that the server granted a request."""
+        """Note that the server granted a request. From now on, an outage may be a restart, which is worth a wait."""
         self._unready_since = None
         self._session.expects_api = True
 
@@ -48,7 +48,7 @@ class StartupDetector:
         return err
 
     def poll_is_starting(self) -> bool:
-        """Ask the server whether it is still starting."""
+        """Return whether `/readyz` fails, and has not been failing for longer than a start takes."""
         now = self._clock.now()
         try:
             ready = self._session.send("GET", "/readyz", timeout_s=5.0).status == 200
@@ -59,4 +59,6 @@ class StartupDetector:
             return False
         if self._unready_since is None:
             self._unready_since = now
-        return now - self._unready_since < (RESTARTING_S if self._session.expects_api else LOADING_S)
+        may_be_restarting = self._session.expects_api
+        limit_s = RESTARTING_S if may_be_restarting else LOADING_S
+        return now - self._unready_since < limit_s

@@ -30,10 +30,11 @@ _VERSION = re.compile(
 #: The kinds of pre-releases in order; a release is later than all of them.
 _PRERELEASE_NAMES = ("alpha", "beta", "rc", "")
 _RELEASED = _PRERELEASE_NAMES.index("")
-#: The first minor versions in which the kubelet refuses cgroup v1, and for which containerd 1.x gets a warning.
-#: Source: changelog of 1.35 (#134298). #139121 announced the end of containerd 1.x for
+#: The first minor version whose kubelet refuses cgroup v1. Source: changelog of 1.35 (#134298).
+CGROUP_V1_FAILS = (1, 35)
+#: The first minor version for which containerd 1.x gets a warning. Source: #139121 announced the end of its support for
 #: 1.38, but the kubelet 1.38 starts with it: `getCgroupDriverFromCRI` in `cmd/kubelet/app/server.go`.
-CGROUP_V1_FAILS, CONTAINERD_1_WARNS = (1, 35), (1, 36)
+CONTAINERD_1_WARNS = (1, 36)
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -173,7 +174,7 @@ def _limits(part: Component, oldest: Version, newest: Version) -> tuple[tuple[in
             lag = _allowed_lag(part.version)
             rule = f"{part.name} must not be newer than any API server, or more than {lag} minor versions older"
             return _older(newest, lag), oldest.major_minor, rule
-        case _:
+        case _:  # kube-controller-manager and kube-scheduler
             rule = f"{part.name} must not be newer than any API server, or more than one minor version older"
             return _older(newest, MANAGER_MAY_LAG), oldest.major_minor, rule
 

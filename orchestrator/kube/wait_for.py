@@ -1,4 +1,6 @@
-"""The values of `kubectl wait --for`, with kubectl's meaning. Pure.
+"""Parse and evaluate the values of `kubectl wait --for`, as kubectl does. Pure.
+
+Users write them in health checks, as in `condition=Ready` or `jsonpath={.status.phase}=Running`.
 
 Source: kubectl, `pkg/cmd/wait`: `condition.go` and `json.go`.
 """
@@ -96,7 +98,7 @@ def requirements(texts: Iterable[str]) -> list[Requirement]:
 
 
 def format_like_go(value: Any) -> str:
-    """Return a value as Go prints it."""
+    """Return a value as Go prints it, because that text is what kubectl compares."""
     if value is None:
         return "<nil>"
     return str(value).lower() if isinstance(value, bool) else str(value).strip()

@@ -1,5 +1,8 @@
 """Build EvictionRequests, and read their status.
 
+This alpha API asks a pod's responders to remove it: the controllers that its `spec.evictionResponders` lists.
+Its Eviction is a stored object, unlike the `policy/v1` Eviction that `kubectl drain` sends.
+
 Source: KEP-4563; k8s.io/api 0.37 and 0.38, `lifecycle/v1alpha1/types.go`. A controller combines a pod's requests into
 an Eviction, with the requesters as label keys. The pod's responders report there, one after another.
 """
@@ -20,8 +23,9 @@ API = "/apis/lifecycle.k8s.io/v1alpha1"
 REQUESTER = "kube-orchestrator.io/drain"
 #: The annotation of a request with the node of its pod. The value of a label is too short for the name of a node.
 NODE_ANNOTATION = "kube-orchestrator.io/node"
-#: A new request has this reason for a moment if an earlier one for the pod was withdrawn. Source: Kubernetes 1.38,
-#: `pkg/controller/evictionrequest`, syncEvictionRequest: it copies the conditions of the last Eviction.
+#: Conditions with this reason are stale: a new request has them for a moment if an earlier one was withdrawn.
+#: Source: Kubernetes 1.38, `pkg/controller/evictionrequest`, syncEvictionRequest: it copies the conditions of the
+#: last Eviction.
 _CANCELED = "CanceledDueToNoRequesters"
 
 
@@ -90,13 +94,13 @@ def facts(requests: Iterable[EvictionObject], evictions: Iterable[EvictionObject
                 active[eviction.spec.target.pod.uid] = responder
     no_responder = ResponderObject(name="")
     return [
-        _fact(request, active.get(request.spec.target.pod.uid) or no_responder)
+        _convert_request(request, active.get(request.spec.target.pod.uid) or no_responder)
         for request in requests
         if (request.metadata.annotations or {}).get(NODE_ANNOTATION) == node
     ]
 
 
-def _fact(request: EvictionObject, responder: ResponderObject) -> EvictionRequest:
+def _convert_request(request: EvictionObject, responder: ResponderObject) -> EvictionRequest:
     conditions = {c.type: c for c in request.status.conditions or () if c.status == "True" and c.reason != _CANCELED}
     return EvictionRequest(
         namespace=request.metadata.namespace,

@@ -7,7 +7,8 @@ from typing import Any
 from orchestrator.kube.model import PodStorage, StorageKind
 from orchestrator.kube.wire import Wire
 
-#: Paths of a host that a pod does not need again on another node. Many pods mount them without `readOnly`.
+#: Host paths without data that a pod would miss on another node. Many pods mount them without `readOnly`.
+#: Even files end in a slash, so that only whole path components match.
 _SYSTEM_DIRECTORIES = (
     *("/dev/", "/proc/", "/run/", "/sys/", "/var/run/"),  # sockets, devices and kernel state
     "/var/log/",
@@ -25,16 +26,16 @@ class VolumeMount(Wire):
 
 
 class VolumeSource(Wire):
-    """The fields of all sources that matter."""
+    """One type for every kind of volume source. Each kind sets only its own fields."""
 
-    claim_name: str = ""
-    path: str = ""
-    type: str = ""
+    claim_name: str = ""  # of a persistentVolumeClaim
+    path: str = ""  # of a hostPath
+    type: str = ""  # of a hostPath
     read_only: bool = False
 
 
 class Volume(Wire):
-    """A volume, if it can hold data. Source: core/v1 VolumeSource."""
+    """A pod's volume. Only the sources that can hold data are decoded. Source: core/v1 VolumeSource."""
 
     name: str = ""
     empty_dir: dict[str, Any] | None = None
@@ -50,12 +51,12 @@ class Volume(Wire):
     azure_disk: VolumeSource | None = None
 
     def storage(self) -> PodStorage | None:
-        """Return where its data is; None if it has none, or is read-only for all containers."""
+        """Return where its data is; None for an emptyDir, and if it has no data or the source is read-only."""
         if claim := self.persistent_volume_claim:
             return None if claim.read_only else PodStorage(StorageKind.CLAIM, claim.claim_name)
         if host := self.host_path:
-            special = host.type in _SPECIAL_FILES or f"{host.path}/".startswith(_SYSTEM_DIRECTORIES)
-            return None if special else PodStorage(StorageKind.HOST_PATH, host.path)
+            holds_no_data = host.type in _SPECIAL_FILES or f"{host.path}/".startswith(_SYSTEM_DIRECTORIES)
+            return None if holds_no_data else PodStorage(StorageKind.HOST_PATH, host.path)
         if share := self.nfs or self.azure_file:
             return None if share.read_only else PodStorage(StorageKind.SHARE, self.name)
         if disk := self.iscsi or self.fc or self.aws_elastic_block_store or self.gce_persistent_disk or self.azure_disk:

@@ -1,4 +1,8 @@
-"""What a confirmation says about the API's address."""
+"""Tell users, before they confirm a plan, whether stopping API servers makes the API's address unreachable.
+
+The address is usually a virtual IP that keepalived or kube-vip assigns to one control plane node, its holder. To avoid
+downtime, a run hands it over to another node first. `stopping` are the nodes whose API server the plan stops.
+"""
 
 from __future__ import annotations
 

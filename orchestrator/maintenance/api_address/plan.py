@@ -1,4 +1,8 @@
-"""The steps around the stop of an API server whose node may hold the API's address. Pure."""
+"""The steps around the stop of an API server whose node may hold the API's address. Pure.
+
+The address is a virtual IP that keepalived or kube-vip manages. Stopping that program first moves it to another node,
+so that clients still reach an API server. `address` is None if it is not on the nodes, as with a load balancer.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +33,7 @@ def hand_over(
 
 
 def take_back(build: PlanBuilder, node: str, address: ApiAddress | None) -> list[Step[Any]]:
-    """Return the step that follows once the API server is ready again. kube-vip needs none: the kubelet restarts it."""
+    """Return the step that starts keepalived once the API server is ready again. The kubelet restarts kube-vip."""
     if address is None or not address.can_hand_over(node) or address.manager_by_node[node] != KEEPALIVED:
         return []
     return [build.step(node, StartKeepalived.Params(), TIMEOUT_S)]

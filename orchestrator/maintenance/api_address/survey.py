@@ -1,4 +1,7 @@
-"""Ask the control plane nodes who has the API's address."""
+"""Ask the control plane nodes who has the API's address.
+
+That address is usually a virtual IP, which has to move to another node before its holder's API server stops.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from orchestrator.maintenance.api_address.facts import (
 
 
 def read_addresses(reader: ClusterReader, node: str, *urls: str) -> HostAddresses:
-    """Read the addresses of one host."""
+    """Read a host's IP addresses, its keepalived and kube-vip settings, and what the API's `urls` resolve to there."""
     return parse_addresses(node, reader.ask(node, ADDRESS, *urls))
 
 
@@ -26,7 +29,8 @@ def read_reachable(reader: ClusterReader, nodes: Iterable[str], *urls: str) -> d
     def read(node: str) -> HostAddresses | None:
         return read_addresses(reader, node, *urls) if reader.ask_whether_up(node).alive else None
 
-    return {each.item: each.value for each in attempt_all(nodes, read) if each.value}
+    host_by_node = {outcome.item: outcome.value for outcome in attempt_all(nodes, read)}  # None after an error, too
+    return {node: host for node, host in host_by_node.items() if host}
 
 
 def find_address(reader: ClusterReader, control_planes: Iterable[str], server: str) -> ApiAddress | None:

@@ -1,6 +1,7 @@
 """List what a destination holds: records, the state of their files, and files without a record.
 
-A record is the JSON file that describes a snapshot, and lists its stored files.
+A destination is a place for etcd backups, such as a directory or a bucket. A record is the JSON file there that
+describes a snapshot, and lists its stored files.
 """
 
 from __future__ import annotations
