@@ -14,7 +14,7 @@ _BACKOFF_DIVISOR = 20
 
 
 def poll_until_resolved(run: StepContext, check: Callable[[], str], timeout_s: float) -> str:
-    """Call `check` until it returns "" or `timeout_s` has passed. Return its last answer."""
+    """Call `check`, which describes a problem, until it returns "". After `timeout_s`, return the remaining problem."""
     began = run.clock.now()
     end = began + timeout_s
     while (problem := check()) and run.clock.now() < end:

@@ -1,4 +1,8 @@
-"""When a run is undone, restore the package holds that its interrupted installation lifted."""
+"""When a run is undone, restore the package holds that its interrupted installation lifted.
+
+apt removes the hold (`apt-mark hold`) of a package that it installs. The install script restores the holds when it
+exits, but cannot if it is killed.
+"""
 
 from __future__ import annotations
 

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from orchestrator.cluster.facts.sections import Query, define
 from orchestrator.shell import script
 
-#: Only calls `install_packages`. It is next to this module, and shared by all sources.
+#: Only calls `install_packages`. This file is next to this module; `SOURCE/install.sh` defines the function.
 _INSTALL_ONLY = "install.sh"
 #: Installs packages, and restarts the kubelet if it is one of them.
 INSTALL_AND_RESTART = "install_and_restart.sh"

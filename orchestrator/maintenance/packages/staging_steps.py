@@ -58,12 +58,9 @@ class StageFiles(Converge):
         missing_images: list[str] = msgspec.field(name="images")
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        binaries = step.params.programs
-        parts = sections(
-            reader.ask(
-                step.node, STAGED, *(f"{binary.version}:{binary.host_path or binary.name}" for binary in binaries)
-            )
-        )
+        # Given only a name, the script looks up the binary's path on the host.
+        binaries = [f"{binary.version}:{binary.host_path or binary.name}" for binary in step.params.programs]
+        parts = sections(reader.ask(step.node, STAGED, *binaries))
         staged = [section.text.split("\n")[:3] for section in parts.get("staged", ())]  # path, checksum, version
         host_images = set(parts.text("images").split())
         return self.Facts(

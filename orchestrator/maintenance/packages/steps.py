@@ -1,4 +1,8 @@
-"""Steps for the packages of a node: download, repository, installation."""
+"""Steps for the packages of a node: download, repository, installation.
+
+Downloads and installations run as jobs: commands that keep running on the host if the connection breaks. The host
+keeps each job's result, so a resumed run can read it.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
 """Turn the steps of a playbook into command lines. The commands and flags are those of the command line itself.
 
+For example, `- drain: {node: node-1, timeout: 5m}` becomes `drain --timeout=5m -- node-1`.
+
 `root`, commands and their parameters are Click objects. A `Mistake` is a line number and a message.
 """
 

@@ -1,4 +1,4 @@
-"""Recognize Ansible and GitHub Actions syntax, and say what to write instead."""
+"""Recognize Ansible and GitHub Actions syntax in a playbook, so that the error can say what to write instead."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _GO_KEYWORDS = ("end", "else", "break", "continue")
 
 
 def foreign_keyword_hint(name: str) -> str:
-    """Say what replaces a word of Ansible or GitHub Actions; "" for any other word."""
+    """Return a suffix for an error, such as ": use `steps`" for the keyword `tasks`; "" for any other word."""
     return f": {_HINTS_BY_KEYWORD[name.lower()]}" if name.lower() in _HINTS_BY_KEYWORD else ""
 
 

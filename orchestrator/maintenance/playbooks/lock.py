@@ -44,12 +44,12 @@ class ChildCommandLeaseStore:
         self._run = run
 
     def read(self) -> LeaseRecord | None:
-        """Return the lock of any other run."""
+        """Return the lock of any other run. The playbook's own looks free, so that the command can acquire it."""
         record = self._store.read()
         return None if record and record.run == self._run else record
 
     def create(self, record: LeaseRecord) -> LeaseRecord:
-        """Return the record if the playbook holds the lock, or raise Locked."""
+        """Write `command.json` instead of creating the Lease. Raise Locked unless the playbook holds the lock."""
         if not self._held():
             raise Locked(
                 f"the playbook's run {self._run} does not hold the cluster's lock",
@@ -58,7 +58,7 @@ class ChildCommandLeaseStore:
         return self._publish(record)
 
     def replace(self, record: LeaseRecord) -> LeaseRecord:
-        """Return the record if the playbook still holds the lock."""
+        """Write `command.json` instead of renewing the Lease. Raise ApiConflict if the playbook has lost the lock."""
         if not self._held():
             raise ApiConflict(
                 f"run {self._run} lost the cluster's lock", remedy=suggest.orchestrator("resume", self._run)

@@ -1,4 +1,8 @@
-"""The plan of a playbook, and the plan that undoes it."""
+"""The plan of a playbook, and the plan that undoes it.
+
+A playbook is a YAML file whose steps are orchestrator commands or local shell scripts. Each command runs as a child
+process, with a run of its own.
+"""
 
 from __future__ import annotations
 
@@ -30,10 +34,11 @@ def play(playbook: Playbook, commands: Mapping[int, PlayCommand.Params], *, name
 
 
 def undo(run: str, plan: Plan, history: History) -> Plan:
-    """Undo the command that was running."""
+    """Plan to undo the command that was running. The user undoes finished commands by their own run IDs."""
     build = PlanBuilder(undone_run=run)
     begun = [step for step in plan.steps_of(PlayCommand.Params) if step.id in history]
     if begun:
-        params = UndoCommand.Params(plan=begun[-1].params.plan, step=begun[-1].id)
-        build.add(begun[-1].node, params, timeout_s=None)
+        last_command = begun[-1]
+        params = UndoCommand.Params(plan=last_command.params.plan, step=last_command.id)
+        build.add(last_command.node, params, timeout_s=None)
     return build.plan("release", f"release {run}")  # stored plans call an undo `release`

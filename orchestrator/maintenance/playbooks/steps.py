@@ -81,6 +81,7 @@ class _Task(RunOnce):
         Hidden output is still shown if the program fails.
         """
         variables = run_variables(step.params.variables, outcome="ok", run=run.run_id, save_report=save_report)
+        # With these, a child command shares the playbook's lock, and records its step for `run_of`.
         variables[runs.PLAYBOOK_RUN_ENV] = run.run_id
         variables[runs.PLAYBOOK_STEP_ENV] = f"{step.params.plan} {step.id}"
         with (
@@ -163,7 +164,7 @@ class RunShell(_Task):
         # A script may exit with the code for "paused" by accident: wget uses 4 for a failure. A rollout to several
         # clusters would then resume the run by itself, so there it counts as a failure.
         rollout_key, _ = runs.rollout_member()
-        may_pause = not rollout_key
+        may_pause = not rollout_key  # the key is "" outside a rollout
         self._run_here(writer, argv, step, run, hide_output=self.tools.quiet, save_report=True, may_pause=may_pause)
 
 

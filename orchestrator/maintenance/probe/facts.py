@@ -1,4 +1,8 @@
-"""What a probe pod tries, and which of its checks have to pass. Pure."""
+"""What a probe pod tries, and which of its checks have to pass. Pure.
+
+A probe tests a node with a temporary pod: it has to start, and requests from its network namespace have to succeed.
+Nodes are also probed before a run, so that a check that was already failing does not stop the run.
+"""
 
 from __future__ import annotations
 
@@ -92,8 +96,9 @@ def _of_family(addresses: Iterable[str], suffix: str) -> tuple[str, ...]:
 def parse_network(requests: Sequence[NetworkRequest], answer: str) -> ProbeResult:
     """Return the result of a pod that has started, from the answer to TRY_NETWORK."""
     parts = sections(answer)
-    if "impossible" in parts:
+    if "impossible" in parts:  # the script could not enter the pod's network namespace
         return ProbeResult(passed=(START,), not_checked=parts.text("impossible"))
+    # Each request prints its number, and then its error or nothing.
     outputs = {int(section.fields[0]): section.text.strip() for section in parts.get("request", ())}
     errors = {request.check: outputs.get(number, "no result") for number, request in enumerate(requests)}
     return ProbeResult(

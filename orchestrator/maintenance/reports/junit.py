@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from xml.etree import ElementTree as ET
 
 from orchestrator.maintenance.reports import formatting
+from orchestrator.maintenance.reports.report import printable_run
 from orchestrator.maintenance.reports.schema import RunDetails, RunStep
 
 #: State of a step that was not carried out -> why.
@@ -23,6 +24,7 @@ _SKIP_REASONS = {
 
 def render(run: RunDetails) -> str:
     """Return the report as XML. The steps of a playbook's commands follow the steps of the playbook."""
+    run = printable_run(run)  # XML allows no control characters, and a rehearsal's error is raw output
     cases = list(_cases(run))
     _number_duplicates(cases)
     suite = ET.Element(

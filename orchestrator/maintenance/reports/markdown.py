@@ -63,7 +63,7 @@ def _lines(run: RunDetails, heading: str) -> Iterator[str]:
     updates = [(node.name, line) for node in run.nodes for line in formatting.packages(node)]
     if updates:
         yield from ("", *_table(("node", "package"), updates))
-    for child in run.runs:
+    for child in run.runs:  # of a playbook's commands, or of a rollout's clusters
         yield from ("", *_lines(child, f"{heading}#"))
 
 
@@ -71,11 +71,12 @@ def _steps(run: RunDetails) -> Iterator[Sequence[str]]:
     """Yield a row for each step. The first one of a node has the node's versions."""
     for node in run.nodes:
         version_changes = formatting.versions(node)
-        for step in node.steps:
-            notes = [version_changes, *formatting.step_notes(run, step)]
+        for index, step in enumerate(node.steps):
+            notes = formatting.step_notes(run, step)
+            if index == 0:
+                notes = [version_changes, *notes]
             cells = (formatting.step_name(step), step.state, *formatting.step_times(run, step))
             yield (node.name, *cells, "; ".join(note for note in notes if note))
-            version_changes = ""
 
 
 def _table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> Iterator[str]:

@@ -1,8 +1,10 @@
 """Record which workloads drop below their replica count or their PDB during a run.
 
-with AvailabilityRecorder(session, EventLog(directory, sink, clock)):
-    ...
-rows = availability(event_log.read(directory))
+`availability.py` turns the recorded events into the rows of the run's report:
+
+    with AvailabilityRecorder(session, EventLog(directory, sink, clock)):
+        ...
+    rows = availability(event_log.read(directory))
 """
 
 from __future__ import annotations
@@ -40,10 +42,11 @@ class AvailabilityRecorder:
         self._watches = contextlib.ExitStack()
         self._lock = threading.Lock()
         self._ended = False
-        # Kind -> name -> the counts of what has too few Ready pods. A kind is absent while its watch is down.
+        # Kind -> name -> the counts of what has too few Ready pods.
         self._below: dict[str, dict[str, Replicas]] = {kind: {} for kind in PATHS}
+        self._kinds_in_gap: set[str] = set()  # their watch broke, and has not listed them again yet
         self._budgets: dict[str, Budget] = {}
-        self._budgets_known = threading.Event()
+        self._budget_wait_over = threading.Event()
 
     def __enter__(self) -> Self:
         self._sink.emit(Event("availability.started", {"kinds": list(PATHS)}))
@@ -65,12 +68,18 @@ class AvailabilityRecorder:
             for change in changes:
                 if kind == BUDGET:
                     self._remember_budgets(change)
-                self._budgets_known.wait(BUDGETS_S)
-                self._budgets_known.set()  # after a timeout, do not wait again
+                    self._budget_wait_over.set()
+                else:
+                    self._wait_once_for_budgets()
                 self._handle_change(kind, change)
         except Exception as err:  # noqa: BLE001  a recorder must never stop a run
-            self._budgets_known.set()
+            self._budget_wait_over.set()
             self._handle_change(kind, Gap(str(err), silent_s=0.0))
+
+    def _wait_once_for_budgets(self) -> None:
+        """Wait for the first result of the PDB watch. After a timeout, no thread waits again."""
+        self._budget_wait_over.wait(BUDGETS_S)
+        self._budget_wait_over.set()
 
     def _remember_budgets(self, change: Change[BudgetObject]) -> None:
         with self._lock:
@@ -80,7 +89,6 @@ class AvailabilityRecorder:
             elif isinstance(change, Changed):  # a deleted PDB covers no pod
                 budget = change.object.fact()
                 self._budgets[budget.key] = replace(budget, selector=None) if change.deleted else budget
-        self._budgets_known.set()
 
     def _handle_change(self, kind: str, change: Change[Any]) -> None:
         """Emit the availability event for a change from the watch."""
@@ -88,7 +96,8 @@ class AvailabilityRecorder:
             if self._ended:
                 return
             match change:
-                case Listed(objects):
+                case Listed(objects):  # always the first change, and the first after a gap
+                    self._kinds_in_gap.discard(kind)
                     self._below[kind] = {replicas.key: replicas for replicas in map(count, objects) if replicas.below}
                     below = [
                         {
@@ -103,8 +112,8 @@ class AvailabilityRecorder:
                 case Changed(obj, deleted):
                     self._compare(kind, count(obj), deleted=deleted)
                 case Gap(why, silent_s):
-                    was_watched = self._below.pop(kind, None) is not None
-                    if was_watched:
+                    if kind not in self._kinds_in_gap:  # every failed retry yields another Gap
+                        self._kinds_in_gap.add(kind)
                         self._sink.emit(
                             Event("availability.unwatched", {"kind": kind, "why": why, "silent_s": silent_s})
                         )
@@ -133,7 +142,7 @@ class AvailabilityRecorder:
             self._sink.emit(Event("availability.back", {"kind": kind, "name": replicas.key}))
 
     def _covering_budgets(self, kind: str, replicas: Replicas) -> str:
-        """Return the name of the PDB that covers a workload; "" without one."""
+        """Return the names of the PDBs that cover a workload, separated by commas."""
         if kind == BUDGET:
             return ""
         in_namespace = [pdb for pdb in self._budgets.values() if pdb.namespace == replicas.namespace]

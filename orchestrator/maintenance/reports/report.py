@@ -62,6 +62,11 @@ def load(run: str) -> RunDetails:
     causes = [f"{child.title}: {child.error}" for child in details.runs if child.state == "failed"]
     if details.error and not is_rollout:  # a playbook's error only names the command that failed
         details.error = "\n".join([*causes, details.error])
+    return printable_run(details)
+
+
+def printable_run(details: RunDetails) -> RunDetails:
+    """Return a copy of a run without colors, control characters and passwords in URLs."""
     return convert(printable(msgspec.to_builtins(details)), RunDetails)
 
 

@@ -155,6 +155,15 @@ def test_junit_is_valid_xml_with_a_test_case_for_each_step(hostile):
     assert pending.find("skipped").get("message") == "not started"
 
 
+def test_junit_is_valid_xml_with_the_raw_error_of_a_rehearsal(hostile):
+    hostile.nodes = []
+    hostile.error = HOSTILE
+
+    suite = ET.fromstring(junit.render(hostile))
+
+    assert suite.findtext("testcase/failure") == SHOWN
+
+
 def test_junit_has_a_failure_for_a_run_that_failed_outside_of_its_steps(begin):
     work = begin()
     work.journal.failed(Locked("jo@ops holds the lock", remedy="wait"))
