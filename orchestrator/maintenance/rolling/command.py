@@ -1,4 +1,8 @@
-"""Find out which safeguards a cluster needs while its nodes are taken out of service."""
+"""Find out which safeguards a cluster needs while its nodes are taken out of service.
+
+Safeguards are waits around each node: for the user's health checks and those for storage, for load balancers to
+remove or add the node, and for its volumes to detach.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +33,7 @@ def read_safeguards(
     """Run the health checks once, and look for load balancers and attached volumes. Nothing is changed.
 
     Raise BadUsage, with the check's line, if the cluster does not know its resource type. `unfinished` is an earlier
-    run of the same command.
+    run of the same command: checks that have begun to fail since it started are reported as errors.
     """
     results = validate_and_run(reader, settings.enabled_checks)
     if mistakes := [f"{each.check.source}: {each.error}" for each in results if each.is_misconfigured]:
@@ -44,7 +48,7 @@ def read_safeguards(
         text = f"up to {max_unavailable} nodes go down at once, and may hold all replicas of a volume"
         remedy = f"unless the replicas ({check_names(storage)}) allow that, take down one node at a time"
         findings.append(Finding("StorageAtRisk", Severity.WARNING, CLUSTER, text, remedy))
-    delay_s = settings.balancer_delay_s or 0.0
+    delay_s = settings.balancer_delay_s or 0.0  # 0 leaves the nodes in their load balancers
     try:
         if delay_s and not reader.load_balancers():
             delay_s = 0.0

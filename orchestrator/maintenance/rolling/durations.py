@@ -42,7 +42,10 @@ def node_kind(step: Step[Any], plan: Plan) -> str:
 
 
 def durations(runs: Iterable[tuple[Plan, Mapping[str, float]]]) -> Durations:
-    """Return how long each step took the last time that it changed something. `runs` is ordered oldest first."""
+    """Return how long each step took the last time that it changed something.
+
+    `runs` has each run's plan and its seconds by step ID, oldest run first.
+    """
     seconds: Durations = {}
     for plan, took in runs:
         for step in plan.steps():

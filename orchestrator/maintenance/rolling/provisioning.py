@@ -1,4 +1,8 @@
-"""Where the machines of new nodes come from: a list of prepared hosts, or two user commands."""
+"""Where the machines of new nodes come from: a list of prepared hosts, or two user commands.
+
+`--strategy replace` swaps each worker for a new machine instead of updating it in place. The user either lists hosts
+with `--machines`, or passes `--create-machine` and optionally `--destroy-machine`.
+"""
 
 from __future__ import annotations
 
@@ -26,6 +30,7 @@ class Machines:
     variables: tuple[tuple[str, str], ...] = ()  # those of a playbook that the commands use
 
     def __bool__(self) -> bool:
+        """Return whether there is a source of new machines."""
         return bool(self.hosts or self.create_command)
 
 

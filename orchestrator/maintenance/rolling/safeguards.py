@@ -30,7 +30,7 @@ class Safeguards:
     timeout_s: float | None = None  # for the checks; None for no limit
     balancer_delay_s: float = 0.0  # how long load balancers need to remove or add a node; 0 leaves nodes in them
     detach: bool = False  # the cluster attaches volumes to nodes
-    findings: tuple[Finding, ...] = ()
+    findings: tuple[Finding, ...] = ()  # problems found before the run, such as degraded storage
 
     def findings_for(self, plan: Plan) -> tuple[Finding, ...]:
         """Return the findings that concern a plan. They only block one that drains a node."""
@@ -45,11 +45,10 @@ NO_SAFEGUARDS = Safeguards()
 
 
 def describe(plan: Plan) -> dict[str, str]:
-    """Return label -> text for the safeguards and the interruptions that a plan has, for its confirmation."""
+    """Return label -> text for the confirmation: the plan's safeguards, and the workloads named by `--interrupt`."""
     lines = {}
-    if checks := next(
-        (step.params.custom_checks for step in plan.steps_of(HealthGate.Params) if step.params.custom_checks), ()
-    ):
+    checks_of_gates = (gate.params.custom_checks for gate in plan.steps_of(HealthGate.Params))
+    if checks := next(filter(None, checks_of_gates), None):
         lines["Health checks"] = f"{check_names(checks)} (before and after each node)"
     if leave := next(plan.steps_of(LeaveBalancers.Params), None):
         lines["Load balancers"] = f"{elapsed(leave.params.delay_s)} to remove or add each node"

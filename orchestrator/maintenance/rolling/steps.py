@@ -36,7 +36,7 @@ class PauseRun(RunOnce):
 
 
 class TidyHost(Converge):
-    """Remove the files that this plan's commands left on a host."""
+    """Remove the plan's directory from a host, where long-running commands keep their output and exit codes."""
 
     name = "host.tidy"
     label = "clean up"
@@ -48,7 +48,8 @@ class TidyHost(Converge):
         left: bool  # the host has files of the plan
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        return self.Facts(left=step.params.plan in reader.ask(step.node, queries.JOB_PLANS).split())
+        plans_with_files = reader.ask(step.node, queries.JOB_PLANS).split()
+        return self.Facts(left=step.params.plan in plans_with_files)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when no files are left. A preview shows the step as needed, because the run will create some."""

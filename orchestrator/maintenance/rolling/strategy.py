@@ -16,7 +16,11 @@ def check_strategy(wanted: str, strategies: Sequence[str] = STRATEGIES) -> None:
 
 
 def choose_strategy(wanted: str, workers: int, schedulable: int, *, machines: bool = False) -> tuple[str, str]:
-    """Return the strategy, and the reason if `auto` chose it: `schedulable` nodes can run workloads."""
+    """Return the strategy, and the reason if `auto` chose it.
+
+    `schedulable` is the number of nodes that can run workloads. `machines` is whether the user provides new machines,
+    with `--machines` or `--create-machine`.
+    """
     if wanted != "auto":
         return wanted, ""
     if machines:

@@ -1,4 +1,4 @@
-"""Read the site's own static pods and files from a host."""
+"""Read the static pods and files that the operator ("the site") has added to kubeadm's on a host, such as kube-vip."""
 
 from __future__ import annotations
 
@@ -22,6 +22,6 @@ def read_inventory(reader: ClusterReader, node: str) -> SiteInventory:
 
 def list_paths(reader: ClusterReader, host: str, paths: Sequence[str]) -> Listing:
     """Return what exists at these paths."""
-    return (
-        parse_paths(host, reader.ask(host, PATHS, *paths)) if paths else Listing(existing=(), checksums={}, entries={})
-    )
+    if not paths:
+        return Listing(existing=(), checksums={}, entries={})
+    return parse_paths(host, reader.ask(host, PATHS, *paths))

@@ -59,6 +59,7 @@ _CREATE_TABLE = (
     "CREATE TABLE object (key BLOB PRIMARY KEY, before DEFAULT 0, after DEFAULT 0, fingerprint,"
     " changed DEFAULT 1) WITHOUT ROWID"
 )
+#: `max(1, ?)` keeps a key that exists from looking absent.
 _INSERT_OLD = "INSERT INTO object (key, before, fingerprint) VALUES (?, max(1, ?), ?)"
 _MERGE_NEW = (
     "INSERT INTO object (key, after, fingerprint) VALUES (?, max(1, ?), ?)"
@@ -210,7 +211,10 @@ class _GroupKey(NamedTuple):
 
 
 def summarize(changes: Iterable[Change], before: str, revision: int) -> RestoreDiff:
-    """Count the changes from the old state to the restored one."""
+    """Count the changes from the old state to the restored one.
+
+    `before` and `revision` identify the snapshot of the old state.
+    """
     counts: dict[_GroupKey, int] = {}
     example_names: dict[_GroupKey, list[str]] = {}
     # Kind -> outcome -> names.

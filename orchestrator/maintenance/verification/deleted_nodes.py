@@ -15,7 +15,8 @@ from orchestrator.maintenance.verification.soak_steps import Soak
 def why_obsolete(reader: ClusterReader, plan: Plan, journal: Journal, lane: Lane) -> str:
     """Return why the rest of a lane is skipped; "" unless its node is gone.
 
-    A node that disappears during its own maintenance or soak may be gone because of it, so that has to be accepted.
+    If a node disappears during its own maintenance, or while it is watched afterwards (the soak), the run may be the
+    cause. Its lane is then only skipped if the user has passed `--accept NODE`.
     """
     history = journal.history
     node = lane.node
@@ -35,7 +36,7 @@ def why_obsolete(reader: ClusterReader, plan: Plan, journal: Journal, lane: Lane
         return ""
     if not _is_deleted(reader, node):
         return ""
-    journal.note(notes.DELETED + node, StepFacts())
+    journal.note(notes.DELETED + node, StepFacts())  # for the summary at the end of the run
     return "the node was deleted"
 
 

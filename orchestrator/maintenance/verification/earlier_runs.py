@@ -14,7 +14,7 @@ from orchestrator.engine import runs
 from orchestrator.engine.journal import Contents
 from orchestrator.engine.plan import Plan, StepParams
 from orchestrator.errors import Refused
-from orchestrator.maintenance.custom_checks.model import CheckResult
+from orchestrator.maintenance.custom_checks.model import CheckResult, HealthCheck
 from orchestrator.maintenance.custom_checks.preflight import BROKEN_SINCE_EARLIER_RUN
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.maintenance.health.steps import HealthGate
@@ -28,16 +28,26 @@ _CHECK_ACTIONS = frozenset({HealthGate.name, ProbeNode.name, VerifyCluster.name,
 
 def unfinished_run(kind: str, server: str) -> Contents | None:
     """Return the cluster's last run of this kind, if it stopped in the middle of a step, or failed."""
-    runs_with_finished_steps = (run for run in runs.journals_of(kind, server) if run.done)
-    last = next(runs_with_finished_steps, None)
-    if last is None or last.ended:
+    # The first step records the baseline, so a run that has finished no step has nothing to carry over.
+    last = next(filter(_has_finished_a_step, runs.journals_of(kind, server)), None)
+    if last is None:
         return None
-    return last if _unfinished_actions(last) or last.state == "failed" else None
+    succeeded_or_was_undone = last.ended
+    if succeeded_or_was_undone:
+        return None
+    stopped_within_step = bool(_unfinished_actions(last))
+    return last if stopped_within_step or last.state == "failed" else None
+
+
+def _has_finished_a_step(run: Contents) -> bool:
+    return bool(run.done)
 
 
 def _unfinished_actions(run: Contents) -> set[str]:
     """Return the actions of the steps that have begun, and have not finished."""
-    return {step.action for step in run.plan.steps() if step.id in run.history and step.id not in run.done}
+    begun = (step for step in run.plan.steps() if step.id in run.history)
+    finished_step_ids = run.done
+    return {step.action for step in begun if step.id not in finished_step_ids}
 
 
 def unfinished_upgrade(rollback: Plan, server: str) -> Contents | None:
@@ -85,13 +95,17 @@ def broken_since(run: Contents, results: Iterable[CheckResult]) -> Iterator[Find
     }
     for result in results:
         name = result.check.name
-        if name not in earlier:
+        if name not in earlier:  # that run did not use this check, so there is nothing to compare with
             continue
-        # Older releases stored alerts by fingerprint, not by subject.
-        preexisting = tuple(result.fingerprints.get(key, key) for key in earlier[name].preexisting_subjects)
         # Judge today's problems, but only excuse those that already existed before the earlier run.
-        earlier_check = replace(earlier[name], preexisting_subjects=preexisting)
+        earlier_check = _in_current_format(earlier[name], result)
         if failure := CheckResult(earlier_check, result.problems).failure:
             text = f"health check {name} has failed since run {run.run} began, which has not finished: {failure}"
             remedy = f"fix that, then continue that run: {suggest.orchestrator('resume', run.run)}"
             yield Finding(BROKEN_SINCE_EARLIER_RUN, Severity.ERROR, CLUSTER, text, remedy)
+
+
+def _in_current_format(stored: HealthCheck, result: CheckResult) -> HealthCheck:
+    """Convert a check from a journal: older releases stored its preexisting alerts by fingerprint, not by subject."""
+    subjects = tuple(result.fingerprints.get(key, key) for key in stored.preexisting_subjects)
+    return replace(stored, preexisting_subjects=subjects)

@@ -1,4 +1,8 @@
-"""The health of a whole cluster, and the one comparison of it with a baseline. Pure."""
+"""The health of a whole cluster, and the one comparison of it with a baseline. Pure.
+
+The baseline is the health before the run. A problem stops the run unless it has an excuse, such as being in the
+baseline.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""What the checks of a run keep in its journal."""
+"""What the checks of a run keep in its journal.
+
+A run records the cluster's health before its first change (the baseline). Later it tests changed nodes with a
+temporary pod (a probe), and compares the cluster with the baseline. The results are saved as notes: entries in the
+run's `History` whose key is one of the names below instead of a step ID.
+"""
 
 from __future__ import annotations
 

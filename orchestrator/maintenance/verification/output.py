@@ -1,4 +1,8 @@
-"""The last lines of a run: what was checked, what was ignored, and what could not be checked."""
+"""The last lines of a run: what was checked, what was ignored, and what could not be checked.
+
+They come from the run's journal: the comparison with the cluster's health before the run (the baseline), the user's
+own health checks, and the tests of nodes with a temporary pod (probes).
+"""
 
 from __future__ import annotations
 
