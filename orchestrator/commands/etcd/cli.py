@@ -22,6 +22,9 @@ from orchestrator.operations import RunOutcome
 from orchestrator.output.text import count
 from orchestrator.text import bare_node_name, elapsed
 
+#: The JSON `outcome` of `etcd disarm`. It has been released, so it cannot change.
+_DISARMED_IN_JSON = "cared for"
+
 
 @command(
     "orchestrator etcd status",
@@ -55,6 +58,7 @@ def status(
     """
     app = create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S)
     names = tuple(dict.fromkeys(bare_node_name(name) for name in node or ()))
+    # If the API is down, the newest snapshot can tell which hosts to ask.
     repository = Repository(app, [*(source or ()), str(default_directory())])
     etcd = offline.read_status(app, repository, names, say)
     show(common.output, report.document(etcd), report.table(etcd, verbose=common.verbose, wide=common.wide))
@@ -118,9 +122,7 @@ def disarm(*, common: Common) -> None:
         summary = f"Would compact and defragment etcd, and clear the NOSPACE alarm{perform.result_suffix(app)}."
     else:
         summary = f"Cleared the NOSPACE alarm in {elapsed(outcome.took_s)}. etcd accepts writes again."
-    perform.finish(
-        app, outcome, common.output, "cared for", result_text=summary
-    )  # "cared for" is a released JSON value
+    perform.finish(app, outcome, common.output, _DISARMED_IN_JSON, result_text=summary)
 
 
 def _needed_steps(outcome: RunOutcome) -> int:

@@ -63,9 +63,10 @@ def disarm(app: Connection, say: Callable[[str], None]) -> Plan:
         )
     if not etcd.facts.alarms:
         return Plan("disarm", "clear etcd's NOSPACE alarm", waves=())
+    # The alarm keeps this run from writing the usual Lease, so check here that no other run holds it.
     with contextlib.suppress(ApiError):  # if the API is down, no other run can make progress either
         app.check_not_locked()
     for alarm in etcd.facts.alarms:
         say(f"etcd raised the alarm {alarm}: it accepts only reads and deletes")
-    revision = min(s.revision for s in etcd.facts.statuses)
-    return planner.disarm(maintenance_order(etcd), revision=revision)
+    reached_by_all_members = min(status.revision for status in etcd.facts.statuses)
+    return planner.disarm(maintenance_order(etcd), revision=reached_by_all_members)

@@ -1,4 +1,7 @@
-"""Plans that defragment etcd, and that clear the NOSPACE alarm."""
+"""Plans that defragment etcd, and that clear the NOSPACE alarm.
+
+`nodes` are the nodes of all members, with the leader's last. They are defragmented one at a time, in that order.
+"""
 
 from __future__ import annotations
 
@@ -25,12 +28,12 @@ def defragment(nodes: Sequence[str], *, share: float, min_bytes: int) -> Plan:
 
 
 def disarm(nodes: Sequence[str], *, revision: int) -> Plan:
-    """Compact old revisions, defragment each member, then clear the alarm."""
+    """Compact the history before `revision`, defragment each member, then clear the alarm."""
     # Source: etcd's documentation, "Maintenance", space quota.
     members = tuple(nodes)
     build = PlanBuilder()
     build.add(nodes[0], Compact.Params(revision=revision), COMPACT_S)
     params = Defragment.Params(min_unused_fraction=0.0, min_unused_bytes=0, always=True, members=members)
-    defragmented = [build.add(node, params, DEFRAGMENT_S) for node in nodes]
-    build.add(nodes[0], DisarmAlarms.Params(members=members, after=defragmented[-1]), DISARM_S)
+    defragment_step_ids = [build.add(node, params, DEFRAGMENT_S) for node in nodes]
+    build.add(nodes[0], DisarmAlarms.Params(members=members, after=defragment_step_ids[-1]), DISARM_S)
     return build.plan("disarm", "clear etcd's NOSPACE alarm")

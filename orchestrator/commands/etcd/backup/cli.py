@@ -174,9 +174,9 @@ def _run_backup(
         plan = backups.prepare(app, request, discard if quiet else say)
         if metrics_attempt:
             metrics_attempt.record_start(plan.nodes()[0], began)
-        return perform.run_plan(
-            app, plan, metadata={runs.METRICS: str(metrics_attempt.path)} if metrics_attempt else {}
-        )
+        # The journal keeps the path, so that `resume` updates the same metrics file.
+        metadata = {runs.METRICS: str(metrics_attempt.path)} if metrics_attempt else {}
+        return perform.run_plan(app, plan, metadata=metadata)
 
     try:
         with interrupted_by_sigterm():  # so that the metrics record the failure

@@ -1,4 +1,8 @@
-"""Monitor backups: write the metrics file, and check the age of the newest snapshot."""
+"""Monitor backups: write the metrics file, and check the age of the newest snapshot.
+
+The file is for node_exporter's textfile collector. Its values come from the snapshot's `Record`, the metadata that is
+stored next to each copy.
+"""
 
 from __future__ import annotations
 
@@ -29,9 +33,9 @@ T = TypeVar("T")
 
 @dataclass(slots=True)
 class Attempt:
-    """A backup with a metrics file."""
+    """A backup whose success or failure is to be written to `--metrics-file`."""
 
-    path: Path
+    path: Path  # of the metrics file
     destinations: tuple[str, ...]
     began: float  # seconds since the epoch
     node: str = ""  # the node whose member is read; "" if none was chosen yet
@@ -50,7 +54,8 @@ def resume(app: Connection, name: str, resume_run: Callable[[str], T]) -> T:
     journalled = journal.read(runs.directory(runs.resolve(name)))
     plan = journalled.plan
     path = journalled.meta.get(runs.METRICS)
-    if plan.kind != BACKUP_KIND or journalled.ended or not path:
+    is_finished_or_undone = journalled.ended
+    if plan.kind != BACKUP_KIND or is_finished_or_undone or not path:
         return resume_run(journalled.run)
     urls = next(plan.steps_of(StoreSnapshot.Params)).params.destinations
     attempt = Attempt(Path(path), urls, journalled.started, plan.nodes()[0])
@@ -61,7 +66,7 @@ def resume(app: Connection, name: str, resume_run: Callable[[str], T]) -> T:
         write_failure(app, attempt, err, run=journalled.run)
         raise
     except OrchestratorError as err:
-        was_resumed = bool(err.run)
+        was_resumed = bool(err.run)  # an error only has the ID of a run that had started
         if was_resumed:
             write_failure(app, attempt, err)
         raise
@@ -72,9 +77,13 @@ def resume(app: Connection, name: str, resume_run: Callable[[str], T]) -> T:
 
 
 def write_failure(app: Connection, attempt: Attempt, err: BaseException, *, run: str = "") -> None:
-    """Like `write_metrics`, for a backup that failed with `err`. If writing fails too, `err` gets a note."""
+    """Like `write_metrics`, for a backup that failed with `err`. If writing fails too, `err` gets a note.
+
+    An OrchestratorError has the ID of its run. `run` supplies it for other errors, such as KeyboardInterrupt.
+    """
+    failed_run = err.run if isinstance(err, OrchestratorError) else run
     try:
-        write_metrics(app, attempt, err.run if isinstance(err, OrchestratorError) else run, failed=True)
+        write_metrics(app, attempt, failed_run, failed=True)
     except StoreError as write_error:
         err.add_note(str(write_error))
 

@@ -1,4 +1,7 @@
-"""Restore a snapshot into a temporary etcd, and compare the keys: for `etcd drill`, and before a real restore."""
+"""Restore a snapshot into a temporary etcd, and compare the keys: for `etcd drill`, and before a real restore.
+
+A snapshot's record is the metadata that is stored next to each copy. It also keeps the result of the last drill.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +45,7 @@ def drill(
     api_server: bool = False,
     metrics_file: Path | None = None,
 ) -> DrillResult:
-    """Restore a snapshot into a temporary etcd, and compare the keys.
+    """Restore a snapshot into a temporary etcd, and compare that etcd's keys with the snapshot's.
 
     With `api_server`, also start an API server, which reads all objects. The result is saved in the record at every
     destination; a failure there is only a warning. It is also written to `metrics_file`, where a damaged snapshot

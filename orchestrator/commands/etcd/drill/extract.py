@@ -356,11 +356,13 @@ def _kubectl_failure(parts: Sections, wanted: Selection, where: str) -> BadUsage
 def parse_namespace(output: str, wanted: Selection, where: str) -> Extracted:
     """Parse the output of `get_namespace.sh`. A list that is malformed or NotFound raises FactUnreadable."""
     parts = sections(output)
-    if "objects" not in parts or not parts["objects"][0].text.strip():
+    has_list = "objects" in parts and bool(parts["objects"][0].text.strip())
+    if not has_list:
         _check_binaries_and_decryption(parts, where)
         _check_script_finished(parts, where)
         if not _parse_not_found(parts, wanted):
             raise _kubectl_failure(parts, wanted, where)
+        # After NotFound, `_decode_namespace` reports the missing list.
     error = _kubectl_error(parts)[:_MAX_ERROR_LENGTH]
     return Extracted(
         manifests=_decode_namespace(parts, wanted),

@@ -1,4 +1,4 @@
-"""The result of a drill, as a document and as text."""
+"""The result of `etcd drill` as text. A drill tests a snapshot by restoring it into a temporary etcd."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from orchestrator.output.text import columns, count
 
 def drill(result: DrillResult) -> str:
     counts = [(name, str(number)) for name, number in result.counts.items()]
+    # The hash of the restored keys is compared with that of the member from which the snapshot was taken.
     if result.incomparable or result.member_hash is None:
         comparison = f"not compared: {result.incomparable}"
     else:

@@ -1,4 +1,7 @@
-"""Read from the hosts whether a run's later steps can work."""
+"""Check the hosts before `etcd restore` or `etcd replace-member` stops etcd.
+
+A missing binary or an expired certificate would otherwise fail the run while etcd is down.
+"""
 
 from __future__ import annotations
 
@@ -12,6 +15,7 @@ from orchestrator.engine.parallel import run_all
 from orchestrator.maintenance.etcd.hosts import EtcdHost
 from orchestrator.maintenance.findings import Finding
 
+#: The value of --accept that skips these checks.
 ACCEPT = facts.ACCEPT
 
 

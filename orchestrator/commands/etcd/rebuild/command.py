@@ -1,5 +1,7 @@
 """Prepare a rebuild: read the snapshot and the recovery set, check the new machines, and build the plan.
 
+A rebuild (`etcd restore --onto`) recreates a lost control plane on new machines with the old names and addresses.
+
 A recovery set is an encrypted archive of a control plane node's certificates, manifests and settings. A snapshot's
 record is the .json file next to it, which describes its cluster.
 """
