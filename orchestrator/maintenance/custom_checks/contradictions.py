@@ -1,4 +1,8 @@
-"""Find the parts of a health check that rule each other out, in any cluster. Pure."""
+"""Find the parts of a health check that rule each other out, in any cluster. Pure.
+
+Such a check could never pass or never fail, as with `selector: app=a,app=b`. So it is reported as a mistake when the
+user's file is read. `for` and `unless` are lists of conditions in the syntax of `kubectl wait --for`.
+"""
 
 from __future__ import annotations
 
@@ -56,8 +60,9 @@ def _contradicted_subject(requirements: Iterable[wait_for.Requirement]) -> str:
         else:
             subject = requirement.path.text
             value = requirement.value or ""
-        first_value = first_values.get(subject) or value
-        if value and value != first_value:
+        if not value:  # a JSONPath without a value only has to exist, which contradicts nothing
+            continue
+        first_value = first_values.setdefault(subject, value)
+        if value != first_value:
             return subject
-        first_values[subject] = first_value
     return ""

@@ -81,7 +81,7 @@ class CheckKey(NamedTuple):
     field: str  # in `HealthCheck`
     type: str  # `text`, `list`, `boolean` or `duration`
     kind: str  # the kind of check that has this key, or `_ANY_KIND`
-    about: str
+    about: str  # its description in the JSON Schema
     validate: Callable[[str], object] = str  # raises ValueError or BadUsage for an invalid value; `str` accepts all
     normalize: Callable[[str], str] = str  # runs before `validate`
 

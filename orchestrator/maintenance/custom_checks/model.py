@@ -1,5 +1,8 @@
 """A health check as plans store it, and its result. Pure.
 
+Health checks say what must be healthy before the next node goes down. Users list them under `health-checks`. Each one
+reads Kubernetes `objects`, queries an `alertmanager`, or runs a `command`.
+
 Each problem is keyed by its subject: the object or alert that it is about. This lets a run tell new problems from
 preexisting ones, which it tolerates.
 """
@@ -27,7 +30,7 @@ class HealthCheck(msgspec.Struct, frozen=True, omit_defaults=True):
     name: str
     source: str = ""  # `FILE:LINE`
     enabled: bool = True
-    storage: bool = False  # a run refuses to start if the check already fails
+    storage: bool = False  # it protects data, so a run refuses to start if it already fails
     stable_for_s: float | None = None  # how long it must pass after a node is back
 
     objects: str = ""  # `TYPE` or `TYPE/NAME`
@@ -45,12 +48,12 @@ class HealthCheck(msgspec.Struct, frozen=True, omit_defaults=True):
     #: Identify an alert by the labels that stay when its exporter moves. False in journals of older releases, which
     #: use the fingerprint.
     by_subject: bool = False
-    needs_watchdog: bool = False  # Watchdog was firing before the run
+    needs_watchdog: bool = False  # the always-firing alert Watchdog was there before the run, so it has to stay
 
     command: str = ""
     directory: str = ""  # where the command runs
 
-    #: The subjects that were failing before the run, and are not required.
+    #: The subjects that were failing before the run. The run does not wait for them.
     preexisting_subjects: tuple[str, ...] = msgspec.field(default=(), name="known")
     #: `CheckResult.severity_counts` before the run.
     preexisting_counts: tuple[tuple[str, float], ...] = msgspec.field(default=(), name="known_numbers")

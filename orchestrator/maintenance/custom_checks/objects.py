@@ -118,6 +118,7 @@ def _compare_severity_counts(
 
 
 def _problems(check: HealthCheck, manifests: Iterable[Mapping[str, Any]]) -> Iterator[tuple[str, str]]:
+    """Yield the subject and the message of each problem: one for each failing object, or for each of its reasons."""
     required = wait_for.requirements(check.wait_for)
     unless = [wait_for.parse(text) for text in check.unless]
     for manifest in manifests:

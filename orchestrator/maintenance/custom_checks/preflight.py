@@ -14,7 +14,7 @@ STORAGE_DEGRADED = "StorageDegraded"
 HEALTH_CHECK_UNAVAILABLE = "HealthCheckUnavailable"
 FAILING = "HealthCheckFailing"
 BROKEN_SINCE_EARLIER_RUN = "BrokenSinceEarlierRun"
-#: A run that starts with one of these findings goes past a check that does not pass.
+#: The findings that mean that a health check did not pass before the run.
 NOT_PASSING = (FAILING, STORAGE_DEGRADED, HEALTH_CHECK_UNAVAILABLE, BROKEN_SINCE_EARLIER_RUN)
 #: Source: kube-prometheus, `alertmanager-networkPolicy.yaml`: only Prometheus may connect to the web port.
 _POLICY_HINT = "if a NetworkPolicy blocks the API server, as kube-prometheus's does, allow it or use Alertmanager's URL"
@@ -23,7 +23,7 @@ _POLICY_HINT = "if a NetworkPolicy blocks the API server, as kube-prometheus's d
 def required_checks(results: Iterable[CheckResult]) -> tuple[HealthCheck, ...]:
     """Return the checks for the run, with their current problems marked as known so that it does not wait for them.
 
-    A check that cannot be run is left out: the user has to accept that.
+    A check that cannot be run is left out: the user has to pass its finding to `--accept`.
     """
     usable = (result for result in results if not result.error)
     return tuple(
@@ -31,7 +31,7 @@ def required_checks(results: Iterable[CheckResult]) -> tuple[HealthCheck, ...]:
             result.check,
             preexisting_subjects=(*result.problems, *result.transient_problems),
             preexisting_counts=tuple(result.severity_counts.items()),
-            needs_watchdog=result.has_watchdog,
+            needs_watchdog=result.has_watchdog,  # if this always-firing alert stops, Prometheus may be down
         )
         for result in usable
     )
@@ -44,7 +44,7 @@ def findings(results: Iterable[CheckResult]) -> Iterator[Finding]:
         if result.error:
             text = f"health check {check.name} cannot be run: {result.error}"
             remedy = f"fix that, or the check ({check.source}); if you accept this, the run skips the check"
-            if proxied_service(check.alertmanager):
+            if proxied_service(check.alertmanager):  # an Alertmanager that is reached through the API server
                 remedy += f"\n{_POLICY_HINT}"
             yield Finding(HEALTH_CHECK_UNAVAILABLE, Severity.ERROR, CLUSTER, text, remedy)
         elif result.problems and check.storage:

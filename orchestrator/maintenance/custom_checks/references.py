@@ -1,4 +1,7 @@
-"""Find the fields, values, conditions and types that a health check refers to, but that do not exist. Pure."""
+"""Find the fields, values, conditions and types that a health check refers to, but that do not exist. Pure.
+
+With a typo such as `condition=Redy`, a check could never pass, or never fail. `ask.py` looks for these before a run.
+"""
 
 from __future__ import annotations
 
@@ -77,7 +80,7 @@ def misspelled_type(kind: str, served: Iterable[ResourceType]) -> str:
 def _misspelled(name: str, known: Iterable[str]) -> str:
     """Return a name that differs by one added, missing, changed or moved letter. `ipv4` is not a typo of `ipv6`."""
     for other in difflib.get_close_matches(name, list(known), cutoff=0.8):
-        changes = [line for line in difflib.ndiff(name, other) if line[0] in "+-"]
+        changes = [line for line in difflib.ndiff(name, other) if line[0] in "+-"]  # such as ["- a", "+ e"]
         signs = sorted(line[0] for line in changes)
         is_single_edit = signs in (["+"], ["-"], ["+", "-"])
         changes_digit = any(line[-1].isdigit() for line in changes)

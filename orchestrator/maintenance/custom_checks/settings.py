@@ -67,7 +67,10 @@ class RollSettings(msgspec.Struct, frozen=True, omit_defaults=True):
 def read(
     root: yaml.Node | None, path: Path, text: Callable[[yaml.Node], str] = as_written
 ) -> tuple[RollSettings, list[Mistake]]:
-    """Read these settings from the top level of a file. Other keys are ignored."""
+    """Read these settings from the top level of a file. Other keys are ignored.
+
+    `text` returns the text of a YAML scalar. A playbook passes a function that fills in its variables.
+    """
     pairs = root.value if isinstance(root, yaml.MappingNode) else ()
     nodes = {str(key.value).strip(): value for key, value in pairs}
     reader = CheckReader(path, text)

@@ -52,7 +52,11 @@ def why_stale(ceph: Mapping[str, Any], now: float) -> str:
 
 
 def ceph_numbers(ceph: Mapping[str, Any]) -> Iterator[tuple[str, float, str]]:
-    """Yield the name, value and message of each number that measures lost redundancy."""
+    """Yield the name, value and message of each number that measures lost redundancy.
+
+    For example, `("OSD_DOWN osds", 1.0, "1 osds down")`. A run tolerates a warning that Ceph already had when it
+    began, but only while these numbers do not grow.
+    """
     for warning, unit, pattern in _CEPH_NUMBERS:
         message = _text(ceph, f".status.ceph.details.{warning}.message")
         if message:

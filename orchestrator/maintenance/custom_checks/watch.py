@@ -18,13 +18,14 @@ PAUSE_S = 2.0
 
 @dataclass(slots=True)
 class _WaitState:
-    """What one step has seen so far, by the name of the check."""
+    """What one step has seen so far."""
 
     checked_at: float = -math.inf
-    problems: list[str] = field(default_factory=list)
-    preexisting: OldProblems = field(default_factory=OldProblems)
-    first_status_times: dict[str, Mapping[str, str]] = field(default_factory=dict)  # then by object
-    passing_since: dict[str, float] = field(default_factory=dict)
+    problems: list[str] = field(default_factory=list)  # of the latest round
+    preexisting: OldProblems = field(default_factory=OldProblems)  # what has become of the problems from before the run
+    #: Check name -> object -> the timestamp that its status had when the wait began.
+    first_status_times: dict[str, Mapping[str, str]] = field(default_factory=dict)
+    passing_since: dict[str, float] = field(default_factory=dict)  # by check name
 
     def record(self, results: Sequence[CheckResult], now: float, *, disrupted: bool) -> None:
         """Record one round of results. `disrupted` means that a node has just been down."""
@@ -47,6 +48,7 @@ class _WaitState:
                 self.problems.append(f"{name}: passing, but not yet for {elapsed(required_s)}")
 
     def _why_outdated(self, result: CheckResult) -> str:
+        """List the objects with no new status since the wait began: theirs may be from before the node went down."""
         first = self.first_status_times[result.check.name]
         unchanged = [key for key, status_time in result.status_times.items() if first.get(key) == status_time]
         return f"waiting for a new status of {names(unchanged)}" if unchanged else ""

@@ -1,7 +1,7 @@
 """Defer evictions that cause downtime until all moves are done: the replacements may depend on those workloads.
 
-A move starts a pod's replacement before its eviction. A pod is held back if it waits for its own replacement, for
-maxSurge, or for the moves of other pods. Only in the last case is it called deferred.
+A move starts a pod's replacement before its eviction. For example, a node runs a web pod that moves, and its database,
+which has one replica. If the database were evicted first, the new web pod might never become ready.
 """
 
 from __future__ import annotations
@@ -15,10 +15,14 @@ from orchestrator.maintenance.drain.eviction_queue import QueueView, State
 
 
 def held_back_pods(drain: DrainContext) -> dict[str, State]:
-    """Return UID -> initial state of the pods that must not be evicted right away."""
+    """Return UID -> initial state of the pods that must not be evicted right away.
+
+    They wait for their own replacement, for maxSurge, or, if they are deferred, for the moves of other pods.
+    """
     states = {}
     for pod in drain.pods_to_relabel:
-        # A pod that does not move only leaves its Services, which also counts against maxSurge.
+        # The others are only taken out of their Services. That detaches them from their ReplicaSet too, which then
+        # creates a pod, so they have to wait for maxSurge.
         states[pod.uid] = State.MOVING if drain.strategy(pod).moves_first else State.AWAITING_SURGE
     for pod in _pods_to_defer(drain):
         states[pod.uid] = State.AWAITING_MOVES

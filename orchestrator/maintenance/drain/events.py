@@ -1,4 +1,8 @@
-"""What the parts of a drain report to its loop, which is the only one to change the `EvictionQueue`."""
+"""What the parts of a drain report to its loop, which is the only one to change the `EvictionQueue`.
+
+To avoid downtime, a drain may hold a pod back until its replacement is ready (`Released` or `Kept`), and take it out of
+its Services before the eviction (`LeftServices`). Requests run in worker threads.
+"""
 
 from __future__ import annotations
 
@@ -63,7 +67,7 @@ class RequestPending:
 
 @dataclass(frozen=True, slots=True)
 class NamespaceRead:
-    """The pods of a namespace have been listed."""
+    """The pods of a namespace have been listed, to find the other replicas of its workloads without a PDB."""
 
     namespace: str
     pods: tuple[Pod, ...] | None  # None if the request failed

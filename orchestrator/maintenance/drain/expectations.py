@@ -1,6 +1,8 @@
 """What the plan of a drain says about the pods of a node, taken from the forecast.
 
-A pod "moves first" if its replacement starts before its eviction, and an "obstacle" is why it cannot.
+The forecast predicts what the drain does to each workload. The `DrainSurvey` contains it, with the cluster's objects
+and a strategy for each pod: whether its replacement starts before its eviction (`moves_first`), and what prevents that
+(`obstacle`).
 """
 
 from __future__ import annotations
@@ -98,7 +100,8 @@ def _impacts_on(survey: DrainSurvey, node: str) -> list[tuple[str, PodImpact]]:
 def _downtime(survey: DrainSurvey, node: str, strategies: Mapping[str, EvictionStrategy]) -> dict[str, str]:
     reasons = {}
     for workload, impact in _impacts_on(survey, node):
-        obstacle = strategies.get(impact.name, PLAIN_EVICTION).obstacle
+        pod_key = impact.name
+        obstacle = strategies.get(pod_key, PLAIN_EVICTION).obstacle
         is_schedulable = not impact.pending
         if obstacle and impact.verdict is Verdict.DOWNTIME and is_schedulable:
             reasons[workload] = obstacle.why
@@ -121,8 +124,8 @@ def _serving_workloads(pods: Iterable[Pod]) -> list[str]:
 
 def _blocking_budgets(survey: DrainSurvey, node: str, pods: Iterable[Pod]) -> list[str]:
     """Describe the PDBs that will never allow the eviction of one of these pods."""
-    verdicts = {impact.name: impact.verdict for _, impact in _impacts_on(survey, node)}
-    blocked = [pod for pod in pods if verdicts.get(pod.key) is Verdict.BLOCKED]
+    verdict_by_pod = {impact.name: impact.verdict for _, impact in _impacts_on(survey, node)}
+    blocked = [pod for pod in pods if verdict_by_pod.get(pod.key) is Verdict.BLOCKED]
     if not blocked:
         return []
     notes = []

@@ -1,4 +1,9 @@
-"""Find out why pods wait during a drain, and what would unblock them."""
+"""Find out why pods wait during a drain, and what would unblock them.
+
+The eviction queue only knows what a group of pods waits for (`Waiting`), such as a PDB. If that takes a while,
+`investigate` reads the underlying cause in a worker thread, such as a replacement that cannot pull its image. Progress
+reports and the timeout error then include what has been found so far.
+"""
 
 from __future__ import annotations
 
@@ -187,7 +192,8 @@ def describe_unready(pods: tuple[Pod, ...], wall: float) -> str:
     unready = [pod for pod in pods if not pod.ready and not pod.finished]
     parts = []
     for pod in unready[:MAX_NAMES]:  # as many as a message lists
-        since = "" if pod.ready_since is None else f" for {elapsed(wall - pod.ready_since)}"
+        unready_since = pod.ready_since  # the last transition of its Ready condition
+        since = "" if unready_since is None else f" for {elapsed(wall - unready_since)}"
         why = "terminating" if pod.deleting_since is not None else pod.waiting_reason
         where = f" on {pod.node}" if pod.node else ""
         parts.append(f"{pod.name}{where}{since}" + (f" ({why})" if why else ""))

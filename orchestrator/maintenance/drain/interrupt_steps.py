@@ -1,4 +1,8 @@
-"""The step that waits until the workloads of `--interrupt` are back."""
+"""The step that waits until the workloads of `--interrupt` are back.
+
+With `--interrupt`, the user accepts a workload's downtime: the drain deletes its pods, which bypasses their PDB. The
+drain step records in its facts how many Ready pods each such workload had.
+"""
 
 from __future__ import annotations
 
@@ -45,9 +49,10 @@ class AwaitInterrupted(Wait):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         before = recorded(history, step.params.drain, Drain.Facts) or Drain.Facts()
+        ready_before_drain = before.interrupted
         # No other node can run a stranded workload, so it only returns after the uncordon.
         stranded = before.stranded if step.params.cordoned else []
-        for name, expected in before.interrupted.items():
+        for name, expected in ready_before_drain.items():
             ready = facts.ready.get(name, 0)
             if ready < expected and name not in stranded:
                 status = f"{name} has {ready} of {expected} pods Ready"
@@ -55,4 +60,4 @@ class AwaitInterrupted(Wait):
                 return Needed(f"{status} ({why})" if why else status)
         if stranded:
             return Done(f"down until {step.node} is uncordoned: {names(stranded)}")
-        return Done(f"back: {names(list(before.interrupted))}" if before.interrupted else "none was interrupted")
+        return Done(f"back: {names(list(ready_before_drain))}" if ready_before_drain else "none was interrupted")

@@ -1,4 +1,8 @@
-"""Read what a drain needs to know about the workloads of `--interrupt`."""
+"""Read what a drain needs to know about the workloads of `--interrupt`.
+
+With `--interrupt`, the user accepts a workload's downtime: the drain deletes its pods, which bypasses their PDB.
+It counts their Ready pods first, so that a later step can wait until as many are back.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,7 @@ def ready_pods(reader: KubeReader, workloads: Iterable[str]) -> dict[str, int]:
 
 
 def refusals(reader: KubeReader, pods: Iterable[Pod], budgets: Iterable[Budget]) -> dict[str, list[str]]:
-    """Return pod -> why it must not be deleted."""
+    """Return pod key -> reasons, for those of the pods to interrupt that must not be deleted."""
     found = {}
     for pod in pods:
         if budget := shared_budget(pod, budgets, pods_in(reader, pod.namespace)):

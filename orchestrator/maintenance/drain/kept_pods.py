@@ -1,6 +1,7 @@
 """The pods that a drain leaves on its node because a move has failed, and the error that reports them.
 
-A move starts a pod's replacement before its eviction.
+A move starts a pod's replacement before its eviction. If the replacement fails, evicting the working pod would cause an
+outage, so it is kept. The node then stays cordoned, so pods that can only run there are kept too.
 """
 
 from __future__ import annotations
@@ -48,15 +49,16 @@ class KeptPods:
         remedy = "fix the new pods, then resume"
         if stranded:
             lines.append(f"  down until you uncordon, and possibly needed by the new pods: {names(stranded)}")
-        if not self.failed:
+        if not self.failed:  # the move that failed belongs to the drain of another node in this run
             head = f"the drain of {node} stopped, because a replacement for a pod of another node fails"
             return GoalNotReached("\n".join([head, *lines]), remedy=remedy)
         pods = [key for move in self.failed.values() for key in move.pods]
         head = f"{count(len(pods), 'working pod')} on {node} not evicted, to avoid an outage"
+        # The flags with which the user can repeat the command to evict these pods anyway.
         flags = [accept_flag(AT_RISK, ",".join(self.failed))]
         has_move_first_always = any(strategies[key].move_required for key in pods)
         if has_move_first_always:
-            flags.append("--move-first auto")
+            flags.append("--move-first auto")  # `always` would still forbid an eviction without a replacement
         return GoalNotReached(
             "\n".join([head, *lines]),
             remedy=f"{remedy}\n{accept_flag(AT_RISK)} evicts the working pods anyway",

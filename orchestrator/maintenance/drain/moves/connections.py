@@ -48,7 +48,8 @@ def leave(
 ) -> bool:
     """Change the labels by which Services select `pod`. Return False if the pod is gone.
 
-    `record` is stored on the pod, with the original labels.
+    `record` is stored on the pod with the original labels, so that `resume` and `undo` can restore them.
+    `ready_siblings` are other ready pods of its Deployment.
     """
     # Without its pod-template-hash, the pod stays out of its ReplicaSet when the Service labels are restored.
     changes = {HASH_LABEL: None, **dict.fromkeys(service_labels, DISCONNECTED_VALUE)}
@@ -71,7 +72,7 @@ def _trigger_pdb_recount(writer: KubeWriter, pod: Pod, ready_siblings: Iterable[
 
 
 def restore(writer: KubeWriter, pod: Pod, record: MoveRecord, labels: Mapping[str, str]) -> None:
-    """Give `pod` the labels of its Services back, so that it terminates with its original labels.
+    """Undo the change that `leave` made to the Service labels, so that `pod` terminates with its original ones.
 
     This directly follows the eviction. In the opposite order, the pod would be a ready endpoint again for a moment, and
     kube-proxy would send it connections for up to a second after it has stopped.
@@ -83,7 +84,7 @@ def await_connected(reader: KubeReader, pods: Sequence[Pod], clock: Clock, until
     """Wait until these ready pods of a namespace get connections, but not beyond `until`."""
     uids = {pod.uid for pod in pods}
     has_waited = _poll_endpoints(reader, pods[0].namespace, lambda connected: uids <= connected, clock, until)
-    if has_waited:  # otherwise, the move queue has already waited for PROPAGATION_S since they became ready
+    if has_waited:  # give kube-proxy time. Otherwise, `moves.queue` has already done so since they became ready
         clock.sleep(max(0.0, min(PROPAGATION_S, until - clock.now())))
 
 

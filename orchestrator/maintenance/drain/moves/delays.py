@@ -1,4 +1,8 @@
-"""Determine why the replacement of a moving pod is late, how long to wait for it, and what to do then. Pure."""
+"""Determine why the replacement of a moving pod is late, how long to wait for it, and what to do then. Pure.
+
+A drain moves a pod by detaching it from its ReplicaSet, so that the replacement starts while the old pod still serves.
+If the wait runs out for one of the `FAILURES`, an eviction would not help, so the old pod stays on the node.
+"""
 
 from __future__ import annotations
 
@@ -85,7 +89,7 @@ def delay_of(new_pods: Iterable[Pod], refusal: Refusal | None) -> DelayReason:
 def max_delay_s(delay: DelayReason, strategy: EvictionStrategy, *, rollout_may_stop_all: bool) -> float:
     """Return how long the delay may last. `rollout_may_stop_all`: maxUnavailable covers all serving pods."""
     if delay is DelayReason.NO_NODE and strategy.autoscaled:
-        return math.inf
+        return math.inf  # an autoscaler may add a node
     if delay is DelayReason.NOT_READY and rollout_may_stop_all:
         # Such a Deployment's rollouts work even if old and new pods cannot be ready together. So the new pod may be
         # waiting for the old one's leader lease, and would only become ready after the eviction.
