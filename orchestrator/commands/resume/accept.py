@@ -1,4 +1,8 @@
-"""`resume --accept Unhealthy=SUBJECT`: excuse a node or a workload for the rest of a run."""
+"""`resume --accept Unhealthy=SUBJECT`: excuse a node or a workload for the rest of a run.
+
+A run compares the cluster's health with a baseline from before its first change, and fails if something has become
+unhealthy. The accepted names are written to its journal, where the health checks of the resumed run find them.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,10 @@ from orchestrator.spelling import did_you_mean
 
 
 def accept_unhealthy(run: str, values: Sequence[str]) -> None:
-    """Record the subjects of `--accept` in a run, or in the unfinished command of a playbook's run."""
+    """Record the subjects of `--accept` in the journal of the run that checks the cluster's health.
+
+    If `run` is a playbook, each of its commands has a separate run and journal, so they go to the unfinished one.
+    """
     accepted_names(values, known=(), with_subject=(UNHEALTHY,))  # raises for any other name
     subjects = accepted_subjects(values, UNHEALTHY)
     lacks_subject = not subjects or "" in subjects
@@ -32,7 +39,7 @@ def _unfinished_step_run(playbook_run: str) -> str | None:
 
 def _record_subjects(run: str, subjects: Sequence[str]) -> None:
     contents = journal.read(runs.directory(run))
-    if contents.ended:
+    if contents.ended:  # no step is left to resume
         return
     baseline = baseline_of(contents.history)  # the health before the run
     if baseline is None:

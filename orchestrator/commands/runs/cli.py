@@ -38,7 +38,7 @@ class ReportFormat(StrEnum):
 @command("orchestrator runs", "orchestrator runs show last")
 def runs(context: typer.Context, output: OutputOption = Output.TABLE) -> None:
     """List the runs that were started on this machine, newest first."""
-    if subcommand := context.invoked_subcommand:
+    if subcommand := context.invoked_subcommand:  # Typer also calls this function before `show` and `follow`
         if not output.for_people:
             raise BadUsage(
                 f"--output must come after `{subcommand}`",

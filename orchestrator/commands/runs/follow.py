@@ -1,4 +1,8 @@
-"""Show the output of a run that another process or a Job carries out."""
+"""Show the output of a run that another process or a Job carries out.
+
+A run that was started with `--detach` writes its output to a log file. For any other local run, the progress is
+rebuilt from its recorded events.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +50,7 @@ def _follow_log(path: Path) -> None:
     decode = codecs.getincrementaldecoder("utf-8")(errors="replace").decode
     with path.open("rb") as log:
         while True:
-            has_ended = _try_lock(log)
+            has_ended = _try_lock(log)  # before reading, so that the last lines are not missed
             write(decode(log.read()))
             if has_ended:
                 return

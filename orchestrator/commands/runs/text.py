@@ -1,4 +1,4 @@
-"""A report for the terminal."""
+"""The report of `runs show`, as text for the terminal."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def _lines(run: RunDetails, *, verbose: bool) -> Iterator[str]:
     for node in run.nodes:
         yield from ("", *_node(run, node, verbose=verbose))
     yield from _commands(run, verbose=verbose)
-    for child_run in run.runs:
+    for child_run in run.runs:  # each command of a playbook has its own run
         yield from ("", *_lines(child_run, verbose=verbose))
 
 

@@ -31,9 +31,7 @@ def choose_types(discovery: Discovery, selection: ExportSelection) -> tuple[Reso
     """
     named = set(_resolve_kinds(discovery, selection.kinds, "--kind"))
     excluded = set(_resolve_kinds(discovery, selection.excluded, "--exclude"))
-    chosen = (
-        named if selection.kinds else {resource for resource in discovery.types if _is_exported_by_default(resource)}
-    )
+    chosen = named if selection.kinds else set(filter(_is_exported_by_default, discovery.types))
     if selection.namespaces:
         # Of the cluster-scoped kinds, only the Namespaces themselves are exported, and only without a label selector.
         cluster_scoped = () if selection.selector else ("namespaces",)
@@ -42,7 +40,10 @@ def choose_types(discovery: Discovery, selection: ExportSelection) -> tuple[Reso
 
 
 def relevant_failures(failed: Mapping[str, str], selection: ExportSelection) -> dict[str, str]:
-    """Return the APIs whose discovery failed, and that would have been exported."""
+    """Return the APIs whose discovery failed, and that would have been exported.
+
+    Both `failed` and the result map an API version, such as `metrics.k8s.io/v1beta1`, to its error.
+    """
 
     def is_relevant(version: str) -> bool:
         group = version.partition("/")[0]
@@ -58,7 +59,7 @@ def _is_exported_by_default(resource: ResourceType) -> bool:
 
 
 def _resolve_kinds(discovery: Discovery, names: Sequence[str], flag: str) -> Iterable[ResourceType]:
-    """Yield the kinds that a flag selects. `pods` does not include pod metrics."""
+    """Yield the kinds that a flag selects."""
     unavailable_groups = {version.partition("/")[0] for version in discovery.failed}
     for name in names:
         matches = [resource for resource in discovery.types if resource.is_selected_by(name)]
@@ -68,5 +69,6 @@ def _resolve_kinds(discovery: Discovery, names: Sequence[str], flag: str) -> Ite
                 f"{flag}={name}: the cluster has no such kind",
                 remedy=did_you_mean(name.lower(), known_names, otherwise=str(suggest.kubectl("api-resources"))),
             )
+        # `pods` matches both Pods and pods.metrics.k8s.io. `events` has no preferred match, but was asked for.
         preferred = [resource for resource in matches if _is_exported_by_default(resource)]
         yield from preferred or matches

@@ -1,4 +1,7 @@
-"""Export into one archive, and keep it at backup destinations."""
+"""Export into one archive, and keep it at backup destinations.
+
+Next to each archive goes its record: a small JSON file that describes it, for `resources list` and retention.
+"""
 
 from __future__ import annotations
 

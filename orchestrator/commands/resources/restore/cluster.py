@@ -26,8 +26,8 @@ class TargetCluster:
         self._unavailable = discovery.failed  # API version -> why the cluster does not serve it now
         # (group, kind) -> `customresourcedefinitions` or `apiservices`, if the object that defines it is not selected.
         self._skipped_definitions: dict[tuple[str, str], str] = {}
-        self._metadata_cache: dict[tuple[str, str], dict[str, dict[str, Any]]] = {}
-        self._dependents: dict[str, dict[str, str]] = {}
+        self._metadata_cache: dict[tuple[str, str], dict[str, dict[str, Any]]] = {}  # by (resource, namespace)
+        self._dependents: dict[str, dict[str, str]] = {}  # by namespace
 
     @property
     def namespaces(self) -> Mapping[str, Mapping[str, Any]]:
@@ -55,7 +55,7 @@ class TargetCluster:
     def add_kinds(self, definition: Mapping[str, Any], index: Mapping[str, Any], *, will_be_restored: bool) -> None:
         """Register the kinds that a CRD or APIService of the export defines. Ignore any other object.
 
-        The index of the export has the kinds of aggregated APIs.
+        An APIService does not list its kinds, so they come from `index`, the file that describes the export.
         """
         for resource in _kinds_defined_by(definition, index):
             key = resource.group, resource.kind

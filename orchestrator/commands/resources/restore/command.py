@@ -70,6 +70,7 @@ def prepare(app: Connection, options: ResourceRestoreOptions) -> Prepared:
     try:
         export = read_export(options.source)
         selected = options.selection.namespaces
+        # Manifests without a namespace go to the only --namespace, or else to that of the kubeconfig's context.
         namespace = selected[0] if len(selected) == 1 else app.session.choice.namespace
         preparation = _Preparation(api, export, options, records, default_namespace=namespace or "default")
         return preparation.run(name)

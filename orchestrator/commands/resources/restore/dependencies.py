@@ -1,4 +1,8 @@
-"""Find volumes for restored PVCs, and report the classes that restored objects need but will not have."""
+"""Find volumes for restored PVCs, and report the classes that restored objects need but will not have.
+
+An export has no volume data, so a PVC only gets its data back if it can bind to its old PV. The classes are
+PriorityClasses, RuntimeClasses and IngressClasses. `entry.existed` means that the cluster already has the object.
+"""
 
 from __future__ import annotations
 
@@ -61,9 +65,7 @@ class RestoreDependencies:
             storage = None
         for entry in claims:
             if entry.existed:
-                if why := why_unbound(self.api.get_or_none(entry.path) or {}, storage):
-                    self.notes.add("existing PVCs without a volume", f"{entry.title} ({why})")
-                    self.notes.report_failure(entry.title, f"the PVC has no volume: {why}")
+                self._report_if_unbound(entry, storage)
                 yield entry
                 continue
             outcome = choose_volume(entry.manifest, storage)
@@ -72,6 +74,12 @@ class RestoreDependencies:
                 self.notes.leave_out(entry.title, RECREATED_BY_OWNER)
             else:
                 yield self._with_volume(entry, outcome)
+
+    def _report_if_unbound(self, claim: Entry, storage: Storage | None) -> None:
+        live_claim = self.api.get_or_none(claim.path) or {}
+        if why := why_unbound(live_claim, storage):
+            self.notes.add("existing PVCs without a volume", f"{claim.title} ({why})")
+            self.notes.report_failure(claim.title, f"the PVC has no volume: {why}")
 
     def _with_volume(self, claim: Entry, outcome: ClaimOutcome) -> Entry:
         """Return a new PVC with its old volume or without any, and add a note about it."""

@@ -1,4 +1,7 @@
-"""Turn the selected objects of an export into the entries of a restore, and leave out those that would do harm."""
+"""Turn the selected objects of an export into the entries of a restore, and leave out those that would do harm.
+
+For example, a finished Job would run again. An object is identified by its title, such as `deployments.apps shop/web`.
+"""
 
 from __future__ import annotations
 

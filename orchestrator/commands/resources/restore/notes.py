@@ -22,10 +22,13 @@ class Notes:
         self.harmful: dict[str, list[str]] = {}  # the harm that objects would do -> their titles
         self.rejections: list[str] = []  # a line for each object that keeps the restore from starting
         self._titles_by_heading: dict[str, list[str]] = {}
-        self._records = records
+        self._records = records  # stores results for the summary after the run, and for `-o json`
 
     def leave_out(self, title: str, harm: str) -> None:
-        """Count an object that is skipped because it would do harm."""
+        """Count an object that is skipped because it would do harm.
+
+        `harm` completes the sentence "skipping 3 objects ...", as in "that had finished and would run again".
+        """
         self.harmful.setdefault(harm, []).append(title)
         self._records.report(Result(BEFORE_RUN, title, "left out", harm))
 

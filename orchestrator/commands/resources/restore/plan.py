@@ -12,6 +12,7 @@ from orchestrator.commands.resources.restore.steps import ApplyObjects, DiscardC
 from orchestrator.engine.plan import History, Plan, PlanBuilder
 
 KIND = "resources-restore"
+#: Owner references are set last, because they need the new UIDs of the restored owners.
 FINAL_WAVE = "owners"
 
 
@@ -19,6 +20,8 @@ def restore(counts: Mapping[str, int], *, existing: str, name: str, title: str, 
     """Restore the objects of one wave after the other.
 
     `counts` has the number of objects of each wave, and `created` the namespaces that the run creates.
+    `existing` is the value of `--existing`. The objects are not in the plan: the steps read them from a local
+    directory called `name`.
     """
     build = PlanBuilder(plan=name)
     for wave in WAVES:
@@ -32,6 +35,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     """Delete the copies of the objects on this machine. The objects in the cluster stay."""
     build = PlanBuilder(undone_run=run)
     finish = next(plan.steps_of(FinishRestore.Params)).params
+    # The result of the undo suggests deleting the new namespaces, if the run got far enough to create them.
     namespaces_started = any(step.node == NAMESPACES and step.id in history for step in plan.steps())
     build.add(
         FINAL_WAVE,

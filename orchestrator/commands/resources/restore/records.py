@@ -1,4 +1,8 @@
-"""The files of a restore on this machine: copies of the objects until the run ends, and the result for each."""
+"""The files of a restore on this machine: copies of the objects until the run ends, and the result for each.
+
+The copies are written before the run, in one file for each wave (a group of kinds, such as `workloads`). A resumed run
+reads them again, and skips the objects that already have a result.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Move objects to a namespace with another name. Pure."""
+"""Rewrite manifests for `resources restore --rename OLD=NEW`, which restores a namespace under another name. Pure."""
 
 from __future__ import annotations
 

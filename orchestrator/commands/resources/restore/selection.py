@@ -1,4 +1,8 @@
-"""Choose the objects of an export to restore. Pure."""
+"""Choose the objects of an export to restore. Pure.
+
+Objects that affect the whole cluster are opt-in: those in kube-system, cluster-wide roles, webhooks and aggregated
+APIs. They are only restored if --namespace or --kind names them, or with --all.
+"""
 
 from __future__ import annotations
 

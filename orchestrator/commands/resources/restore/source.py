@@ -130,7 +130,7 @@ class ExportScanner:
     def _normalize(self, exported: ExportedObject) -> SourceObject | None:
         """Drop the fields that the server sets. Return None for an object that Kubernetes recreates."""
         with self._reporting_type_errors(exported):
-            is_raw = "uid" in exported.manifest["metadata"]
+            is_raw = "uid" in exported.manifest["metadata"]  # from `export --raw`, or `kubectl get -o yaml`
             if is_raw and is_recreated_by_kubernetes(exported.manifest):  # a normal export has left these out already
                 return None
             cleaned = prepare_for_apply(exported.manifest)
