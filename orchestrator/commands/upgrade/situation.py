@@ -18,7 +18,7 @@ from orchestrator.engine.parallel import attempt_all, run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage, OrchestratorError
 from orchestrator.kube.metrics import requested_deprecated_apis
-from orchestrator.kube.model import Node
+from orchestrator.kube.model import FieldManagerUse, Node
 from orchestrator.kube.versions import UpgradePath, Version, parse
 from orchestrator.maintenance.drain_rules.classification import classify_pods
 from orchestrator.maintenance.drain_rules.filters import PodAction
@@ -65,7 +65,7 @@ def read_clock(app: Connection, host: str) -> float:
 
 def select_hosts(known: tuple[str, ...], names: Sequence[str]) -> tuple[str, ...]:
     """Return the named hosts in the order of `known`; all hosts if there are no names."""
-    chosen = known_nodes(names, known)
+    chosen = known_nodes(names, known)  # raises BadUsage for an unknown name
     return tuple(name for name in known if name in chosen) if names else known
 
 
@@ -80,7 +80,10 @@ def parse_target(to: str, current: Version) -> Version:
 def read_situation(
     app: Connection, survey: HostSurvey, plan: Plan, control_planes: Sequence[str], current: Version, path: UpgradePath
 ) -> Situation:
-    """Read API servers, pods and the use of APIs. The facts of etcd, packages and kubeadm stay empty."""
+    """Read the health of the API servers, what the plan's drains would do, and who uses removed APIs.
+
+    The other fields depend on how the cluster is installed, so the caller fills them in.
+    """
     reader = app.reader
     now = app.clock.wall()
     target = path[-1].to if path else None
@@ -97,10 +100,7 @@ def read_situation(
         hosts=survey.hosts,
         clocks=survey.clocks,
         unreachable={name: (str(err), err.remedy) for name, err in survey.unreachable.items()},
-        etcd=EtcdFacts(),
         api_problems=run_all(control_planes, partial(_api_problem, reader)),
-        available_packages={},
-        kubeadm_checks={},
         pods=facts.pods,
         budgets=facts.budgets,
         # The forecast can do without workloads, but health checks cannot: read them again to raise the error.
@@ -108,15 +108,22 @@ def read_situation(
         forecast=surveyed.forecast,
         refused_pods=refused_pods,
         deprecated_requests=_deprecated_apis(reader, control_planes),
-        removed_api_uses=reader.field_manager_uses(removed_apis.apis_removed_between(current, target))
-        if target
-        else (),
-        configuration="",
+        removed_api_uses=_removed_api_uses(reader, current, target) if target else (),
         unreadable_objects=_unreadable_objects(reader, current, target) if target else (),
         hops=path,
-        upgrading=(),
         now=now,
+        # Left to the caller:
+        upgrading=(),
+        etcd=EtcdFacts(),
+        available_packages={},
+        kubeadm_checks={},
+        configuration="",
     )
+
+
+def _removed_api_uses(reader: ClusterReader, current: Version, to: Version) -> tuple[FieldManagerUse, ...] | None:
+    """Find who wrote objects in API versions that the upgrade removes; None if this user may not list them."""
+    return reader.field_manager_uses(removed_apis.apis_removed_between(current, to))
 
 
 def _unreadable_objects(

@@ -1,5 +1,8 @@
 """Prepare an upgrade of systemd services: detect them, check their flags with the new binaries, and build the plan.
 
+`prepare` handles a cluster whose components are all services. A kubeadm cluster may have an external etcd that is a
+service; its upgrade calls `read_services`, and adds the steps and findings of the result to its own.
+
 An `instance` is one service on one host. To switch it is to replace its binary and restart it. The managers are the
 controller manager and the scheduler.
 """

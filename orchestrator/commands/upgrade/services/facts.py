@@ -1,6 +1,7 @@
 """What an upgrade of services knows about hosts and binaries, and which versions etcd goes through. Pure.
 
-A service's `next_flags` are those of its next start.
+To upgrade a systemd service, its binary is replaced and its unit is kept. So the new binary is first tried with the
+flags of the unit's next start (`next_flags`), and the settings that it rejects are shown to the user as a diff.
 """
 
 from __future__ import annotations

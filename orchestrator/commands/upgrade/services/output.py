@@ -30,15 +30,15 @@ def document(services: Sequence[HostService]) -> list[RecognisedService]:
 
 
 def table(services: Sequence[HostService], *, wide: bool = False) -> list[str]:
-    """Return a table with one row for all hosts that run the same service. Flags are only in the JSON document."""
-    hosts: dict[tuple[str, str, str], list[str]] = {}
+    """Return a table in which hosts with the same service share a row. Unit and user only appear if unusual."""
+    hosts_by_row: dict[tuple[str, str, str], list[str]] = {}
     for instance in services:
         service = instance.service
         unit = "" if service.unit == f"{service.component}.service" else f" ({service.unit})"
         version = f"{service.version or 'unknown'}{'' if service.is_running else ', stopped'}"
         binary = service.binary_path + ("" if service.user == "root" else f" as {service.user}")
-        hosts.setdefault((service.component + unit, version, binary), []).append(instance.host)
-    rows = [(*row, names(row_hosts)) for row, row_hosts in hosts.items()]
+        hosts_by_row.setdefault((service.component + unit, version, binary), []).append(instance.host)
+    rows = [(*row, names(row_hosts)) for row, row_hosts in hosts_by_row.items()]
     return columns(("SERVICE", "VERSION", "BINARY", "HOSTS"), rows, optional=("BINARY",), wide=wide)
 
 

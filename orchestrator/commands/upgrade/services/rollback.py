@@ -59,7 +59,7 @@ def prepare(
         return None
     _require_reachable(discovered, host)
     layout, etcd = read_layout(reader, discovered, [host], (ETCD,) if is_kubeadm_cluster else COMPONENTS)
-    # A kubeadm node has both: an etcd service, which is upgraded first, and static pods.
+    # If this etcd host is also a kubeadm node, its etcd service was upgraded first, and then its static pods.
     # If etcd's upgrade finished, the static pods are what failed, and the caller rolls those back.
     has_static_pods = is_kubeadm_cluster and bool(discovered.hosts[host].is_node)
     if has_static_pods and _etcd_upgrade_is_complete(layout):

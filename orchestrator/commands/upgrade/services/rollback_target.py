@@ -1,4 +1,8 @@
-"""Decide which services of a host can be rolled back to the binaries that an upgrade kept. Pure."""
+"""Decide which services of a host can be rolled back to the binaries that an upgrade kept. Pure.
+
+An upgrade stores each replaced binary next to the new one (`binary.kept`). It upgrades etcd before Kubernetes, so a
+rollback goes the other way: one command rolls back the host's Kubernetes components, and a second one its etcd.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,8 @@
 """Compare the key that a package repository publishes with each host's copy, and plan the renewal.
 
+apt refuses a repository once the host's copy of its key has expired. The same key with a later expiry date is renewed
+without asking. A key with a new fingerprint is only added if the user trusts it.
+
 A host's `offers` map each minor version of Kubernetes to what apt found in that version's repository. An offer is
 `not_released` if the repository does not exist, which no key can fix.
 """

@@ -1,4 +1,7 @@
-"""The step that puts a key of the package repository into a host's keyring."""
+"""The step that puts a key of the package repository into a host's keyring.
+
+apt refuses a repository whose signing key is expired or unknown, so this runs before the upgrade downloads packages.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
 """The start and the end of a trial, as variations of an upgrade with kubeadm. Pure.
 
 In a trial, the control plane runs the next minor version but emulates the current one, so it can still be rolled back.
+The planner calls the methods below, which add waves to `self.build`. The trial's command-line options are stored on the
+control plane nodes, so that the command that ends it can reuse them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""The options of a trial. Each control plane node stores them, so that any machine can end the trial with them."""
+"""The options of a trial. Each control plane node stores them, so that any machine can end the trial with them.
+
+A trial splits an upgrade in two: after `upgrade apply --trial`, the new control plane emulates the old version until
+`upgrade finish`. Both commands run kubeadm, so the second one reuses options such as `--patches` from the first.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,7 @@ PATH = "/etc/kubernetes/upgrade-trial.json"
 class TrialOptions(msgspec.Struct, frozen=True, rename="camel"):
     """How a trial was started."""
 
-    emulated: str  # the trial's minor version, such as `1.36`
+    emulated: str  # the minor version that the trial emulates, such as `1.36`
     patches: str = ""
     keep_edits_requested: bool = msgspec.field(default=False, name="keepEdits")
     renews_certificates: bool = msgspec.field(default=True, name="renews")
@@ -41,7 +45,7 @@ class TrialOptions(msgspec.Struct, frozen=True, rename="camel"):
         return msgspec.json.encode(self).decode()
 
 
-#: Field -> its flag.
+#: The fields that `TrialOptions` shares with `UpgradeOptions` -> their command-line flags.
 _FLAGS = {
     "patches": "--patches",
     "keep_edits_requested": "--keep-edits",
@@ -61,7 +65,7 @@ def read_options(reader: ClusterReader, control_planes: Iterable[str], trial: Tr
             except msgspec.MsgspecError as err:
                 remedy = "delete that file, and pass the trial's options again, such as --patches or --keep-edits"
                 raise FactUnreadable(f"{node}: cannot parse {PATH}: {err}", remedy=remedy) from err
-            if stored.emulated == minor(trial.emulated):
+            if stored.emulated == minor(trial.emulated):  # otherwise the file belongs to a different trial
                 return stored
     return None
 

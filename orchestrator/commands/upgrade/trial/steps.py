@@ -1,4 +1,8 @@
-"""The steps that start or end a trial: in kubeadm's ClusterConfiguration, and in the record of its options."""
+"""The steps that start or end a trial: in kubeadm's ClusterConfiguration, and in the record of its options.
+
+In a trial, the control plane runs the next minor version but emulates the current one, so it can still be rolled back.
+Its command-line options are saved in a file on each control plane node, for the command that later ends it.
+"""
 
 from __future__ import annotations
 

@@ -62,7 +62,8 @@ def with_data_check(
                 result = _try_image(app, upgrade, node, version, say, fetch=fetch)
         except HostError as err:
             result = facts.not_tried(version, node, str(err))
-        results.append(facts.without_known(result, results))
+        # Report each problem only for the first version that has it.
+        results.append(facts.without_known(result, earlier=results))
     findings = [finding for result in results for finding in facts.findings(result)]
     return replace(upgrade.with_findings(findings, accept), tried_data=tuple(results))
 
