@@ -1,4 +1,8 @@
-"""Pass each host's layout, which is read once, and the current values of its manifests to the scripts there."""
+"""Tell scripts, through environment variables, where things are on their host.
+
+A layout is a host's paths, such as its certificate directory and its kubelet's configuration, which differ between
+installers. It is read once. Scripts can also get values from the static pod manifests, such as etcd's data directory.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +35,11 @@ class Layouts:
             return self._layouts[host]
 
     def environment(self, host: Host, argv: Sequence[str]) -> Mapping[str, str]:
-        """Return the variables for a command whose script includes `layout.sh` or one of the `*_values.sh`."""
+        """Return the variables for a command whose script includes `layout.sh` or one of the `*_values.sh`.
+
+        `argv` is `sh -c SCRIPT …`, with the whole text of the script and of the files that it includes. So the name of
+        a variable in `argv` shows that the script needs it.
+        """
         includes_layout_sh = any(PKI_VARIABLE in arg for arg in argv)
         layout = self.of(host).environment() if includes_layout_sh else {}
         # Runs and operators change manifests at any time, so they are read for each command.

@@ -180,7 +180,7 @@ class ClusterWriter(ClusterReader, KubeWriter, Protocol):
         - and still runs, the call waits for it.
         - and succeeded, it only starts again with `restart`, which is for changes that were undone.
         - and failed, it starts again. With `report_earlier_failure`, a failure that no caller has seen yet is returned
-          instead.
+          instead. Do not combine this with `restart`, which it overrides.
 
         `on_line` receives each line of output. `on_unreachable` is called after each failure to reach the host.
         """

@@ -1,4 +1,8 @@
-"""Identify a node's machine at the first contact, so that nothing runs on the wrong machine."""
+"""Identify a node's machine at the first contact, so that nothing runs on the wrong machine.
+
+A node's address may lead somewhere else from here, because of a VPN or an entry in ~/.ssh/config. A host whose boot ID
+matches its Node's is the right one. This module decides about all others.
+"""
 
 from __future__ import annotations
 
@@ -85,7 +89,7 @@ def _false_alarm_hint(session: Session, node: str, *, api_is_up: bool) -> str:
 
 
 def _other_machine(host: Machine, node: Node | None, actual_name: str, false_alarm_hint: str) -> OtherMachine:
-    route = host.transport.description
+    route = host.transport.description  # `this machine`, `ssh ADDRESS`, or the command that enters a container
     what = f"it is {actual_name}" if actual_name else "it belongs to a different cluster, or has just rebooted"
     address = route.removeprefix("ssh ")
     addresses = [a.address for a in node.addresses] if node else []

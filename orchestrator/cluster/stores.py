@@ -9,7 +9,7 @@ from typing import Protocol
 
 from orchestrator.engine.host import Host
 
-#: Snapshot records are smaller than this.
+#: The default limit of `get_bytes`. A snapshot's record, the file that describes it, is smaller than this.
 RECORD_BYTES = 1 << 20
 
 

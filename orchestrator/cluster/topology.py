@@ -26,7 +26,7 @@ EARLIER_RUN = "an earlier run"
 
 @dataclass(frozen=True, slots=True)
 class RecordedHosts:
-    """The control plane hosts that a snapshot's record lists."""
+    """The control plane hosts in a snapshot's record: the file that describes an etcd backup."""
 
     source: str  # for messages, such as `snapshot NAME`
     hosts: tuple[Node, ...]
@@ -110,7 +110,7 @@ def discover_offline(  # noqa: PLR0911  a return for each source
     """Find the hosts without the API: those in `via`, and those from the first of these sources, if any.
 
     1. The saved node list, if it has a control plane host.
-    2. A snapshot's record.
+    2. A snapshot's record, which `recorded` reads.
     3. The newest run that has a control plane node.
     4. Any saved node list.
     5. The newest run.

@@ -1,4 +1,8 @@
-"""Where things are on a host, according to its running processes, units and manifests. Pure."""
+"""Where things are on a host, according to its running processes, units and manifests. Pure.
+
+Installers such as Kubespray and minikube do not use all of kubeadm's default paths. So scripts do not hard-code them:
+they include `layout.sh`, which reads the paths found here from environment variables.
+"""
 
 from __future__ import annotations
 

@@ -28,7 +28,7 @@ _LOGGED = re.compile(r'[IWEF]\d{4} |\{"level":')
 
 
 def crashes(parts: Sections) -> list[str]:
-    """Describe each `crashed` section by the component's last log message. Skip those without a log."""
+    """Return a line such as `etcd exited: LAST MESSAGE` for each `crashed` section that has a log."""
     quotes = ((section.fields[0], _last_message(section.text)) for section in parts.get("crashed", ()))
     return [f"{component} exited: {quote}" for component, quote in quotes if quote]
 

@@ -8,6 +8,8 @@ from __future__ import annotations
 from orchestrator.cluster.facts.sections import define
 from orchestrator.shell import script
 
+# The arguments of `define` are the query's name in records and errors, its script, and its timeout in seconds.
+
 #: Versions, packages, manifests and processes.
 #: A component runs if it has a process; a record in the API or the container runtime does not count. The running
 #: version comes from `/proc/PID/exe --version`.

@@ -31,7 +31,10 @@ def parse_reboot(answer: str) -> RebootNeed:
 
 
 def has_own_boot_id(answer: str) -> bool:
-    """Parse the answer to `BOOT_ID`: whether a container gets a new boot ID at each start."""
+    """Parse the answer to `BOOT_ID`: whether a container gets a new boot ID at each start.
+
+    A reboot is recognized by a new boot ID, so it cannot be verified in a container without its own.
+    """
     # Source: LXC, `conf.c`, lxc_setup_boot_id: the kernel has one boot ID for all containers, so LXC mounts a new one
     # over it. kind and minikube do not.
     return "mounted" in sections(answer)

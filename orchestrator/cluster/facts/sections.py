@@ -1,6 +1,10 @@
 """Queries: scripts that read facts from hosts, and the format of their answers. Pure.
 
 An answer has sections: a line `@@NAME WORDS`, then lines that begin with a space, so that no text looks like a heading.
+For example, this is a section named `file`, with the fields `("/etc/hostname",)` and the text `node-1`:
+
+    @@file /etc/hostname
+     node-1
 """
 
 from __future__ import annotations

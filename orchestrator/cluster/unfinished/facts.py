@@ -1,4 +1,8 @@
-"""The unfinished states, how hosts and the API show them, and the commands that resolve them. Pure."""
+"""The unfinished states, how hosts and the API show them, and the commands that resolve them. Pure.
+
+A cluster is in an unfinished state while work such as a restore or a CA replacement has begun and not ended. Some
+commands are refused meanwhile. The state is read from what the work leaves on hosts and Nodes, so any machine sees it.
+"""
 
 from __future__ import annotations
 

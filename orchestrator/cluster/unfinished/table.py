@@ -1,6 +1,7 @@
 """Which command may run in which unfinished state. Pure.
 
-`docs/reference/states.md` has the same table.
+Such a state is work that has begun and not ended, like a restore or a CA replacement. A cluster can be in several,
+which must be resolved in the order of `UnfinishedState`. `docs/reference/states.md` has the same table.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ RESOLVES: Mapping[str, frozenset[UnfinishedState]] = {
 
 
 def blocking(command: str, states: Sequence[UnfinishedWork]) -> tuple[UnfinishedWork, ...]:
-    """Return the states that keep a command from running. `states` is sorted as by `facts.merge`.
+    """Return the states that keep a command from running. `states` is in the order of resolution.
 
     A command that resolves one of the states is only blocked by earlier ones. So the first state can always be
     resolved, and no two commands block each other.

@@ -1,4 +1,8 @@
-"""A trial as text and as JSON, for `status` and `upgrade`."""
+"""A trial as text and as JSON, for `status` and `upgrade`.
+
+In a trial (`upgrade apply --trial`), the upgraded control plane emulates the previous minor version, until the user
+either finishes the upgrade or rolls it back.
+"""
 
 from __future__ import annotations
 

@@ -55,7 +55,7 @@ from orchestrator.text import elapsed
 _NOT_RESTARTED = "not_restarted"
 #: In a renewal's metadata: the nodes that it knew about, if the API could not list them.
 _KNOWN_NODES = "seen"
-#: Runs 2 and 3 of `_run_follow_ups`.
+#: A CA replacement that begins without the API may need one more run for the other nodes, and one for the pods.
 _MAX_FOLLOW_UP_RUNS = 2
 #: The `outcome` of `replace-ca` in JSON. Scripts compare it, so it keeps its wording.
 _REPLACED = "switched to the new authorities"
@@ -404,7 +404,7 @@ def _run_follow_ups(app: App, outcome: RunOutcome, flags: CertificateFlags, opti
 
 
 def _needs_another_run(outcome: RunOutcome) -> bool:
-    """Return whether this was run 1 or 2 of `_run_follow_ups`."""
+    """Return whether the run only installed the new CAs on hosts, so that other nodes or the pods are left."""
     phases = {step.params.phase for step in outcome.plan.steps_of(BeginPhase.Params)}
     return phases == set(REPAIR_ONLY_PHASES)
 

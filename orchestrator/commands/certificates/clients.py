@@ -53,12 +53,13 @@ def plan_pod_restarts(
     delete_emptydir_data: bool,
 ) -> PodRestarts:
     """Decide which workloads are rolled out: only those whose pods come back with their data."""
-    if {CaKind.CLUSTER, CaKind.SERVICE_ACCOUNTS}.isdisjoint(cas):
+    if {CaKind.CLUSTER, CaKind.SERVICE_ACCOUNTS}.isdisjoint(cas):  # pods only mount the cluster's CA and a token
         return PodRestarts()
     phase_starts = source.replacement.phase_starts
     tokens = parse_tokens(_query_api(app, source, queries.TOKENS))
     pods_answer = _query_api(app, source, queries.PODS)
-    # Each of these times is "", which selects all pods, until the replacement gets that far.
+    # A pod is stale if it is older than the given time. Until the replacement gets that far, the time is "", and
+    # all pods are stale.
     restart_cutoff = phase_starts.get(Phase.PODS, "")
     new_cas_published_at = trusts_new_cas_since(phase_starts)
     workloads_to_restart = find_stale_pods(pods_answer, restart_cutoff, tokens).workloads
