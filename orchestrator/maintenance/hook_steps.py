@@ -22,7 +22,7 @@ class HookCommand:
     argv: tuple[str, ...]
     timeout_s: float
     on_node: bool = False  # run the command on the node, as root, instead of on this machine
-    variables: Variables = ()  # those of a playbook that the command uses
+    variables: Variables = ()  # the playbook variables that the command uses
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +58,7 @@ def _steps(build: PlanBuilder, node: str, when: str, hook: HookCommand | None) -
 
 
 def hook_names(plan: Plan) -> list[str]:
-    """Return the hooks of a plan, without their commands, which may contain secrets."""
+    """Return the names of a plan's hooks, such as `before-node`. Their commands may contain secrets."""
     on_node = {_when(step): step.params.on_node for step in plan.steps_of(RunHook.Params)}
     return [f"{when}-node (on the node)" if is_remote else f"{when}-node" for when, is_remote in on_node.items()]
 
@@ -98,7 +98,7 @@ class RunHook(RunOnce):
         argv: tuple[str, ...]
         run_timeout_s: float
         on_node: bool  # run the command on the node, as root, instead of on this machine
-        variables: Variables = ()  # those of a playbook that the command uses
+        variables: Variables = ()  # the playbook variables that the command uses
 
     def decide(self, facts: StepFacts, step: Step[Params], history: History) -> Decision:
         return Needed("your command")  # its text may contain a token

@@ -46,6 +46,7 @@ _MAX_CHARACTERS = 200
 
 
 def _directory(step: Step[Any]) -> str:
+    """Return the command's working directory on the host. `params.plan` is the name of the plan."""
     return f"{STATE}/{step.params.plan}/files"
 
 
@@ -126,7 +127,7 @@ class RunPreparation(Converge):
 
         argv: tuple[str, ...]
         run_timeout_s: float
-        variables: Variables = ()  # those of a playbook that the command uses
+        variables: Variables = ()  # the playbook variables that the command uses
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         succeeded: bool = False
@@ -159,7 +160,7 @@ class RunHostCommand(Converge):
 
         argv: tuple[str, ...]
         run_timeout_s: float
-        variables: Variables = ()  # those of a playbook that the command uses
+        variables: Variables = ()  # the playbook variables that the command uses
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         state: str = _NOT_STARTED  # of the job

@@ -1,4 +1,8 @@
-"""The user's command of `node run`, and what follows from it for each node. Pure."""
+"""The user's command that `node run` executes on each drained node, and its preflight checks. Pure.
+
+The command may upgrade Kubernetes, as the installers of k3s and RKE2 do. If the user states the version that it
+installs, the checks here compare the cluster with that `wanted` version.
+"""
 
 from __future__ import annotations
 
@@ -38,12 +42,12 @@ class HostCommand:
     files: tuple[LocalFile, ...] = ()
     kubelet_version: Version | None = None  # the version that the command installs
     prepare: tuple[str, ...] = ()  # runs on all hosts before the first drain
-    variables: tuple[tuple[str, str], ...] = ()  # those of a playbook that the two commands use
+    variables: tuple[tuple[str, str], ...] = ()  # the playbook variables that `argv` and `prepare` use
     program: str = ""  # what the host must have; by default the first word of `argv`
 
 
 def has_version(actual: str, wanted: Version) -> bool:
-    """Return whether a kubelet's version is the wanted one. A suffix such as `+k3s1` only counts if it is wanted."""
+    """Return whether a kubelet's version is the wanted one. A suffix such as `+k3s1` is compared only if given."""
     current = versions.parse(actual)
     return current is not None and current == wanted and wanted.vendor in ("", current.vendor)
 

@@ -28,10 +28,10 @@ class RebootPolicy(StrEnum):
 class HostOptions:
     """Which updates to install or which command to run, and when to reboot."""
 
-    selection: UpdateSelection | None = None  # None for a reboot without updates
+    selection: UpdateSelection | None = None  # the updates to install; None for none
     policy: RebootPolicy = RebootPolicy.NEVER
     command: HostCommand | None = None  # for `node run`
-    #: Whether a node runs on this machine.
+    #: Whether a node runs on this machine, and so cannot be rebooted without killing the run.
     is_local: Callable[[Node], bool] = shares_kernel
 
 
@@ -43,4 +43,4 @@ class SystemOptions(MaintenanceOptions):
     kind: str = "os-upgrade"  # or `reboot`, or `node-run`
     reason: str = "operating system updates"  # recorded on the cordons
     host_options: HostOptions = HostOptions()
-    files: tuple[str, ...] = ()  # where to find the binaries for new workers
+    files: tuple[str, ...] = ()  # where to find the binaries for the new workers of the `replace` strategy

@@ -1,4 +1,7 @@
-"""The screens and the JSON output of `os-upgrade`, `reboot` and `node run`."""
+"""The screens and the JSON output of `os-upgrade`, `reboot` and `node run`.
+
+A task's `reboot` is True, False, or `REBOOT_IF_REQUIRED` if that is only known after its updates or its command.
+"""
 
 from __future__ import annotations
 
@@ -209,7 +212,7 @@ def _reboot_downtime_lines(work: HostWork, last_durations_s: Mapping[tuple[str, 
     for name in work.api_downtime_nodes:
         last_s = last_durations_s.get(("system.reboot", name))
         duration = f"about {elapsed(last_s)}" if last_s else USUAL_DOWNTIME
-        is_certain = any(task.name == name and task.reboot for task in work.tasks)
+        is_certain = any(task.name == name and task.reboot is True for task in work.tasks)
         when = "while" if is_certain else "if"
         lines.append(f"API downtime: {duration} {when} {name} reboots ({work.outage_reason}).")
     return lines
@@ -251,7 +254,7 @@ def _effect(host: HostUpdates, task: HostTask, max_causes: int = _MAX_NAMES) -> 
         return "nothing to do"
     if task.command:
         return _command_effect(task)
-    if task.reboot:
+    if task.reboot is True:
         if causing_packages := host.packages_requiring_reboot:
             return f"drain, reboot (for {names(causing_packages, max_causes)})"
         return "drain, reboot (already pending)" if host.reboot_pending else "drain, reboot"

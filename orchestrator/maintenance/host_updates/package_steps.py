@@ -74,7 +74,8 @@ class FetchUpdates(Converge):
         return Done("downloaded") if facts.job_succeeded else Needed(f"to download: {names(facts.missing, _MAX_NAMES)}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: UpdateFacts, run: StepContext) -> None:
-        if _wait_for_earlier_job(writer, step, facts, run, "an earlier download is still running"):
+        has_waited = _wait_for_earlier_job(writer, step, facts, run, "an earlier download is still running")
+        if has_waited:
             facts = self.probe(writer, step)
             if isinstance(self.decide(facts, step, History()), Done):
                 return
@@ -127,7 +128,8 @@ class InstallUpdates(Converge):
         """Install only what is missing, so that no package is downgraded."""
         # Holds and marks are restored as they were before the first attempt, which may have lost some.
         before = run.first_facts(facts)
-        if _wait_for_earlier_job(writer, step, facts, run, STILL_INSTALLING):
+        has_waited = _wait_for_earlier_job(writer, step, facts, run, STILL_INSTALLING)
+        if has_waited:
             facts = self.probe(writer, step)
             if isinstance(self._decide(facts, before, step), Done):
                 return
@@ -178,7 +180,8 @@ class UpdateMachine(Converge):
         return Needed(f"to install: {names(facts.updates, _MAX_NAMES)}") if facts.updates else Done("up to date")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        if _wait_for_earlier_job(writer, step, facts, run, STILL_INSTALLING):
+        has_waited = _wait_for_earlier_job(writer, step, facts, run, STILL_INSTALLING)
+        if has_waited:
             facts = self.probe(writer, step)
         if facts.updates:
             install_step = _as_install_step(step, facts.updates)

@@ -13,7 +13,10 @@ from orchestrator.maintenance.findings import Finding, Severity
 
 
 def quorum_findings(stopping: Iterable[Node], etcd: EtcdFacts) -> Iterator[Finding]:
-    """Find servers whose restart would cost the embedded etcd its quorum. A single member is not reported."""
+    """Find servers whose restart would cost the embedded etcd its quorum.
+
+    An etcd with one member has no finding: `indispensable_servers` reports its reboot as API downtime.
+    """
     voters = sum(not member.learner for member in etcd.members)
     for node in stopping:
         distribution = rancher.distribution([node])

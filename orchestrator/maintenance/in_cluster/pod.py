@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 CONTAINER = "orchestrator"
-#: The user of the image; see the Dockerfile in this directory.
+#: The UID of the image's user; see the Dockerfile in this directory.
 USER = 10001
 #: Where `PlaybookPod.config_map` and `PodSettings.secret` are mounted.
 FILES_DIRECTORY = "/etc/orchestrator"
@@ -30,7 +30,7 @@ IMAGE = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9._:/@-]*")
 
 @dataclass(frozen=True, slots=True)
 class PodSettings:
-    """The user's settings for a pod."""
+    """The user's configuration of orchestrator, passed to the pod as files and environment variables."""
 
     files: Mapping[str, str] = field(default_factory=dict)  # the contents of each, by its name in `FILES_DIRECTORY`
     variables: Mapping[str, str] = field(default_factory=dict)
@@ -39,7 +39,7 @@ class PodSettings:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlaybookPod:
-    """What differs between the pods."""
+    """The input of `pod_spec`: what the pod runs, and the names of the objects that it mounts."""
 
     image: str
     arguments: Sequence[str]  # the command line, without the program
@@ -128,7 +128,7 @@ def _files_source(pod: PlaybookPod) -> dict[str, Any]:
 
 
 def _volumes(pod: PlaybookPod) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
-    """Return where the container has its volumes, and the volumes."""
+    """Return the container's `volumeMounts` and the pod's `volumes`."""
     mounts: list[dict[str, Any]] = [
         {"name": "files", "mountPath": FILES_DIRECTORY, "readOnly": True},
         {"name": "runs", "mountPath": f"{_STATE}/orchestrator", "subPath": "runs"},

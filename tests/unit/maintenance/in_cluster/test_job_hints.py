@@ -15,6 +15,8 @@ POD, OURS = f"--kubeconfig {KUBECONFIG}", "--context staging"
         (f"`orchestrator status {POD} --context admin@k8s.io`.", f"`orchestrator status {OURS}`."),
         (f"kubectl {POD} --context 'a b' get pdb", f"kubectl {OURS} get pdb"),
         (f"To continue: orchestrator resume play-1 {POD} --ssh", "To continue: call the rollout again"),
+        ("Next: orchestrator resume play-1. Then check it.", "Next: call the rollout again. Then check it."),
+        ("orchestrator resume play-1 --context admin@k8s.io --ssh.", "call the rollout again."),
         (f"orchestrator undo play-1 {POD}", f"orchestrator undo play-1 {OURS} (needs the Job's volumes)"),
         (f"error: cannot read {KUBECONFIG}", f"error: cannot read {KUBECONFIG}"),
     ],
