@@ -35,6 +35,7 @@ from orchestrator.maintenance.playbooks.lock import ChildCommandLeaseStore, Play
 from orchestrator.maintenance.undo import has_begun_work, plan_abandon, plan_undo, undoes_everything, would_undo
 from orchestrator.output.console import stopping_text
 
+#: Exit codes.
 DONE = 0
 WORK_NEEDED = 3
 #: The last entry in the journal of a run that was undone.

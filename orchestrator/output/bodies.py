@@ -1,4 +1,4 @@
-"""Convert facts to JSON values."""
+"""Build the documents that `-o json` and `-o yaml` print. Their types are msgspec Structs derived from `Shape`."""
 
 from __future__ import annotations
 
@@ -26,12 +26,14 @@ def iso(at: float | None) -> str | None:
 def build(kind: type[S], *sources: object, **fields: Any) -> S:
     """Build a document. A field that is not given is taken from the first source with an attribute of that name.
 
+    For example, `build(RunShape, run, started=utc(run.started))` copies `id`, `state` and `title` from `run`.
     Nested objects are converted by their attributes, too.
     """
     values: dict[str, Any] = {"api_version": API_VERSION, "kind": kind.__name__}
     for source in reversed(sources):
         values |= {name: getattr(source, name) for name in kind.__struct_fields__ if hasattr(source, name)}
     values |= fields
+    # `convert` expects the JSON names of the fields, such as `apiVersion` for `api_version`.
     names = zip(kind.__struct_fields__, kind.__struct_encode_fields__, strict=True)
     return convert({encoded: values[name] for name, encoded in names if name in values}, kind, from_attributes=True)
 

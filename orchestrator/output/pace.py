@@ -53,10 +53,10 @@ class Pace:
     def throttle(self, event: Event) -> Event | None:
         """Return the event in the form to show, and record it as shown; None to drop it."""
         if event.name == "step.waiting" and event.fields.get("action") == "cluster.gate":
-            event = replace(event, name="gate.waiting")
+            event = replace(event, name="gate.waiting")  # both report the same health check, so they share one limit
         fields = event.fields
         key = _WaitKey(event.name, str(fields.get("node", "")))
-        if event.name in _STEP_CHANGES:
+        if event.name in _STEP_CHANGES:  # the node's waits are over
             self._last_lines = {other: line for other, line in self._last_lines.items() if other.node != key.node}
             return event
         if event.name == "drain.progress":

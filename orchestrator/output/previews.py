@@ -19,12 +19,17 @@ NAMES = 10
 def text(previews: Iterable[Preview]) -> str:
     """Return the plan as text: a line for each step, in order. Steps of a node that may not be needed share a line."""
     lines = []
-    for (node, is_conditional), steps in groupby(previews, lambda p: (p.step.node, p.decision == Needed(IF_NEEDED))):
+    for (node, is_conditional), steps in groupby(previews, lambda p: (p.step.node, _is_conditional(p))):
         if is_conditional:
             lines.append(f"  {node}: if needed: {' → '.join(step_label(p.step.action, p.step.id) for p in steps)}")
         else:
             lines += [f"  {node}: {step_label(p.step.action, p.step.id)}: {_describe(p.decision)}" for p in steps]
     return "\n".join(["Steps:", *lines]) + "\n"
+
+
+def _is_conditional(preview: Preview) -> bool:
+    """Return whether an earlier step will decide if this one runs, as the check for a pending reboot does."""
+    return preview.decision == Needed(IF_NEEDED)
 
 
 def _describe(decision: Decision) -> str:
@@ -65,7 +70,7 @@ def answer_text(answer: EvictionAnswer) -> str:
 
 
 def answers_text(answers: Iterable[tuple[str, EvictionAnswer]]) -> str:
-    """Return the answers of the API server as text. Pods with the same answer share a line."""
+    """Return each pod's result of `--dry-run=server` as text. Pods with the same answer share a line."""
     groups: dict[str, list[str]] = {}
     for key, answer in answers:
         groups.setdefault(answer_text(answer), []).append(key)

@@ -162,6 +162,7 @@ def _identifying_args(argv: Sequence[str]) -> Sequence[str]:
 
 
 def _start(host: Host, argv: Sequence[str], unit: Unit, timeout_s: float) -> Completed:
+    """Upload the script `run` and start it, unless the same command has already been started."""
     run_args = shlex.join([unit.directory, str(int(timeout_s)), *commands.with_timeout(argv, timeout_s=timeout_s)])
     run_script = f"#!/bin/sh\nset -- {run_args}\n{script(__file__, 'detached_run.sh')}".encode()
     digest = hashlib.sha256(run_script).hexdigest()
@@ -218,6 +219,7 @@ def _read(
 
 
 def _parse(host: Host, unit: Unit, answer: bytes) -> _JobStatus:
+    """Parse the line `STATE RC STDOUT_BYTES STDERR_BYTES`, which is followed by the bytes of both streams."""
     head, _, rest = answer.partition(b"\n")
     try:
         state, rc, out_bytes, err_bytes = head.decode().split()

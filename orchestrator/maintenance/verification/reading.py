@@ -1,4 +1,7 @@
-"""Read the health of a whole cluster."""
+"""Read the health of a whole cluster.
+
+A run reads it before its first change, and again later to find out what the change has broken.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,10 @@ def read_health(
     find_restarting: Callable[[Sequence[Pod]], Collection[str]],
     tracker: HealthTracker | None = None,
 ) -> ClusterHealth:
-    """Read all nodes, pods and workloads. `find_restarting` returns the UIDs of the pods that are in a crash loop."""
+    """Read all nodes, pods and workloads. `find_restarting` returns the UIDs of the pods that are in a crash loop.
+
+    To recompute only the namespaces that have changed, pass the same `tracker` each time.
+    """
     current = reader.as_of_now()
     tracker = tracker or HealthTracker()
     pods = current.pods()
@@ -23,7 +29,7 @@ def read_health(
 
 
 def check_problems(results: Iterable[CheckResult]) -> dict[str, str]:
-    """Return `CHECK: SUBJECT` -> the problem, for what the user's checks report."""
+    """Return `ClusterHealth.checks`: each problem that the user's health checks report, keyed by `CHECK: SUBJECT`."""
     problems: dict[str, str] = {}
     for result in results:
         name = result.check.name

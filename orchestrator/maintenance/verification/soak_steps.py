@@ -1,4 +1,8 @@
-"""The step between the first nodes and the others: the cluster must stay healthy for a while."""
+"""The step between the first nodes and the others: the cluster must stay healthy for a while.
+
+That period is the soak, and the first nodes are the canaries. During the soak, the cluster is compared with its
+health before the run, and each canary is probed: tested with a temporary pod.
+"""
 
 from __future__ import annotations
 
@@ -110,7 +114,7 @@ class Soak(RunOnce):
 
 def _nodes_to_probe(writer: ClusterWriter, step: Step[Any]) -> list[Node]:
     """Return the canary node. A soak of the control plane has none, and probes one healthy node, if there is any."""
-    has_canary = "node" in step.params.checks
+    has_canary = "node" in step.params.checks  # the health condition for the step's own node
     if has_canary:
         return [writer.node(step.node)]
     return sample_of(writer.nodes())[-1:]  # the sample lists workers last
