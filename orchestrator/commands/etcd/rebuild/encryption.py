@@ -1,4 +1,7 @@
-"""Refuse a rebuild if the keys in the recovery set cannot decrypt the snapshot.
+"""Refuse a rebuild if the keys in the recovery set cannot decrypt the objects in the snapshot.
+
+This is about encryption at rest: the rebuilt API servers get the set's EncryptionConfiguration, and need its keys to
+read Secrets.
 
 A recovery set is an encrypted archive of a control plane node's certificates, manifests and settings.
 """

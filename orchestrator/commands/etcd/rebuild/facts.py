@@ -1,4 +1,8 @@
-"""Queries about a machine on which a control plane node is rebuilt, and their parsers. Pure."""
+"""Queries about a machine on which a control plane node is rebuilt, and their parsers. Pure.
+
+A rebuild (`etcd restore --onto`) installs a snapshot and a recovery set, the archive of a lost node's certificates,
+manifests and settings. So the new machine needs the old name and address, and compatible versions.
+"""
 
 from __future__ import annotations
 
@@ -111,10 +115,8 @@ def _software_problems(
             f"kubeadm is {machine.kubeadm_version or 'not installed'}, "
             f"but the recovery set is from {kubernetes_version}"
         )
-    if (
-        parse(machine.kubelet_version) is None
-        or kubelet_skew(machine.kubelet_version, str(kubernetes_version)) is not Skew.WITHIN
-    ):
+    has_kubelet = parse(machine.kubelet_version) is not None
+    if not has_kubelet or kubelet_skew(machine.kubelet_version, str(kubernetes_version)) is not Skew.WITHIN:
         yield (
             f"the kubelet is {machine.kubelet_version or 'not installed'}, "
             f"but the recovery set is from {kubernetes_version}"

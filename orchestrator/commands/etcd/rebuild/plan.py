@@ -58,7 +58,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     uploads = list(plan.steps_of(steps.UploadFiles.Params))
     if not any(step.id in history for step in uploads):
         return Plan("release", f"release {run}", waves=())
-    first = uploads[0].params
+    upload = uploads[0].params  # the names of the plan and the cluster are the same in all of them
     control_planes = [
         ControlPlane(
             name=step.node,
@@ -70,14 +70,14 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
         )
         for step in uploads
     ]
-    build = ControlPlaneBuilder(first.plan, control_planes, undone_run=run)
-    started = any(step.id in history for step in plan.steps_of(StartStaticPods.Params))
-    removal = steps.UndoRebuild.Params(keep=started, cluster_name=first.cluster_name)
+    build = ControlPlaneBuilder(upload.plan, control_planes, undone_run=run)
+    etcd_has_run = any(step.id in history for step in plan.steps_of(StartStaticPods.Params))
+    removal = steps.UndoRebuild.Params(keep=etcd_has_run, cluster_name=upload.cluster_name)
 
     def remove(node: str) -> Iterator[Step[Any]]:
         yield build.step(node, removal, UNDO_S)
         yield build.step(node, TidyHost.Params(), FILE_S)
 
     build.wave(*(remove(control_plane.name) for control_plane in control_planes))
-    build.on_first_member(UnstageFiles.Params(), FILE_S)
+    build.on_first_member(UnstageFiles.Params(), FILE_S)  # deletes the downloads on the operator's machine
     return build.plan("release", f"release {run}")

@@ -73,7 +73,10 @@ def _received_snapshot(facts: MachineState) -> bool:
 
 
 class UploadFiles(MachineStep):
-    """Claim a fresh machine, and send it the snapshot and its part of the recovery set."""
+    """Claim a fresh machine, and send it the snapshot and its part of the recovery set.
+
+    The claim marks the machine as this plan's, so that its own files do not count as "in use" when it is resumed.
+    """
 
     name = "rebuild.bring"
     label = "upload the recovery set and snapshot"
@@ -197,11 +200,9 @@ class RestoreMemberData(MachineStep):
 
     def decide(self, facts: MachineState, step: Step[Params], history: History) -> Decision:
         """Done when there is data, because the machine had none before."""
-        return (
-            Done("restored")
-            if facts.claimed and facts.has_member_dir
-            else Needed(f"restore into {step.params.data_dir}")
-        )
+        if facts.claimed and facts.has_member_dir:
+            return Done("restored")
+        return Needed(f"restore into {step.params.data_dir}")
 
     def arguments(self, step: Step[Params], facts: MachineState) -> Arguments:
         return step.params.arguments

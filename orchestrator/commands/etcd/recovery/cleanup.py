@@ -20,25 +20,26 @@ KINDS = tuple(_CLEANUP_PLANNERS)
 
 def cleanup_plan(app: Connection, name: str, kinds: Collection[str] = KINDS) -> Plan:
     """Return the plan that deletes a run's old data, and switch to its cluster. Refuse a run that has not succeeded."""
-    run = journal.read(runs.directory(runs.resolve(name)))
-    if run.plan.kind not in kinds:
+    run_journal = journal.read(runs.directory(runs.resolve(name)))
+    run_id = run_journal.run
+    if run_journal.plan.kind not in kinds:
         commands = " or ".join(f"`etcd {kind}`" for kind in kinds)
         raise BadUsage(
-            f"{run.run} is not a run of {commands}", remedy=f"to find the run: {suggest.orchestrator('runs')}"
+            f"{run_id} is not a run of {commands}", remedy=f"to find the run: {suggest.orchestrator('runs')}"
         )
-    was_undone = run.last == "released"
+    was_undone = run_journal.last == "released"  # the last entry of an undone run
     if was_undone:
         raise Refused(
-            f"{run.run} was undone, so its old data is in use again",
+            f"{run_id} was undone, so its old data is in use again",
             remedy=f"to see which directories are left: {suggest.orchestrator('help disaster-recovery')}",
         )
-    if not run.ended:
+    if not run_journal.ended:
         raise Refused(
-            f"{run.run} has not finished, so its old data is still needed",
-            remedy=f"finish it first: {suggest.orchestrator('resume', run.run)}",
+            f"{run_id} has not finished, so its old data is still needed",
+            remedy=f"finish it first: {suggest.orchestrator('resume', run_id)}",
         )
-    app.use_cluster_of_run(run)
-    return _CLEANUP_PLANNERS[run.plan.kind](run.run, run.plan)
+    app.use_cluster_of_run(run_journal)
+    return _CLEANUP_PLANNERS[run_journal.plan.kind](run_id, run_journal.plan)
 
 
 def summary(plan: Plan, cluster: str) -> str:
@@ -50,7 +51,7 @@ def summary(plan: Plan, cluster: str) -> str:
 
 
 def result_text(plan: Plan, *, has_run: bool) -> str:
-    """Return the last line of a cleanup."""
+    """Return the last line of a cleanup. `has_run` is false if no step had anything to do."""
     if not has_run:
         return "There is no old etcd data to delete."
     return f"Deleted the old etcd data on {', '.join(plan.nodes())}."

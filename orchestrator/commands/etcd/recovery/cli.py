@@ -277,7 +277,7 @@ def _delete_old_data(app: App, run: str, output: Output, *, kinds: Collection[st
     plan = cleanups.cleanup_plan(app, run, kinds)
     outcome = perform.run_plan(app, plan, summary=cleanups.summary(plan, app.cluster_label))
     if app.settings.dry_run is DryRun.NONE:
-        verify.delete_comparison(app, plan)
+        verify.delete_comparison(app, plan)  # the local file that lists what the restore changed
     is_preview = outcome.exit_code == WORK_NEEDED
     text = "" if is_preview else cleanups.result_text(plan, has_run=bool(outcome.run))
     perform.finish(app, outcome, output, json_outcome=_CLEANED_UP_IN_JSON, node_verb="cleaned up", result_text=text)

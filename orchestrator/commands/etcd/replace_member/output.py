@@ -20,8 +20,10 @@ def summary(plan: Plan, accepted: Collection[str], exposed: Sequence[str] = ()) 
     stopped = {name for step in plan.steps_of(StopComponents.Params) for name in step.params.names}
     stops_api_server = API_SERVER in stopped
     steps = [f"Back up etcd from {step.node}" for step in plan.steps_of(TakeSnapshot.Params)]
-    if stopped:
+    only_needs_promotion = not stopped  # the node already has a running learner
+    if not only_needs_promotion:
         stop = f"Stop {'the control plane and etcd' if stops_api_server else 'etcd'} on {node}"
+        # A member that serves a different cluster stops first, because every write that it accepts is lost.
         stops_before_backup = next(plan.steps()).action == StopComponents.name
         if stops_before_backup:
             steps = [stop, *steps, f"Move the data on {node} aside"]

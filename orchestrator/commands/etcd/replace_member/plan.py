@@ -46,7 +46,7 @@ def replace(  # noqa: PLR0913  keyword arguments with defaults
     member: MemberParams,
     snapshot_node: str,
     *,
-    only_needs_promotion: bool = False,
+    only_needs_promotion: bool = False,  # the node already has a running learner
     is_stray: bool = False,  # the node's etcd serves a different cluster
     has_alarms: bool = False,  # etcd has an alarm, so it rejects writes
     other_lost_ids: tuple[str, ...] = (),  # the hex IDs of other members that do not respond either

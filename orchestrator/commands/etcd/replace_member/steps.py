@@ -372,7 +372,9 @@ class PromoteLearner(MemberListStep):
         return Needed(why, again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: MemberListFacts, run: StepContext) -> None:
-        if facts.new_id and facts.lag_entries is not None and facts.lag_entries <= MAX_RAFT_LAG:
+        """Promote the learner if it has caught up. Otherwise the runner calls this again, with fresh facts."""
+        is_in_sync = facts.lag_entries is not None and facts.lag_entries <= MAX_RAFT_LAG
+        if facts.new_id and is_in_sync:
             change_members(writer, step, facts, run, "promote", facts.new_id)
         drop_cached_facts(writer, step.node, facts.responding_node)
 

@@ -1,4 +1,8 @@
-"""Refuse a snapshot that the API servers cannot decrypt."""
+"""Refuse a snapshot that the API servers cannot decrypt.
+
+The keys for encryption at rest may have been rotated since the snapshot. A quick check compares their names. A slow
+one, the `drill`, tries them in a temporary API server; a dry run skips it.
+"""
 
 from __future__ import annotations
 

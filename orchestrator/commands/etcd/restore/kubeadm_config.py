@@ -1,4 +1,8 @@
-"""Read kubeadm's ClusterConfiguration during a restore, when the operator's own credentials may not work."""
+"""Read kubeadm's ClusterConfiguration during a restore, when the operator's own credentials may not work.
+
+The restore compares the Kubernetes version in it with the running one. If the API request fails, a control plane node
+reads it with its own credentials.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""etcd's manifest for a restore into a new data directory."""
+"""etcd's manifest for a restore into a new data directory.
+
+With `--data-dir-mode new-path`, the old data stays where it is. So etcd.yaml has to point to the target, the directory
+with the restored data.
+"""
 
 from __future__ import annotations
 
@@ -19,6 +23,7 @@ _INCLUDE_MOVED = "moved"
 def manifest_for_target(reader: ClusterReader, step: Step[Any]) -> Manifest:
     """Return the host's etcd.yaml, changed to use the step's new data directory."""
     manifests = parse_host_manifests(reader.ask(step.node, HOST_MANIFESTS, _INCLUDE_MOVED))
+    # The operator may have stopped etcd before the restore, by moving its manifest out of the kubelet's directory.
     manifest = manifests.of("etcd") or next(iter(manifests.moved_by_hand.get("etcd", ())), None)
     remedy = f"fix that on {step.node}, then resume; or undo the run, which puts everything back"
     if manifest is None:
