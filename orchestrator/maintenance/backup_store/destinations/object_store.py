@@ -105,8 +105,7 @@ class ObjectStore(StoreBase):
             raise BadUsage(f"{_without_query(url)} has no bucket name", remedy=f"use {parts.scheme}://BUCKET/PREFIX")
         self._prefix = f"{parts.scheme}://{parts.netloc}{parts.path.rstrip('/')}"
         self._settings = _parse_settings(url, self._cloud, parts.query)
-        variables = (os.environ.get(name) for name in _ENDPOINT_VARIABLES[self._cloud])
-        self._endpoint = self._settings.get("endpoint") or next(filter(None, variables), "")
+        self._endpoint = self._settings.get("endpoint") or _endpoint_from_environment(self._cloud)
         if self._endpoint:
             _check_endpoint(url, self._endpoint, self._settings)
         self._unencrypted = urlsplit(self._endpoint).scheme == "http"
@@ -204,7 +203,7 @@ class ObjectStore(StoreBase):
         if self._cloud == "s3":
             # A bucket with Object Lock refuses uploads without a checksum. Source: Amazon S3 API, PutObject.
             config["checksum_algorithm"] = "sha256"
-        with _unset(_OVERRIDING_VARIABLE):
+        with _unset(_OVERRIDING_VARIABLE):  # so that `?endpoint=` takes precedence
             return from_url(self._prefix, config=config, client_options=client, retry_config=retry)
 
     @contextlib.contextmanager
@@ -215,6 +214,12 @@ class ObjectStore(StoreBase):
         except (BaseError, FileNotFoundError, ValueError) as err:
             why, remedy = explain(str(err), self._cloud)
             raise StoreError(f"{self.url}: {problem}: {why}", remedy=remedy) from None
+
+
+def _endpoint_from_environment(cloud: str) -> str:
+    with _environment_lock:  # another thread may be in `_unset`
+        values = [os.environ.get(name) for name in _ENDPOINT_VARIABLES[cloud]]
+    return next(filter(None, values), "")
 
 
 @contextlib.contextmanager
@@ -282,8 +287,11 @@ def _parse_settings(url: str, cloud: str, query: str) -> dict[str, str]:
 
 def _check_endpoint(url: str, endpoint: str, settings: Mapping[str, str]) -> None:
     """Raise BadUsage for an invalid endpoint, and for HTTP to a non-loopback address without `allow_http=true`."""
-    parts = urlsplit(endpoint)
     remedy = "use endpoint=https://HOST:PORT"
+    try:
+        parts = urlsplit(endpoint)
+    except ValueError:  # its message may quote a password
+        raise BadUsage("the object store's endpoint is not a URL", remedy=remedy) from None
     if parts.scheme not in ("http", "https") or not parts.hostname:
         raise BadUsage("the object store's endpoint is not a URL", remedy=remedy)
     if parts.username or parts.password or parts.query:

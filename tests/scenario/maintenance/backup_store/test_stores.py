@@ -7,6 +7,7 @@ import re
 import resource
 import signal
 import threading
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -17,7 +18,7 @@ from orchestrator.errors import BadUsage, HostError, StoreError
 from orchestrator.maintenance.backup_store.destinations import base as stores
 from orchestrator.maintenance.backup_store.destinations.directory import DirectoryStore
 from orchestrator.maintenance.backup_store.destinations.host import HostStore
-from orchestrator.maintenance.backup_store.destinations.object_store import ObjectStore, explain
+from orchestrator.maintenance.backup_store.destinations.object_store import ObjectStore, _unset, explain
 from orchestrator.maintenance.backup_store.destinations.sftp import AccountStore
 from orchestrator.maintenance.backup_store.destinations.url import missing_directory, open_store, split_file
 from tests.fakes.hosts import HereAsRoot, local, machine
@@ -559,6 +560,7 @@ def test_object_store_urls(text):
         ("gs://b/p?region=x", ": region"),
         ("s3://b/p?allow_http=yes", "true or false"),
         ("s3://b?endpoint=minio:9000", "not a URL"),
+        ("s3://b?endpoint=https://[::1", "not a URL"),
         ("s3://b?ca=/no/such/file", "No such file"),
     ],
 )
@@ -600,6 +602,17 @@ def test_plain_http_needs_allow_http(endpoint, monkeypatch):
     monkeypatch.setenv("AWS_ENDPOINT_URL", endpoint)
     with pytest.raises(BadUsage, match="TLS"):
         open_store("s3://b/p", resolve_host=None)
+
+
+def test_endpoint_variable_counts_while_another_thread_opens_a_bucket(monkeypatch):
+    monkeypatch.setenv("AWS_ENDPOINT_URL_S3", "not-a-url")
+
+    with ThreadPoolExecutor(1) as pool, _unset("AWS_ENDPOINT_URL_S3"):
+        creation = pool.submit(ObjectStore, "s3://b/p")
+        wait([creation], timeout=0.1)
+
+    with pytest.raises(BadUsage, match="not a URL"):
+        creation.result()
 
 
 @pytest.mark.parametrize("endpoint", ["http://localhost:1", "http://127.0.0.1", "http://[::1]:9", "https://minio"])
