@@ -1,6 +1,7 @@
 """Snapshots from other tools: `etcdctl snapshot save` in a cron job, k0s, RKE, copies of `member/snap/db`.
 
-They are plain or compressed, and have any name and no record.
+They may have any name, and lack the JSON record that describes orchestrator's own snapshots. So their first bytes have
+to show whether they are compressed, or encrypted with age. `identities` are files with age's private keys.
 """
 
 from __future__ import annotations

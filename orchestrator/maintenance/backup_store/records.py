@@ -32,7 +32,7 @@ _NAME = re.compile(r"[a-z0-9](?:[a-z0-9.-]{0,80}[a-z0-9])?-[0-9]{8}T[0-9]{6}Z-r[
 _REMEDY = "find out what wrote that file"
 #: Matches the start of a record, even a truncated one.
 _RECORD_START = re.compile(rb'\s*\{\s*"name"')
-_FORMAT_VERSION_KEY = b'"shape"'
+_FORMAT_VERSION_KEY = b'"shape"'  # the stored name of `format_version`
 
 
 class Part(msgspec.Struct, frozen=True, kw_only=True):
@@ -63,8 +63,8 @@ class Drill(msgspec.Struct, frozen=True, kw_only=True):
 
     at: float  # seconds since the epoch
     ok: bool
-    where: str
-    text: str
+    where: str  # the machine that ran it
+    text: str  # the result in one line
 
 
 class Record(msgspec.Struct, frozen=True, kw_only=True):
@@ -94,7 +94,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     recovery: Part | None = None  # the stored recovery set; None without one
     recipients: tuple[str, ...] = ()  # age public keys; none if the files are not encrypted
     tool: str = ""  # the version of orchestrator that wrote it
-    pin: str = ""  # why it is pinned; "" if it is not
+    pin: str = ""  # why it is pinned, which exempts it from pruning; "" if it is not
     drill: Drill | None = None  # the last test restore; None without one
     key_hash: KeyHash | None = msgspec.field(name="hashed", default=None)  # None if unknown at this revision
     #: For a restore while the API is down. Empty for kubeadm's etcd, whose members are named after their nodes.

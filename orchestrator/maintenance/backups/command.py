@@ -76,7 +76,7 @@ def prepare(app: Connection, request: BackupRequest, log: Callable[[str], None])
 
     api_server_hosts = _separate_api_server_hosts(etcd, node)
     lock_node = _choose_lock_node(etcd, api_is_up=api_is_up)
-    if lock_node:  # an on-disk lock does not exclude runs that use the Lease
+    if lock_node:  # a lock on a node's disk does not keep out runs that use the usual lock, a Lease
         _check_no_other_run(app, api_is_up=api_is_up)
     # A recovery set contains the cluster's keys and certificates, so it is only stored if it can be encrypted.
     stores_recovery_set = request.with_recovery_set and bool(request.recipients) and not _api_servers_are_services(etcd)
@@ -158,7 +158,8 @@ def _may_continue_offline(app: Connection, request: BackupRequest, err: ApiError
 
 def _read_etcd_offline(app: Connection, request: BackupRequest, log: Callable[[str], None], err: ApiError) -> Etcd:
     requested_hosts = (request.node,) if request.node else ()
-    # Records of earlier snapshots list the hosts. A FILE.db has no record, and NODE:/DIR is on one of those hosts.
+    # Without the API, the records of earlier snapshots say which hosts exist. Skip a FILE.db, which has no record, and
+    # a NODE:/DIR, which is itself on one of those hosts.
     urls = [url for url in request.destinations if not parse_destination(url).file and not match_node_path(url)]
     repository = Repository(app, [*urls, str(default_directory())])
     etcd = read_status_offline(app, repository, log, err, command="backup", via_hosts=requested_hosts)

@@ -44,7 +44,7 @@ class StoreBase(ABC):
         self._remove([self._validate_name(name)])
 
     def free_bytes(self) -> int | None:
-        """Return None: SFTP and object stores do not report free space."""
+        """Return the free space, or None if it is unknown, as with SFTP and object stores."""
         return None
 
     def tidy(self, older_than_s: float, now: float) -> tuple[str, ...]:
@@ -153,9 +153,9 @@ def atomic_writer(target: Path) -> Iterator[Callable[[bytes], object]]:
 
 
 def save(pieces: Generator[bytes, None, None], target: Path) -> None:
-    """Write a downloaded file. If its first piece cannot be read, `target` stays as it is."""
+    """Write a downloaded file. If the download fails, `target` stays as it is."""
     with contextlib.closing(pieces):
-        first = next(pieces, b"")
+        first = next(pieces, b"")  # a missing source fails here, before anything is created
         with atomic_writer(target) as write:
             write(first)
             for piece in pieces:

@@ -15,12 +15,13 @@ def missing_mount(directory: Path, fstab: Path = FSTAB, mounts: Path = _MOUNTED)
         # Source: fstab(5) and proc_pid_mountinfo(5): the mount point is the second field, or the fifth.
         mounted = _mount_points(mounts, column=4)
         # Do not touch mounted paths: a share whose server is down would block this process forever.
-        configured = [str(Path(point).resolve()) for point in _mount_points(fstab, column=1) if point not in mounted]
+        candidates = [str(Path(point).resolve()) for point in _mount_points(fstab, column=1) if point not in mounted]
         real = directory.resolve()
     except (OSError, RuntimeError):  # not Linux, or a symlink loop, which the backup itself reports
         return ""
     ancestors = {str(path) for path in (real, *real.parents)}
-    return next((point for point in configured if point in ancestors and point not in mounted), "")
+    # Check `mounted` again: a candidate may have been a symlink to a path that is mounted.
+    return next((point for point in candidates if point in ancestors and point not in mounted), "")
 
 
 def _mount_points(table: Path, column: int) -> tuple[str, ...]:

@@ -39,7 +39,10 @@ def has_shell(host: Host) -> bool:
 
 
 class AccountStore:
-    """A directory of an account. A shell is preferred: it can hash an uploaded file without a download."""
+    """Forwards every call to a `HostStore` if the SSH account has a shell, and otherwise to an `SftpStore`.
+
+    A shell is preferred, because it can hash an uploaded file without a download.
+    """
 
     def __init__(self, host: Host, directory: str, url: str) -> None:
         self.url = url

@@ -1,4 +1,8 @@
-"""Read how data is encrypted and which keys API servers have, and refuse if a key is missing. No secret is read."""
+"""Refuse a restore or a rollback after which an API server could not decrypt etcd's data.
+
+With encryption at rest, each value starts with the name of its key, such as `k8s:enc:aescbc:v1:key1:`. After a key
+rotation, older data and newer keys may not match, or the reverse. Only names are compared, so no secret is read.
+"""
 
 from __future__ import annotations
 
@@ -70,9 +74,10 @@ def read_server_keys(
     """Compare the data with the keys of these nodes' API servers. This needs neither the API nor a running server.
 
     `manifests` contains, by node, the manifest that the server will start with instead of its current one.
-    A host is left out if it has no API server, or if a script starts it and it is not running.
+    A host is left out if it has no API server, or if its flags are unknown: a wrapper script hides them while the
+    server is stopped.
     """
-    salt = secrets.token_hex(16)
+    salt = secrets.token_hex(16)  # for the digest of the file, which contains secrets
     words = facts.visible_words(stored)  # the host masks all other words of the file, so that no secret leaves it
 
     def read(node: str) -> ServerKeys | None:

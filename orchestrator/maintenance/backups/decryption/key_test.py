@@ -2,6 +2,8 @@
 
 This finds what key names do not show: a different secret under the same name, and a KMS plugin that is down or has
 lost its key.
+
+A `StoredObjects` stands for all objects of one resource that use the same key. Only one of them, its sample, is read.
 """
 
 from __future__ import annotations
@@ -81,5 +83,6 @@ def _read_samples(
         error = shorten(section.text.rpartition("Internal error occurred: ")[2].strip(), _ERROR_CHARACTERS)
         return KeyTestResult(wrong_secret(unreadable, config_path, error))
     if "missing" in parts:
-        return KeyTestResult(why_untested=f"{parts['missing'][0].fields[0]} is missing")
+        binary = parts["missing"][0].fields[0]
+        return KeyTestResult(why_untested=f"{binary} is missing")
     return KeyTestResult() if "end" in parts else KeyTestResult(why_untested="a temporary API server did not respond")

@@ -1,4 +1,8 @@
-"""Decrypt objects in this process, with the EncryptionConfiguration from a recovery set."""
+"""Check that the keys in a backup really decrypt its snapshot: a key may have the right name but another secret.
+
+The EncryptionConfiguration comes from the recovery set, the archive of a control plane node's files that is stored with
+a snapshot. One sample object for each resource and key is decrypted in this process.
+"""
 
 from __future__ import annotations
 
@@ -22,10 +26,11 @@ def find_mismatched_keys(
     """Return a problem for each key that has the right name and does not decrypt. KMS plugins are not asked."""
     problems = {}
     for objects in stored:
-        cipher = objects.cipher
+        cipher = objects.cipher  # the provider and the key's name; None if the objects are not encrypted
         if cipher is None or cipher.provider == "kms" or cipher in problems:
             continue
-        keys = [key for known, key in configuration.ciphers_for(objects.sample) if known == cipher and key]
+        keys = [key for configured, key in configuration.ciphers_for(objects.sample) if configured == cipher and key]
+        # If no key has that name, `facts.find_problems` reports it.
         if keys and not any(_decrypts(cipher.provider, key.name, key.secret, objects) for key in keys):
             problems[cipher] = wrong_secret(objects, path)
     return list(problems.values())

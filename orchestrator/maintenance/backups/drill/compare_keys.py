@@ -1,4 +1,7 @@
-"""Restore a snapshot into a temporary etcd, and compare its keys with the file's."""
+"""Restore a snapshot into a temporary etcd, and compare its keys with the file's.
+
+This is a drill, or test restore: it shows that etcd starts from the file, with the expected key counts and hash.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 from orchestrator.shell import script
 
 _COUNT_KEYS = script(__file__, "count_keys.sh")
-#: The temporary etcd counts the keys below the largest prefixes.
+#: Besides the total, keys are counted below this many of the largest prefixes, such as `/registry/pods/`.
 _MAX_PREFIXES = 5
 
 
@@ -23,7 +26,8 @@ def compare_keys(host: Host, copy: VerifiedSnapshot, location: server.ServerLoca
 
 def count_keys_arguments(expected: Snapshot) -> list[str]:
     """Return the arguments of count_keys.sh: the revision to hash, and the prefixes whose keys to count."""
-    largest = sorted(expected.prefixes, key=lambda prefix: -expected.prefixes[prefix])
+    key_count_by_prefix = expected.prefixes
+    largest_first = sorted(key_count_by_prefix, key=lambda prefix: -key_count_by_prefix[prefix])
     # Leave out `(other)`, which is a label for the remaining keys and not a real prefix.
-    prefixes = [f"{name}/" for name in largest if name.startswith("/")]
+    prefixes = [f"{name}/" for name in largest_first if name.startswith("/")]
     return [str(expected.revision), *prefixes[:_MAX_PREFIXES]]
