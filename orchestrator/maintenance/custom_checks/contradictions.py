@@ -60,9 +60,7 @@ def _contradicted_subject(requirements: Iterable[wait_for.Requirement]) -> str:
         else:
             subject = requirement.path.text
             value = requirement.value or ""
-        if not value:  # a JSONPath without a value only has to exist, which contradicts nothing
-            continue
-        first_value = first_values.setdefault(subject, value)
-        if value != first_value:
+        # A JSONPath without a value only has to exist, which contradicts nothing.
+        if value and value != first_values.setdefault(subject, value):
             return subject
     return ""

@@ -90,7 +90,7 @@ def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[P
     for workload in workloads:
         if workload.is_down:
             why = f"{workload.name} is down: {_why(reader, workload, workload.after)}"
-            run.emit("drain.stopped", level="warning", why=why)
+            run.emit("drain.stopped", level="warning", why=why)  # the workload has stopped, not the drain
         elif workload.ready_count < len(workload.ready_before) and workload.stuck:
             status = f"{workload.name} has {workload.ready_count} of {len(workload.ready_before)} pods Ready"
             why = f"{status}: {_why(reader, workload, workload.stuck)}"

@@ -96,13 +96,14 @@ def drain(
 
 
 def empty_node(build: PlanBuilder, node: str, flags: DrainParams, timeout_s: float | None) -> list[Step[Any]]:
-    """Drain a node that an earlier step cordons. If `flags` ask for that, let its Jobs finish first."""
+    """Return the steps that drain a node that an earlier step cordons. With `--wait-for-jobs`, Jobs finish first."""
     cordon_step_id = build.latest(node, Cordon.Params)
     steps: list[Step[Any]] = []
     if flags.wait_for_jobs_s:
         jobs = AwaitJobs.Params(cordon=cordon_step_id, pod_selector=flags.pod_selector)
         steps.append(build.step(node, jobs, flags.wait_for_jobs_s))
-    return [*steps, build.step(node, msgspec.structs.replace(flags, cordon=cordon_step_id), timeout_s)]
+    drain_params = msgspec.structs.replace(flags, cordon=cordon_step_id)  # the flags are the drain step's `Params`
+    return [*steps, build.step(node, drain_params, timeout_s)]
 
 
 def wait_for_interrupted_pods(build: PlanBuilder, node: str, flags: DrainParams, *, cordoned: bool) -> list[Step[Any]]:
@@ -139,7 +140,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
             lanes.append([build.step(step.node, params, PATCH_TIMEOUT_S)])
     if lanes:
         build.wave(*lanes)
-    return build.plan("release", f"release {run}")
+    return build.plan("release", f"release {run}")  # journals call an undo a "release"
 
 
 def end_drains(build: PlanBuilder, plan: Plan, history: History) -> None:
@@ -150,15 +151,15 @@ def end_drains(build: PlanBuilder, plan: Plan, history: History) -> None:
         facts = recorded(history, drain_step.id, Drain.Facts)
         if facts is None:  # the run did not reach this drain
             continue
-        uses_eviction_requests = facts.eviction_request_count is not None
-        if uses_eviction_requests:
+        if facts.uses_eviction_requests:
             with_requests.append(drain_step.node)
         if facts.moves or facts.relabels:
             with_moves.append(drain_step.node)
     _add_wave(build, with_requests, WithdrawRequests.Params(), END_MOVES_TIMEOUT_S)
     _end_moves(build, with_moves)
-    leaving = (step for step in plan.steps_of(LeaveBalancers.Params) if step.id in history)
-    rejoin_balancers(build, {step.node: step.params.plan for step in leaving})
+    started_exclusions = (step for step in plan.steps_of(LeaveBalancers.Params) if step.id in history)
+    # An exclusion identifies its run by the name of the run's plan.
+    rejoin_balancers(build, {step.node: step.params.plan for step in started_exclusions})
 
 
 def _end_moves(build: PlanBuilder, nodes: Iterable[str]) -> None:

@@ -24,7 +24,10 @@ _MAX_ALIKE = 4
 def refusal(
     node: str, refused: Mapping[str, list[str]], *, flags: Sequence[str] = (), remedies: Sequence[str] = ()
 ) -> Blocked:
-    """List the pods that block the drain of `node`, with all reasons, and what each of `flags` would do to them."""
+    """List the pods that block the drain of `node`, with all reasons, and what each of `flags` would do to them.
+
+    `refused` maps each pod's key to its reasons. `flags` are those that the user could add, such as `--force`.
+    """
     summarized = {}
     listed_individually = set(refused)
     for reason in _COMMON_REFUSALS:

@@ -1,4 +1,8 @@
-"""The undo step that withdraws the EvictionRequests of a drain."""
+"""The undo step that withdraws the EvictionRequests of a drain.
+
+With `--eviction-requests`, a drain creates an EvictionRequest object for each pod, and controllers carry it out. Those
+objects outlive a killed run.
+"""
 
 from __future__ import annotations
 

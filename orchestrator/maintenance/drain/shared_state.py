@@ -1,6 +1,9 @@
 """What the drains of several nodes know about each other.
 
 To *move* a pod is to detach it from its ReplicaSet, so that its replacement starts before the eviction.
+
+If a move fails on any node, the run stops with its nodes cordoned. An evicted pod that no other node can run would then
+stay down. So a drain delays such evictions while `others_may_move`, and skips them once `has_failed_move`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""The watches and lists that keep a drain up to date. Each starts only when the drain needs it."""
+"""The watches and lists that keep a drain up to date. Each starts only when the drain needs it.
+
+Watching the node's own pods is enough to see them go. If a workload has to wait for replacements on other nodes, the
+drain watches all pods. It finds that out by listing the workload's namespace.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +32,7 @@ class Watches:
         self._pending_reads = 0
 
     def watch_node_pods(self) -> None:
-        """Watch the pods of the node."""
+        """Watch the pods of the node, unless a watch already covers them. The loop calls this repeatedly."""
         if self._watches_node or self._watches_cluster:
             return
         if self._pending_reads:  # wait for these namespaces: they may call for a cluster-wide watch instead

@@ -36,7 +36,7 @@ class ClassifiedPods:
     verdicts: tuple[PodVerdict, ...]  # one for each pod
     budgets: tuple[Budget, ...]  # all PDBs of the cluster; empty if no pod is evicted
     jobs: tuple[str, ...] = ()  # the keys of the pods that finish before the drain, by `--wait-for-jobs`
-    uses_eviction_requests: bool = False
+    uses_eviction_requests: bool = False  # evict through EvictionRequest objects; the drain step fills this in
 
     def having(self, outcome: PodAction) -> tuple[PodVerdict, ...]:
         """Return the verdicts with that outcome."""
@@ -54,8 +54,9 @@ def classify_pods(reader: KubeReader, node: str, params: DrainParams, now: float
             budgets = ()  # `--interrupt` deletes the pod, which bypasses its PDBs
         return classify_pod(pod, rules, daemon_set_errors=daemon_set_errors, budgets=budgets, now=now)
 
+    # PDBs only matter for pods that have to go, so a first pass without them may save the request.
     verdicts = tuple(classify(pod, budgets=()) for pod in pods.pods)
-    if all(verdict.outcome is PodAction.LEAVE for verdict in verdicts):  # no need to read the PDBs
+    if all(verdict.outcome is PodAction.LEAVE for verdict in verdicts):
         return ClassifiedPods(pods, verdicts, budgets=())
     budgets = reader.budgets()
     verdicts = tuple(classify(pod, budgets) for pod in pods.pods)

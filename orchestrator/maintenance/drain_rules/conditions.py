@@ -40,7 +40,7 @@ class DrainConditions:
     """Sets both conditions. If that fails, a warning says so, and the run continues without them."""
 
     def __init__(self) -> None:
-        self._forbidden = False
+        self._forbidden = False  # the user lacks the permission, so no other node is tried either
         self._failed: set[str] = set()  # the nodes whose conditions could not be set
         self._lock = threading.Lock()
 

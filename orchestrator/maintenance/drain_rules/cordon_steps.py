@@ -1,6 +1,7 @@
 """Steps that cordon and uncordon a node, or restore the state in which a run found it.
 
-In a step class, `quick` means that a run of only such steps prints no duration.
+A cordon also stores a record on the Node: its owner, its reason and its run. This keeps one person or run from removing
+the cordon of another.
 """
 
 from __future__ import annotations
@@ -89,7 +90,7 @@ class Cordon(Converge):
     name = "node.cordon"
     label = "cordon"
     progress_label = "cordoning"
-    quick = True
+    quick = True  # a run of only such steps prints no duration
 
     class Params(StepParams, frozen=True):
         """The owner of the cordon and the reason, for the record on the node."""

@@ -1,4 +1,8 @@
-"""`--interrupt`: workloads whose pods a drain deletes although their PDB is closed. Pure."""
+"""`--interrupt`: workloads whose pods a drain deletes although their PDB allows no eviction. Pure.
+
+A database with one replica and `minAvailable: 1` would block a drain forever. With `--interrupt shop/db`, the user
+accepts its downtime. Its pods go after the ordinary ones, but before the storage pods that serve their volumes.
+"""
 
 from __future__ import annotations
 

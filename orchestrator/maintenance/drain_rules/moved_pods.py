@@ -89,7 +89,7 @@ def record_of_move(pod: Pod, serving: int, run: str, now: float) -> MoveRecord:
 
 
 def record_without_service_labels(pod: Pod) -> MoveRecord:
-    """Return a copy of the pod's move record whose only label is the pod-template-hash."""
+    """Return a copy of the pod's move record as it was after step 1: its only label is the pod-template-hash."""
     assert pod.move_record is not None  # noqa: S101
     return replace(pod.move_record, labels={HASH_LABEL: original_labels(pod)[HASH_LABEL]})
 

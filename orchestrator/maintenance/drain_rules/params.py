@@ -40,7 +40,7 @@ class DrainParams(StepParams, frozen=True):
     grace_period_s: int | None  # None keeps each pod's own
     parallel: int  # the number of evictions that are sent concurrently
     #: How long to wait for a Ready replacement before evicting the last Ready pod of a workload without a PDB.
-    #: Runs of earlier versions do not wait.
+    #: 0 for no wait, as in the stored plans of older releases.
     replacement_timeout_s: float = 0.0
     cordon: str = ""  # the id of the step that makes the node unschedulable
     node_conditions: bool = False  # set the node's conditions `DrainInProgress` and `Drained`

@@ -32,10 +32,10 @@ _BUILT_IN_TAINTS = _NOT_READY_TAINTS | {
 class NodeCordon:
     """Who cordoned a node, and why."""
 
-    owner: str  # the owner by the record on the node; "" without a record
-    reason: str  # the reason by the record, or ""
+    owner: str  # from the record that this program stores on a node that it cordons; "" for another tool's cordon
+    reason: str  # from the same record, or ""
     run: str  # the run that cordoned the node, or ""
-    manager: str  # who set the field by managedFields, or ""; only a hint, for nodes without a record
+    manager: str  # the field manager of `spec.unschedulable`, or ""; only a hint, for nodes without a record
     since: float | None  # when the node was cordoned; None if unknown
 
     def __str__(self) -> str:

@@ -28,12 +28,12 @@ class UnmanagedKind(StrEnum):
 class PodOutcome(StrEnum):
     """What happens to a pod."""
 
-    REFUSED = "refused"
-    DELETED = "deleted"
-    STAYS = "stays"
-    OWNER_DECIDES = "owner-decides"
-    LOST = "lost"
-    WITH_NODE = "with-node"
+    REFUSED = "refused"  # it blocks the drain
+    DELETED = "deleted"  # by the drain
+    STAYS = "stays"  # the drain leaves it running
+    OWNER_DECIDES = "owner-decides"  # it goes, and its custom controller may recreate it
+    LOST = "lost"  # permanently, with its node
+    WITH_NODE = "with-node"  # a static pod: it returns if its node does
 
 
 @dataclass(frozen=True, slots=True)

@@ -45,13 +45,14 @@ def finish_or_revert_moves(
     pods = moving_pods(writer, node)
     deployment_pods = [(pod, strategy) for pod in pods if (strategy := strategies.get(pod.key)) and strategy.deployment]
     namespace_pods = pods_in_namespaces(writer, {pod.namespace for pod, _ in deployment_pods})
-    replaced = replaced_pods(deployment_pods, namespace_pods)
+    ready_siblings_by_uid = replaced_pods(deployment_pods, namespace_pods)  # only for pods whose replacement is ready
     evicted = set()
     for pod in pods:
         run.guard()
+        is_replaced = pod.uid in ready_siblings_by_uid
         is_evicted = False
-        if pod.uid in replaced and writer.would_evict(pod, grace_s=None, timeout_s=TIMEOUT_S) == Evicted():
-            is_evicted = _finish_move(writer, pod, strategies[pod.key], replaced[pod.uid], run)
+        if is_replaced and writer.would_evict(pod, grace_s=None, timeout_s=TIMEOUT_S) == Evicted():
+            is_evicted = _finish_move(writer, pod, strategies[pod.key], ready_siblings_by_uid[pod.uid], run)
         if is_evicted:
             evicted.add(pod.key)
         else:
@@ -68,10 +69,11 @@ def _finish_move(
     writer: KubeWriter, pod: Pod, strategy: EvictionStrategy, ready_siblings: Sequence[Pod], run: StepContext
 ) -> bool:
     """Evict a pod whose replacement serves, as a drain does. Return whether it is terminating or gone."""
-    labels = strategy.service_labels
+    labels = strategy.service_labels  # changing these takes it out of its Services; empty if it stays in them
     if not labels:
         return _evict_after_pause(writer, pod, connections.MIN_CONNECTION_DRAIN_S, run)
 
+    # Take it out of its Services first, so that it loses no requests. It gets the labels back after the eviction.
     record = record_without_service_labels(pod)
     exists = connections.leave(writer, pod, record, labels, ready_siblings)
     if not exists:

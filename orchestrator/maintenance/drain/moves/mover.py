@@ -4,6 +4,9 @@ A move removes a pod's pod-template-hash label, so that its ReplicaSet starts a 
 `pod.move_record` stores that on the pod. The pod is then `Released` for eviction, or `Kept` on the node if the
 replacement fails. With `--move-first always`, `move_required` is set: the pod is never evicted without it.
 
+`MoveQueue` decides which pod is next, and `Disconnector` takes a released pod out of its Services. Some pods need no
+replacement first, and only do the latter.
+
 The `…_in_worker` methods send the requests. Each returns a callback, which the loop runs in its own thread.
 """
 
@@ -283,7 +286,7 @@ class Mover:
             self._end_overdue_move(pod, overdue.delay, keep=keep)
 
     def _end_overdue_move(self, pod: Pod, delay: DelayReason, *, keep: bool) -> None:
-        if not self._drain.strategy(pod).moves_first:  # it has only waited for its turn
+        if not self._drain.strategy(pod).moves_first:  # it has only waited for its turn to leave its Services
             self._release(pod)
         elif keep:
             self._notify(Kept(pod))  # `finish_or_revert_moves` follows at the end of the drain
@@ -302,9 +305,10 @@ class Mover:
         self._drain.warn_continuing_without(f"evicting {deployment}", why)
 
     def _why_unreplaced(self, overdue: Overdue) -> str:
-        if not overdue.new and overdue.delay is DelayReason.STARTING:
+        unready_replacements = overdue.new
+        if not unready_replacements and overdue.delay is DelayReason.STARTING:
             return ""  # time is up, but no new pod is unready or missing
-        unready = describe_unready(overdue.new, self._drain.run.clock.wall())
+        unready = describe_unready(unready_replacements, self._drain.run.clock.wall())
         return unready or overdue.message or "no new pod was created"
 
     def _stranded_dependencies(self, overdue: Overdue) -> list[str]:

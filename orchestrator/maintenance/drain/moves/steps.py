@@ -1,6 +1,7 @@
 """The undo step that cleans up the unfinished moves of a drain.
 
-To *move* a pod is to detach it from its ReplicaSet, so that its replacement starts before the eviction.
+To *move* a pod is to detach it from its ReplicaSet, so that its replacement starts before the eviction. If the run is
+killed in between, the pod is left without a controller.
 """
 
 from __future__ import annotations
@@ -57,6 +58,6 @@ class EndMoves(Converge):
     def apply(self, writer: KubeWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         try:
             strategies = survey_node(writer, step.node, _FLAGS, run.clock.wall()).strategies_on(step.node)
-        except (ApiError, FactUnreadable):  # all pods go back to their ReplicaSets
+        except (ApiError, FactUnreadable):  # without strategies, none is evicted: all go back to their ReplicaSets
             strategies = {}
         finish_or_revert_moves(writer, step.node, strategies, run)
