@@ -16,8 +16,8 @@ from orchestrator.engine.events import Event, Sink
 from orchestrator.engine.json_lines import JsonLines
 
 FILE = "events.jsonl"
-#: Events are dropped once the file has this size. `availability.*` events may fill it to twice the size: without them,
-#: workloads would never seem to recover.
+#: Events are dropped once the file has this size. `availability.*` events, which say when a workload goes down and
+#: comes back, may fill it to twice the size. Otherwise a report would show outages that never end.
 MAX_BYTES = 2 << 20
 #: What a step waits for is saved when it changes, and otherwise after this time.
 REPEAT_S = 60.0

@@ -243,7 +243,7 @@ class Journal:
         try:
             with _writable(directory.name):
                 journal._remove_incomplete_line()
-            contents = read(directory)
+            contents = read(directory)  # again: another process may have written to it before we got the lock
             journal.run = contents.run
             journal.plan = contents.plan
             journal.meta = contents.meta

@@ -1,4 +1,4 @@
-"""Events for programs, one JSON object per line: on stderr, and in the file of a run. Configures structlog."""
+"""Write events as one JSON object per line, for `--log-format json` and for a run's `events.jsonl`."""
 
 from __future__ import annotations
 
@@ -43,4 +43,5 @@ class JsonLines:
     def emit(self, event: Event) -> None:
         """Write the event. A closed stream or a full disk must not stop the run."""
         with contextlib.suppress(OSError, ValueError):
-            getattr(self._log.bind(**event.fields), event.level)(event.name)
+            log_at_level = getattr(self._log.bind(**event.fields), event.level)  # such as `.info` or `.warning`
+            log_at_level(event.name)

@@ -69,9 +69,12 @@ class TaskFailed:
 
 
 class Workers:
-    """Threads: up to `size` for submitted functions, and one for each iterator. Use it as a context manager.
+    """Threads whose results arrive in one queue, so that a single loop can handle them. Use it as a context manager.
 
-    They are daemon threads, so that a request without an answer does not keep the process alive.
+    For example, a drain submits its evictions, follows a watch of the pods, and takes whichever result comes next.
+
+    There are up to `size` threads for submitted functions, and one for each followed iterator. They are daemon threads,
+    so that a request without an answer does not keep the process alive.
     """
 
     def __init__(self, size: int) -> None:

@@ -85,7 +85,7 @@ def call(
         # The result did not satisfy `until`. Shorten the pause, so that one last check happens at `give_up_at`.
         return max(0.0, min(pause_s, give_up_at - clock.now()))
 
-    def is_last(state: tenacity.RetryCallState) -> bool:
+    def is_last_attempt(state: tenacity.RetryCallState) -> bool:
         if _error(state):
             next_attempt_at = clock.now() + state.upcoming_sleep
             return next_attempt_at >= give_up_at
@@ -99,7 +99,7 @@ def call(
         retry=tenacity.retry_if_exception(lambda err: isinstance(err, OrchestratorError) and err.retryable)
         | tenacity.retry_if_result(lambda result: not until(result)),
         wait=pause,
-        stop=is_last,
+        stop=is_last_attempt,
         sleep=clock.sleep,
         before_sleep=report,
         retry_error_callback=_last_result_or_raise,

@@ -395,6 +395,7 @@ class _Run:
     def _recheck_before_next_wave(self) -> None:
         """Repeat the health checks that precede the next wave, unless it has begun. Their result may be days old."""
         done = self.journal.done
+        # Find the first unfinished wave: the checks to repeat are in the wave before it.
         for wave_number, (wave, next_wave) in enumerate(pairwise(self.plan.waves), start=1):
             if all(step.id in done for step in _steps_in(next_wave)):
                 continue

@@ -1,4 +1,8 @@
-"""Requests to stop a run, by Ctrl-C or another signal."""
+"""Requests to stop a run, by Ctrl-C or another signal.
+
+A signal does not interrupt a step in the middle of a change. Its handler only records a request in a `Stop`, which the
+runner and the steps check at points where it is safe to stop.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,7 @@ class Stop:
 
     def __init__(self) -> None:
         self._requests: list[None] = []  # a counter: `append` is atomic, unlike `+= 1`
-        self.running: dict[str, Step[Any]] = {}  # id -> step
+        self.running: dict[str, Step[Any]] = {}  # the steps in progress, by ID; the runner keeps this up to date
         self.terminated = False  # SIGTERM was one of the requests
 
     def request(self) -> None:
@@ -44,8 +48,8 @@ def stopping(log: Callable[[Stop], None]) -> Iterator[Stop]:
     `log` runs in the signal handler, so it must not take a lock. SIGHUP stays ignored if this process was started with
     it ignored, as by `nohup`. SIGINT is always handled, although background jobs of scripts ignore it.
 
-    In a child of a playbook or a rollout, any number of SIGTERM is one request: the parent passes SIGTERM on, and
-    systemd sends it to both. Source: systemd.kill(5), KillMode.
+    Playbooks and rollouts run their commands as child processes. Such a child may get the same SIGTERM twice, from its
+    parent and from systemd, so only the first one counts as a request. Source: systemd.kill(5), KillMode.
     """
     stop = Stop()
     playbook_run, _ = runs.playbook_step()
