@@ -43,6 +43,7 @@ def resume(run: RunId, accept: Accept = None, quiet: Quiet = False, *, common: C
     The run keeps its options. Finished steps are skipped, and each remaining step gets its full timeout again. An etcd
     restore that fails early is undone automatically.
     """
+    # `state` is only known for `last`, and is "" for any other name.
     run_or_prefix, state = resolve_last(run, log=discard if quiet else say)
     shows_result = not quiet or not common.output.for_people
     was_undone = state == "released"

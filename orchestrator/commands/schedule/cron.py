@@ -1,4 +1,8 @@
-"""Schedules as lines in this user's crontab."""
+"""Schedules as lines in this user's crontab.
+
+The fallback for machines without systemd. `Cron` has the same methods as `Systemd`. Days and times are kept in a
+maintenance `Window`, of which only the start (`opens`) is used.
+"""
 
 from __future__ import annotations
 
@@ -99,7 +103,7 @@ class Cron:
         return tuple(f"deleted from the crontab: {line.rstrip()}" for line in lines if line.endswith(end))
 
     def hint(self) -> str:
-        """Return what else is needed for the lines to run, or ""."""
+        """Return no hint: unlike a systemd timer, a crontab line needs no further setup."""
         return ""
 
     def _lines(self) -> list[str]:

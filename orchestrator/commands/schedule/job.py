@@ -1,4 +1,4 @@
-"""What is scheduled, and when."""
+"""A playbook that cron or a systemd timer runs, and the parser for its times (`schedule install --at`)."""
 
 from __future__ import annotations
 

@@ -134,6 +134,7 @@ class Systemd:
             err.add_note(f"the old schedule may be inactive; to start it, run `{' '.join(start)}`")
 
     def _write(self, files: Mapping[Path, bytes | None]) -> None:
+        """Write the files, and delete those whose content is None."""
         try:
             self._directory.mkdir(parents=True, exist_ok=True)
             for path, content in files.items():

@@ -56,7 +56,7 @@ def findings(overview: Overview) -> Mapping[FindingKind, tuple[str, ...]]:
             state.node.name for state in overview.nodes if state.skew in unsupported
         ),
         FindingKind.ETCD_NOT_HEALTHY: (overview.etcd.health.value,) if unhealthy else (),
-        # An operator opens an `on_demand` PDB during a drain.
+        # Some Kubernetes operators relax their PDB once a node is cordoned, so it does not block a drain.
         FindingKind.BUDGET_ALLOWS_NO_EVICTION: tuple(
             pdb.budget.key for pdb in overview.blocking_budgets if not pdb.opened_by_operator
         ),
@@ -67,6 +67,7 @@ def findings(overview: Overview) -> Mapping[FindingKind, tuple[str, ...]]:
             f"{each.application.identity.namespace}/{each.application.identity.name}" for each in overview.missing
         ),
         FindingKind.POD_NOT_READY: tuple(pod.key for pod in overview.unready),
+        # Pods that a drain detached from their ReplicaSets, and then did not evict.
         FindingKind.POD_LEFT_BEHIND: tuple(pod.key for pod in overview.left_behind),
         FindingKind.NODE_LEFT_EXCLUDED: tuple(
             state.node.name for state in overview.nodes if state.left_out_of_balancers

@@ -50,7 +50,7 @@ def status(app: Connection, checks: Iterable[HealthCheck] = (), *, with_backup: 
     read_at = app.clock.wall()
     cluster_overview = _with_pod_events(reader, cluster_overview)
     check_results = tuple(validate_and_run(reader, checks))
-    cordoning_runs = {node.cordon.run for node in cluster_overview.nodes if node.cordon and node.cordon.run}
+    cordoning_runs = {state.cordon.run for state in cluster_overview.nodes if state.cordon and state.cordon.run}
     return StatusReport(
         server=app.session.server,
         context=app.session.choice.context,

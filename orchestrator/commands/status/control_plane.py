@@ -1,4 +1,8 @@
-"""Find the problems of a kubeadm control plane that its pods do not show: stray API servers, and outdated add-ons."""
+"""Find the problems of a kubeadm control plane that its pods do not show: stray API servers, and outdated add-ons.
+
+If a node loses etcd's data, its member can start a new, empty cluster. The API server on that node is still Ready, but
+serves different data than the others. The API only gives hints of this; `with_strays` asks the members.
+"""
 
 from __future__ import annotations
 

@@ -64,6 +64,7 @@ def summary(hold: HoldShape | None, rollouts: Sequence[RolloutShape]) -> str:
 
 
 def _describe_rollout_state(rollout: RolloutShape) -> str:
+    """Describe the rollout as a whole. `rollout.hold` is current, but `rollout_state` is from its last call."""
     if rollout.hold:
         return "held"
     if rollout.rollout_state == "held":  # the hold was lifted after its `play` command last ran

@@ -9,6 +9,7 @@ _LOCK = (
     *need.rules(*need.LEASE_KIND, "get", name=need.RUN_LOCK_NAME, optional=True),
     *need.rules(*need.LEASE_KIND, "get", name=need.RECORDS_NAME, optional=True),
 )
+#: To find API servers that are missing from the endpoints of the `kubernetes` Service.
 _API_SERVERS = need.rules("discovery.k8s.io", "endpointslices", "list", optional=True)
 _PROBE = need.only_with("--probe", *need.PROBE)  # not needed without this flag
 _KUBEADM = need.rules("", "configmaps", "get", name="kubeadm-config", optional=True)

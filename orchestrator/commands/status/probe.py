@@ -1,4 +1,4 @@
-"""`status --probe`: try nodes with a new pod."""
+"""`status --probe`: start a temporary pod on each node, to test pod startup, the network, DNS and Services."""
 
 from __future__ import annotations
 

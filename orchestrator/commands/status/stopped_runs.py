@@ -1,4 +1,8 @@
-"""Find the runs that were left unfinished, for the metrics of `status`."""
+"""Find the runs that were left unfinished, for the metrics of `status`.
+
+The metrics let Prometheus alert on a run that nobody has resumed or undone. Runs and locks that no longer need any
+action are left out, so that they do not keep an alert firing.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ def stopped_since(app: Connection) -> dict[str, float]:
     the next night's backup.
     """
     summaries = {run.id: run for run in runs.listing() if not run.playbook and run.state != "running"}
-    finished: set[tuple[str, ...]] = set()
+    succeeded_later: set[tuple[str, ...]] = set()
     stopped = {}
     for contents in runs.journals(summaries.values()):  # newest first
         if not is_of_cluster(contents, app.session):
@@ -25,8 +29,10 @@ def stopped_since(app: Connection) -> dict[str, float]:
         run_id = contents.run
         command_key = _command_key(contents)
         if contents.state == "finished":
-            finished.add(command_key)
-        elif summaries[run_id].open and command_key not in finished:
+            succeeded_later.add(command_key)
+            continue
+        can_be_resumed = summaries[run_id].open
+        if can_be_resumed and command_key not in succeeded_later:
             last_record = journal.records(runs.directory(run_id))[-1]
             stopped[run_id] = last_record["at"]
     return stopped

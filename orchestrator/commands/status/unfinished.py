@@ -1,4 +1,7 @@
-"""Find unfinished work for `status`, with or without SSH: an interrupted restore, a CA replacement or a trial."""
+"""Find unfinished work for `status`, with or without SSH: an interrupted restore, a CA replacement or a trial.
+
+A trial is an upgrade whose new control plane still emulates the old version, until `upgrade finish`.
+"""
 
 from __future__ import annotations
 
@@ -27,6 +30,7 @@ def without_hosts(
 ) -> tuple[UnfinishedWork, ...]:
     """Return the states that the API and this user's journals show."""
     states = [*facts.states_of_nodes(nodes), *_interrupted_restores(app)]
+    # The flags of the controller managers show whether a CA replacement is in progress.
     if any(pod.mirror and pod.key.startswith("kube-system/kube-controller-manager-") for pod in pods):
         states += facts.states_of_controller_managers(info.server_settings("kube-controller-manager"))
     if trial:
@@ -37,7 +41,10 @@ def without_hosts(
 def with_hosts(
     app: Connection, known: Sequence[UnfinishedWork], reachable: Sequence[str]
 ) -> tuple[UnfinishedWork, ...]:
-    """Add the states on these hosts. If any is reachable, trust it instead of the journals about an open restore."""
+    """Add what the `reachable` hosts show to the states that `without_hosts` has found (`known`).
+
+    The journals only suggest that a restore is unfinished, so that guess is dropped if any host can be asked.
+    """
     still_valid = known
     if reachable:
         still_valid = [each for each in known if each.state is not UnfinishedState.RESTORING]

@@ -44,7 +44,8 @@ def uncordon(
     selection.check()
     app = create_app(common, yes=common.yes or selection.by_name)  # like kubectl, do not ask about named nodes
     names = selection.resolve(app)
-    # The nodes with pods that a drain detached from their ReplicaSets. The plan cleans up after it.
+    # To start a replacement before an eviction, a drain detaches the old pod from its ReplicaSet. If it was
+    # interrupted, such pods remain. The plan cleans them up on the nodes in `moving`.
     try:
         moving = [name for name in names if moving_pods(app.reader, name)]
     except ApiForbidden:  # uncordon anyway; `status` reports pods that stay detached

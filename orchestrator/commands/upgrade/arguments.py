@@ -34,7 +34,10 @@ MIN_KUBEADM_TIMEOUT_S = 60.0
 def plan_or_apply_options(
     app: App, flags: UpgradeFlags, selection: NodeSelection, machines: MachineFlags, drains: DrainFlags, *, trial: bool
 ) -> UpgradeOptions:
-    """Return the options of `upgrade plan` and `upgrade apply`."""
+    """Return the options of `upgrade plan` and `upgrade apply`.
+
+    A `trial` upgrades only the control plane, so it takes no node selection. `upgrade finish` does the rest later.
+    """
     options = options_from_flags(app, flags, machines, drains)
     if not trial:
         return select_nodes(app, options, selection)
@@ -138,6 +141,7 @@ def options_from_flags(
 
 
 def _host_options(flags: UpgradeFlags) -> HostOptions | None:
+    """Return the OS updates and reboots to do along with the upgrade; None if none were requested."""
     if not flags.os_packages and flags.reboot in (None, RebootPolicy.NEVER):
         return None
     selection = select(flags.os_packages) if flags.os_packages else None

@@ -127,7 +127,7 @@ def _apply_command(prepared: PreparedUpgrade, options: UpgradeOptions) -> sugges
     # Leave out options such as -o and -v.
     kept = [argument for argument in typed_arguments() if argument.option not in DISPLAY_OPTIONS]
     args = [word for argument in kept for word in argument.args]
-    if prepared.hops and not options.to:
+    if prepared.hops and not options.to:  # an upgrade has one hop for each minor version
         final_version = prepared.hops[-1].to
         args += ["--to", str(final_version).removeprefix("v")]
     return suggest.orchestrator("upgrade apply", *args)
@@ -243,7 +243,7 @@ def _confirmation_text(app: App, prepared: PreparedUpgrade) -> str:
 def _refusal(app: App, prepared: PreparedUpgrade) -> Refused:
     why, remedy = refusal(prepared.blocking_findings)
     flags = accept_flags(prepared.blocking_findings)
-    if prepared.loses_edits:
+    if prepared.loses_edits:  # kubeadm would overwrite manual edits
         remedy = "to keep the edits, upgrade with this command:"
         flags = (KEEP_EDITS,)
     elif flags:
