@@ -1,4 +1,8 @@
-"""What the plans of `certificates renew` and `certificates replace-ca` share."""
+"""What the plans of `certificates renew` and `certificates replace-ca` share.
+
+Both start from a `Survey`, the certificates of every host. They choose one control plane node as the `source` of the
+CAs, and then the order in which nodes restart: the `NodeRollout`. On the way, they collect `PlanNotes` for the user.
+"""
 
 from __future__ import annotations
 

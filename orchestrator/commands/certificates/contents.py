@@ -1,4 +1,8 @@
-"""Turn the changes of a host into the new contents of its files."""
+"""Turn the changes of a host into the new contents of its files.
+
+A renewal or a CA replacement describes its work as `FileChange`s, such as "reissue apiserver.crt". This module computes
+the resulting bytes, and the `WriteFiles` step installs them.
+"""
 
 from __future__ import annotations
 

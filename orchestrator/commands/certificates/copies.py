@@ -1,4 +1,7 @@
-"""Find the Secrets and ConfigMaps that stop working when an old CA is no longer trusted. Pure."""
+"""Find the Secrets and ConfigMaps that stop working when an old CA is no longer trusted. Pure.
+
+`replace-ca` only warns about them. An example is a Secret into which someone has copied an etcd client certificate.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,8 @@ _PUBLISHED = ("kube-public/ConfigMap/cluster-info", "kube-system/ConfigMap/exten
 def find_copies(answer: Sections, old: PemCertificate, new: PemCertificate | None) -> list[str]:
     """Return the objects in an answer to `COPIES` that depend on the old CA, as `NAMESPACE/KIND/NAME`.
 
-    They contain a certificate that it has issued, or the CA itself without the new one.
+    They contain a certificate that it has issued, or the CA itself without the new one. `new` is None until a
+    replacement has created it.
     """
     # The answer has each certificate once, with a number. A `copy` section says which object contains that number.
     certificates = {}

@@ -6,7 +6,8 @@ from orchestrator.kube import permissions as need
 _RESULT = "commands.certificates.cli:resumed_result"
 _NO_UNDO = ""
 #: To verify the cluster after a change: compare workloads with their earlier state, and start probe pods.
-#: Both subcommands need these. Marking them with one, `renew`, keeps them out of the role that only lists certificates.
+#: `only_with` keeps these permissions out of the RBAC role that only lists certificates. It takes one label, `renew`,
+#: but `replace-ca` needs them too.
 _VERIFICATION = need.only_with("renew", *need.COMPARISON, *need.PROBE)
 
 

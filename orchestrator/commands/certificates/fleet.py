@@ -1,4 +1,7 @@
-"""`certificates` for several clusters."""
+"""`certificates --fleet` and `--contexts`: one row for each cluster, with the certificate that expires first.
+
+The column DUE counts the certificates that are not valid, or that expire within `--expires-within`.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ def _read(cluster: FleetCluster) -> FleetCertificatesRow:
     result = fleet.repeat_for(cluster)  # runs this command for one cluster, in a child process
     listing = result.document(CertificateList)
     if listing is None:  # it failed before it printed the list
-        return build(FleetCertificatesRow, cluster, result)
+        return build(FleetCertificatesRow, cluster, result)  # copies the name, the exit code and the error
     # A certificate that the kubelet rotates only matters once it is overdue.
     candidates = (each for each in listing.certificates if each.due or not each.rotates)
     return build(

@@ -32,7 +32,10 @@ _FROM_CURL = re.compile(r"returned error: (\d{3})")
 
 
 def read_through(app: Connection, node: str) -> KubeMaintenance:
-    """Return a reader for this node's API server. Steps must not use it, because a run records what hosts return."""
+    """Return a reader for this node's API server. It is only for planning.
+
+    A run logs what hosts return, so in a step it would store raw API responses, which can contain passwords.
+    """
     return KubeMaintenance(HostSession(app.reader, node), app.clock, app.sink, retry_timeout_s=RETRY_TIMEOUT_S)
 
 
@@ -52,7 +55,7 @@ class HostSession(Session):
         if body is None:
             answer = sections(self._reader.ask(self._node, queries.REQUEST, method, url))
         else:
-            with tempfile.NamedTemporaryFile("w") as file:  # a pod's spec can contain passwords
+            with tempfile.NamedTemporaryFile("w") as file:  # not an argument: a pod's spec can contain passwords
                 json.dump(body, file)
                 file.flush()
                 answer = sections(self._reader.ask(self._node, queries.REQUEST, method, url, stdin=Path(file.name)))

@@ -69,7 +69,7 @@ def _read_and_verify(app: Connection, node: Node) -> HostCertificates:
     """Read a host. Without a boot ID or an explicit destination, its kubelet's certificate has to identify it."""
     app.machines.add_nodes([node])
     host = read_host(app.reader, node.name)
-    is_identified = node.boot_id or destination_of(node)
+    is_identified = node.boot_id or destination_of(node)  # a boot ID is verified when the host is first contacted
     has_other_name = host.kubelet_name and host.kubelet_name != node.name
     if has_other_name and not is_identified:
         raise OtherMachine(

@@ -1,4 +1,8 @@
-"""The user's own kubeconfig. Only the certificates and the key of one context change; comments and order stay."""
+"""Update the user's own kubeconfig, so that it keeps working after a renewal or a CA replacement.
+
+Only the certificates and the key of one context change. Their base64 text is replaced in place, without parsing the
+YAML, so that comments and order stay.
+"""
 
 from __future__ import annotations
 

@@ -84,7 +84,7 @@ def phases_left(began: Collection[str], *, api_is_down: bool, keep_old: bool) ->
         return Phase.DROP, Phase.PODS
     phases = list(Phase)
     first = max((phases.index(Phase(name)) for name in began), default=0)
-    end = phases.index(Phase.PODS) if keep_old else len(phases)
+    end = phases.index(Phase.PODS) if keep_old else len(phases)  # `--keep-old` pauses while both CAs are trusted
     return tuple(phases[first:end])
 
 
@@ -194,6 +194,7 @@ def _add_writes_and_restarts(
 
     def lane(node: str) -> list[Step[Any]]:
         write = replace(writes_by_node[node], added_names=tuple(rollout.added_names.get(node, {}).items()))
+        # If the node holds the API's address, such as a virtual IP, another node takes it over for the restart.
         return [
             *handover.hand_over(build, node, rollout.api_address),
             build.step(node, write, FILES_S),

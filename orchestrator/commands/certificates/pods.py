@@ -1,4 +1,8 @@
-"""Find the pods that may still have an old CA or an old token in memory. Pure."""
+"""Find the pods that may still have an old CA or an old token in memory. Pure.
+
+Programs often read their service account's `ca.crt` only at startup. So a CA replacement has to restart the pods that
+started before it, or they lose access to the API when the old CA is removed.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,8 @@ class TokenSecret:
 
 def trusts_new_cas_since(phase_starts: Mapping[str, str]) -> str:
     """Return the time from which new containers trust the new CAs, or ""."""
-    # The CAs are published just before SWITCH begins. Without the API, a replacement starts at DROP.
+    # Pods get the new CAs just before the phase SWITCH, which reissues the certificates. If the API is down, a
+    # replacement skips that phase and starts at DROP, which removes the old CAs.
     return phase_starts.get(Phase.SWITCH) or phase_starts.get(Phase.DROP, "")
 
 

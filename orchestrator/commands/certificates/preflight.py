@@ -1,4 +1,8 @@
-"""Check before a run changes anything that it has the binaries it calls, and that its health checks can pass."""
+"""Check before a run changes anything that it has the binaries it calls, and that its health checks can pass.
+
+After its restarts, a run waits for heartbeats: kubelets and leaders renewing their Leases. It reads them with kubectl
+and admin.conf on one control plane node, the `source`, because the user's own credentials may not work.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +32,7 @@ UNVERIFIED = "unverified"
 STALE_PODS = "stale-pods"
 #: A leader renews its lease every few seconds. This also allows for an election, and for clocks that differ.
 MAX_LEASE_AGE_S = 300.0
-#: What install_files.sh and restart.sh call. iptables is optional: without it there is no detour.
+#: What install_files.sh and restart.sh call. iptables is optional: it only redirects clients during a restart.
 _BINARIES = ("awk", "base64", "chown", "flock", "readlink", "sync", "systemctl", "tail", "timeout")
 
 
@@ -55,7 +59,10 @@ def check_alarms(etcd: EtcdFacts, *, accepted: bool) -> list[str]:
 def check_can_verify_nodes(
     reader: ClusterReader, source: HostCertificates, *, run_repairs_api_access: bool, offers_accept: bool
 ) -> None:
-    """Refuse if the run could not verify that the nodes come back, with kubectl on the node `source`."""
+    """Refuse if the run could not verify that the nodes come back, with kubectl on the node `source`.
+
+    With `offers_accept`, the error suggests `--accept Unverified`, which only `renew` has.
+    """
     flags = [accept_flag(UNVERIFIED)] if offers_accept else []
     if not reader.layout(source.node).kubectl:
         raise Refused(
@@ -139,7 +146,7 @@ def _check_first_restart(reader: ClusterReader, step: Step[RestartComponents.Par
             remedy=f"repair {names(others)}, or accept API downtime and continue without them",
             with_flags=[f"--skip-node {node}" for node in others],
         )
-    if params.keep_etcd_running:  # etcd keeps running
+    if params.keep_etcd_running:  # so the quorum is not at risk
         return
     if len(params.control_planes) < 3:  # etcd cannot keep its quorum anyway
         return

@@ -1,4 +1,7 @@
-"""Run the checks for `certificates renew`, and build its plan."""
+"""Run the checks for `certificates renew`, and build its plan.
+
+`survey` has the certificates of every host. `source` is the control plane node whose CAs sign the new ones.
+"""
 
 from __future__ import annotations
 
