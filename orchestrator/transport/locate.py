@@ -1,4 +1,8 @@
-"""Locate a node from its Node object. Pure."""
+"""Decide from a Node object how to run commands on its host: in a local container, or over SSH. Pure.
+
+kind's nodes are recognized by their provider ID. orchestrator stores two forms of its own in that field, so that it can
+find a host without the API: `ssh://DESTINATION` and `minikube://PROFILE`.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +14,7 @@ from orchestrator.addresses import join_host_port
 from orchestrator.errors import BadUsage, FactUnreadable
 from orchestrator.kube.model import Node
 
-MINIKUBE = "minikube.k8s.io/name"
+MINIKUBE = "minikube.k8s.io/name"  # a node label with the name of the profile
 #: Types of addresses, the preferred one first. Source: core/v1 NodeAddressType.
 ADDRESSES = ("InternalIP", "ExternalIP", "Hostname")
 
@@ -74,11 +78,9 @@ def parse_sftp_url(text: str) -> SshLocation:
 def parse_destination(text: str) -> SshLocation | None:
     """Return the location in `[ssh://][user@]host[:port]`; None if the text has another form. Source: ssh(1)."""
     match = _DESTINATION.fullmatch(text)
-    return (
-        SshLocation(match["host"].strip("[]"), address="", user=match["user"] or "", port=int(match["port"] or 0))
-        if match
-        else None
-    )
+    if match is None:
+        return None
+    return SshLocation(match["host"].strip("[]"), address="", user=match["user"] or "", port=int(match["port"] or 0))
 
 
 def format_destination(host: str, port: int) -> str:

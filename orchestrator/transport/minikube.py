@@ -1,4 +1,7 @@
-"""Read which driver a minikube cluster uses. Its nodes do not show that."""
+"""Read which driver a minikube cluster uses. Its nodes do not show that.
+
+The driver decides how commands reach a node: with `docker exec`, with `podman exec`, or over SSH.
+"""
 
 from __future__ import annotations
 

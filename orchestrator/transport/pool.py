@@ -25,8 +25,8 @@ class HostPool:
     secrets: Secrets
     clock: Clock
     retry_timeout_s: float
-    recognize: VerifyIdentity | None = None  # decides about hosts whose boot ID differs from their Node's
-    environment: Environment | None = None
+    recognize: VerifyIdentity | None = None  # for an unexpected boot ID: tells a reboot from the wrong machine
+    environment: Environment | None = None  # returns the variables that a command needs on a host
 
     def __post_init__(self) -> None:
         self.connections = ConnectionPool(Keyring(self.secrets), self.clock)
@@ -72,6 +72,7 @@ class HostPool:
         )
 
     def _transport(self, location: Location) -> tuple[str, Transport]:
+        """Return the host's name for messages, and its transport."""
         if isinstance(location, SshLocation):
             return location.alias, SshTransport(self.route(location), self.connections)
         if isinstance(location, LocalLocation):

@@ -58,6 +58,7 @@ class RecordingHost:
         """Record a command that `work` runs. `work` gets the function to call with each line of output."""
         self._log_directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         with self._mutex:
+            # A resumed run already has log files, so skip their numbers.
             candidates = (self._log_directory / f"{number:04d}.log" for number in self._numbers)
             path = next(candidate for candidate in candidates if not candidate.exists())
             file = private_file(path)

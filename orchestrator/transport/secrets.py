@@ -1,4 +1,9 @@
-"""Passphrases, passwords and one-time codes of the operator. They are kept in memory only."""
+"""Passphrases, passwords and one-time codes of the operator. They are kept in memory only.
+
+Each answer is cached under the text of its prompt, such as `sudo password for admin`, so that the operator types it
+once for all hosts. A caller gets it with `ask_once`, tries it, and reports the result with `mark_accepted` or
+`reject`.
+"""
 
 from __future__ import annotations
 

@@ -53,7 +53,8 @@ def log_in(transport: paramiko.Transport, hop: Hop, keyring: Keyring) -> None:
                 _answer_questions(transport, hop, keyring.secrets, more_methods)
             if transport.is_authenticated():
                 return
-            if not transport.is_active() or "timeout" in last_error.lower():
+            host_stopped_responding = not transport.is_active() or "timeout" in last_error.lower()
+            if host_stopped_responding:
                 break
     raise _login_failed(hop, tried, unusable, last_error, closed=not transport.is_active())
 

@@ -20,7 +20,10 @@ TIMEOUT_S = 15.0
 
 
 def read(url: str, now: float) -> WebAnswer:
-    """Send one GET request. Raise Refused unless it succeeds; a redirect usually leads to a login page."""
+    """Send one GET request. Raise Refused unless it succeeds; a redirect usually leads to a login page.
+
+    The answer includes the server's time, from its Date header. `now` is the fallback for that.
+    """
     try:
         with connections(url) as pool:
             answer = pool.request(
@@ -47,7 +50,8 @@ def connections(url: str) -> urllib3.PoolManager:
         return SOCKSProxyManager(proxy)
     parts = urlsplit(proxy)
     auth = _basic_auth(unquote(parts.username), unquote(parts.password or "")) if parts.username else ""
-    return urllib3.ProxyManager(proxies.shown(proxy), proxy_headers={"Proxy-Authorization": auth} if auth else {})
+    url_without_credentials = proxies.shown(proxy)
+    return urllib3.ProxyManager(url_without_credentials, proxy_headers={"Proxy-Authorization": auth} if auth else {})
 
 
 def login(url: str) -> dict[str, str]:
