@@ -1,4 +1,4 @@
-"""Preflight checks of a host's package repository. Pure."""
+"""Preflight checks of the apt or dnf repository from which a host gets Kubernetes. Pure."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from orchestrator.cluster.facts.packages import (
 )
 from orchestrator.maintenance.findings import Finding, Severity
 
+#: The official repository. The minor version follows, as in `v1.36`.
 REPOSITORY = "https://pkgs.k8s.io/core:/stable:/v"
 KEYRING = "/etc/apt/keyrings/kubernetes-apt-keyring.gpg"
 #: Such as https://mirror.example/core:/stable:/v1.36/deb/. Hosts mask credentials as `…`, which makes a URL unusable.

@@ -74,7 +74,7 @@ class HostState:
     system_name: str  # for messages
     architecture: str  # as Go names it
     systemd: bool
-    enforcing: bool  # SELinux
+    enforcing: bool  # SELinux is enforcing
     firewalld_zones: str | None  # those in use; None if firewalld does not run
     cpus: int
     memory_bytes: int
@@ -165,7 +165,7 @@ def machine_problem(
 
     `nodes` are the names of the cluster's nodes.
     """
-    # The first problem explains the others.
+    # Report only the first problem, because it may explain the others.
     problems = (
         *_signs_of_use(machine, nodes, cluster.ca_pem),
         *_unmet_requirements(machine, control_plane=role.control_plane),

@@ -1,4 +1,8 @@
-"""What a new control plane node gets from the others, besides what `kubeadm join` writes."""
+"""What a new control plane node gets from the others, besides what `kubeadm join` writes.
+
+`kubeadm join` knows nothing about the static pods and files that administrators added, such as kube-vip or an
+encryption configuration. A node's inventory lists them. This module also checks the new host's etcd data directory.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Refuse the clusters in which a node would not work after a plain `kubeadm join`."""
+"""Choose the control plane node from which a new node gets its settings and its bootstrap token.
+
+Refuse the clusters in which a new node would not work after a plain `kubeadm join`.
+"""
 
 from __future__ import annotations
 

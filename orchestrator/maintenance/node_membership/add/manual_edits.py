@@ -1,5 +1,8 @@
 """Repeat the manual edits of a control plane node's static pods on a new one, with patches for `kubeadm join`.
 
+kubeadm generates a new node's manifests from kubeadm-config, so it would miss a flag that somebody added directly to
+kube-apiserver.yaml. Comparing an existing node's manifests with the generated ones finds such edits.
+
 In a comparison, `planned` has the pods that kubeadm would write, and `with_edits` the same pods after the patches. An
 edit is `keepable` if a patch can repeat it.
 """

@@ -1,5 +1,8 @@
 """Find the Ceph pools that need more failure domains than a removal leaves.
 
+For example, a pool with three replicas and the failure domain `host` needs OSDs on three nodes. If `node remove` leaves
+two, the pool stays undersized. The `Wire` classes decode the relevant fields of Rook's custom resources.
+
 Source: Rook's CRDs, `PoolSpec`; `pkg/operator/ceph/cluster/osd/labels.go` for the labels of OSD pods.
 """
 

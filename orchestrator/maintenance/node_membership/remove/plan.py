@@ -36,6 +36,7 @@ _REASON = "node remove"
 MEMBER_S = 120.0
 #: Seconds for `kubeadm reset`, which stops the containers one at a time.
 RESET_S = 900.0
+#: Seconds for the short steps on a host, such as deleting files.
 FILE_S = 120.0
 
 
@@ -61,7 +62,7 @@ class RemoveRequest:
     drain_timeout_s: float | None
     hooks: NodeHooks = NO_HOOKS
     safeguards: Safeguards = NO_SAFEGUARDS
-    cordon_first: bool = True  # so that no pod moves to a node that is removed next
+    cordon_first: bool = True  # cordon all nodes at the start, so that no pod moves to a node that is removed next
     api_address: ApiAddress | None = None  # None unless control plane nodes hold the API's address
 
 

@@ -1,4 +1,4 @@
-"""Check whether Longhorn and Ceph can rebuild all replicas on the remaining nodes."""
+"""Before `node remove`, check whether Longhorn and Ceph can rebuild all replicas on the remaining nodes."""
 
 from __future__ import annotations
 
@@ -37,7 +37,10 @@ class ReplicaForecast:
 
 
 def forecast_replicas(reader: ClusterReader, checks: Iterable[HealthCheck], removed: Sequence[str]) -> ReplicaForecast:
-    """Examine the storage systems that the run waits for. Raise Refused if it would get stuck between two nodes."""
+    """Examine each storage system that has a health check in `checks`. `removed` is in the order of removal.
+
+    Raise Refused if the run would get stuck between two nodes, waiting for storage that cannot recover.
+    """
     systems = {LONGHORN: ("Longhorn", _longhorn_shortfall_finder), CEPH: ("Ceph", _ceph_shortfall_finder)}
     warnings = []
     findings = []
@@ -53,20 +56,20 @@ def forecast_replicas(reader: ClusterReader, checks: Iterable[HealthCheck], remo
             warnings.append(f"cannot tell whether {system} can rebuild its replicas on the remaining nodes: {err}")
             continue
         # The run waits for healthy storage between nodes, so only the last removal may leave it degraded.
-        if problem := _describe(system, find_shortfalls, removed[:-1]):
+        if problem := _why_degraded(system, find_shortfalls, removed[:-1]):
             raise Refused(
                 f"{problem}, so the run could not continue with {removed[-1]}",
                 remedy="lower the replica count, remove fewer nodes, or first add a node with storage: "
                 f"{suggest.orchestrator('node add HOST --role worker')}",
             )
-        if problem := _describe(system, find_shortfalls, removed):
+        if problem := _why_degraded(system, find_shortfalls, removed):
             remedy = "add a node with storage, or lower the replica count; if you accept this, it stays degraded"
             findings.append(Finding(TOO_FEW_NODES, Severity.ERROR, CLUSTER, problem, remedy))
             failing.append(check.name)
     return ReplicaForecast(tuple(warnings), tuple(findings), tuple(failing))
 
 
-def _describe(system: str, find_shortfalls: _ShortfallFinder, removed: Sequence[str]) -> str:
+def _why_degraded(system: str, find_shortfalls: _ShortfallFinder, removed: Sequence[str]) -> str:
     degraded = sorted(set(find_shortfalls(removed)))
     if not degraded:
         return ""

@@ -1,4 +1,8 @@
-"""Decide which custom files, such as encryption keys, are deleted from a control plane node that is removed."""
+"""Decide which custom files, such as encryption keys, are deleted from a control plane node that is removed.
+
+These "site files" were added by administrators, so `kubeadm reset` leaves most of them. Keys should not stay on a
+former node, but their last copy must not be deleted either.
+"""
 
 from __future__ import annotations
 
@@ -12,15 +16,15 @@ from orchestrator.text import names
 
 
 def find_site_files(reader: ClusterReader, node: str, staying: Sequence[str]) -> tuple[tuple[str, ...], list[str]]:
-    """Return the files to delete, and warnings. A file only goes if a control plane node that stays has a copy."""
+    """Return the files to delete, and warnings. `staying` lists the remaining control plane nodes."""
     inventory = read_inventory(reader, node)
     config_paths = inventory.config_paths
     checksums = list_paths(reader, node, config_paths).checksums
-    copied = _files_with_copies(reader, staying, config_paths, checksums)
+    with_copies = _files_with_copies(reader, staying, config_paths, checksums)
     # Files outside of /etc/kubernetes may also be used by other software on the host.
     to_delete = tuple(
         path
-        for path in sorted(copied)
+        for path in sorted(with_copies)
         if is_below(path, KUBERNETES_DIRECTORY) or path == inventory.encryption_config_path
     )
     skipped = [path for path in sorted(checksums) if path not in to_delete]

@@ -1,4 +1,8 @@
-"""Find the machine that replaces each old worker."""
+"""Find the machine that replaces each old worker.
+
+The `replace` strategy joins new workers and removes the old ones, instead of updating them in place. The user either
+lists existing hosts, or passes a command (`--create-machine`) that creates each machine during the run.
+"""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ from orchestrator.maintenance.rolling.plan import MaintenanceSteps
 from orchestrator.maintenance.rolling.provisioning import Machines
 from orchestrator.maintenance.rolling.steps import TidyHost
 
-#: Seconds for the checks around a user command.
+#: The time that a step has in addition to the timeout of the user's command.
 COMMAND_EXTRA_S = 60.0
 #: Names of health conditions.
 _WORKLOADS_READY = "owners"
@@ -50,7 +50,7 @@ def replace_batch(
 ) -> None:
     """Add the waves that replace a batch of workers.
 
-    `request` applies to all new workers. `update` returns the steps that come before a machine joins.
+    `request` applies to all new workers. `update` returns the steps that update a machine before it joins.
     """
     # A wave starts when the one before has succeeded: no old worker is touched before all new ones are Ready.
     maintenance.build.wave(*(_join(maintenance, replacement, provisioning, request, update) for replacement in batch))

@@ -1,4 +1,7 @@
-"""Steps that create and destroy machines with the user's commands. Both commands get JSON on standard input."""
+"""Steps that create and destroy machines with the user's commands. Both commands get JSON on standard input.
+
+The `replace` strategy uses them to swap each old worker for a new machine.
+"""
 
 from __future__ import annotations
 
@@ -50,14 +53,13 @@ class CreateMachine(Converge):
         run_timeout_s: float
         replaces: str  # the old node
         version: str  # the version of Kubernetes that the new node will have
-        variables: Variables = ()  # those of a playbook that the command uses
+        variables: Variables = ()  # the playbook variables that the command uses
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         address: str | None  # None until this plan has created the machine
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        """Read what the command returned in this run."""
-        # `apply` saves that in a local file for each machine.
+        """Read the address that `apply` has saved in a local file. Ignore a file from another plan."""
         machine = created.read(reader.local_file(created.file_name(step.node)))
         return self.Facts(address=machine.address if machine and machine.plan == step.params.plan else None)
 
@@ -95,7 +97,7 @@ class DestroyMachine(RunOnce):
         argv: tuple[str, ...]
         run_timeout_s: float
         removed: str  # the id of the step that deletes the node
-        variables: Variables = ()  # those of a playbook that the command uses
+        variables: Variables = ()  # the playbook variables that the command uses
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         node: bool  # the machine is still a node

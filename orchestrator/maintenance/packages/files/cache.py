@@ -1,4 +1,7 @@
-"""The local cache of downloaded and unpacked files. A resumed run needs them again."""
+"""This machine's cache of the binaries and images that were downloaded or unpacked for `--files`.
+
+A plan stores their paths, so they must still exist when a run is resumed.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Verify files by the checksums that come with them."""
+"""Verify the binaries and archives of `--files` against the checksum files that come with them."""
 
 from __future__ import annotations
 
@@ -58,7 +58,8 @@ def _checksum_files(path: str) -> Iterator[tuple[str, str]]:
 def verify(file: Path, expected: str, shown_as: str) -> str:
     """Return the SHA-256 of a file, or raise if the file does not have the expected SHA-256 or SHA-512."""
     sha256 = digest(file)
-    actual = sha256 if len(expected) == len(sha256) else digest(file, "sha512")
+    expects_sha256 = len(expected) == len(sha256)
+    actual = sha256 if expects_sha256 else digest(file, "sha512")
     if actual != expected:
         raise Refused(
             f"{shown_as} has the wrong checksum: got {actual[:16]}…, expected {expected[:16]}…; nothing was changed",

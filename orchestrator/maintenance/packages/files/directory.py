@@ -1,4 +1,7 @@
-"""Binaries and image archives in a local directory, in any layout."""
+"""Find the binaries and image archives in a local directory that the user passed with `--files`.
+
+Any layout works, such as `v1.37.2/bin/linux/amd64/kubelet`. Release archives are unpacked into the cache.
+"""
 
 from __future__ import annotations
 

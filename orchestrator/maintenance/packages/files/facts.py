@@ -1,4 +1,7 @@
-"""Binaries and image archives on this machine, as plans store them. Pure."""
+"""The binaries and image archives that `--files` installs instead of packages. Pure.
+
+Plans store the types. The functions parse a file's version, architecture and checksum.
+"""
 
 from __future__ import annotations
 
@@ -86,7 +89,10 @@ def architecture_in(path: str) -> str:
 
 
 def architecture_of(header: bytes) -> str:
-    """Return the architecture of a Linux binary from its first 20 bytes; "" for any other file."""
+    """Return the architecture of a Linux binary from its first 20 bytes; "" for any other file.
+
+    An unsupported architecture is returned as "another".
+    """
     if header[:4] != b"\x7fELF":
         return ""
     is_big_endian = header[5:6] == b"\x02"  # `EI_DATA`
