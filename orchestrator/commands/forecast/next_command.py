@@ -1,4 +1,8 @@
-"""The command that a forecast suggests at its end."""
+"""The command that a forecast suggests at its end.
+
+It repeats what the user typed. For example, `forecast node-1 --reboot --force` suggests `reboot node-1 --force`.
+The event is what was simulated: `drain`, `reboot`, `remove`, or `lost`, which no command causes.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,12 @@
 """Read the sources of `forecast --from`: the output of kubectl and of the API server, in all its forms.
 
 Every source is read as an `Export`. Only those that `orchestrator resources export` wrote have an `index`.
+
+Files may show only a part of the cluster. The forecast warns about that, unless this module finds evidence against it:
+
+- `saved.cluster_wide`: the kinds that were saved from all namespaces. They get no warning about a forgotten `-A`.
+- `saved.typed_lists`: the kinds that came in a list such as `PodDisruptionBudgetList`. Even an empty one counts as
+  saved, so it means that the cluster has no such objects.
 """
 
 from __future__ import annotations

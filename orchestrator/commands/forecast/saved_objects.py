@@ -1,4 +1,8 @@
-"""The objects of saved files, by kind and name. Pure."""
+"""The objects of saved files, by kind and name. Pure.
+
+`forecast --from` reads these instead of a cluster. `saved_input` fills a `SavedObjects`, and `saved_gaps` uses it to
+warn about objects that the user seems to have left out.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Convert the values of a saved object to the form in which the API server returns them. Pure."""
+"""Convert the values of a saved object to the form in which the API server returns them. Pure.
+
+`forecast --from` decodes files like API responses, but they may have been written by hand or by other tools. For
+example, the label `version: 2` becomes `"2"`, and the time `2026-01-15 10:00:00` becomes `2026-01-15T10:00:00Z`.
+"""
 
 from __future__ import annotations
 

@@ -76,7 +76,8 @@ def search(query: str) -> list[ManualPage]:
 
     def score(page: ManualPage) -> int:
         in_title = sum(bool(pattern.search(f"{page.topic} {page.title}")) for pattern in patterns)
-        return in_title * _TITLE_WEIGHT + min(len(pattern.findall(page.markdown)) for pattern in patterns)
+        mentions_of_rarest_word = min(len(pattern.findall(page.markdown)) for pattern in patterns)
+        return in_title * _TITLE_WEIGHT + mentions_of_rarest_word
 
     matching = [page for page in pages().values() if all(pattern.search(page.markdown) for pattern in patterns)]
     preferred = [page for page in matching if page.topic not in _SEARCHED_LAST]

@@ -11,16 +11,19 @@ from orchestrator.commands.etcd.restore.origin import OTHER_CLUSTER
 from orchestrator.errors import BadUsage
 from orchestrator.maintenance.backups.decryption import check as decryption
 
+#: The value of --accept that restores although etcd has quorum, and replacing the lost member would be enough.
 ONE_MEMBER = "one-member-lost"
+#: All values of --accept. Each one skips a safety check.
 ACCEPTABLE = (OTHER_CLUSTER, ONE_MEMBER, decryption.ACCEPT, prerequisites.ACCEPT)
 #: The default of --data-dir. etcd's tutorials use this path.
 DEFAULT_NEW_DATA_DIR = "/var/lib/etcd-from-backup"
+#: An absolute path with at least two parts, and no special characters.
 _PATH = re.compile(r"(/[A-Za-z0-9][A-Za-z0-9._-]*){2,}")
 
 
 @dataclass(frozen=True, slots=True)
 class RestoreOptions:
-    snapshot: str  # a recorded snapshot, or a file
+    snapshot: str  # a name from `etcd list`, or a file
     skipped_nodes: tuple[str, ...] = ()  # control plane nodes that are permanently gone
     accept: tuple[str, ...] = ()  # the values of --accept; see `ACCEPTABLE`
     target: str = ""  # a new directory for the restored data; "" to replace the old data

@@ -113,7 +113,6 @@ def _published_ca(verified: VerifiedSnapshot) -> str:
     """Return the SHA-256 of the CA that the snapshot publishes to pods; "" if it is unreadable."""
     # Source: kubeadm passes ca.crt to the controller manager as --root-ca-file. Other installers may pass a bundle, so
     # a difference is not a reason to refuse.
-    pem = config_map(verified.path, "kube-system/kube-root-ca.crt", has_checksum=verified.has_checksum).get(
-        "ca.crt", ""
-    )
+    data = config_map(verified.path, "kube-system/kube-root-ca.crt", has_checksum=verified.has_checksum)
+    pem = data.get("ca.crt", "")
     return hashlib.sha256(pem.encode()).hexdigest() if pem else ""

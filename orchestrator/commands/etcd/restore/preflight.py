@@ -193,9 +193,8 @@ def new_directory_findings(
     use_swap = "remove --data-dir-mode: the restore then swaps the data directory, and keeps the old one"
     unusable = f"{target} cannot be the new data directory"
     for node, host in hosts.items():
-        on_host = (
-            host.manifest.data_dir if host.manifest else host.data_path
-        )  # this may be a symlink to `host.data_path`
+        # The manifest's path may be a symlink to `host.data_path`.
+        on_host = host.manifest.data_dir if host.manifest else host.data_path
         in_container = host.flags.get("data-dir", on_host)
         if host.service:
             text = f"etcd is a systemd service, and a restore does not change {host.service.unit}"

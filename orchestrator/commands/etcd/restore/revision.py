@@ -1,4 +1,8 @@
-"""Choose the revision at which the restored data starts."""
+"""Choose the revision at which the restored data starts.
+
+A snapshot has an older revision than the one that clients have already seen. So the restore adds a number to it, the
+bump. With a snapshot at 500 and a live etcd at 800, the restored data starts at 800 + `MARGIN`.
+"""
 
 from __future__ import annotations
 
@@ -33,5 +37,6 @@ def revision_bump(hosts: Mapping[str, EtcdHost], snapshot: Snapshot, highest_res
 
 def highest_restored_revision(app: Connection) -> int:
     """Return the highest revision that a restore from this machine gave the cluster; 0 if there was none."""
+    # The journal of each restore has the revision that it waited for. That still counts if etcd is down now.
     steps = (step for run in runs_on(app.session) for step in run.plan.steps_of(WaitForQuorum.Params))
     return max((step.params.revision for step in steps), default=0)

@@ -30,7 +30,10 @@ class RestoreSituation:
 
     @property
     def backup_source(self) -> str | None:
-        """A node with a working member, preferably without a CORRUPT alarm."""
+        """The node from which the current state is backed up before the restore; None if no member serves reads.
+
+        A member without a CORRUPT alarm is preferred.
+        """
         working = {
             name: host.status
             for name, host in self.member_hosts.items()

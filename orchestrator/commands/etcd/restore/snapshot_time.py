@@ -1,4 +1,8 @@
-"""Estimate when a snapshot without a record was taken."""
+"""Estimate when a snapshot without a record was taken.
+
+The confirmation of a restore shows the snapshot's age. That normally comes from its record, the .json file next to it,
+which a snapshot from another tool lacks.
+"""
 
 from __future__ import annotations
 
@@ -54,6 +58,7 @@ def _submessage(message: bytes, field_number: int) -> bytes:
 
 
 def _integer(message: bytes, field_number: int) -> int:
+    # For a varint, `fields` yields the value itself instead of its position.
     values = {tag: value for tag, value, _ in fields(message, 0, len(message))}
     return values[_tag(field_number, _VARINT)]
 

@@ -1,4 +1,8 @@
-"""The files that a restore or a rebuild keeps on this machine while it runs."""
+"""The files that a restore or a rebuild keeps on this machine while it runs.
+
+The verified snapshot has to outlive the process, so that `resume` can still send it to the hosts. The files are named
+after the plan, whose last step deletes them. In this module, `plan` is that name.
+"""
 
 from __future__ import annotations
 

@@ -110,7 +110,7 @@ class StageData(HostStep):
         NEEDS_CONFIRMATION = True  # the operator must confirm the plan, even for a single node
 
         file: str  # the decrypted snapshot on this machine
-        link: str = ""  # the path in etcd.yaml, if it is a symlink to `data`; plan builders fill it in
+        link: str = ""  # the path in etcd.yaml, if it is a symlink to `data_dir`; plan builders fill it in
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         if facts.has_staged_data or _is_swapped_in(facts):

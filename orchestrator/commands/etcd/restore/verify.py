@@ -117,7 +117,10 @@ def _wait_for_findings(
 
 
 class _LeaseRenewals:
-    """Tracks which Leases have been renewed since they were first read. Those are not read again."""
+    """Tracks which Leases have been renewed since they were first read. Those are not read again.
+
+    The snapshot contains Leases too, so only a renewal proves that a holder is running.
+    """
 
     def __init__(self, read: Callable[[str], LeaseRenewal | None]) -> None:
         self._read = read
@@ -169,6 +172,7 @@ class _ClusterProbe:
 
 
 def _old_data(app: Connection, plan: Plan) -> Iterable[OldDataShape]:
+    """Ask each etcd host where it keeps the data from before the restore, and how large that is."""
     steps = {s.node: s for s in plan.steps_of(StageData.Params)}
 
     def read(node: str) -> OldDataShape:
