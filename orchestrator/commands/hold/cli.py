@@ -1,4 +1,4 @@
-"""`hold`."""
+"""`hold`: store an operator's decision to pause maintenance. Runs read it, and pause themselves."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from orchestrator.maintenance.holds.model import HoldState
 
 @command("orchestrator hold --reason incident-412", "orchestrator hold rollout", exits=EXITS)
 def hold(run: Target = "", *, reason: Reason = "", owner: Owner = "", several: FleetFlags, common: Common) -> None:
-    """OperatorDecision the maintenance of a cluster, or a rollout, until somebody runs `continue`.
+    """Hold the maintenance of a cluster, or a rollout, until somebody runs `continue`.
 
     The run in progress finishes its current nodes and pauses, even if it runs on another machine or as a Job. New
     drains, upgrades and reboots exit with code 4, whoever starts them. Backups, restores and undo still work.
