@@ -1,4 +1,8 @@
-"""Choose which nodes are drained at the same time. Pure."""
+"""Choose which nodes are drained at the same time. Pure.
+
+A wave has up to `--max-unavailable` nodes, but never all the nodes of a workload that runs on several. With a size of
+2, and a Deployment on only `a` and `b`, the nodes `a b c d` are grouped as `(a, c), (b, d)`.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +42,7 @@ def parse_size(text: str) -> WaveSize:
 @dataclass(slots=True)
 class _OpenWave:
     nodes: list[str] = field(default_factory=list)
-    nodes_per_workload: Counter[ApplicationKey] = field(default_factory=Counter)
+    nodes_per_workload: Counter[ApplicationKey] = field(default_factory=Counter)  # on how many of `nodes` it runs
 
     def can_add(self, node_count_by_workload: Mapping[ApplicationKey, int]) -> bool:
         """Return whether each of a node's workloads would keep a node outside this wave."""

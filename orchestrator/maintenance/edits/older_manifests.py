@@ -1,5 +1,9 @@
 """What kubeadm itself writes differently into a static pod from one version to the next. Pure.
 
+Manual edits are found by comparing a node's manifest with what kubeadm would write. If an older kubeadm wrote that
+manifest, its different defaults would look like edits. So these functions convert a new pod to the older form.
+A rollback also uses them, to write the manifest for the older version.
+
 Source: kubeadm 1.30 to 1.38, `phases/controlplane` and `phases/etcd/local.go`.
 """
 
@@ -108,6 +112,7 @@ def _as_3_5_flag(arg: str, new_prefix: str, old_prefix: str) -> str:
 
 
 def _copy_flexvolume(parent: dict[str, Any], old_parent: Mapping[str, Any], key: str) -> None:
+    """Put the FlexVolume entry back into the list `key`, if only the old pod has it."""
     present = parent.get(key) or []
     dropped = [each for each in old_parent.get(key) or () if each.get("name") == _FLEXVOLUME]
     if dropped and not any(each.get("name") == _FLEXVOLUME for each in present):

@@ -1,5 +1,7 @@
 """Write kubeadm patches that repeat manual edits, and work out what patches do to a kubelet's configuration. Pure.
 
+`kubeadm upgrade` rewrites the static pods, the kubelet's configuration and the addons, so it would drop manual edits.
+
 Source: kubeadm's documentation, "Customizing with patches", and kubeadm 1.34, `util/patches`: a file is named
 `TARGET[SUFFIX][+TYPE].yaml`, may contain several patches, and the files apply in alphabetical order.
 
@@ -149,7 +151,11 @@ def _existing_arguments(container: _Location, flag: str) -> list[_Location]:
 
 
 def _other_feature_gates(arg: str, flag: str) -> list[str]:
-    """Return the feature gates in `arg` that an edit of `flag` must keep."""
+    """Return the feature gates in `arg` that an edit of `flag` must keep.
+
+    A flag of etcd 3.5 may be a gate in 3.6. In `--feature-gates=InitialCorruptCheck=true,Other=true`, an edit of
+    `--experimental-initial-corrupt-check` replaces only the first gate.
+    """
     name, _, gates = arg.partition("=")
     if name != _FEATURE_GATES or flag == _FEATURE_GATES:
         return []

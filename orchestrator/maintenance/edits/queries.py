@@ -1,5 +1,7 @@
 """Ask a host what it has, and ask its kubeadm what it would write instead.
 
+The differences reveal manual edits, which `kubeadm upgrade` would overwrite.
+
 A *target* is a component whose settings kubeadm writes: a static pod, the kubelet or an addon.
 `patches.SAVED_PATCH_DIR` is where this tool saves the patches of an upgrade: the user's own, and generated ones.
 """
@@ -119,6 +121,7 @@ def _is_missing(parts: Sections, path: str) -> bool:
 
 
 def _below(directory: str, files: Mapping[str, str]) -> dict[str, str]:
+    """Return the files in a directory, by their relative paths."""
     prefix = f"{directory}/"
     return {path.removeprefix(prefix): f"{text}\n" for path, text in files.items() if path.startswith(prefix)}
 

@@ -1,4 +1,8 @@
-"""Steps that carry manual edits through `kubeadm upgrade`: write patches before it, and check the result after it."""
+"""Steps that carry manual edits through `kubeadm upgrade`: write patches before it, and check the result after it.
+
+kubeadm rewrites its files in each upgrade, so a flag that somebody added to kube-apiserver.yaml by hand would be lost.
+With `--keep-edits`, a patch repeats it.
+"""
 
 from __future__ import annotations
 
@@ -67,9 +71,9 @@ class WritePatches(Converge):
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         kubeadm: str = ""  # the installed version
-        saved: bool = False
-        changed: list[str] = []
-        dropped: list[str] = []
+        saved: bool = False  # the node has exactly the needed patches
+        changed: list[str] = []  # edits that no longer have the value that the plan showed
+        dropped: list[str] = []  # edits that kubeadm would drop in spite of the patches
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         installed = host_facts(reader, step.node).kubeadm

@@ -52,16 +52,19 @@ class _OwnHealth(msgspec.Struct):
 
 def read_embedded(reader: ClusterReader, servers: Iterable[str]) -> EtcdFacts:
     """Read all members, named after their nodes. A member on an unreachable host counts as not responding."""
-    hosts = {}
+    reports = {}
     for outcome in attempt_all(tuple(servers), lambda name: sections(reader.ask(name, EMBEDDED))):
+        node = outcome.item
+        report = outcome.value
         if outcome.error and not isinstance(outcome.error, HostError):
             raise outcome.error
-        if outcome.value and "missing" in outcome.value:
-            text = f"cannot check etcd's quorum: curl is not installed on {outcome.item}"
-            raise Refused(text, remedy=f"install curl on {outcome.item}")
-        if outcome.value:
-            hosts[outcome.item] = outcome.value
-    return _combine_reports(hosts)
+        if not report:  # the host is unreachable, or has no member
+            continue
+        if "missing" in report:
+            text = f"cannot check etcd's quorum: curl is not installed on {node}"
+            raise Refused(text, remedy=f"install curl on {node}")
+        reports[node] = report
+    return _combine_reports(reports)
 
 
 def why_embedded_must_not_stop(etcd: EtcdFacts, node: str) -> str:
@@ -91,7 +94,7 @@ def _combine_reports(reports: Mapping[str, Sections]) -> EtcdFacts:
         members=tuple(sorted(members, key=lambda member: (member.name, member.id))),
         statuses=_statuses(metrics_by_peer),
         health=problems,
-        stacked=bool(reports),  # only hosts with an embedded etcd report anything
+        stacked=bool(reports),  # etcd runs on these hosts: with another datastore, they report nothing
     )
 
 

@@ -116,7 +116,7 @@ class EtcdHost:
     api_server_etcd_urls: str = ""  # `--etcd-servers` of this host's API server
     api_server_version: Version | None = None  # the version of the API server in its manifest; None if there is none
     etcd_prefix: str = ""  # `--etcd-prefix` of this host's API server
-    trial: Trial | None = None  # the upgrade trial in the API server's manifest
+    trial: Trial | None = None  # set while the API server emulates the previous minor version: `upgrade apply --trial`
 
     # How the control plane components are started
     units: Mapping[str, str] = field(default_factory=dict)  # component -> unit, for components that systemd starts
@@ -211,7 +211,7 @@ class EtcdHost:
 
     @property
     def unit_args(self) -> tuple[str, ...]:
-        """The units in the form that steps accept."""
+        """The units as `COMPONENT=UNIT`, the form that steps accept."""
         return tuple(f"{name}={unit}" for name, unit in self.units.items())
 
     def install_hint(self, binary: str) -> str:

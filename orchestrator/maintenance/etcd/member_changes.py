@@ -1,4 +1,8 @@
-"""Facts, parameters and helpers for the steps that add, promote or remove an etcd member."""
+"""Facts, parameters and helpers for the steps that add, promote or remove an etcd member.
+
+To replace a node's member, a run removes the old one from etcd's member list, adds a new one as a learner, and promotes
+it once it has caught up. Both have the same name and URLs, so only their IDs tell them apart.
+"""
 
 from __future__ import annotations
 
@@ -35,9 +39,8 @@ class MemberListFacts(StepFacts, frozen=True, kw_only=True):
     old_ids_still_listed: list[str] = msgspec.field(default_factory=list, name="old")
     new_id: str = msgspec.field(default="", name="new")  # the ID of its new member
     is_voter: bool = msgspec.field(default=False, name="votes")  # the new member is not a learner
-    lag_entries: int | None = msgspec.field(
-        default=None, name="behind"
-    )  # by how many entries it lags; None if it does not respond
+    #: By how many Raft entries the new member lags; None if it does not respond.
+    lag_entries: int | None = msgspec.field(default=None, name="behind")
     #: Messages that say why etcd would refuse a new member.
     obstacles: list[str] = msgspec.field(default_factory=list, name="lacking")
     initial_cluster: str = msgspec.field(default="", name="cluster")  # all members, as for `--initial-cluster`
@@ -77,7 +80,7 @@ class MemberParams(static_pods.HostParams, frozen=True, kw_only=True):
     member: str = ""  # its name
     peers: tuple[str, ...] = ()  # its peer URLs
     others: tuple[str, ...] = ()  # the nodes of all other members that respond
-    #: The hex IDs of the members that are listed for this node.
+    #: The hex IDs of the node's members when the plan was made. A member with another ID is the new one.
     old_ids: tuple[str, ...] = msgspec.field(default=(), name="old")
 
 

@@ -108,7 +108,8 @@ def leading_hosts(reader: ClusterReader, hosts: Iterable[str], etcd: EtcdFacts) 
     """Return the hosts whose member is the leader. Member names may differ from node names, such as `etcd1`."""
     hosts = tuple(hosts)
     leaders = leader_member_names(etcd)
-    if leaders <= set(hosts):
+    members_have_node_names = leaders <= set(hosts)
+    if members_have_node_names:
         return leaders
     outcomes = attempt_all(hosts, lambda name: parse_host(name, reader.ask(name, ETCD_HOST)))
     return frozenset(outcome.item for outcome in outcomes if outcome.value and outcome.value.member_name in leaders)
@@ -123,8 +124,8 @@ def wait_until_member_may_restart(writer: ClusterWriter, step: Step[Any], job_st
     """Wait until etcd on the step's node can restart without losing quorum.
 
     An earlier health check verified this, but since then the node was drained or the run was stopped. The check is
-    skipped if the step's command is already running. It is also skipped with fewer than three control plane nodes,
-    where the plan announces API downtime.
+    skipped if the step's command is already running on the host (`job_state`), as after a resume. It is also skipped
+    with fewer than three control plane nodes, where the plan announces API downtime.
     """
     control_planes = step.params.control_planes
     if step.node not in control_planes or len(control_planes) < 3 or job_state == "running":
@@ -138,14 +139,14 @@ def wait_until_member_may_restart(writer: ClusterWriter, step: Step[Any], job_st
 
 
 def why_not_restart(reader: ClusterReader, node: str, control_planes: Sequence[str]) -> str:
-    """Return why the node's member must not restart."""
+    """Return why the node's member must not restart; "" if it may, or if the node has none."""
     if manifest := host_facts(reader, node).manifests.get("etcd"):
         peer_urls = manifest.flag("initial-advertise-peer-urls").split(",")
         return _why_member_must_stay_up(reader, node, control_planes, manifest.flag("name"), peer_urls)
     if "embedded" in sections(reader.ask(node, ETCD)):  # k3s or RKE2
         return why_embedded_must_not_stop(read_embedded(reader, control_planes), node)
     host = parse_host(node, reader.ask(node, ETCD_HOST))
-    if host.has_etcd:
+    if host.has_etcd:  # not a static pod, such as a systemd service
         return _why_member_must_stay_up(reader, node, control_planes, host.member_name, host.peer_urls)
     return ""
 

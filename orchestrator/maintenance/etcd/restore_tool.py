@@ -1,4 +1,8 @@
-"""Check that a host has a tool that restores etcd snapshots. `restore_tool.sh` does the search, for every command."""
+"""Check that a host has a tool that restores etcd snapshots. `restore_tool.sh` does the search, for every command.
+
+That tool is etcdutl, or etcdctl before etcd 3.6. kubeadm does not install either on the host, so the script also looks
+in etcd's container image, which it can mount with containerd's `ctr`.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,7 @@ def require_for_member(reader: ClusterReader, host: EtcdHost) -> None:
 
 
 def require_for_image(reader: ClusterReader, node: str, image: str) -> None:
-    """Raise Refused unless the node can restore data for another etcd."""
+    """Raise Refused unless the node can restore data for the etcd in `image`, instead of its current member."""
     _require_tool(node, reader.ask(node, RESTORE_TOOL, image))
 
 
@@ -36,7 +40,8 @@ def _require_tool(node: str, output: str) -> None:
     release = f"{version.major}.{version.minor}.{version.patch}" if version else "VERSION"
     from_release = f"from etcd-v{release}-linux-*.tar.gz to /usr/local/bin on {node}"
     has_ctr = bool(parts.text("ctr"))
-    if "missing" in parts:
+    lacks_etcd_binaries = "missing" in parts
+    if lacks_etcd_binaries:
         reason = f"ctr cannot mount {image}" if has_ctr else "there is no ctr to mount its image"
         pull = f"on {node}, run: ctr -n k8s.io images pull {image}\nor " if has_ctr else ""
         raise Refused(
@@ -45,6 +50,7 @@ def _require_tool(node: str, output: str) -> None:
         )
     if parts.text("tool"):
         return
+    # Only etcdutl is missing. Early images of etcd 3.6 lack it, but a later image of that minor version can provide it.
     remedy = f"copy etcdutl {from_release}"
     if version and has_ctr and (other_tag := _TAGS_WITH_ETCDUTL.get((version.major, version.minor))):
         remedy = f"on {node}, run: ctr -n k8s.io images pull {repository}:{other_tag}\nor {remedy}"

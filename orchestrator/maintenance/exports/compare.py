@@ -1,4 +1,8 @@
-"""Compare the objects of two exports, field by field. Pure."""
+"""Compare the objects of two exports, field by field. Pure.
+
+An export is the set of manifests that `resources export` writes. It may omit or encrypt the values of Secrets. Those
+are then compared only by what both exports record about them.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Write the files of an export: a directory, or one archive."""
+"""Write the files of an export: a directory, or one archive.
+
+`resources export` saves each object of a cluster as a YAML file. An index file lists the exported kinds, and says
+whether the export is complete. Exporting into the same directory again updates it in place.
+"""
 
 from __future__ import annotations
 
@@ -85,7 +89,7 @@ class ExportWriter:
         self._lock = threading.Lock()
         self._closed = False
         self._temporary: tempfile.TemporaryDirectory[str] | None = None
-        self._directory = target
+        self._directory = target  # where the files go; for an archive, `_temporary` once writing has started
         try:
             refuse_special_file(target)
             if self._is_archive:
