@@ -32,11 +32,7 @@ def table(etcd: Etcd, *, verbose: bool = False, wide: bool = False) -> str:
         lines += wrap_to_terminal(f"External etcd: {etcd.external}{through}", 2)
     if etcd.facts.members:
         lines += ["", *_members_table(etcd, wide=wide)]
-    alarms = [f"alarm {alarm}" for alarm in etcd.facts.alarms]
-    problems = _problems(etcd)
-    if alarms:  # every member repeats an alarm in its health and its errors
-        problems = [problem for problem in problems if not _is_alarm(problem)]
-    if attention := [*_unreached(etcd), *alarms, *problems, *_duplicate_manifests(etcd)]:
+    if attention := _needs_attention(etcd):
         lines += ["", "ATTENTION", *bullets(attention)]
     hosts = [host for host in etcd.hosts.values() if host.has_etcd]
     not_responding = [host for host in hosts if not host.status]
@@ -46,6 +42,14 @@ def table(etcd: Etcd, *, verbose: bool = False, wide: bool = False) -> str:
     if len(shown) < len(hosts):
         lines += ["", "Add -v for addresses, certificates, data directories and latencies."]
     return "\n".join(lines)
+
+
+def _needs_attention(etcd: Etcd) -> list[str]:
+    alarms = [f"alarm {alarm}" for alarm in etcd.facts.alarms]
+    problems = _problems(etcd)
+    if alarms:  # every member repeats an alarm in its health and its errors
+        problems = [problem for problem in problems if not _is_alarm(problem)]
+    return [*_unreached(etcd), *alarms, *problems, *_duplicate_manifests(etcd)]
 
 
 def _is_alarm(problem: str) -> bool:
@@ -84,12 +88,16 @@ def _health_summary(etcd: Etcd) -> str:
         return f"{len(healthy)} of {count(len(members), 'member')} healthy"
     if etcd.unreached and not etcd.hosts:
         return "no host could be reached"
-    states = (
-        ("running on", [name for name, _ in etcd.running]),
-        ("stopped on", [name for name, host in etcd.hosts.items() if host.start_method == "stopped"]),
-    )
-    locations = [f"{state} {', '.join(names)}" for state, names in states if names]
-    return "; ".join(["no member responds", *locations]) if locations else "no member found on these hosts"
+    running = [name for name, _ in etcd.running]
+    stopped = [name for name, host in etcd.hosts.items() if host.start_method == "stopped"]
+    if not running and not stopped:
+        return "no member found on these hosts"
+    summary = "no member responds"
+    if running:
+        summary += f"; running on {', '.join(running)}"
+    if stopped:
+        summary += f"; stopped on {', '.join(stopped)}"
+    return summary
 
 
 def _members_table(etcd: Etcd, *, wide: bool) -> list[str]:

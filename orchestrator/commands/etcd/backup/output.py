@@ -176,12 +176,7 @@ def _snapshot_table(
     snapshots: Sequence[_ListedSnapshot], catalogues: Sequence[Catalogue], now: float, *, wide: bool
 ) -> list[str]:
     """Format the table. URLs would make it too wide, so it has numbers instead, which a legend explains."""
-    urls: list[str] = []
-    for snapshot in snapshots:
-        urls += snapshot.copies.keys()
-    urls += [catalogue.url for catalogue in catalogues if catalogue.foreign_snapshots]
-    numbers = {url: str(number) for number, url in enumerate(dict.fromkeys(urls), 1)}
-
+    numbers = _number_destinations(snapshots, catalogues)
     dated_rows = [(record.at, _row(record, copies, numbers, now)) for record, copies in snapshots]
     for catalogue in catalogues:
         dated_rows += [
@@ -196,6 +191,13 @@ def _snapshot_table(
     table = columns(_COLUMNS, [row for _, row in dated_rows], optional=optional, wide=wide)
     legend = [f"DEST {number}: {url}" for url, number in numbers.items()]
     return [*table, "", *legend]
+
+
+def _number_destinations(snapshots: Sequence[_ListedSnapshot], catalogues: Sequence[Catalogue]) -> dict[str, str]:
+    urls = [url for snapshot in snapshots for url in snapshot.copies]
+    urls += [catalogue.url for catalogue in catalogues if catalogue.foreign_snapshots]
+    distinct_urls = dict.fromkeys(urls)
+    return {url: str(number) for number, url in enumerate(distinct_urls, start=1)}
 
 
 def _list_problems(snapshots: Sequence[_ListedSnapshot], catalogues: Sequence[Catalogue]) -> list[str]:

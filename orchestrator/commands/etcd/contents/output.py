@@ -189,8 +189,12 @@ class ChangeFilter:
     max_changes: int | None = MAX_ROWS  # how many changes to list; None for all
 
     def matches(self, key: Key) -> bool:
-        kinds = {name.lower() for name in (key.kind, key.resource, f"{key.resource}.{key.group}")}
-        return self.namespace in ("", key.namespace) and (not self.kind or self.kind.lower() in kinds)
+        if self.namespace and self.namespace != key.namespace:
+            return False
+        if not self.kind:
+            return True
+        spellings = (key.kind, key.resource, f"{key.resource}.{key.group}")
+        return self.kind.lower() in {spelling.lower() for spelling in spellings}
 
 
 def diff_document(
@@ -242,6 +246,19 @@ def _change_shape(change: Change) -> ChangeShape:
     )
 
 
+def _counts_table(kinds: Sequence[KindChangesShape]) -> list[str]:
+    rows = [(row.kind, str(row.created or "-"), str(row.deleted or "-"), str(row.changed or "-")) for row in kinds]
+    return columns(("KIND", "CREATED", "DELETED", "CHANGED"), rows)
+
+
+def _changes_table(changes: Sequence[ChangeShape], *, wide: bool) -> list[str]:
+    rows = []
+    for change in changes:
+        revisions = f"{change.before_revision or '-'} -> {change.after_revision or '-'}"
+        rows.append((change.change, change.kind, change.namespace or "-", change.name, revisions))
+    return columns(("CHANGE", "KIND", "NAMESPACE", "NAME", "REVISION"), rows, optional=("REVISION",), wide=wide)
+
+
 def format_diff(diff: SnapshotDiff, *, wide: bool = False) -> str:
     lines = [
         f"before  {diff.before.where}, revision {diff.before.revision}",
@@ -251,16 +268,8 @@ def format_diff(diff: SnapshotDiff, *, wide: bool = False) -> str:
         lines += ["", "ATTENTION", *bullets(diff.notes)]
     if diff.kinds:
         lines += ["", f"{diff.created} created, {diff.deleted} deleted, {diff.changed} changed"]
-        kinds = [(k.kind, str(k.created or "-"), str(k.deleted or "-"), str(k.changed or "-")) for k in diff.kinds]
-        lines += ["", *columns(("KIND", "CREATED", "DELETED", "CHANGED"), kinds)]
-        rows = [
-            (c.change, c.kind, c.namespace or "-", c.name, f"{c.before_revision or '-'} -> {c.after_revision or '-'}")
-            for c in diff.changes
-        ]
-        lines += [
-            "",
-            *columns(("CHANGE", "KIND", "NAMESPACE", "NAME", "REVISION"), rows, optional=("REVISION",), wide=wide),
-        ]
+        lines += ["", *_counts_table(diff.kinds)]
+        lines += ["", *_changes_table(diff.changes, wide=wide)]
         unlisted = diff.created + diff.deleted + diff.changed - len(diff.changes)
         if unlisted:
             lines.append(f"... and {unlisted} more (--all shows them)")

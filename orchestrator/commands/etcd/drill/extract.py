@@ -42,6 +42,7 @@ _MAX_COMPARED_NAMES = 20_000
 _MAX_ERROR_LENGTH = 300
 _KIND = re.compile(r"[A-Za-z][A-Za-z0-9.-]{0,316}")
 _NAME = re.compile(r"[^/%\s,]{1,253}")
+_QUALIFIED_NAME = re.compile(rf"((?P<namespace>{_NAME.pattern})/)?(?P<name>{_NAME.pattern})")
 #: Captures the resource and the name in `Error from server (NotFound): deployments.apps "web" not found`.
 _NOT_FOUND = re.compile(r'\(NotFound\): (\S+) "([^"]*)" not found')
 _NO_KIND = re.compile(r"the server doesn't have a resource type")
@@ -192,23 +193,18 @@ def parse_selection(kind: str, object_name: str, namespace: str = "") -> Selecti
         if not _NAME.fullmatch(namespace) or (kind and not _KIND.fullmatch(kind)):
             raise BadUsage(f"invalid --namespace={namespace} {kind}", remedy="pass a valid namespace name")
         return Selection(kind, namespace, name="")
-    if "/" in object_name:
-        if namespace:
-            raise BadUsage(
-                f"--namespace={namespace} and {object_name} both specify a namespace", remedy="use only one of them"
-            )
-        namespace, name = object_name.rsplit("/", maxsplit=1)
-        namespace_is_valid = bool(_NAME.fullmatch(namespace))
-    else:
-        name = object_name
-        namespace_is_valid = not namespace or bool(_NAME.fullmatch(namespace))
-    if not (_KIND.fullmatch(kind) and _NAME.fullmatch(name) and namespace_is_valid):
+    if namespace and "/" in object_name:
+        raise BadUsage(
+            f"--namespace={namespace} and {object_name} both specify a namespace", remedy="use only one of them"
+        )
+    match = _QUALIFIED_NAME.fullmatch(f"{namespace}/{object_name}" if namespace else object_name)
+    if not match or not _KIND.fullmatch(kind):
         typed = f"{kind} {object_name}"
         raise BadUsage(
             f"invalid object {typed!r}",
             remedy="pass KIND NAMESPACE/NAME, such as `deployment shop/web`, or KIND NAME if cluster-scoped",
         )
-    return Selection(kind, namespace, name)
+    return Selection(kind, match["namespace"] or "", match["name"])
 
 
 @dataclass(frozen=True, slots=True)
