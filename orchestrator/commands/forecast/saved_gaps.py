@@ -67,7 +67,10 @@ def find(saved: SavedObjects, pods: Sequence[Pod], pdbs: Sequence[Budget], servi
         *_missing_services(saved),
         *_missing_webhooks(saved, pods_by_namespace, services),
         *_missing_autoscaler(saved, pods),
-        *_missing_fields(saved),
+        *_missing_statuses(saved),
+        *_incomplete_statuses(saved),
+        *_missing_specs(saved),
+        *_defaulted_namespaces(saved),
         *_missing_managed_fields(saved, pods),
     ]
 
@@ -260,24 +263,35 @@ def _object_names(kind: SavedKind, manifests: Sequence[Manifest]) -> str:
     return names([f"{kind.name} {display_name(manifest)}" for manifest in manifests])
 
 
-def _missing_fields(saved: SavedObjects) -> Iterator[str]:
+def _missing_statuses(saved: SavedObjects) -> Iterator[str]:
     for kind, effect in _WITHOUT_STATUS.items():
-        # `kubectl create --dry-run` writes a status of zeros for a PDB.
-        manifests = saved.manifests(kind)
-        if kind == PDB:
-            incomplete = [each for each in manifests if not any(each.get("status", {}).values())]
-        else:
-            incomplete = [each for each in manifests if not each.get("status")]
-        if incomplete:
-            yield f"These objects have no status: {_object_names(kind, incomplete)}. {effect}"
+        without_status = [each for each in saved.manifests(kind) if not _has_status(kind, each)]
+        if without_status:
+            yield f"These objects have no status: {_object_names(kind, without_status)}. {effect}"
+
+
+def _has_status(kind: SavedKind, manifest: Manifest) -> bool:
+    status = manifest.get("status", {})
+    if kind == PDB:  # `kubectl create --dry-run` writes a status of zeros
+        return any(status.values())
+    return bool(status)
+
+
+def _incomplete_statuses(saved: SavedObjects) -> Iterator[str]:
     for kind, field in ((NODE, "allocatable"), (NODE, "conditions"), (POD, "phase")):
         partial = [each for each in saved.manifests(kind) if each.get("status") and not each["status"].get(field)]
         if partial:
             listed = _object_names(kind, partial)
             yield f"These objects have no status.{field}, so the forecast may be wrong: {listed}."
+
+
+def _missing_specs(saved: SavedObjects) -> Iterator[str]:
     for kind in (POD, PDB, VOLUME):
         without_spec = [each for each in saved.manifests(kind) if not each.get("spec")]
         if without_spec:
             yield f"These objects have no spec, so the forecast may be wrong: {_object_names(kind, without_spec)}."
+
+
+def _defaulted_namespaces(saved: SavedObjects) -> Iterator[str]:
     if saved.without_namespace:
         yield f"These objects have no namespace, so the forecast uses `default`: {names(saved.without_namespace)}."

@@ -15,6 +15,7 @@ from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import HOSTS_UNREACHABLE, Common
 from orchestrator.cli.output import say, show
 from orchestrator.commands.hosts import output as report
+from orchestrator.engine.host import HostKeyStatus
 from orchestrator.errors import Refused
 from orchestrator.maintenance.findings import finding_list, findings_text
 from orchestrator.operations import App
@@ -115,21 +116,29 @@ def trust(
         offered, unreachable_error = ssh_hosts.read_keys(pool, located.locations, replacing=replacing)
         statuses = [status for host in offered for status in host.statuses]
         untrusted = [status for status in statuses if status.state != "known"]
-        host_count = len({status.host for status in untrusted})
-        description = f"{count(len(untrusted), 'key')} of {count(host_count, 'host')}"
         say(report.keys(statuses))
         if untrusted:
             if not yes:
-                _confirm(description)
+                _confirm(_count_keys_and_hosts(untrusted))
             for host in offered:
                 ssh_hosts.trust(pool, host, replacing=replacing)
-    text = "All of these keys are already trusted."
-    if untrusted:
-        files = ", ".join(dict.fromkeys(status.file for status in untrusted))
-        text = f"Added {description} to {files}\nTo test the connections: {suggest.orchestrator('hosts check')}"
+    text = _describe_added(untrusted) if untrusted else "All of these keys are already trusted."
     show(common.output, report.key_list(statuses), text)
     if unreachable_error:
         raise unreachable_error
+
+
+def _count_keys_and_hosts(keys: list[HostKeyStatus]) -> str:
+    hosts = {key.host for key in keys}
+    return f"{count(len(keys), 'key')} of {count(len(hosts), 'host')}"
+
+
+def _describe_added(keys: list[HostKeyStatus]) -> str:
+    files = ", ".join(dict.fromkeys(key.file for key in keys))
+    return (
+        f"Added {_count_keys_and_hosts(keys)} to {files}\n"
+        f"To test the connections: {suggest.orchestrator('hosts check')}"
+    )
 
 
 def _selected(app: App, selection: NodeSelection) -> tuple[str, ...]:

@@ -63,14 +63,22 @@ def _changes(report: RestoreReportShape) -> Iterator[list[str]]:
         yield wrap_to_terminal(f"Cannot list what the restore changed: {why_unknown}.", 2)
         return
     for fate, heading in HEADINGS.items():
-        groups = [group for group in report.groups if group.fate == fate]
-        rows = [
-            (group.kind, group.namespace or "-", str(group.objects), names(group.names, MAX_NAMES, group.objects))
-            for group in groups[:MAX_ROWS]
-        ]
-        more = [f"... and {len(groups) - MAX_ROWS} more rows"] if len(groups) > MAX_ROWS else []
-        if rows:
-            yield [heading, *columns(("KIND", "NAMESPACE", "COUNT", "NAMES"), rows), *more]
+        if groups := [group for group in report.groups if group.fate == fate]:
+            yield [heading, *_table(groups)]
+    yield _notes_on_changes(report)
+
+
+def _table(groups: list[RestoreGroupShape]) -> Iterator[str]:
+    rows = [
+        (group.kind, group.namespace or "-", str(group.objects), names(group.names, MAX_NAMES, group.objects))
+        for group in groups[:MAX_ROWS]
+    ]
+    yield from columns(("KIND", "NAMESPACE", "COUNT", "NAMES"), rows)
+    if len(groups) > MAX_ROWS:
+        yield f"... and {len(groups) - MAX_ROWS} more rows"
+
+
+def _notes_on_changes(report: RestoreReportShape) -> list[str]:
     lines = [] if report.groups else ["The restore changed no objects, apart from routine updates."]
     if report.routine:
         lines.append(f"Not shown: {count(report.routine, 'routine update')} (Leases, Events, node and pod status).")
@@ -78,7 +86,7 @@ def _changes(report: RestoreReportShape) -> Iterator[list[str]]:
         lines.append(f"All changes: {diff_command} --all")
     if f"-i {KEY_FILE}" in report.diff:
         lines.append(f"  Replace {KEY_FILE} with the private key of one of your backup.recipients.")
-    yield lines
+    return lines
 
 
 def _findings(report: RestoreReportShape) -> list[str]:
@@ -97,6 +105,11 @@ def _result(report: RestoreReportShape, took_s: float | None) -> list[str]:
     ]
     if report.backup_name:
         lines.append(f"Backup of the previous state: {report.backup_name}")
+    return lines + _old_data_lines(report)
+
+
+def _old_data_lines(report: RestoreReportShape) -> list[str]:
+    lines = []
     nodes_by_old_path: dict[str, list[str]] = {}
     for old in report.old_data:
         if old.path:

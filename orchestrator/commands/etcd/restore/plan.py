@@ -301,24 +301,28 @@ def cleanup(run: str, plan: Plan) -> Plan:
 
 def _read_restore_plan(plan: Plan) -> tuple[list[ControlPlane], steps.StageData.Params]:
     """Return the control plane nodes of a restore, and how the first of them was restored."""
-    stages = {step.node: step.params for step in plan.steps_of(steps.StageData.Params)}
+    stage_by_node = {step.node: step.params for step in plan.steps_of(steps.StageData.Params)}
     stops_by_node: dict[str, list[StopStaticPods.Params]] = {}
     for step in plan.steps_of(StopStaticPods.Params):
         stops_by_node.setdefault(step.node, []).append(step.params)
-    control_planes = []
-    for node, stops in stops_by_node.items():
-        stage = stages.get(node)  # None for a host without a member
-        params = stops[-1]  # each of them describes the host
-        control_planes.append(
-            ControlPlane(
-                name=node,
-                member=stage.member_name if stage else "",
-                peer_url=stage.peer_url if stage else "",
-                data_dir=params.data_dir,
-                address=params.address,
-                provider_id=params.provider,
-                components=tuple(name for stop in stops for name in stop.names),
-                units=params.units,
-            )
-        )
-    return control_planes, next(iter(stages.values()))
+    control_planes = [
+        _control_plane_from_steps(node, stops, stage_by_node.get(node)) for node, stops in stops_by_node.items()
+    ]
+    first_stage = next(iter(stage_by_node.values()))
+    return control_planes, first_stage
+
+
+def _control_plane_from_steps(
+    node: str, stops: Sequence[StopStaticPods.Params], etcd_member: steps.StageData.Params | None
+) -> ControlPlane:
+    host = stops[-1]  # each of them describes the host
+    return ControlPlane(
+        name=node,
+        member=etcd_member.member_name if etcd_member else "",
+        peer_url=etcd_member.peer_url if etcd_member else "",
+        data_dir=host.data_dir,
+        address=host.address,
+        provider_id=host.provider,
+        components=tuple(name for stop in stops for name in stop.names),
+        units=host.units,
+    )
