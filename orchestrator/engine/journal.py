@@ -367,27 +367,30 @@ def lock(directory: Path) -> int:
     """Lock the run, and return the file descriptor. The kernel releases the lock however the process exits."""
     fd = os.open(directory / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     began = time.monotonic()
-    while True:
-        try:
-            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            pid = os.pread(fd, 32, 0).decode().strip()
-            waited_s = time.monotonic() - began
-            # The children of a killed process hold its lock until they exit, so give them time.
-            timeout_s = child_process.CHILD_EXIT_TIMEOUT_S if _was_killed(pid) else LOCK_S
-            if waited_s >= timeout_s:
-                break
-            time.sleep(0.01)
-        else:
-            os.ftruncate(fd, 0)
-            os.pwrite(fd, f"{os.getpid()}\n".encode(), 0)
-            child_process.keep_locked(fd)
-            return fd
-    os.close(fd)
-    raise Locked(
-        f"process {pid or 'unknown'} is still working on run {directory.name}",
-        remedy=f"wait for it to finish, or stop it: `kill {pid or 'PID'}`",
-    )
+    while not _try_lock(fd):
+        pid = os.pread(fd, 32, 0).decode().strip()
+        waited_s = time.monotonic() - began
+        # The children of a killed process hold its lock until they exit, so give them time.
+        timeout_s = child_process.CHILD_EXIT_TIMEOUT_S if _was_killed(pid) else LOCK_S
+        if waited_s >= timeout_s:
+            os.close(fd)
+            raise Locked(
+                f"process {pid or 'unknown'} is still working on run {directory.name}",
+                remedy=f"wait for it to finish, or stop it: `kill {pid or 'PID'}`",
+            )
+        time.sleep(0.01)
+    os.ftruncate(fd, 0)
+    os.pwrite(fd, f"{os.getpid()}\n".encode(), 0)
+    child_process.keep_locked(fd)
+    return fd
+
+
+def _try_lock(fd: int) -> bool:
+    try:
+        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
 
 
 def _was_killed(pid: str) -> bool:

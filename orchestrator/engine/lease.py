@@ -371,12 +371,12 @@ class Lease:
         stored = self.store.read()
         if stored is not None and stored.run == self.run:  # a response was lost, or somebody added a label
             self._record = stored
-        elif not self._was_reverted_by_this_run(stored):
+        elif self._was_reverted_by_this_run(stored):
+            if stored is not None:  # the next renewal replaces a stale record, or recreates a missing one
+                self._record = self._new_record(stored)
+        else:
             self._mark_lost_unless_ours(stored)
             return False
-        elif stored is not None:
-            # Our restore brought back a stale record, which the next renewal replaces. It also recreates a missing one.
-            self._record = self._new_record(stored)
         return not self._why_lost  # the watching thread may have noticed a loss in the meantime
 
     def _mark_lost(self, why: str, *, api_was_down: bool = False) -> None:

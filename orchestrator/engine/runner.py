@@ -318,6 +318,14 @@ class _Failure:
         return f"wave {self.wave}, {self.step.node}, step {self.step.id}"
 
 
+def _flags_to_continue(failures: list[_Failure]) -> tuple[str, ...]:
+    flags: list[str] = []
+    for failure in failures:
+        if isinstance(failure.error, OrchestratorError):
+            flags += failure.error.with_flags
+    return tuple(dict.fromkeys(flags))
+
+
 @dataclass(slots=True)
 class _Run:
     """One execution of a plan."""
@@ -395,13 +403,13 @@ class _Run:
     def _recheck_before_next_wave(self) -> None:
         """Repeat the health checks that precede the next wave, unless it has begun. Their result may be days old."""
         done = self.journal.done
-        # Find the first unfinished wave: the checks to repeat are in the wave before it.
         for wave_number, (wave, next_wave) in enumerate(pairwise(self.plan.waves), start=1):
-            if all(step.id in done for step in _steps_in(next_wave)):
-                continue
-            if not any(self._is_in_maintenance(lane) for lane in next_wave.lanes):
-                self._repeat_checks(wave_number, [step for step in _steps_in(wave) if step.id in done])
-            return
+            resumes_at_next_wave = any(step.id not in done for step in _steps_in(next_wave))
+            if resumes_at_next_wave:
+                has_begun = any(self._is_in_maintenance(lane) for lane in next_wave.lanes)
+                if not has_begun:
+                    self._repeat_checks(wave_number, [step for step in _steps_in(wave) if step.id in done])
+                return
 
     def _repeat_checks(self, wave_number: int, finished_steps: list[Step[Any]]) -> None:
         for step in finished_steps:
@@ -427,8 +435,7 @@ class _Run:
             if other.error is not first.error:
                 first.error.add_note(f"{other}: {describe_error(other.error)}")
         if isinstance(first.error, OrchestratorError):  # one pasted command has to cover all nodes
-            errors = (each.error for each in (first, *others) if isinstance(each.error, OrchestratorError))
-            first.error.with_flags = tuple(dict.fromkeys(flag for err in errors for flag in err.with_flags))
+            first.error.with_flags = _flags_to_continue([first, *others])
         raise first.error
 
     def _run_lane(self, wave_number: int, lane: Lane) -> None:

@@ -154,19 +154,11 @@ def _directories() -> tuple[Path, ...]:
 
 def _summary(path: Path) -> RunSummary | None:
     """Summarize the run in a directory; None if the directory was removed in the meantime."""
+    running = journal.locked(path)
     try:
-        running = journal.locked(path)
         contents = journal.read(path)
     except (BadUsage, FactUnreadable):
-        try:
-            modified_at = path.stat().st_mtime
-        except FileNotFoundError:
-            return None
-        if not running and journal.empty(path):
-            return RunSummary(
-                path.name, "stopped", modified_at, "stopped before its plan was written", nothing_to_resume=True
-            )
-        return RunSummary(path.name, "running" if running else "damaged", modified_at, title="")
+        return _summary_without_journal(path, running=bool(running))
     state = "running" if running else contents.state
     nothing_to_resume = not running and (contents.ended or not contents.history.has_started)
     playbook, step = contents.meta.get(PLAYBOOK) or ("", "")
@@ -182,6 +174,19 @@ def _summary(path: Path) -> RunSummary | None:
         rollout=rollout,
         cluster=cluster,
     )
+
+
+def _summary_without_journal(path: Path, *, running: bool) -> RunSummary | None:
+    try:
+        modified_at = path.stat().st_mtime
+    except FileNotFoundError:
+        return None
+    if running:
+        return RunSummary(path.name, "running", modified_at, title="")
+    if journal.empty(path):
+        title = "stopped before its plan was written"
+        return RunSummary(path.name, "stopped", modified_at, title, nothing_to_resume=True)
+    return RunSummary(path.name, "damaged", modified_at, title="")
 
 
 def journals(listed: Iterable[RunSummary] | None = None) -> Iterator[Contents]:
@@ -209,9 +214,16 @@ def resumable(kind: str, server: str) -> str:
 
     Runs that started no step do not count. If a playbook started the run, return the playbook's ID.
     """
-    resume_ids = {run.id: run.playbook or run.id for run in listing() if run.open and run.state != "running"}
+    stopped = _stopped_runs()
     latest_id = next((contents.run for contents in journals_of(kind, server) if contents.history.has_started), "")
-    return resume_ids.get(latest_id, "")
+    for run in stopped:
+        if run.id == latest_id:
+            return run.playbook or run.id
+    return ""
+
+
+def _stopped_runs() -> list[RunSummary]:
+    return [run for run in listing() if run.open and run.state != "running"]
 
 
 def plans_with_durations(kind: str) -> Iterator[tuple[Plan, Mapping[str, float]]]:
@@ -268,8 +280,10 @@ def _is_undo(run: RunSummary) -> bool:
 
 def unfinished(plan: Plan) -> str:
     """Return the id of the newest run that stopped while it carried out an equal plan, or ""."""
-    stopped = (run.id for run in listing() if run.open and run.state != "running")
-    return next((run for run in stopped if journal.read(directory(run)).plan.digest() == plan.digest()), "")
+    for run in _stopped_runs():
+        if journal.read(directory(run.id)).plan.digest() == plan.digest():
+            return run.id
+    return ""
 
 
 def playbook_step() -> tuple[str, str]:

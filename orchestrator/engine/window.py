@@ -236,14 +236,17 @@ def _zone_hint(name: str, zones_by_lowercase_name: Mapping[str, str]) -> str:
     general_hint = "use a region and a city, such as Europe/Berlin or America/New_York"
     if offset := _OFFSET.fullmatch(name):
         fixed = zones_by_lowercase_name.get(_fixed_offset_zone(offset))
-        return (
-            f"{general_hint}; without daylight saving time, use {fixed} (its sign is reversed)"
-            if fixed
-            else general_hint
-        )
+        if fixed:
+            return f"{general_hint}; without daylight saving time, use {fixed} (its sign is reversed)"
+        return general_hint
     region, _, city = name.replace(" ", "_").rpartition("/")
     if not region and re.fullmatch(r"[a-z]{1,4}[tz]", city):  # an abbreviation, such as CEST or MESZ
         return general_hint
+    similar = _zone_with_similar_city(region, city, zones_by_lowercase_name)
+    return f"did you mean {similar}?" if similar else general_hint
+
+
+def _zone_with_similar_city(region: str, city: str, zones_by_lowercase_name: Mapping[str, str]) -> str | None:
     regions: tuple[str, ...] = (region,) if region in _REGIONS else _REGIONS
     zone_by_city = {
         lowercase.rpartition("/")[2]: zone
@@ -251,7 +254,7 @@ def _zone_hint(name: str, zones_by_lowercase_name: Mapping[str, str]) -> str:
         if lowercase.startswith(regions)
     }
     match = closest(city, zone_by_city, min_similarity=0.8)
-    return f"did you mean {zone_by_city[match]}?" if match else general_hint
+    return zone_by_city[match] if match else None
 
 
 def _fixed_offset_zone(offset: re.Match[str]) -> str:
