@@ -29,6 +29,7 @@ from orchestrator.commands.upgrade.trial import facts as trials
 from orchestrator.commands.upgrade.trial import record
 from orchestrator.commands.upgrade.trial.plan import FinishTrialMethod, TrialMethod
 from orchestrator.engine.plan import Plan, PlanBuilder
+from orchestrator.kube.model import Node
 from orchestrator.kube.versions import (
     UpgradePath,
     WorkerOrder,
@@ -57,7 +58,8 @@ def prepare_kubeadm(inputs: UpgradeInputs, requested: UpgradeOptions, selected: 
     scope = find_scope(inputs, options, cluster)
 
     inputs.log("Running kubeadm's preflight checks")
-    edits, work = _read_hosts(app, options, scope)
+    edits = _read_manual_edits(app, options, scope)
+    work = _read_host_updates(app, options, scope.cluster)
     plan = _build_plan(app, options, scope, edits, work, running_trial)
     situation = _read_situation(inputs, options, scope, plan, edits)
     findings = _run_preflight(inputs, options, scope, plan, situation)
@@ -113,19 +115,24 @@ def _complete_options(
     return replace(resolved, api_address=address, to=to, workers=order), why
 
 
-def _read_hosts(app: Connection, options: UpgradeOptions, scope: UpgradeScope) -> tuple[ClusterEdits, HostWork]:
-    """Read the manual edits, and the OS updates and reboots. Unreachable hosts are already a finding."""
+def _selected_and_reachable(cluster: KubeadmCluster) -> list[Node]:
+    """Unreachable hosts are already a finding."""
+    return [node for node in cluster.nodes if node.name in cluster.selected and node.name in cluster.hosts]
+
+
+def _read_manual_edits(app: Connection, options: UpgradeOptions, scope: UpgradeScope) -> ClusterEdits:
+    if not scope.path:
+        return ClusterEdits()
     cluster = scope.cluster
-    nodes = [node for node in cluster.nodes if node.name in cluster.selected and node.name in cluster.hosts]
-    edits = ClusterEdits()
-    if scope.path:
-        hosts = [cluster.hosts[node.name] for node in nodes]
-        edits = read_edits(app.reader, hosts, cluster.configuration, scope.path, options.patches)
+    hosts = [cluster.hosts[node.name] for node in _selected_and_reachable(cluster)]
+    return read_edits(app.reader, hosts, cluster.configuration, scope.path, options.patches)
+
+
+def _read_host_updates(app: Connection, options: UpgradeOptions, cluster: KubeadmCluster) -> HostWork:
     if not options.host_updates:
-        return edits, HostWork()
-    return edits, read_work(
-        app.reader, nodes, options.host_updates, cluster.control_planes, leader_member_names(cluster.etcd)
-    )
+        return HostWork()
+    nodes = _selected_and_reachable(cluster)
+    return read_work(app.reader, nodes, options.host_updates, cluster.control_planes, leader_member_names(cluster.etcd))
 
 
 def _build_plan(

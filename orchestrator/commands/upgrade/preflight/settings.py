@@ -326,6 +326,14 @@ def apis(situation: Situation) -> Iterator[Finding]:
     target = situation.target
     if target is None:
         return
+    yield from _forbidden_reads(situation)
+    yield from _unreadable_objects(situation)
+    yield from _written_in_removed_apis(situation, target)
+    for request in situation.deprecated_requests or ():
+        yield _requested(request, target)
+
+
+def _forbidden_reads(situation: Situation) -> Iterator[Finding]:
     inputs = {
         "the deprecated APIs that clients request (/metrics of the API server)": situation.deprecated_requests,
         "the API versions in which objects were written (list permission)": situation.removed_api_uses,
@@ -336,11 +344,17 @@ def apis(situation: Situation) -> Iterator[Finding]:
         text = f"cannot check for removed APIs: you are not allowed to read {description}"
         remedy = f"`{suggest.orchestrator('help rbac')}` lists the permission"
         yield Finding("ApisUnread", Severity.NOTE, CLUSTER, text, remedy)
+
+
+def _unreadable_objects(situation: Situation) -> Iterator[Finding]:
     for kind, count in situation.unreadable_objects or ():
         text = f"there are {count} {kind.name}, which {kind.since} cannot read"
         delete = suggest.kubectl("delete", kind.name, "--all", "--all-namespaces")
         remedy = f"delete them now, and recreate them after the upgrade: {delete}"
         yield Finding("UnreadableObjects", Severity.ERROR, CLUSTER, text, remedy)
+
+
+def _written_in_removed_apis(situation: Situation, target: Version) -> Iterator[Finding]:
     # Only a warning: the objects are still served in other versions, but their client's next write would fail.
     for use in situation.removed_api_uses or ():
         for removed in removed_apis.apis([use.api], target):
@@ -350,8 +364,6 @@ def apis(situation: Situation) -> Iterator[Finding]:
             )
             remedy = f"change its manifests to {removed.instead or 'a version that is served'}"
             yield Finding("WrittenInRemovedApis", Severity.WARNING, CLUSTER, text, remedy)
-    for request in situation.deprecated_requests or ():
-        yield _requested(request, target)
 
 
 def _requested(request: str, target: Version) -> Finding:

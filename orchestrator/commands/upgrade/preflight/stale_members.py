@@ -51,20 +51,28 @@ def members_to_check(etcd: EtcdFacts) -> tuple[Member, ...]:
 def findings(etcd: EtcdFacts, survey: MembershipSurvey, commands: RepairCommands) -> Iterator[Finding]:
     """Report members with a stale v3 copy, and members that could not be checked."""
     members = members_to_check(etcd)
-    wanted_ids = {member.id for member in members}
-    differences = {
-        host: tuple(_differences(membership))
-        for host, membership in survey.by_host.items()
-        if membership.member_id in wanted_ids
-    }
-    remedy = _remedy(
-        etcd, [difference for host_differences in differences.values() for difference in host_differences], commands
-    )
-    for host, host_differences in differences.items():
-        if host_differences:
-            text = "etcd's database has a stale member list. etcd 3.5 ignores it, but 3.6 would use it and may fail"
-            yield Finding(CHECK, Severity.ERROR, host, text, remedy, "\n".join(each.text for each in host_differences))
+    yield from _stale_findings(etcd, members, survey, commands)
+    yield from _unchecked_findings(members, survey)
 
+
+def _stale_findings(
+    etcd: EtcdFacts, members: Sequence[Member], survey: MembershipSurvey, commands: RepairCommands
+) -> Iterator[Finding]:
+    member_ids = {member.id for member in members}
+    all_differences: list[_Difference] = []
+    details_by_host = {}
+    for host, membership in survey.by_host.items():
+        differences = list(_differences(membership))
+        if differences and membership.member_id in member_ids:
+            all_differences += differences
+            details_by_host[host] = "\n".join(difference.text for difference in differences)
+    text = "etcd's database has a stale member list. etcd 3.5 ignores it, but 3.6 would use it and may fail"
+    remedy = _remedy(etcd, all_differences, commands)
+    for host, details in details_by_host.items():
+        yield Finding(CHECK, Severity.ERROR, host, text, remedy, details)
+
+
+def _unchecked_findings(members: Sequence[Member], survey: MembershipSurvey) -> Iterator[Finding]:
     checked_ids = {membership.member_id for membership in survey.by_host.values()}
     if unchecked := [member.label for member in members if member.id not in checked_ids]:
         text = f"could not check {names(unchecked)} for a stale member list, which can break etcd 3.6"

@@ -101,11 +101,16 @@ def prepare(
         return MaintenanceOptions(name, app.owner, flags, drain_timeout_s, hooks=hooks, api_address=api_address)
 
     say("Reading the cluster")
-    nodes_or_error = _read_nodes(app, node)
-    if isinstance(nodes_or_error, ApiUnreachable):
-        return _prepare_without_api(app, node, nodes_or_error, options_with(api_address=None), choice, say)
+    try:
+        if app.settings.dry_run is DryRun.NONE:
+            app.check_not_locked()
+        nodes = app.reader.nodes()
+    except ApiUnreachable as err:
+        if node:
+            return _prepare_without_api(app, node, err, options_with(api_address=None), choice, say)
+        err.remedy = f"if the only API server is down, pass its node: {suggest.orchestrator(_COMMAND, 'NODE')}"
+        raise
 
-    nodes = nodes_or_error
     app.machines.add_nodes(nodes)
     refuse_unfinished(reader, _COMMAND, _nodes_to_roll_back(nodes, node), nodes)
     control_planes = [n.name for n in nodes if n.control_plane]
@@ -118,19 +123,6 @@ def prepare(
     if service_rollback := services.prepare(app, node, nodes, options, say):
         return _without_losses(service_rollback)
     return _prepare_node(app, node, nodes, options, choice, say)
-
-
-def _read_nodes(app: Connection, node: str) -> tuple[Node, ...] | ApiUnreachable:
-    """Return the nodes, or the error if the API is down: a named node can be rolled back without it."""
-    try:
-        if app.settings.dry_run is DryRun.NONE:
-            app.check_not_locked()
-        return app.reader.nodes()
-    except ApiUnreachable as err:
-        if not node:
-            err.remedy = f"if the only API server is down, pass its node: {suggest.orchestrator(_COMMAND, 'NODE')}"
-            raise
-        return err
 
 
 def _prepare_without_api(
@@ -279,8 +271,9 @@ def _require_data_directory(reader: ClusterReader, node: str, target: RollbackTa
 
 
 def _nodes_to_roll_back(nodes: Sequence[Node], node: str) -> list[str]:
-    """Return the node to roll back; without a name, all control plane nodes."""
-    return [each.name for each in nodes if each.name == node or (each.control_plane and not node)]
+    if node:
+        return [each.name for each in nodes if each.name == node]
+    return [each.name for each in nodes if each.control_plane]
 
 
 def _check_only_member(node: str, etcd: EtcdFacts, cached: CachedCluster) -> None:
@@ -292,8 +285,7 @@ def _check_only_member(node: str, etcd: EtcdFacts, cached: CachedCluster) -> Non
             f"to list the members: {suggest.orchestrator('etcd status')}",
         )
     # The saved node list is only known to be current if it belongs to an unfinished upgrade of this node.
-    cache_may_be_stale = cached.node_list_may_be_stale
-    if not etcd.members and cache_may_be_stale:
+    if not etcd.members and cached.node_list_may_be_stale:
         raise Refused(
             f"{node}: neither the API server nor etcd is responding, and other control plane nodes may have joined "
             f"since {cached.source}",

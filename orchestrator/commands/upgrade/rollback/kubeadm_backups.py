@@ -62,13 +62,19 @@ def rollback_target(
     older_versions = [version for version in backed_up if version and version < newest]
     for version in sorted(older_versions, reverse=True):
         replaced = [name for name in CONTROL_PLANE if current.get(name) != version]
-        backup_by_component = {}
-        for name in replaced:
-            if matching := [backup for backup in backups if backup.versions.get(name) == version]:
-                backup_by_component[name] = matching[0]
-        if len(backup_by_component) == len(replaced):
-            return _build_target(version, backup_by_component, backups, current)
+        available = _newest_backup_by_component(backups, version)
+        if all(name in available for name in replaced):
+            return _build_target(version, {name: available[name] for name in replaced}, backups, current)
     return None
+
+
+def _newest_backup_by_component(newest_first: Sequence[KubeadmBackup], version: Version) -> dict[str, KubeadmBackup]:
+    newest: dict[str, KubeadmBackup] = {}
+    for backup in newest_first:
+        for name in CONTROL_PLANE:
+            if name not in newest and backup.versions.get(name) == version:
+                newest[name] = backup
+    return newest
 
 
 def _build_target(

@@ -69,17 +69,26 @@ def _load(text: str) -> Pod:
     # Parse errors quote the text, which may contain a password.
     try:
         pod: Pod = yaml.safe_load(text)
-        container = component_container(pod)
-        strings = [container["image"], *container["command"], *container.get("args", ())]
-        mappings = [pod.setdefault("metadata", {}), *(pod["spec"].get("volumes") or ())]
-        for key in ("env", "ports", "volumeMounts"):
-            mappings += container.get(key) or ()
-        valid = all(isinstance(each, str) for each in strings) and all(isinstance(each, dict) for each in mappings)
+        valid = _has_expected_types(pod)
     except (yaml.YAMLError, LookupError, TypeError, ValueError):
         valid = False
     if not valid:
         raise ValueError("it is not a valid pod with a command and an image")
+    pod.setdefault("metadata", {})
     return pod
+
+
+def _has_expected_types(pod: Pod) -> bool:
+    container = component_container(pod)
+    strings = [container["image"], *container["command"], *container.get("args", ())]
+    mappings = [
+        pod.get("metadata", {}),
+        *(pod["spec"].get("volumes") or ()),
+        *(container.get("env") or ()),
+        *(container.get("ports") or ()),
+        *(container.get("volumeMounts") or ()),
+    ]
+    return all(isinstance(each, str) for each in strings) and all(isinstance(each, dict) for each in mappings)
 
 
 def _flags(pod: Pod) -> tuple[str, ...]:
