@@ -243,17 +243,10 @@ def apply_json_patch(document: Document, operations: Iterable[Operation]) -> dic
     """Apply `test`, `add`, `replace` and `remove`. Raise ValueError or LookupError if an operation fails."""
     result = copy.deepcopy(dict(document))
     for operation in operations:
-        *keys, last = (key.replace("~1", "/").replace("~0", "~") for key in operation["path"].split("/")[1:])
-        parent: Any = result
-        for key in keys:
-            parent = parent[int(key) if isinstance(parent, list) else key]
-        is_list = isinstance(parent, list)
-        position = last
-        if is_list:
-            position = len(parent) if last == "-" else int(last)
+        parent, position = _parent_and_position(result, operation["path"])
         value = copy.deepcopy(operation.get("value"))
         match operation["op"]:
-            case "add" if is_list:
+            case "add" if isinstance(parent, list):
                 parent.insert(position, value)
             case "add" | "replace":
                 parent[position] = value
@@ -264,3 +257,15 @@ def apply_json_patch(document: Document, operations: Iterable[Operation]) -> dic
             case _:
                 raise ValueError(f"{operation['op']} {operation['path']} failed")
     return result
+
+
+def _parent_and_position(document: Document, pointer: str) -> tuple[Any, Any]:
+    escaped_keys = pointer.split("/")[1:]
+    *parent_keys, last_key = (key.replace("~1", "/").replace("~0", "~") for key in escaped_keys)
+    parent: Any = document
+    for key in parent_keys:
+        parent = parent[int(key) if isinstance(parent, list) else key]
+    if not isinstance(parent, list):
+        return parent, last_key
+    index = len(parent) if last_key == "-" else int(last_key)
+    return parent, index

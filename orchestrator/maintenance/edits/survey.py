@@ -97,10 +97,12 @@ def compare_addons(
         if normalized_planned is None:
             rejected[name] = error
             continue
-        normalized_default = None  # if it is the same or is rejected, the planned manifest takes its place
-        if default[name] != planned[name]:
-            normalized_default, _ = _normalize_on_server(kubeadm, default[name])
-        edits += _addon_edits(name, addon, normalized_planned, normalized_default or normalized_planned)
+        if default[name] == planned[name]:
+            normalized_default = normalized_planned
+        else:
+            accepted_default, _ = _normalize_on_server(kubeadm, default[name])
+            normalized_default = accepted_default or normalized_planned
+        edits += _addon_edits(name, addon, normalized_planned, normalized_default)
     return _try_patches(kubeadm, FoundEdits(tuple(edits), planned=planned), user_patches), rejected
 
 

@@ -133,9 +133,12 @@ def initial_cluster(members: Iterable[Member], name: str, peers: Sequence[str]) 
     """Return `--initial-cluster` for a member that joins: all members in the list, itself under its name."""
     # Source: etcd, `ValidateClusterAndAssignIDs`: a joining member compares this with the list of the others. It
     # refuses to start unless the number and the peer URLs are the same. The names of the others do not matter.
-    name_by_url = dict.fromkeys(peers, name)
-    pairs = {(name_by_url.get(url) or m.label, url) for m in members for url in m.peer_urls}
-    return ",".join(f"{member}={url}" for member, url in sorted(pairs))
+    entries = set()
+    for member in members:
+        for url in member.peer_urls:
+            member_name = name if name and url in peers else member.label
+            entries.add((member_name, url))
+    return ",".join(f"{member_name}={url}" for member_name, url in sorted(entries))
 
 
 def manifest_joins_cluster(manifest: str, initial_cluster_value: str) -> bool:

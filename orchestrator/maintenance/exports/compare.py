@@ -108,9 +108,11 @@ def implied_namespaces(difference: Difference) -> dict[ObjectKey, str]:
     namespaces_by_key: dict[ObjectKey, list[str]] = {}
     for key in (*difference.added, *difference.removed):
         namespaces_by_key.setdefault(replace(key, namespace=""), []).append(key.namespace)
-    pairs = {key: namespaces for key, namespaces in namespaces_by_key.items() if len(namespaces) == 2}
-    with_one_omitted = {key: pair for key, pair in pairs.items() if "" in pair}
-    return {key: first or second for key, (first, second) in with_one_omitted.items()}
+    return {
+        key: namespaces[0] or namespaces[1]
+        for key, namespaces in namespaces_by_key.items()
+        if len(namespaces) == 2 and "" in namespaces
+    }
 
 
 def compare_objects(before: Mapping[str, Any], after: Mapping[str, Any], *, secret: bool) -> Iterator[FieldChange]:
@@ -157,8 +159,9 @@ def _compare(before: Any, after: Any, path: _Path) -> Iterator[tuple[_Path, str 
         # Source: Kubernetes documentation, "Init Containers": they run in the order of the list.
         if path[-1] == "initContainers" and _is_reordered(before, after):
             yield path, _json(_item_names(before)), _json(_item_names(after))
-        before, after = _as_maps(before, after)
-    if isinstance(before, dict) and isinstance(after, dict):
+        as_map = _items_by_name if _has_unique_names(before) and _has_unique_names(after) else _items_by_index
+        yield from _compare(as_map(before), as_map(after), path)
+    elif isinstance(before, dict) and isinstance(after, dict):
         for key in sorted(before.keys() | after.keys()):
             if key not in before:
                 yield (*path, key), None, _json(after[key])
@@ -186,14 +189,12 @@ def _item_names(items: list[Any]) -> list[str]:
     return [str(item["name"]) for item in items]
 
 
-def _as_maps(*lists: list[Any]) -> Iterator[dict[str, Any]]:
-    """Turn two lists into maps: by item name if the items have names, as containers do, or else by index."""
-    by_name = all(map(_has_unique_names, lists))
-    for items in lists:
-        if by_name:
-            yield {f"[{item['name']}]": item for item in items}
-        else:
-            yield {f"[{index}]": item for index, item in enumerate(items)}
+def _items_by_name(items: list[Any]) -> dict[str, Any]:
+    return {f"[{item['name']}]": item for item in items}
+
+
+def _items_by_index(items: list[Any]) -> dict[str, Any]:
+    return {f"[{index}]": item for index, item in enumerate(items)}
 
 
 def _has_unique_names(items: list[Any]) -> bool:
