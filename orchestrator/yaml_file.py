@@ -173,10 +173,12 @@ def _expand_merge_keys(node: yaml.Node | None, loader: yaml.SafeLoader, seen: se
     seen.add(id(node))
     if isinstance(node, yaml.MappingNode):
         loader.flatten_mapping(node)
-    for item in node.value:
-        children = item if isinstance(item, tuple) else (item,)  # a mapping has (key, value) pairs
-        for child in children:
-            _expand_merge_keys(child, loader, seen)
+        for key, value in node.value:
+            _expand_merge_keys(key, loader, seen)
+            _expand_merge_keys(value, loader, seen)
+    else:
+        for item in node.value:
+            _expand_merge_keys(item, loader, seen)
 
 
 def load(text: str) -> tuple[yaml.Node | None, Any, list[Mistake]]:
@@ -221,7 +223,10 @@ def _mistake(err: Exception, text: str) -> Mistake:
 def _hint(text: str, line: int) -> str:
     """Point out what an editor or a web page inserted, if PyYAML's message does not."""
     nearby = "\n".join(text.splitlines()[max(0, line - 1) : line + 1])
-    return next((f": {why}" for mark, why in _HINTS_BY_PATTERN.items() if re.search(mark, nearby, re.MULTILINE)), "")
+    for pattern, hint in _HINTS_BY_PATTERN.items():
+        if re.search(pattern, nearby, re.MULTILINE):
+            return f": {hint}"
+    return ""
 
 
 def _keys_given_twice(node: yaml.Node | None, seen: set[int]) -> Iterator[Mistake]:

@@ -62,19 +62,19 @@ class Keyring:
     ) -> Iterator[tuple[Path, paramiko.PKey | HostAuthFailed]]:
         """Yield each file with its key or its error. Files that need a passphrase come last."""
         needing_passphrase: list[Path] = []
-        key_or_error: paramiko.PKey | HostAuthFailed | None
         for path in paths:
             # Do not ask for the passphrase of a key that the agent or an earlier file has already provided.
             if not os.path.exists(path) or _public_half(path) in offers.offered:  # noqa: PTH110  Path.exists can raise
                 continue
             try:
-                key_or_error = self._load(path)
+                key = self._load(path)
             except HostAuthFailed as err:
-                key_or_error = err
-            if key_or_error is None:
+                yield path, err
+                continue
+            if key is None:
                 needing_passphrase.append(path)
             else:
-                yield path, key_or_error
+                yield path, key
         for path in needing_passphrase:
             try:
                 yield path, self._unlock(path)

@@ -81,16 +81,21 @@ def covers(names: str, name: str) -> bool:
     """Return whether the first field of a line matches a name."""
     # Source: sshd(8): patterns with `*` and `?`, separated by commas; `!` excludes. Or `|1|salt|hash`, by HMAC-SHA1.
     if names.startswith(_HASHED_PREFIX):
-        try:
-            salt, digest = (
-                base64.b64decode(part, validate=True) for part in names.removeprefix(_HASHED_PREFIX).split("|")
-            )
-        except (ValueError, binascii.Error):
-            return False
-        return hmac.compare_digest(hmac.digest(salt, name.encode(), "sha1"), digest)
+        return _matches_hash(names, name)
     patterns = names.lower().split(",")
-    matching = [pattern for pattern in patterns if _matches(pattern.removeprefix("!"), name)]
-    return bool(matching) and not any(pattern.startswith("!") for pattern in matching)
+    is_included = any(_matches(pattern, name) for pattern in patterns if not pattern.startswith("!"))
+    excluding_patterns = (pattern.removeprefix("!") for pattern in patterns if pattern.startswith("!"))
+    return is_included and not any(_matches(pattern, name) for pattern in excluding_patterns)
+
+
+def _matches_hash(hashed_name: str, name: str) -> bool:
+    try:
+        salt_base64, digest_base64 = hashed_name.removeprefix(_HASHED_PREFIX).split("|")
+        salt = base64.b64decode(salt_base64, validate=True)
+        digest = base64.b64decode(digest_base64, validate=True)
+    except (ValueError, binascii.Error):
+        return False
+    return hmac.compare_digest(hmac.digest(salt, name.encode(), "sha1"), digest)
 
 
 def _matches(pattern: str, name: str) -> bool:

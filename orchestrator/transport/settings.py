@@ -171,11 +171,16 @@ class SettingsReader:
                 f"{self.user_file}: {str(err) or type(err).__name__}",
                 remedy="install the OpenSSH client, which can read it",
             ) from err
-        values = {key: tuple(value) if isinstance(value, list) else (str(value),) for key, value in settings.items()}
-        overrides = {key: (str(value),) for key, value in (("user", user), ("port", port)) if value}
+        values: dict[str, Sequence[str]] = {**_DEFAULTS, "user": (account,)}
+        for keyword, value in settings.items():
+            values[keyword] = tuple(value) if isinstance(value, list) else (str(value),)
+        if user:
+            values["user"] = (user,)
+        if port:
+            values["port"] = (str(port),)
         specific_patterns = [pattern for pattern in patterns if not _is_only_wildcards(pattern)]
         has_own_block = any(fnmatch(name, pattern) for pattern in specific_patterns)
-        return SshSettings(name, {**_DEFAULTS, "user": (account,), **values, **overrides}, has_own_block)
+        return SshSettings(name, values, has_own_block)
 
 
 def _parse_settings(output: str) -> dict[str, list[str]]:
