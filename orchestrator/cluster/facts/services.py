@@ -33,6 +33,8 @@ _UNIT = re.compile(r"(?:(?P<host>[^/=\s]+)/)?(?P<component>[^/=\s]+)=(?P<unit>\w
 #: Source: etcd, `embed/config.go`, DefaultListenClientURLs.
 _DEFAULT_URL = "http://localhost:2379"
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
+#: Source: systemctl(1), `is-enabled`.
+_NOT_STARTED_AT_BOOT = ("disabled", "enabled-runtime", "linked", "linked-runtime", "masked", "masked-runtime")
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,37 +164,40 @@ def _parse_addresses(output: str) -> tuple[str, ...]:
 
 def _service(section: Section, parts: Sections) -> SystemdService:
     component, unit = section.fields
-    properties = [line.partition("=") for line in section.text.splitlines()]
-    get_property = {key: value for key, _, value in properties}.get
+    lines = section.text.splitlines()
+    properties = dict(line.split("=", 1) for line in lines if "=" in line)
     # The script adds Direct, Pid, Program, Installed, Running and Replaced to the properties of `systemctl show`.
-    direct = get_property("Direct") == "yes"
-    pid = int(get_property("Pid") or 0)
+    direct = properties.get("Direct") == "yes"
+    pid = int(properties.get("Pid") or 0)
     unit_flags = _flags(parts, "unit", component, unit)
     process_flags = _flags(parts, "process", component, unit)
-    env_files = (value.rpartition(" (ignore_errors")[0] for key, _, value in properties if key == "EnvironmentFiles")
+    files = [properties.get("FragmentPath", ""), *properties.get("DropInPaths", "").split(), *_environment_files(lines)]
     return SystemdService(
         component,
         unit,
-        binary_path=get_property("Program", ""),
+        binary_path=properties.get("Program", ""),
         direct=direct,
-        installed_version=_version(get_property("Installed", "")),
-        running_version=_version(get_property("Running", "")),
+        installed_version=_version(properties.get("Installed", "")),
+        running_version=_version(properties.get("Running", "")),
         pid=pid,
-        replaced=get_property("Replaced") == "yes",
-        state=f"{get_property('ActiveState')} ({get_property('SubState')})",
-        enabled=get_property("UnitFileState") != "disabled",
-        restarts=int(get_property("NRestarts") or 0),
-        user=get_property("User") or "root",
-        group=get_property("Group", ""),
-        directory=get_property("WorkingDirectory", "").lstrip("!-"),  # without systemd's prefixes
-        files=tuple(
-            filter(None, (get_property("FragmentPath", ""), *get_property("DropInPaths", "").split(), *env_files))
-        ),
-        needs_reload=get_property("NeedDaemonReload") == "yes",
+        replaced=properties.get("Replaced") == "yes",
+        state=f"{properties.get('ActiveState')} ({properties.get('SubState')})",
+        enabled=properties.get("UnitFileState") not in _NOT_STARTED_AT_BOOT,
+        restarts=int(properties.get("NRestarts") or 0),
+        user=properties.get("User") or "root",
+        group=properties.get("Group", ""),
+        directory=properties.get("WorkingDirectory", "").lstrip("!-"),  # without systemd's prefixes
+        files=tuple(file for file in files if file),
+        needs_reload=properties.get("NeedDaemonReload") == "yes",
         flags=process_flags if pid else unit_flags,
         # A wrapper may add flags that the unit does not show, so the running process is the better guess.
         next_flags=unit_flags if direct or not pid else process_flags,
     )
+
+
+def _environment_files(lines: Iterable[str]) -> list[str]:
+    values = [line.removeprefix("EnvironmentFiles=") for line in lines if line.startswith("EnvironmentFiles=")]
+    return [value.rpartition(" (ignore_errors")[0] for value in values]
 
 
 def _flags(parts: Sections, kind: Literal["unit", "process"], component: str, unit: str) -> dict[str, str]:

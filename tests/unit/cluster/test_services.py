@@ -135,3 +135,23 @@ def test_secrets_do_not_leave_the_host(tmp_path):
         "discovery-password": "***", "proxy": "http://me:***@proxy", "key-file": "/k", "token-auth": "true",
         "root-password": "***", "data-dir": "/data",
     }  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("state", "starts_at_boot"),
+    [
+        ("enabled", True),
+        ("static", True),
+        ("generated", True),
+        ("disabled", False),
+        ("enabled-runtime", False),
+        ("linked", False),
+        ("linked-runtime", False),
+        ("masked", False),
+        ("masked-runtime", False),
+    ],
+)
+def test_unit_file_state_decides_whether_a_service_starts_at_boot(state, starts_at_boot):
+    etcd = parse_services("cp", service_answer("etcd", UnitFileState=state)).of("etcd")
+
+    assert etcd.enabled is starts_at_boot
