@@ -28,7 +28,8 @@ if TYPE_CHECKING:
 SAVED = "the saved node list"  # what messages call the file
 CONTROL_PLANE = "control-plane"
 WORKER = "worker"
-_OTHER_HOSTS = ".hosts"  # the suffix of a second file, for hosts that are not nodes
+_NODES_SUFFIX = ".json"
+_OTHER_HOSTS_SUFFIX = ".hosts"
 
 
 class SavedNode(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -58,11 +59,11 @@ def save_nodes(session: Session, nodes: Sequence[Node]) -> None:
     """Save the node list if it has changed. A file that cannot be written does not fail the command."""
     if not nodes:  # an API server whose etcd lost its data lists none, and that is when the saved list is needed
         return
-    _write(session, nodes, ".json")
+    _write(session, nodes, _NODES_SUFFIX)
 
 
 def _write(session: Session, nodes: Sequence[Node], suffix: str) -> None:
-    saved = map(_saved, nodes)
+    saved = map(_to_saved, nodes)
     content = msgspec.json.format(msgspec.json.encode(SavedCluster(session.server, tuple(saved))))
     with contextlib.suppress(OSError, RuntimeError):  # RuntimeError: this user has no home directory
         path = path_of(session).with_suffix(suffix)
@@ -72,7 +73,7 @@ def _write(session: Session, nodes: Sequence[Node], suffix: str) -> None:
         replace_file(path, content)
 
 
-def _saved(node: Node) -> SavedNode:
+def _to_saved(node: Node) -> SavedNode:
     role = CONTROL_PLANE if node.control_plane else WORKER
     return SavedNode(node.name, network_address(node), role, provider_of(node), node.boot_id)
 
@@ -97,32 +98,38 @@ def _same_nodes(old_nodes: Sequence[Node], new_nodes: Sequence[Node]) -> bool:
     if len(old_nodes) != len(new_nodes):
         return False
     # During a run, unchanged nodes are the same objects, and need no comparison.
-    return all(old is new or _saved(old) == _saved(new) for old, new in zip(old_nodes, new_nodes, strict=True))
+    return all(old is new or _to_saved(old) == _to_saved(new) for old, new in zip(old_nodes, new_nodes, strict=True))
 
 
-def saved_nodes(session: Session, suffix: str = ".json") -> tuple[Node, ...]:
+def saved_nodes(session: Session) -> tuple[Node, ...]:
     """Return the saved node list. It is empty if there is none, or if it is damaged."""
+    return _read(session, _NODES_SUFFIX)
+
+
+def _read(session: Session, suffix: str) -> tuple[Node, ...]:
     if not session.server:
         return ()
     try:
         saved = decoder(SavedCluster).decode(path_of(session).with_suffix(suffix).read_bytes())
     except (OSError, RuntimeError, msgspec.MsgspecError):
         return ()
-    return tuple(
-        replace(node_at(n.name, n.address, n.provider_id, control_plane=n.role == CONTROL_PLANE), boot_id=n.boot_id)
-        for n in saved.nodes
-    )
+    return tuple(map(_from_saved, saved.nodes))
+
+
+def _from_saved(saved: SavedNode) -> Node:
+    node = node_at(saved.name, saved.address, saved.provider_id, control_plane=saved.role == CONTROL_PLANE)
+    return replace(node, boot_id=saved.boot_id)
 
 
 def save_other_hosts(session: Session, hosts: Sequence[Node]) -> None:
     """Save the hosts that run part of the control plane but are not nodes. Most clusters need no such file."""
     if hosts or saved_other_hosts(session):
-        _write(session, hosts, _OTHER_HOSTS)
+        _write(session, hosts, _OTHER_HOSTS_SUFFIX)
 
 
 def saved_other_hosts(session: Session) -> tuple[Node, ...]:
     """Return the saved hosts that are not nodes."""
-    return saved_nodes(session, _OTHER_HOSTS)
+    return _read(session, _OTHER_HOSTS_SUFFIX)
 
 
 def node_at(name: str, host: str, provider_id: str = "", *, control_plane: bool) -> Node:

@@ -230,28 +230,27 @@ class _HostSearch:
 
         With `ignore_errors`, those that do not respond are left out of `unreached`.
         """
-
-        def ask(destination: str) -> HostServices:
-            # The destination serves as the name until the hostname is known.
-            self.app.machines.add_nodes([node_at_destination(name=destination, destination=destination)])
-            host = self._ask(destination)
-            # The settings may list units under the hostname, which only the first answer reveals.
-            units = self.app.settings.service_units
-            has_same_units = known_units(units, destination) == known_units(units, destination, host.hostname)
-            return host if has_same_units else self._ask(destination, host.hostname)
-
         new = [destination for destination in dict.fromkeys(destinations) if destination not in self.unreached]
-        for outcome in attempt_all(new, ask):
+        for outcome in attempt_all(new, self._ask_destination):
             destination = outcome.item
-            host = outcome.value
-            if outcome.error and not ignore_errors:
+            if outcome.value:
+                self._add_host(destination, outcome.value)
+            elif outcome.error and not ignore_errors:
                 hint = (
                     "if SSH knows the host by another name, list that name under services.hosts; see: "
                     f"{suggest.orchestrator('help settings')}"
                 )
                 self.unreached[destination] = (str(outcome.error), f"{outcome.error.remedy}\n{hint}".strip())
-            if host is not None:
-                self._add_host(destination, host)
+
+    def _ask_destination(self, destination: str) -> HostServices:
+        # The destination serves as the name until the hostname is known.
+        self.app.machines.add_nodes([node_at_destination(name=destination, destination=destination)])
+        host = self._ask(destination)
+        # The settings may list units under the hostname, which only the first answer reveals.
+        units = self.app.settings.service_units
+        if known_units(units, destination, host.hostname) != known_units(units, destination):
+            return self._ask(destination, host.hostname)
+        return host
 
     def _add_host(self, destination: str, host: HostServices) -> None:
         """Record a host that responded at a destination. It may turn out to be a known host, or a node."""

@@ -187,16 +187,11 @@ def find_host(app: Connection, name: str, record: RecordedHosts | None) -> tuple
     if saved := saved_hosts(app).get(name):
         return saved, SAVED
     from_run = inventory.nodes_of_runs(app.session).get(name)
-    if record and record.is_from_this_cluster and (from_record := _find_in_record(record, name)):
-        return from_record
-    if from_run:
-        return from_run, EARLIER_RUN
-    # A record that may belong to another cluster is the last resort.
-    return _find_in_record(record, name) if record else None
-
-
-def _find_in_record(record: RecordedHosts, name: str) -> tuple[Node, str] | None:
-    return next(((host, record.source) for host in record.hosts if host.name == name), None)
+    if record and (record.is_from_this_cluster or from_run is None):
+        for host in record.hosts:
+            if host.name == name:
+                return host, record.source
+    return (from_run, EARLIER_RUN) if from_run else None
 
 
 def _with_fallback_address(node: Node) -> Node:
