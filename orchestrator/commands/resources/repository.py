@@ -147,35 +147,39 @@ def _find(app: Connection, repository: Repository, name: str) -> StoredExport:
     """Find an export by its name, a prefix of its name, or `last` for the newest complete one of this cluster."""
     catalogue = read(repository)
     if name == "last":
-        exports = _candidates_for_last(catalogue, cluster_id(app), app.clock.wall())[:1]
-    else:
-        exact = [export for export in catalogue.exports if export.record.name == name]
-        exports = exact or [export for export in catalogue.exports if export.record.name.startswith(name)]
-    names = list(dict.fromkeys(export.record.name for export in exports))
-    if not names:
-        unread = "".join(f"; {err}" for _, err in catalogue.failed)
-        urls = ", ".join(repository.urls)
-        if name == "last":
-            message = f"no export of this cluster found in {urls}"
-        else:
-            message = f"{name} is not a local file, and no such export was found in {urls}"
-        raise BadUsage(
-            message + unread,
-            remedy=f"pass a file or directory, or list the stored exports: {suggest.orchestrator('resources list')}",
-        )
+        return _find_last(catalogue, cluster_id(app), app.clock.wall(), repository.urls)
+    return _find_by_name(catalogue, name, repository.urls)
+
+
+def _find_by_name(catalogue: ExportCatalogue, name: str, urls: Sequence[str]) -> StoredExport:
+    exact = [export for export in catalogue.exports if export.record.name == name]
+    matches = exact or [export for export in catalogue.exports if export.record.name.startswith(name)]
+    if not matches:
+        raise _not_found(f"{name} is not a local file, and no such export was found in {', '.join(urls)}", catalogue)
+    names = list(dict.fromkeys(export.record.name for export in matches))
     if len(names) > 1:
         raise BadUsage(f"several exports begin with {name!r}", remedy=f"use one of: {', '.join(names[:5])}")
-    # These are copies of one export at several destinations. Prefer an intact one.
-    return next((export for export in exports if not export.problem), exports[0])
+    intact_copies = [export for export in matches if not export.problem]
+    return intact_copies[0] if intact_copies else matches[0]
 
 
-def _candidates_for_last(catalogue: ExportCatalogue, cluster_uid: str, now: float) -> list[StoredExport]:
-    """Return a cluster's intact exports, newest first. Incomplete ones only count if there is no complete one."""
+def _find_last(catalogue: ExportCatalogue, cluster_uid: str, now: float, urls: Sequence[str]) -> StoredExport:
+    """Return a cluster's newest intact export. Incomplete ones only count if there is no complete one."""
     of_cluster = [export for export in catalogue.exports if export.record.cluster_id == cluster_uid]
     # An export that is dated in the future was made with a wrong clock.
     intact = [export for export in of_cluster if export.record.at <= now and not export.problem]
+    if not intact:
+        raise _not_found(f"no export of this cluster found in {', '.join(urls)}", catalogue)
     complete = [export for export in intact if export.record.complete]
-    return complete or intact
+    return complete[0] if complete else intact[0]
+
+
+def _not_found(message: str, catalogue: ExportCatalogue) -> BadUsage:
+    read_errors = [str(failure.error) for failure in catalogue.failed]
+    return BadUsage(
+        "; ".join([message, *read_errors]),
+        remedy=f"pass a file or directory, or list the stored exports: {suggest.orchestrator('resources list')}",
+    )
 
 
 @contextlib.contextmanager

@@ -192,14 +192,16 @@ class _Preparation:
         """Drop a Service's cluster IP or health check port if the API server rejected it, and validate again."""
         if self.cluster.kind_of(entry.manifest).full_name != "services":
             return entry, validation
-        for refusal, drop_field, change in (
-            (_CLUSTER_IP_ERROR, without_cluster_ip, "a new cluster IP"),
-            (_HEALTH_CHECK_PORT_ERROR, without_health_check_port, "another health check node port"),
-        ):
-            if validation.problem and refusal.search(validation.problem):
-                entry = structs.replace(entry, manifest=drop_field(entry.manifest))
-                self.notes.add(f"Services that get {change}, because theirs is unavailable", entry.title)
-                validation = self._validate(entry)
+        if validation.problem and _CLUSTER_IP_ERROR.search(validation.problem):
+            entry = structs.replace(entry, manifest=without_cluster_ip(entry.manifest))
+            self.notes.add("Services that get a new cluster IP, because theirs is unavailable", entry.title)
+            validation = self._validate(entry)
+        if validation.problem and _HEALTH_CHECK_PORT_ERROR.search(validation.problem):
+            entry = structs.replace(entry, manifest=without_health_check_port(entry.manifest))
+            self.notes.add(
+                "Services that get another health check node port, because theirs is unavailable", entry.title
+            )
+            validation = self._validate(entry)
         return entry, validation
 
     def _note_lines(self) -> Iterator[str]:

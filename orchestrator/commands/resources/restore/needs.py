@@ -120,13 +120,14 @@ def needed_classes(manifest: Mapping[str, Any]) -> Iterator[ClassReference]:
     spec = _map_at(manifest, "spec")
     workload_spec = _map_at(spec, "jobTemplate", "spec") or spec  # a CronJob wraps the spec of a Job
     pod_spec = _map_at(workload_spec, "template", "spec") or spec  # a Pod has no template
-    for fields, field, group, kind in (
-        (pod_spec, "priorityClassName", "scheduling.k8s.io", "PriorityClass"),
-        (pod_spec, "runtimeClassName", "node.k8s.io", "RuntimeClass"),
-        (spec, "ingressClassName", "networking.k8s.io", "IngressClass"),
-    ):
-        if name := fields.get(field):
-            yield ClassReference(group, kind, name)
+    references = (
+        ClassReference("scheduling.k8s.io", "PriorityClass", pod_spec.get("priorityClassName", "")),
+        ClassReference("node.k8s.io", "RuntimeClass", pod_spec.get("runtimeClassName", "")),
+        ClassReference("networking.k8s.io", "IngressClass", spec.get("ingressClassName", "")),
+    )
+    for reference in references:
+        if reference.name:
+            yield reference
 
 
 def _map_at(fields: Mapping[str, Any], *path: str) -> Mapping[str, Any]:

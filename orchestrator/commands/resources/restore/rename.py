@@ -24,11 +24,11 @@ def rename(manifest: Mapping[str, Any], new_names: Mapping[str, str]) -> dict[st
     namespace = metadata.get("namespace", "")
     if kind == "Namespace" and manifest["apiVersion"] == "v1" and metadata["name"] in new_names:
         metadata["name"] = new_names[metadata["name"]]
-        metadata["labels"] = {key: value for key, value in (metadata.get("labels") or {}).items() if key != _NAME_LABEL}
+        metadata["labels"] = _without_keys(metadata.get("labels") or {}, _NAME_LABEL)
     if namespace in new_names:
         metadata["namespace"] = new_names[namespace]
         if kind == "PersistentVolumeClaim":
-            renamed["spec"] = {key: value for key, value in spec.items() if key != "volumeName"}
+            renamed["spec"] = _without_keys(spec, "volumeName")
         if kind == "Service" and manifest["apiVersion"] == "v1":
             renamed = without_cluster_ip(without_node_ports(renamed))
     if kind in ("RoleBinding", "ClusterRoleBinding"):
@@ -43,23 +43,25 @@ def without_cluster_ip(service: Mapping[str, Any]) -> dict[str, Any]:
     spec = service.get("spec") or {}
     if spec.get("clusterIP") == "None":
         return dict(service)
-    return {**service, "spec": {key: value for key, value in spec.items() if key not in ("clusterIP", "clusterIPs")}}
+    return {**service, "spec": _without_keys(spec, "clusterIP", "clusterIPs")}
 
 
 def without_health_check_port(service: Mapping[str, Any]) -> dict[str, Any]:
     """Return a Service whose health check node port the API server chooses."""
-    spec = {key: value for key, value in (service.get("spec") or {}).items() if key != "healthCheckNodePort"}
+    spec = _without_keys(service.get("spec") or {}, "healthCheckNodePort")
     return {**service, "spec": spec}
 
 
 def without_node_ports(service: Mapping[str, Any]) -> dict[str, Any]:
     """Return a Service that gets new node ports."""
-    spec = without_health_check_port(service)["spec"]
+    spec = _without_keys(service.get("spec") or {}, "healthCheckNodePort")
     if "ports" in spec:
-        spec["ports"] = [
-            {key: value for key, value in port.items() if key != "nodePort"} for port in spec["ports"] or ()
-        ]
+        spec["ports"] = [_without_keys(port, "nodePort") for port in spec["ports"] or ()]
     return {**service, "spec": spec}
+
+
+def _without_keys(fields: Mapping[str, Any], *keys: str) -> dict[str, Any]:
+    return {key: value for key, value in fields.items() if key not in keys}
 
 
 def _rename_reference(reference: Mapping[str, Any], new_names: Mapping[str, str]) -> dict[str, Any]:
