@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
+from itertools import pairwise
 
 from orchestrator import suggest
 from orchestrator.errors import Refused
@@ -306,10 +307,9 @@ def _intermediate_release(minor: int, to: Version, newest: Mapping[tuple[int, in
 
 def _plan_stages(targets: list[Version], kubelet: Version, workers: WorkerOrder) -> Iterator[Stage]:
     """Upgrade workers as requested, and before they would be too old for the next stage."""
-    for version, next_version in zip(targets, [*targets[1:], None], strict=True):
-        includes_workers = (
-            workers is WorkerOrder.EACH_HOP or next_version is None or _is_too_old_for(kubelet, next_version)
-        )
+    for version, next_version in pairwise(targets):
+        includes_workers = workers is WorkerOrder.EACH_HOP or _is_too_old_for(kubelet, next_version)
         if includes_workers:
             kubelet = version
-        yield Stage(version, includes_workers)
+        yield Stage(version, workers=includes_workers)
+    yield Stage(targets[-1], workers=True)

@@ -278,6 +278,14 @@ class FailureRule(Wire):
 class FailurePolicy(Wire):
     rules: list[FailureRule] | None = None
 
+    def action_on_disruption(self) -> str:
+        """Return the action for an evicted pod."""
+        disrupted = ConditionPattern(type="DisruptionTarget", status="True")
+        for rule in self.rules or ():
+            if rule.on_pod_conditions and disrupted in rule.on_pod_conditions:
+                return rule.action
+        return "Count"
+
 
 class PartitionedUpdate(Wire):
     partition: int = 0
@@ -311,9 +319,7 @@ class WorkloadSpec(Wire):
         """Return the rules of a Job that has `failed` failed pods."""
         # Source: `pkg/controller/job/job_controller.go`: a deleted pod counts as failed, and the Job fails when more
         # pods have failed than `backoffLimit`. `pod_failure_policy.go`: the first rule that matches decides.
-        rules = self.pod_failure_policy.rules if self.pod_failure_policy else None
-        evicted = ConditionPattern("DisruptionTarget")
-        action = next((rule.action for rule in rules or () if evicted in (rule.on_pod_conditions or ())), "Count")
+        action = self.pod_failure_policy.action_on_disruption() if self.pod_failure_policy else "Count"
         # Whether a new pod starts while the old one is still terminating.
         replaces_early = self.pod_replacement_policy != "Failed" and self.pod_failure_policy is None
         if self.backoff_limit_per_index == 0:

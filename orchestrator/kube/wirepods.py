@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterator, Mapping
 from datetime import datetime
 from functools import lru_cache
@@ -159,6 +158,16 @@ class PodSpec(Wire):
         read_only = {mount.name for mount in mounts} - written
         # A volume without any mount counts as writable: it may be a raw block device.
         return tuple(storage for name, storage in volumes if name not in read_only)
+
+    def volumes_shared_by_containers(self) -> set[str]:
+        """Return the names of the volumes that several containers mount."""
+        seen: set[str] = set()
+        shared: set[str] = set()
+        for container in self.all_containers:
+            mounted = {mount.name for mount in container.mounts}
+            shared |= mounted & seen
+            seen |= mounted
+        return shared
 
     def scheduling(self) -> Scheduling:
         """Return the pod's scheduling constraints."""
@@ -325,16 +334,17 @@ class PodObject(Wire):
         volumes = {volume.name for volume in self.spec.volumes or () if volume.empty_dir is not None}
         if not volumes:
             return ()
-        mounts = (mount for container in self.spec.containers or () for mount in container.mounts)
-        written = {mount.mount_path: mount.name for mount in mounts if mount.name in volumes and not mount.read_only}
+        volume_by_path: dict[str, str] = {}
+        for container in self.spec.containers or ():
+            for mount in container.mounts:
+                if mount.name in volumes and not mount.read_only:
+                    volume_by_path[mount.mount_path] = mount.name
         labels = self.metadata.labels or {}
         annotations = self.metadata.annotations or {}
-        containers_per_volume = Counter(
-            name for each in self.spec.all_containers for name in {mount.name for mount in each.mounts}
-        )
+        shared_volumes = self.spec.volumes_shared_by_containers()
         return tuple(
-            EmptyDirMount(path, content_of(name, path, labels, annotations, shared=containers_per_volume[name] > 1))
-            for path, name in written.items()
+            EmptyDirMount(path, content_of(volume, path, labels, annotations, shared=volume in shared_volumes))
+            for path, volume in volume_by_path.items()
         )
 
     def _move(self) -> MoveRecord | None:

@@ -26,11 +26,10 @@ def read_addresses(reader: ClusterReader, node: str, *urls: str) -> HostAddresse
 def read_reachable(reader: ClusterReader, nodes: Iterable[str], *urls: str) -> dict[str, HostAddresses]:
     """Read the addresses of the hosts that respond. The others cannot be relied on to take an address over."""
 
-    def read(node: str) -> HostAddresses | None:
+    def read_if_up(node: str) -> HostAddresses | None:
         return read_addresses(reader, node, *urls) if reader.ask_whether_up(node).alive else None
 
-    host_by_node = {outcome.item: outcome.value for outcome in attempt_all(nodes, read)}  # None after an error, too
-    return {node: host for node, host in host_by_node.items() if host}
+    return {outcome.item: outcome.value for outcome in attempt_all(nodes, read_if_up) if outcome.value}
 
 
 def find_address(reader: ClusterReader, control_planes: Iterable[str], server: str) -> ApiAddress | None:
