@@ -286,18 +286,23 @@ def find_control_planes(reader: ClusterReader, nodes: Mapping[str, Node], select
     A selected host may turn out to run these services without having the role label. Only then are the unselected
     hosts checked for them, too.
     """
-    control_planes = {name for name, node in nodes.items() if node.control_plane or rancher.ETCD_ROLE in node.roles}
-
-    def runs_control_plane(name: str) -> bool:
-        return name in control_planes or parse_units(reader.ask(name, UNITS)).control_plane
-
-    results = run_all(selected, runs_control_plane)
-    unlabeled = {name for name in selected if results[name] and name not in control_planes}
-    if unlabeled:
-        others = attempt_all([name for name in nodes if name not in selected], runs_control_plane)
-        control_planes |= unlabeled
-        control_planes |= {outcome.item for outcome in others if outcome.value}
+    labeled = {name for name, node in nodes.items() if node.control_plane or rancher.ETCD_ROLE in node.roles}
+    control_planes = labeled | _find_unlabeled_control_planes(reader, nodes, selected, labeled)
     return tuple(name for name in nodes if name in control_planes)
+
+
+def _find_unlabeled_control_planes(
+    reader: ClusterReader, nodes: Iterable[str], selected: Sequence[str], labeled: Collection[str]
+) -> set[str]:
+    def is_unlabeled_control_plane(name: str) -> bool:
+        return name not in labeled and parse_units(reader.ask(name, UNITS)).control_plane
+
+    among_selected = {name for name, found in run_all(selected, is_unlabeled_control_plane).items() if found}
+    if not among_selected:
+        return set()
+    others = [name for name in nodes if name not in selected]
+    among_others = {outcome.item for outcome in attempt_all(others, is_unlabeled_control_plane) if outcome.value}
+    return among_selected | among_others
 
 
 def resolve_strategy(options: Options, nodes: Iterable[Node], workers: int) -> tuple[Options, str]:

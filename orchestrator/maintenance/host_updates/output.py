@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from orchestrator.maintenance.host_updates.command import HostWork, PreparedMaintenance
     from orchestrator.maintenance.host_updates.facts import HostUpdates
     from orchestrator.maintenance.host_updates.options import SystemOptions
-    from orchestrator.maintenance.host_updates.plan import HostTask
+    from orchestrator.maintenance.host_updates.plan import HostTask, RebootDecision
 
 #: How long the API is usually down while a host that it depends on reboots.
 USUAL_DOWNTIME = "1-3 minutes"
@@ -60,18 +60,21 @@ def text(work: HostWork, last_durations_s: Mapping[tuple[str, str], float]) -> s
 
     `last_durations_s` has the last duration of each step, by step and node.
     """
-    groups: dict[tuple[object, ...], list[HostTask]] = {}
-    for task in work.tasks:
-        if task.name in work.replaced:
-            continue
-        host_without_os_name = replace(work.updates_by_host[task.name], system="")
-        key = (host_without_os_name, task.needs_drain, task.reboot)
-        groups.setdefault(key, []).append(task)
     lines = []
-    for tasks in groups.values():
+    for tasks in _group_by_same_work(work):
         lines += _host_details(work.updates_by_host[tasks[0].name], tasks)
     lines += [f"{old}: replace with {new}" for old, new in work.replaced.items()]
     return "\n".join([*lines, *_reboot_downtime_lines(work, last_durations_s)])
+
+
+def _group_by_same_work(work: HostWork) -> list[list[HostTask]]:
+    groups: dict[tuple[HostUpdates, bool, RebootDecision], list[HostTask]] = {}
+    for task in work.tasks:
+        if task.name not in work.replaced:
+            updates_without_os_name = replace(work.updates_by_host[task.name], system="")
+            key = (updates_without_os_name, task.needs_drain, task.reboot)
+            groups.setdefault(key, []).append(task)
+    return list(groups.values())
 
 
 def release_warnings(work: HostWork) -> list[str]:

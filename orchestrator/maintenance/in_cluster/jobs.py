@@ -169,6 +169,10 @@ class _PodLogs:
 
 def _why_pending(pod: Mapping[str, Any]) -> str:
     status = pod["status"]
-    waiting = (each["state"].get("waiting", {}) for each in status.get("containerStatuses") or ())
-    unscheduled = (each for each in status.get("conditions") or () if each["type"] == "PodScheduled")
-    return next((each["message"] for each in (*waiting, *unscheduled) if each.get("message")), "")
+    for container in status.get("containerStatuses") or ():
+        if message := container["state"].get("waiting", {}).get("message"):
+            return str(message)
+    for condition in status.get("conditions") or ():
+        if condition["type"] == "PodScheduled" and condition.get("message"):
+            return str(condition["message"])
+    return ""

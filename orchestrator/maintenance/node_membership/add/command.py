@@ -321,8 +321,7 @@ def _check_hosts(
     if already_nodes := [host for host in hosts if host in names_taken]:
         raise Refused(f"{', '.join(already_nodes)}: already a node of the cluster", remedy=suggest.kubectl("get nodes"))
     # Queries address hosts by node name. Until its hostname is known, a host goes by its SSH destination.
-    remember_ssh_destinations = app.machines.add_nodes
-    remember_ssh_destinations([node_at_destination(host, host) for host in hosts])
+    app.machines.add_nodes([node_at_destination(host, host) for host in hosts])
     api_port = read_api_port(reader, source_node)
     needs = NodeRequirements(
         version,
@@ -344,9 +343,7 @@ def _check_hosts(
         )
         for host, state in states.items()
     ]
-    remember_ssh_destinations(
-        [node_at_destination(machine.name, machine.host, machine.address) for machine in machines]
-    )
+    app.machines.add_nodes([node_at_destination(machine.name, machine.host, machine.address) for machine in machines])
     key_warnings: tuple[str, ...] = ()
     if not needs.installs_binaries:
         key_warnings = _check_package_source(reader, source_node, version, states, app.clock.wall())
@@ -377,13 +374,18 @@ def _refuse_unsuitable_hosts(
 ) -> None:
     """Raise one error with the first problem of each host. Clocks are compared with that of `source_node`."""
     offsets_s = run_all((source_node, *states), lambda host: _read_clock_offset_s(app, host))
-    host_by_name: dict[str, str] = {}  # of the hosts that were checked so far
+    first_host_by_name: dict[str, str] = {}
+    for host, state in states.items():
+        first_host_by_name.setdefault(state.name, host)
 
     def first_problem(host: str, state: HostState) -> HostProblem | None:
         if problem := machine_problem(state, names_taken, cluster, needs):
             return problem
-        if namesake := host_by_name.get(state.name):
-            return HostProblem(f"it has the same hostname as {namesake}: {state.name}", "give each host a unique name")
+        first_host = first_host_by_name[state.name]
+        if first_host != host:
+            return HostProblem(
+                f"it has the same hostname as {first_host}: {state.name}", "give each host a unique name"
+            )
         if not routes[host].is_reachable:
             text = f"it cannot reach the API server at {cluster.endpoint}"
             return HostProblem(text, "check its DNS, routes and firewalls")
@@ -395,7 +397,6 @@ def _refuse_unsuitable_hosts(
     for host, state in states.items():
         if problem := first_problem(host, state):
             remedy_by_problem[f"{host}: {problem.text}"] = problem.remedy
-        host_by_name.setdefault(state.name, host)
     if remedy_by_problem:
         raise Refused("\n".join(remedy_by_problem), remedy="\n".join(dict.fromkeys(remedy_by_problem.values())))
 
