@@ -66,13 +66,13 @@ def given_variables(given: Sequence[str]) -> dict[str, str]:
 
 def _parse_assignment(text: str) -> tuple[str, str]:
     """Split `NAME=VALUE`. A variable may be set to an empty value, but a step option may not."""
-    name, _, value = text.partition("=")
-    is_step_option = STEP_OPTION.fullmatch(name)
-    is_bare_name = NAME.fullmatch(text)
-    if is_bare_name or (is_step_option and not value):
-        raise BadUsage(f"--var {name} has no value", remedy=f"use --var {name}=VALUE")
-    if is_step_option:
+    name, equals_sign, value = text.partition("=")
+    if STEP_OPTION.fullmatch(name):
+        if not value:
+            raise _missing_value(name)
         return name, value
+    if not equals_sign and NAME.fullmatch(name):
+        raise _missing_value(name)
     variable = name.strip()
     if not NAME.fullmatch(variable):
         raise BadUsage(
@@ -80,6 +80,10 @@ def _parse_assignment(text: str) -> tuple[str, str]:
             remedy="repeat the flag for each variable: -e version=1.37 -e node=node-1",
         )
     return variable, value
+
+
+def _missing_value(name: str) -> BadUsage:
+    return BadUsage(f"--var {name} has no value", remedy=f"use --var {name}=VALUE")
 
 
 def as_assignments(variables: Mapping[str, str]) -> list[str]:

@@ -285,9 +285,13 @@ def _line_number(node: yaml.Node | None, key_path: list[str | int]) -> int:
     line = 0
     for segment in key_path:
         if isinstance(node, yaml.MappingNode):
-            key, node = next(((k, v) for k, v in node.value if k.value == segment), (None, None))
-            line = key.start_mark.line if key else line
+            entries = [(key, value) for key, value in node.value if key.value == segment]
+            if not entries:
+                break
+            key_node, node = entries[0]
+            line = key_node.start_mark.line
         elif isinstance(node, yaml.SequenceNode) and isinstance(segment, int) and segment < len(node.value):
-            node = node.value[segment]
-            line = node.start_mark.line if node else line
+            item = node.value[segment]
+            line = item.start_mark.line
+            node = item
     return line

@@ -8,9 +8,9 @@ They are passed like variables, so they also reach schedules, rehearsals and the
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 from orchestrator.cli.command_line import find_command
 from orchestrator.cli.drain_settings import DRAIN_VARIABLES
@@ -30,28 +30,31 @@ def with_options(tasks: Sequence[Task], overrides: Mapping[str, str], root_comma
         scope, _, key = name.partition(".")
         if scope == "drain" and key not in DRAIN_VARIABLES:
             raise BadUsage(f"--var {name}: unknown drain option", remedy=f"use one of: {', '.join(DRAIN_VARIABLES)}")
-        values = value.split("\n")
-        matched = False
-        for index, task in enumerate(changed):
-            if updated := _apply_to_task(task, index + 1, name, values, root_command):
-                changed[index] = updated
-                matched = True
-        if not matched:
+        targets = list(_find_targets(tasks, scope, key, root_command))
+        if not targets:
             steps = ", ".join(f"step{number} ({task.name})" for number, task in enumerate(tasks, start=1))
             raise BadUsage(f"--var {name}: no matching step has this option", remedy=f"the steps are: {steps}")
+        for index, click_option, flag in targets:
+            changed[index] = _with_option(changed[index], click_option, flag, value.split("\n"))
     return tuple(changed)
 
 
-def _apply_to_task(task: Task, step_number: int, name: str, values: list[str], root_command: Any) -> Task | None:
-    """Return the step with the option `SCOPE.KEY` set; None if that is not one of its options."""
-    if not task.command:
-        return None
-    scope, _, key = name.partition(".")
-    command, _ = find_command(root_command, task.command.split())
-    for click_option in command.params:
-        if flag := _matching_flag(click_option, scope, key, step_number=step_number):
-            return _with_option(task, click_option, flag, values)
-    return None
+class _OptionOfStep(NamedTuple):
+    step_index: int
+    click_option: Any
+    flag: str
+
+
+def _find_targets(tasks: Sequence[Task], scope: str, key: str, root_command: Any) -> Iterator[_OptionOfStep]:
+    """Yield the option that `SCOPE.KEY` refers to, for each step that has it."""
+    for index, task in enumerate(tasks):
+        if not task.command:
+            continue
+        command, _ = find_command(root_command, task.command.split())
+        for click_option in command.params:
+            if flag := _matching_flag(click_option, scope, key, step_number=index + 1):
+                yield _OptionOfStep(index, click_option, flag)
+                break
 
 
 def _matching_flag(click_option: Any, scope: str, key: str, *, step_number: int) -> str | None:

@@ -91,11 +91,16 @@ def with_emulation(configuration: str, emulated: str, since: float | None) -> st
     for name in _SECTIONS:
         section = loaded.get(name) or {}
         loaded[name] = section
-        _set_entry(section, "extraArgs", FLAG, emulated)
-        if is_v1beta3:  # `_set_entry` wrote a list, so convert it back
-            section["extraArgs"] = {entry["name"]: entry["value"] for entry in section.get("extraArgs", ())}
-        elif name == "apiServer":
-            _set_entry(section, "extraEnvs", TRIAL_START_VARIABLE, start)
+        flags = _replace_entry(section.pop("extraArgs", None), FLAG, emulated)
+        if is_v1beta3:
+            section["extraArgs"] = {flag["name"]: flag["value"] for flag in flags}
+        elif flags:
+            section["extraArgs"] = flags
+    if not is_v1beta3:
+        api_server = loaded["apiServer"]
+        variables = _replace_entry(api_server.pop("extraEnvs", None), TRIAL_START_VARIABLE, start)
+        if variables:
+            api_server["extraEnvs"] = variables
     return dump_as_kubeadm(loaded)
 
 
@@ -104,13 +109,12 @@ def dump_as_kubeadm(document: object) -> str:
     return yaml.dump(document, Dumper=_KubeadmDumper, allow_unicode=True, width=2**20)
 
 
-def _set_entry(section: dict[str, Any], key: str, name: str, value: str) -> None:
+def _replace_entry(listed: Any, name: str, value: str) -> list[dict[str, Any]]:
     """Replace an entry in a list of names and values. An empty value removes the entry."""
-    entries = [entry for entry in _entries(section.pop(key, None)) if entry.get("name") != name]
+    entries = [entry for entry in _entries(listed) if entry.get("name") != name]
     if value:
         entries.append({"name": name, "value": value})
-    if entries:
-        section[key] = entries
+    return entries
 
 
 def _values_named(name: str, listed: Any) -> list[str]:
