@@ -40,6 +40,7 @@ from orchestrator.maintenance.custom_checks import settings as check_settings
 from orchestrator.maintenance.playbooks.file import Task
 from orchestrator.maintenance.reports.availability import availability, unwatched_s
 from orchestrator.maintenance.reports.recorder import AvailabilityRecorder
+from orchestrator.maintenance.reports.report import printable_run
 from orchestrator.maintenance.reports.schema import RunDetails
 from orchestrator.output.bodies import utc
 from orchestrator.output.text import count
@@ -185,7 +186,7 @@ class Rehearsal:
         ended = self._clock.wall()
         events = event_log.read(self.directory)
         # The run is deleted with the copy, so the fields that would identify it stay empty.
-        return RunDetails(
+        details = RunDetails(
             id="",
             title=title,
             state="failed" if code else "finished",
@@ -206,6 +207,7 @@ class Rehearsal:
             commands=[],
             runs=self._runs(),
         )
+        return printable_run(details)
 
     def _play(self, steps: Sequence[dict[str, Any]], title: str) -> tuple[int, str]:
         """Return the exit code, and the output from the first error onwards."""

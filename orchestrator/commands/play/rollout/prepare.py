@@ -19,7 +19,7 @@ from orchestrator.commands.play.rollout.model import RolloutCluster, RunExecutor
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import BadUsage, Interrupted, Refused
-from orchestrator.maintenance.fleet.model import Fleet
+from orchestrator.maintenance.fleet.model import Fleet, FleetCluster
 from orchestrator.maintenance.in_cluster.jobs import POD_NOTE
 from orchestrator.maintenance.playbooks.file import Playbook, parse
 from orchestrator.operations import WORK_NEEDED
@@ -34,37 +34,45 @@ def read_clusters(
 ) -> tuple[dict[str, RolloutCluster], CommandLines]:
     """Read the playbook with each cluster's variables. Return the clusters, and the command lines of all steps."""
     text = read_text(path, kind="playbook", remedy="check its path")
-    with_defaults, _mistakes = parse(text, given={}, path=path)  # `read_playbook` reports the mistakes below
-    declared = with_defaults.variables
-    _warn_about_misspelled_variables(fleet, declared)
+    declared_defaults = _parse_declared_defaults(text, path)
+    _warn_about_misspelled_variables(fleet, declared_defaults)
     # Most clusters share a settings file.
-    health_settings = cache(roll_settings_of)
-    settings_values = cache(_settings_values)
+    load_roll_settings = cache(roll_settings_of)
+    load_flag_defaults = cache(_load_flag_defaults)
     clusters = {}
     commands = set[tuple[str, ...]]()
     for name, entry in fleet.clusters.items():
-        variables = {key: value for key, value in entry.variables.items() if key in declared}
-        variables.update(cli_variables)
+        overrides = _collect_overrides(entry, declared_defaults, cli_variables)
         try:
-            playbook, step_args = playbooks.read_playbook(path, variables)
+            playbook, step_args = playbooks.read_playbook(path, overrides)
         except BadUsage as err:
             err.add_note(f"with the variables of cluster {name}")
             raise
         commands.update(step_args.values())
-        checks = health_settings(entry.config).overridden_by(playbook.settings).enabled_checks
+        checks = load_roll_settings(entry.config).overridden_by(playbook.settings).enabled_checks
         clusters[name] = RolloutCluster(
             entry=entry,
-            variables=variables,
+            variables=overrides,
             window=entry.window or playbook.window,
             checks=checks,
-            dry_run_digest=_dry_run_digest(text, variables, entry.context, management_context),
+            dry_run_digest=_dry_run_digest(text, overrides, entry.context, management_context),
             steps_digest=_steps_digest(playbook, step_args),
             environment=playbook.variables,
-            upgrade_to_by_step=_upgrades(step_args),
-            hooks=_hooks(settings_values(entry.config), step_args.values()),
+            upgrade_to_by_step=_find_upgrade_targets(step_args),
+            hooks=_find_hook_names(load_flag_defaults(entry.config), step_args.values()),
         )
     _refuse_pause_after(path, commands)
     return clusters, sorted(commands)
+
+
+def _parse_declared_defaults(text: str, path: Path) -> Mapping[str, str]:
+    playbook, _mistakes = parse(text, given={}, path=path)  # `read_playbook` reports the mistakes later
+    return playbook.variables
+
+
+def _collect_overrides(entry: FleetCluster, declared: Collection[str], from_cli: Mapping[str, str]) -> dict[str, str]:
+    from_fleet_file = {name: value for name, value in entry.variables.items() if name in declared}
+    return {**from_fleet_file, **from_cli}
 
 
 def _warn_about_misspelled_variables(fleet: Fleet, declared: Mapping[str, str]) -> None:
@@ -95,7 +103,7 @@ def _refuse_pause_after(path: Path, commands: Collection[Sequence[str]]) -> None
         )
 
 
-def _upgrades(step_args: Mapping[int, Sequence[str]]) -> dict[int, str]:
+def _find_upgrade_targets(step_args: Mapping[int, Sequence[str]]) -> dict[int, str]:
     """Return the `--to` of each `upgrade apply` step, by the number of the step."""
     targets = {}
     for number, args in step_args.items():
@@ -105,7 +113,7 @@ def _upgrades(step_args: Mapping[int, Sequence[str]]) -> dict[int, str]:
     return targets
 
 
-def _settings_values(path: Path | None) -> Mapping[str, object]:
+def _load_flag_defaults(path: Path | None) -> Mapping[str, object]:
     """Return a cluster's own settings, or else this command's. The keys are names of environment variables."""
     if path:
         return settings_file.read_settings(path)
@@ -113,9 +121,9 @@ def _settings_values(path: Path | None) -> Mapping[str, object]:
     return line.settings if line else {}
 
 
-def _hooks(settings: Mapping[str, object], commands: Collection[Sequence[str]]) -> tuple[str, ...]:
+def _find_hook_names(flag_defaults: Mapping[str, object], commands: Collection[Sequence[str]]) -> tuple[str, ...]:
     """Return the names of the hooks that are set, but not their commands, which may contain secrets."""
-    values = {**settings, **os.environ}
+    values = {**flag_defaults, **os.environ}
     flags = {arg.partition("=")[0] for args in commands for arg in args}
     hooks = []
     for hook in ("before-node", "after-node", "on-end"):

@@ -117,26 +117,36 @@ def proven_version(cluster: RolloutCluster, running_text: str, finished: Sequenc
     proven = list(filter(None, (versions.parse(other.record.version) for other in finished)))
     requested_text = requested_version(cluster)
     requested = versions.parse(requested_text)
-    minor_by_step = _minor_after_each_step(cluster, running)
-    # Only steps that request this version get pinned. One without `to` could reach it first, with an untried patch.
-    if requested and any(minor_by_step[step] >= requested.minor for step in _steps_without_to(cluster)):
+    if requested is None:
+        return _proven_next_version(cluster, running, proven)
+    if _unpinned_step_reaches(requested.minor, cluster, running):
         return None
-    if requested and _has_patch_number(requested_text):
+    if _has_patch_number(requested_text):
         return requested if requested in proven else None
-    if requested:
-        preferred_minors = [requested.minor]
-    elif len(minor_by_step) > 1:
-        # Only the last step is pinned, so the others could overshoot any lower version.
-        preferred_minors = [max(minor_by_step.values())]
-    else:
-        # Prefer the next minor version. If no finished cluster has that, stay on the current one.
-        preferred_minors = [running.minor + 1, running.minor]
-    for minor in preferred_minors:
-        lowest = min((version for version in proven if version.minor == minor), default=None)
-        if lowest is not None:
-            has_later_patch = running.major_minor == lowest.major_minor and running > lowest
-            return running if has_later_patch else lowest
-    return None
+    return _proven_patch(requested.minor, running, proven)
+
+
+def _proven_next_version(cluster: RolloutCluster, running: Version, proven: Sequence[Version]) -> Version | None:
+    if len(cluster.upgrade_to_by_step) == 1:
+        return _proven_patch(running.minor + 1, running, proven) or _proven_patch(running.minor, running, proven)
+    # Only the last step is pinned, so the others could overshoot any lower version.
+    final_minor = max(_minor_after_each_step(cluster, running).values())
+    return _proven_patch(final_minor, running, proven)
+
+
+def _unpinned_step_reaches(minor: int, cluster: RolloutCluster, running: Version) -> bool:
+    """Return whether a step without `to` could reach this minor version first, with an untried patch."""
+    minor_by_step = _minor_after_each_step(cluster, running)
+    return any(minor_by_step[step] >= minor for step in _steps_without_to(cluster))
+
+
+def _proven_patch(minor: int, running: Version, proven: Sequence[Version]) -> Version | None:
+    patches = [version for version in proven if version.minor == minor]
+    if not patches:
+        return None
+    lowest = min(patches)
+    would_downgrade = running.major_minor == lowest.major_minor and running > lowest
+    return running if would_downgrade else lowest
 
 
 def _minor_after_each_step(cluster: RolloutCluster, running: Version) -> dict[int, int]:
