@@ -22,7 +22,7 @@ def of_environment(url: str, environ: Mapping[str, str]) -> str:
     if not proxy or is_loopback(host):
         return ""
     rules = (environ.get("NO_PROXY") or environ.get("no_proxy") or "").lower().split(",")
-    if any(_bypasses_proxy(rule.strip(), host, port) for rule in rules):
+    if any(_bypasses_proxy(rule.strip(), host, port) for rule in rules if rule.strip()):
         return ""
     proxy = proxy if "://" in proxy else f"http://{proxy}"
     return proxy if is_url(proxy) else ""
@@ -45,22 +45,30 @@ def shown(url: str) -> str:
 
 def _bypasses_proxy(rule: str, host: str, port: int) -> bool:
     """Return whether an entry of `NO_PROXY` matches: `*`, a network, an address or a domain, with or without port."""
-    if rule in ("", "*"):
-        return rule == "*"
+    if rule == "*":
+        return True
     address = parse_ip(host)
     if "/" in rule:
         try:
             return bool(address) and address in ipaddress.ip_network(rule, strict=False)
         except ValueError:
             return False
-    name, colon, rule_port = rule.rpartition(":")
-    if not colon or parse_ip(rule):  # an IPv6 address has colons of its own
-        name = rule
-        rule_port = ""
+    name, rule_port = _split_port(rule)
     if rule_port not in ("", str(port)):
         return False
     rule_address = parse_ip(name.strip("[]"))
     if address or rule_address:
         return address == rule_address
-    name = name.removeprefix("*")
-    return host.endswith(name if name.startswith(".") else f".{name}") or host == name
+    return _is_in_domain(host, name.removeprefix("*"))
+
+
+def _split_port(rule: str) -> tuple[str, str]:
+    if ":" not in rule or parse_ip(rule):  # an IPv6 address has colons of its own
+        return rule, ""
+    name, _, port = rule.rpartition(":")
+    return name, port
+
+
+def _is_in_domain(host: str, domain: str) -> bool:
+    subdomain_suffix = "." + domain.removeprefix(".")
+    return host == domain or host.endswith(subdomain_suffix)

@@ -52,16 +52,21 @@ class LeaseRecords(ApiObjects):
             before = _records_of(lease)
             after = change(before)
             if after != before:
-                metadata: dict[str, Any] = lease["metadata"] if lease else {"name": RECORDS_NAME}
-                foreign = {k: v for k, v in metadata.get("annotations", {}).items() if not k.startswith(_PREFIX)}
-                annotations = foreign | {_PREFIX + name: text for name, text in after.items()}
-                # The metadata includes the resource version, so a concurrent write causes a conflict and a retry.
-                method, path = ("PUT", _PATH) if lease else ("POST", _LEASES)
-                body = {"metadata": {**metadata, "annotations": annotations}}
-                self._attempt(method, path, "store holds and rollouts", body=body)
+                self._write_lease(lease, after)
             return after
 
         return self._retried(retry.API_WRITE, attempt)
+
+    def _write_lease(self, existing: Mapping[str, Any] | None, records: Records) -> None:
+        what = "store holds and rollouts"
+        ours = {_PREFIX + name: text for name, text in records.items()}
+        if not existing:
+            self._attempt("POST", _LEASES, what, body={"metadata": {"name": RECORDS_NAME, "annotations": ours}})
+            return
+        # The metadata includes the resource version, so a concurrent write causes a conflict and a retry.
+        metadata = existing["metadata"]
+        foreign = {key: text for key, text in metadata.get("annotations", {}).items() if not key.startswith(_PREFIX)}
+        self._attempt("PUT", _PATH, what, body={"metadata": {**metadata, "annotations": foreign | ours}})
 
 
 def _records_of(lease: Mapping[str, Any] | None) -> Records:

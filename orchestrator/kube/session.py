@@ -324,13 +324,11 @@ class Session:
         if identity.authorization:
             result["Authorization"] = identity.authorization
         if user.as_user:
-            groups = [("Group", group) for group in user.as_groups]
-            extra = [
-                (f"Extra-{quote(k, safe=_HEADER_NAME_SAFE)}", v)
-                for k, values in user.as_user_extra.items()
-                for v in values
-            ]
-            for name, value in (("User", user.as_user), ("Uid", user.as_uid), *groups, *extra):
+            impersonation = [("User", user.as_user), ("Uid", user.as_uid)]
+            impersonation += [("Group", group) for group in user.as_groups]
+            for key, values in user.as_user_extra.items():
+                impersonation += [(f"Extra-{quote(key, safe=_HEADER_NAME_SAFE)}", value) for value in values]
+            for name, value in impersonation:
                 if value:
                     result.add(f"Impersonate-{name}", value.encode().decode("latin-1"))  # Go sends UTF-8 as it is
         return result
@@ -427,12 +425,20 @@ def unconnected(path: str | None, context: str | None, why: OrchestratorError, c
 
 def _root_cause(err: BaseException) -> str:
     """Return the innermost cause of a connection error, in one line."""
-    # Source: urllib3 puts a cause into `reason`, or into `args` after a text. ApiException wraps its SSLError.
-    inner = err
-    if isinstance(err, ApiException) and err.__context__:
-        inner = err.__context__
-    while causes := [c for c in (getattr(inner, "reason", None), *inner.args) if isinstance(c, BaseException)]:
-        inner = causes[0]
-    text = _NOISE.sub("", " ".join(str(inner).split()))[:256]
-    plain = next((meaning for pattern, meaning in _PLAIN_MESSAGES.items() if re.search(pattern, text)), text)
-    return plain or type(inner).__name__
+    if isinstance(err, ApiException) and err.__context__:  # Source: ApiException wraps urllib3's SSLError.
+        err = err.__context__
+    cause = _innermost_error(err)
+    one_line = " ".join(str(cause).split())
+    text = _NOISE.sub("", one_line)[:256]
+    for pattern, meaning in _PLAIN_MESSAGES.items():
+        if re.search(pattern, text):
+            return meaning
+    return text or type(cause).__name__
+
+
+def _innermost_error(err: BaseException) -> BaseException:
+    # Source: urllib3 puts a cause into `reason`, or into `args` after a text.
+    for wrapped in (getattr(err, "reason", None), *err.args):
+        if isinstance(wrapped, BaseException):
+            return _innermost_error(wrapped)
+    return err
