@@ -167,7 +167,8 @@ def _table(rows: Sequence[_Row], width: int | None) -> list[str]:
     """Return the rows as a table. If long names leave too little room, each reason goes below its name."""
     header = "IMPACT", "WORKLOAD", "PODS", "REASON"
     cells = [row.cells() for row in rows]
-    width_before_reason = sum(max(len(line[column]) for line in (header, *cells)) + 2 for column in range(3))
+    *leading_columns, _reasons = zip(header, *cells, strict=True)
+    width_before_reason = sum(max(map(len, column)) + len("  ") for column in leading_columns)
     if width is None or width_before_reason + _MIN_REASON_WIDTH <= width:
         return columns(header, cells, width, wide=width is None)
     lines = []
@@ -211,21 +212,26 @@ def _conclusion(forecast: NodeForecast, noun: str, command: Suggestion | None) -
 
 def _timeline(forecast: NodeForecast, width: int | None) -> list[str]:
     """Return what happens when, if nobody intervenes."""
-    evicted: dict[float, dict[str, None]] = defaultdict(dict)  # seconds after the loss -> ordered set of workloads
-    for each in forecast.applications:
-        for impact in each.impacts:
-            if impact.deleted_after_s is not None:
-                evicted[impact.deleted_after_s][each.name] = None
+    evicted = _workloads_by_eviction_time(forecast)
     stuck = [each.name for each in forecast.applications if any(impact.hangs for impact in each.impacts)]
     rows = [
         ("0s", "Kubernetes has not noticed; Services still send requests to the pods"),
         (elapsed(NODE_MONITOR_GRACE_S), "the pods are marked not Ready and removed from their Services"),
-        *((elapsed(at), f"evicted: {names([*workloads])}") for at, workloads in sorted(evicted.items())),
+        *((elapsed(at), f"evicted: {names(workloads)}") for at, workloads in sorted(evicted.items())),
     ]
     if stuck:
         rows.append(("after that", f"stuck until the node is back or fenced: {names(stuck)}"))
     rows += _node_return_rows(forecast, first_eviction_s=min(evicted, default=None), has_stuck_pods=bool(stuck))
     return columns(("AFTER POWER LOSS", "WHAT HAPPENS"), rows, width, wide=width is None)
+
+
+def _workloads_by_eviction_time(forecast: NodeForecast) -> dict[float, list[str]]:
+    evicted: dict[float, list[str]] = defaultdict(list)
+    for workload in forecast.applications:
+        for impact in workload.impacts:
+            if impact.deleted_after_s is not None:
+                evicted[impact.deleted_after_s].append(workload.name)
+    return {after_s: list(dict.fromkeys(workloads)) for after_s, workloads in evicted.items()}
 
 
 def _node_return_rows(

@@ -215,9 +215,12 @@ class Scheduler:
 
     def _candidates(self, pod: Pod) -> _Candidates:
         """Narrow down the nodes by the pod's most selective rule."""
-        rules = [(VOLUME, volume.node_terms) for volume in self._lookup.volumes_of(pod)]
-        rules += [(SELECTOR, (Selector(pod.node_selector),)), (SELECTOR, pod.scheduling.node_terms)]
-        choices = (_Candidates(self._lookup.candidate_nodes(terms), why) for why, terms in rules if terms is not None)
+        nodes_for = self._lookup.candidate_nodes
+        volumes = self._lookup.volumes_of(pod)
+        choices = [_Candidates(nodes_for(each.node_terms), VOLUME) for each in volumes if each.node_terms is not None]
+        choices.append(_Candidates(nodes_for((Selector(pod.node_selector),)), SELECTOR))
+        if pod.scheduling.node_terms is not None:
+            choices.append(_Candidates(nodes_for(pod.scheduling.node_terms), SELECTOR))
         return min(choices, key=lambda choice: len(choice.nodes))
 
     def _search_round_robin(
@@ -491,5 +494,7 @@ def _insufficient_resource(pod: Pod, free: Mapping[str, float]) -> str:
     """Return the resource that is insufficient for the pod. One that the node does not report counts as 0."""
     if free.get(PODS, 1.0) < 1:
         return FULL
-    lacks = (name for name, need in pod.requests.items() if need > 0 and need * (1 - _ROUNDING) > free.get(name, 0.0))
-    return next((INSUFFICIENT + name for name in lacks), "")
+    for resource, requested in pod.requests.items():
+        if requested > 0 and requested * (1 - _ROUNDING) > free.get(resource, 0.0):
+            return INSUFFICIENT + resource
+    return ""

@@ -161,9 +161,12 @@ def degraded_pdbs(before: Mapping[str, int] | None, current: Mapping[str, PdbCou
     """Yield the PDBs that lack Ready pods. One that was already unsatisfied only has to be no worse."""
     # `before` is None in a journal of an older version: then every PDB must be satisfied.
     for key, (healthy, needed) in current.items():
-        if before is not None and key not in before:
+        if before is None:
+            required = needed
+        elif key in before:
+            required = min(before[key], needed)
+        else:
             continue  # it covered no pod on this node, or its workload is excused
-        ready_before = needed if before is None else before[key]
-        if healthy < min(ready_before, needed):
-            requirement = f"needs {needed}" if ready_before >= needed else f"had {ready_before} of {needed} needed"
+        if healthy < required:
+            requirement = f"needs {needed}" if required == needed else f"had {required} of {needed} needed"
             yield f"PDB {key}: {healthy} Ready, {requirement}"
