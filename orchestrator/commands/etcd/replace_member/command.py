@@ -543,13 +543,17 @@ def _check_etcd_version(state: ClusterState) -> None:
     node = state.node
     host = state.host
     version = host.manifest.version if host.manifest else host.binary_version
-    for storage in [parse(s.storage_version or _DEFAULT_STORAGE_VERSION) for s in state.other_statuses]:
-        if storage and version and version.major_minor < storage.major_minor:
-            where = "its manifest"
-            remedy = f"in etcd.yaml on {node}, use the same image as the other members"
-            if host.service:
-                where = host.service.binary_dir
-                remedy = f"install the version of the other members on {node}"
+    if version is None:
+        return
+    if host.service:
+        where = host.service.binary_dir
+        remedy = f"install the version of the other members on {node}"
+    else:
+        where = "its manifest"
+        remedy = f"in etcd.yaml on {node}, use the same image as the other members"
+    for status in state.other_statuses:
+        storage = parse(status.storage_version or _DEFAULT_STORAGE_VERSION)
+        if storage and version.major_minor < storage.major_minor:
             raise Refused(
                 f"{node}: etcd {version} in {where} cannot read the other members' data ({storage})", remedy=remedy
             )

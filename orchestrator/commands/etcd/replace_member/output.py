@@ -17,20 +17,7 @@ from orchestrator.text import elapsed
 def summary(plan: Plan, accepted: Collection[str], exposed: Sequence[str] = ()) -> str:
     """Return the text above the confirmation. `exposed` are the workloads that depend on the node's API server."""
     node = next(plan.steps_of(PromoteLearner.Params)).node
-    stopped = {name for step in plan.steps_of(StopComponents.Params) for name in step.params.names}
-    stops_api_server = API_SERVER in stopped
-    steps = [f"Back up etcd from {step.node}" for step in plan.steps_of(TakeSnapshot.Params)]
-    only_needs_promotion = not stopped  # the node already has a running learner
-    if not only_needs_promotion:
-        stop = f"Stop {'the control plane and etcd' if stops_api_server else 'etcd'} on {node}"
-        # A member that serves a different cluster stops first, because every write that it accepts is lost.
-        stops_before_backup = next(plan.steps()).action == StopComponents.name
-        if stops_before_backup:
-            steps = [stop, *steps, f"Move the data on {node} aside"]
-        else:
-            steps.append(f"{stop}, and move its data aside")
-        steps.append("Remove the old member, and add a learner (no undo from here on)")
-    steps.append("Promote the learner once it is in sync")
+    stops_api_server = any(API_SERVER in step.params.names for step in plan.steps_of(StopComponents.Params))
     downtime = f"only the API server on {node}, until the new member votes" if stops_api_server else "none"
     head = [plan.title, f"Downtime:  {downtime}"]
     head += [f"Data:      {step.params.data_dir} on {node}" for step in plan.steps_of(SetDataAside.Params)]
@@ -38,7 +25,23 @@ def summary(plan: Plan, accepted: Collection[str], exposed: Sequence[str] = ()) 
         head += wrap_to_terminal(
             f"Workload downtime: {', '.join(exposed)}, once {node} is NotReady without its API server", 2
         )
-    return layout(head, steps, accepted)
+    return layout(head, _describe_steps(plan, node, stops_api_server=stops_api_server), accepted)
+
+
+def _describe_steps(plan: Plan, node: str, *, stops_api_server: bool) -> list[str]:
+    backups = [f"Back up etcd from {step.node}" for step in plan.steps_of(TakeSnapshot.Params)]
+    stop = f"Stop the control plane and etcd on {node}" if stops_api_server else f"Stop etcd on {node}"
+    swap = "Remove the old member, and add a learner (no undo from here on)"
+    promote = "Promote the learner once it is in sync"
+
+    already_has_learner = not any(plan.steps_of(StopComponents.Params))
+    if already_has_learner:
+        return [*backups, promote]
+    # A member that serves a different cluster stops first, because every write that it accepts is lost.
+    stops_before_backup = next(plan.steps()).action == StopComponents.name
+    if stops_before_backup:
+        return [stop, *backups, f"Move the data on {node} aside", swap, promote]
+    return [*backups, f"{stop}, and move its data aside", swap, promote]
 
 
 def result_text(plan: Plan, run: str, took_s: float) -> str:

@@ -33,30 +33,32 @@ def workload_downtime(reader: ClusterReader, snapshot: VerifiedSnapshot) -> str:
 
 def describe_downtime(pods: Iterable[Pod], stored: Iterable[tuple[bytes, bytes]], root: str = ROOT) -> str:
     """Compare the running pods with the keys and values of the pods in a snapshot."""
-    serving = {f"{root}pods/{pod.key}".encode(): pod for pod in pods if pod.ready and not pod.mirror}
-    unchanged = set()
-    encrypted = False
+    serving_pods = {f"{root}pods/{pod.key}".encode(): pod for pod in pods if pod.ready and not pod.mirror}
+    unchanged_keys = set()
+    has_encrypted_pods = False
     for key, value in stored:
-        if key in serving and _is_same_pod(serving[key], value):
-            unchanged.add(key)
-            encrypted = encrypted or form_of(value) == "encrypted"
-    affected = {_workload(pod) for key, pod in serving.items() if key not in unchanged}
-    surviving = {_workload(serving[key]) for key in unchanged}
+        if key not in serving_pods:
+            continue
+        if form_of(value) == "encrypted":  # only its name can be compared
+            has_encrypted_pods = True
+            unchanged_keys.add(key)
+        elif _has_same_uid_and_addresses(serving_pods[key], value):
+            unchanged_keys.add(key)
+
+    workloads_losing_pods = {_workload(pod) for key, pod in serving_pods.items() if key not in unchanged_keys}
+    workloads_keeping_pods = {_workload(pod) for key, pod in serving_pods.items() if key in unchanged_keys}
     parts = []
-    if down := sorted(affected - surviving):
+    if down := sorted(workloads_losing_pods - workloads_keeping_pods):
         parts.append(f"{names(down, _MAX_NAMES)} (all pods have changed since the snapshot)")
-    if reduced := sorted(affected & surviving):
+    if reduced := sorted(workloads_losing_pods & workloads_keeping_pods):
         parts.append(f"some failed requests for {names(reduced, _MAX_NAMES)}")
-    if encrypted:
+    if has_encrypted_pods:
         parts.append("unknown for pods that kept their names, because the snapshot's pods are encrypted")
     return "; ".join(parts) or "none expected; the snapshot has all running pods"
 
 
-def _is_same_pod(pod: Pod, value: bytes) -> bool:
-    """Return whether the stored pod has the same UID and addresses. An encrypted one is assumed to."""
+def _has_same_uid_and_addresses(pod: Pod, value: bytes) -> bool:
     # A StatefulSet's pods keep their names, and a reboot changes addresses. Protobuf stores these as plain text.
-    if form_of(value) == "encrypted":
-        return True
     return pod.uid.encode() in value and all(_contains_address(value, address) for address, _ in pod.endpoints)
 
 

@@ -59,12 +59,14 @@ class KeyCheck:
 
     def _test_all(self, say: Callable[[str], None]) -> dict[str, KeyTestResult]:
         """Test the first host of each group, and return its result for all hosts of that group."""
-        group_by_tested_node = {group[0]: group for group in self._groups_with_same_keys()}
-        say(f"Testing the encryption keys on {', '.join(group_by_tested_node)}")
-        tested = run_all(list(group_by_tested_node), self._test)
-        results: dict[str, KeyTestResult] = {}
-        for tested_node, group in group_by_tested_node.items():
-            results |= dict.fromkeys(group, tested[tested_node])
+        groups = self._groups_with_same_keys()
+        first_nodes = [group[0] for group in groups]
+        say(f"Testing the encryption keys on {', '.join(first_nodes)}")
+        result_by_first_node = run_all(first_nodes, self._test)
+        results = {}
+        for group in groups:
+            for node in group:
+                results[node] = result_by_first_node[group[0]]
         return results
 
     def _groups_with_same_keys(self) -> list[list[str]]:

@@ -57,6 +57,11 @@ def _params_for_running_version(servers: Sequence[EtcdHost]) -> KeepKubeadmVersi
     return KeepKubeadmVersion.Params(version=str(version), emulated=minor(trial.emulated), since=trial.since)
 
 
+def _emulated_minor(configuration: str) -> str:
+    trial = configured_trial(configuration)
+    return minor(trial.emulated) if trial else ""
+
+
 class KeepKubeadmVersion(Converge):
     """Write the running version and trial into the restored ClusterConfiguration."""
 
@@ -76,9 +81,9 @@ class KeepKubeadmVersion(Converge):
         def differs_from(self, configuration: str) -> bool:
             """Return whether a ClusterConfiguration has a different version or trial. False if it has no version."""
             version = parse(configured_version(configuration))
-            trial = configured_trial(configuration)
-            emulated = minor(trial.emulated) if trial else ""
-            return version is not None and (version, emulated) != (parse(self.version), self.emulated)
+            if version is None:
+                return False
+            return version != parse(self.version) or _emulated_minor(configuration) != self.emulated
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         stale: bool  # kubeadm-config has another version, or cannot be read
