@@ -166,21 +166,25 @@ def _read_binaries(
 ) -> list[HostService]:
     """Return the services in use, each with its binary and the client tools that can be replaced along with it."""
     in_use = list(facts.in_use(discovered, components))
-    paths: dict[str, list[str]] = {}
+    paths_by_host: dict[str, list[str]] = {}
     for host, service in in_use:
-        paths.setdefault(host, []).extend([service.binary_path, *facts.tool_names(discovered, host, service)])
-    binaries = run_all(paths, lambda host: facts.parse_binaries(reader.ask(host, facts.READ_BINARIES, *paths[host])))
+        paths_by_host.setdefault(host, []).extend([service.binary_path, *facts.tool_names(discovered, host, service)])
 
+    def read_host(host: str) -> dict[str, HostBinary]:
+        return facts.parse_binaries(reader.ask(host, facts.READ_BINARIES, *paths_by_host[host]))
+
+    binaries_by_host = run_all(paths_by_host, read_host)
     instances = []
     for host, service in in_use:
-        tools = {}
-        for name in facts.tool_names(discovered, host, service):
-            tool = binaries[host].get(name)
-            if tool and not tool.package and not tool.readonly:
-                tools[tool.path.rpartition("/")[2]] = tool.path
-        binary = binaries[host].get(service.binary_path, HostBinary(service.binary_path))
-        instances.append(HostService(host, service, binary, tools))
+        binaries = binaries_by_host[host]
+        service_binary = binaries.get(service.binary_path, HostBinary(service.binary_path))
+        tools = [binaries[name] for name in facts.tool_names(discovered, host, service) if name in binaries]
+        instances.append(HostService(host, service, service_binary, _replaceable_paths_by_name(tools)))
     return instances
+
+
+def _replaceable_paths_by_name(tools: Sequence[HostBinary]) -> dict[str, str]:
+    return {Path(tool.path).name: tool.path for tool in tools if not tool.package and not tool.readonly}
 
 
 def with_leaders(reader: ClusterReader, layout: ServiceLayout) -> ServiceLayout:

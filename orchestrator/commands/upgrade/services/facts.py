@@ -123,12 +123,10 @@ def in_use(
     discovered: ClusterServices, components: Collection[str] = COMPONENTS
 ) -> Iterator[tuple[str, SystemdService]]:
     """Yield host and service, in the order of the components. A unit that is stopped and disabled is not in use."""
-    for component in (component for component in COMPONENTS if component in components):
-        yield from (
-            (host, service)
-            for host, service in discovered.units_by_host(component).items()
-            if service.is_running or service.enabled
-        )
+    ordered_components = [component for component in COMPONENTS if component in components]
+    for component in ordered_components:
+        services = discovered.units_by_host(component)
+        yield from ((host, service) for host, service in services.items() if service.is_running or service.enabled)
 
 
 def tool_names(discovered: ClusterServices, host: str, service: SystemdService) -> tuple[str, ...]:
@@ -176,20 +174,22 @@ def etcd_skew_problem(etcd: EtcdFacts, to: Version) -> str:
 
 def settings_diff(service: SystemdService, refused: Iterable[RefusedSetting]) -> str:
     """Return the changes to a service's settings that a new binary requires, as a diff by file."""
-    files: dict[str, list[RefusedSetting]] = {}
-    for setting in (setting for setting in refused if setting.name):
-        files.setdefault(setting.file, []).append(setting)
-    lines = []
-    for file, settings in files.items():
-        lines.append(f"--- {file or service.unit}")
-        whole_settings = [setting.name for setting in settings if setting.kind != RefusalKind.LIST_ITEM]
-        list_items = {setting.name for setting in settings if setting.kind == RefusalKind.LIST_ITEM}
-        lines += [f"-  {_as_written(service, name, file)}" for name in whole_settings]
-        is_config_file = bool(file) and file == service.config_file
-        if is_config_file:  # in YAML, each item is a key on its own line
-            lines += [f"-  {name}: …" for name in sorted(list_items)]
-        else:
-            lines += _list_flags_diff(service.next_flags, list_items)
+    named_settings = [setting for setting in refused if setting.name]
+    settings_by_file: dict[str, list[RefusedSetting]] = {}
+    for setting in named_settings:
+        settings_by_file.setdefault(setting.file, []).append(setting)
+    return "\n".join(_file_diff(service, file, settings) for file, settings in settings_by_file.items())
+
+
+def _file_diff(service: SystemdService, file: str, refused: Collection[RefusedSetting]) -> str:
+    whole_settings = [setting.name for setting in refused if setting.kind != RefusalKind.LIST_ITEM]
+    list_items = {setting.name for setting in refused if setting.kind == RefusalKind.LIST_ITEM}
+    lines = [f"--- {file or service.unit}"]
+    lines += [f"-  {_as_written(service, name, file)}" for name in whole_settings]
+    if file and file == service.config_file:  # in YAML, each item is a key on its own line
+        lines += [f"-  {name}: …" for name in sorted(list_items)]
+    else:
+        lines += _list_flags_diff(service.next_flags, list_items)
     return "\n".join(lines)
 
 

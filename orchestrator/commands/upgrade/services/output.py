@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from orchestrator.cluster.facts.services import ETCD
+from orchestrator.cluster.facts.services import ETCD, SystemdService
 from orchestrator.commands.upgrade.schema import RecognisedService
 from orchestrator.commands.upgrade.services.facts import HostService
 from orchestrator.kube.versions import Version
@@ -33,13 +33,22 @@ def table(services: Sequence[HostService], *, wide: bool = False) -> list[str]:
     """Return a table in which hosts with the same service share a row. Unit and user only appear if unusual."""
     hosts_by_row: dict[tuple[str, str, str], list[str]] = {}
     for instance in services:
-        service = instance.service
-        unit = "" if service.unit == f"{service.component}.service" else f" ({service.unit})"
-        version = f"{service.version or 'unknown'}{'' if service.is_running else ', stopped'}"
-        binary = service.binary_path + ("" if service.user == "root" else f" as {service.user}")
-        hosts_by_row.setdefault((service.component + unit, version, binary), []).append(instance.host)
+        hosts_by_row.setdefault(_format_cells(instance.service), []).append(instance.host)
     rows = [(*row, names(row_hosts)) for row, row_hosts in hosts_by_row.items()]
     return columns(("SERVICE", "VERSION", "BINARY", "HOSTS"), rows, optional=("BINARY",), wide=wide)
+
+
+def _format_cells(service: SystemdService) -> tuple[str, str, str]:
+    name = service.component
+    if service.unit != f"{service.component}.service":
+        name += f" ({service.unit})"
+    version = str(service.version or "unknown")
+    if not service.is_running:
+        version += ", stopped"
+    binary = service.binary_path
+    if service.user != "root":
+        binary += f" as {service.user}"
+    return name, version, binary
 
 
 def etcd_line(services: Sequence[HostService], path: Sequence[Version]) -> list[str]:

@@ -45,36 +45,25 @@ def previous_version(instance: HostService) -> Version | None:
 def rollback_target(layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Sequence[Node]) -> ServiceRollbackTarget:
     """Return what to roll back: the newest Kubernetes components; etcd if it is down, or nothing else is left."""
     host_services = [instance for instance in layout.services if instance.host == host]
-    etcd_member = next((instance for instance in host_services if instance.component == ETCD), None)
-
-    kubernetes = [instance for instance in host_services if instance is not etcd_member]
-    newest = max(filter(None, (instance.service.version for instance in kubernetes)), default=None)
+    kubernetes = [instance for instance in host_services if instance.component != ETCD]
+    newest = max((instance.service.version for instance in kubernetes if instance.service.version), default=None)
     last_upgraded = [instance for instance in kubernetes if instance.service.version == newest]
-    services_by_previous_version = _by_previous_version(last_upgraded)
+    previous_kubernetes = max(filter(None, map(previous_version, last_upgraded)), default=None)
 
-    previous_etcd = previous_version(etcd_member) if etcd_member else None
-    only_etcd_is_left = not services_by_previous_version
-    etcd_is_down = etcd_member is not None and not etcd_member.service.is_running
-    if etcd_member and previous_etcd and (only_etcd_is_left or etcd_is_down):
-        _require_readable_data(etcd_member, previous_etcd, etcd)
-        return ServiceRollbackTarget(previous_etcd, (etcd_member,))
+    member = next((instance for instance in host_services if instance.component == ETCD), None)
+    previous_etcd = previous_version(member) if member else None
+    only_etcd_is_left = previous_kubernetes is None
+    if member and previous_etcd and (only_etcd_is_left or not member.service.is_running):
+        _require_readable_data(member, previous_etcd, etcd)
+        return ServiceRollbackTarget(previous_etcd, (member,))
 
-    if not services_by_previous_version:
+    if previous_kubernetes is None:
         raise Refused(
             f"{host} has no older binaries to roll back to",
             remedy="only binaries that `upgrade apply` replaced can be rolled back, and only by one version",
         )
-    to = max(services_by_previous_version.keys())
-    return _within_skew_policy(layout, tuple(services_by_previous_version[to]), nodes, current=newest, to=to)
-
-
-def _by_previous_version(services: Sequence[HostService]) -> dict[Version, list[HostService]]:
-    """Group services by the version that they would return to. Those without one are left out."""
-    groups: dict[Version, list[HostService]] = {}
-    for instance in services:
-        if previous := previous_version(instance):
-            groups.setdefault(previous, []).append(instance)
-    return groups
+    services = tuple(instance for instance in last_upgraded if previous_version(instance) == previous_kubernetes)
+    return _within_skew_policy(layout, services, nodes, current=newest, to=previous_kubernetes)
 
 
 def _within_skew_policy(

@@ -117,19 +117,24 @@ def _require_trust(
                 untrusted.setdefault(renewal.key.fingerprint, {})[node] = renewal
 
     for fingerprint, by_node in untrusted.items():
-        known = {key.fingerprint: key for renewal in by_node.values() for key in renewal.trusted_keys}
-        new_key = next(iter(by_node.values())).key
-        lines = [
-            f"the package repository of {names(list(by_node))} has a new signing key",
-            *(f"  known: {_described(key, now)}" for key in known.values()),
-            f"  new:   {_described(new_key, now)}",
-        ]
-        if not confirm or not confirm("\n".join(lines)):
+        description = _describe_new_key(list(by_node), list(by_node.values()), now)
+        if not confirm or not confirm(description):
             raise Refused(
-                "\n".join([*lines, "nothing was changed"]),
+                f"{description}\nnothing was changed",
                 remedy="compare the fingerprint with the one that the repository's owner publishes, then trust it",
                 with_flags=(f"--trust-key {fingerprint}",),
             )
+
+
+def _describe_new_key(nodes: list[str], renewals: list[KeyRenewal], now: float) -> str:
+    new_key = renewals[0].key
+    known_keys = {key.fingerprint: key for renewal in renewals for key in renewal.trusted_keys}
+    lines = [
+        f"the package repository of {names(nodes)} has a new signing key",
+        *(f"  known: {_described(key, now)}" for key in known_keys.values()),
+        f"  new:   {_described(new_key, now)}",
+    ]
+    return "\n".join(lines)
 
 
 def _find_host_keys(reader: ClusterReader, node: str, offers: Mapping[str, AvailablePackages], now: float) -> _HostKeys:
@@ -235,7 +240,8 @@ def _new_keys(keyrings: Mapping[str, Collection[PgpKey]], published: Mapping[str
 def _revocation_warnings(node: str, offers: Mapping[str, AvailablePackages]) -> Iterator[Finding]:
     revoked_upstream = {key.fingerprint for key in _published_keys(offers) if key.revoked}
     for path, keys in _keyrings(offers).items():
-        for key in (key for key in keys if key.fingerprint in revoked_upstream and not key.revoked):
+        still_trusted = [key for key in keys if key.fingerprint in revoked_upstream and not key.revoked]
+        for key in still_trusted:
             text = f"the signing key {key.fingerprint} has been revoked, but apt still trusts it: {path}"
             yield Finding("RepositoryKey", Severity.WARNING, node, text, "ask the repository's owner for the new key")
 

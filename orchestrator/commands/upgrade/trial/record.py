@@ -74,12 +74,14 @@ def with_trial_options(options: UpgradeOptions, stored: TrialOptions | None) -> 
     """Fill in the trial's options, except for those on the command line. Also return them as flags."""
     if stored is None:
         return options, []
-    reused = {
-        name: getattr(stored, name)
-        for name, flag in _FLAGS.items()
-        if flag not in options.explicit_flags and getattr(options, name) != getattr(stored, name)
-    }
-    return replace(options, **reused), [_as_flag(_FLAGS[name], value) for name, value in reused.items()]
+    reused_values = {}
+    reused_flags = []
+    for field, flag in _FLAGS.items():
+        trial_value = getattr(stored, field)
+        if flag not in options.explicit_flags and trial_value != getattr(options, field):
+            reused_values[field] = trial_value
+            reused_flags.append(_as_flag(flag, trial_value))
+    return replace(options, **reused_values), reused_flags
 
 
 def _as_flag(flag: str, value: object) -> str:
