@@ -80,10 +80,10 @@ def misspelled_type(kind: str, served: Iterable[ResourceType]) -> str:
 def _misspelled(name: str, known: Iterable[str]) -> str:
     """Return a name that differs by one added, missing, changed or moved letter. `ipv4` is not a typo of `ipv6`."""
     for other in difflib.get_close_matches(name, list(known), cutoff=0.8):
-        changes = [line for line in difflib.ndiff(name, other) if line[0] in "+-"]  # such as ["- a", "+ e"]
-        signs = sorted(line[0] for line in changes)
-        is_single_edit = signs in (["+"], ["-"], ["+", "-"])
-        changes_digit = any(line[-1].isdigit() for line in changes)
-        if is_single_edit and not changes_digit:
+        diff = list(difflib.ndiff(name, other))
+        added = [line.removeprefix("+ ") for line in diff if line.startswith("+ ")]
+        removed = [line.removeprefix("- ") for line in diff if line.startswith("- ")]
+        is_single_edit = other != name and len(added) <= 1 and len(removed) <= 1
+        if is_single_edit and not any(character.isdigit() for character in added + removed):
             return other
     return ""

@@ -33,19 +33,24 @@ class _WaitState:
         self.preexisting = old_problems(results)
         self.problems = []
         for result in results:
-            name = result.check.name
-            problem = result.failure or result.why_undecided
-            if disrupted and not result.error:
-                self.first_status_times.setdefault(name, result.status_times)
-                problem = problem or self._why_outdated(result)
+            problem = self._track_recovery(result, now) if disrupted else (result.failure or result.why_undecided)
             if problem:
-                self.passing_since.pop(name, None)
-                self.problems.append(f"{name}: {problem}")
-                continue
-            self.passing_since.setdefault(name, now)
-            required_s = result.check.stable_for_s
-            if disrupted and required_s and now - self.passing_since[name] < required_s:
-                self.problems.append(f"{name}: passing, but not yet for {elapsed(required_s)}")
+                self.problems.append(f"{result.check.name}: {problem}")
+
+    def _track_recovery(self, result: CheckResult, now: float) -> str:
+        """Record a result, and return why the check does not pass yet."""
+        name = result.check.name
+        if not result.error:
+            self.first_status_times.setdefault(name, result.status_times)
+        problem = result.failure or result.why_undecided or self._why_outdated(result)
+        if problem:
+            self.passing_since.pop(name, None)
+            return problem
+        self.passing_since.setdefault(name, now)
+        required_s = result.check.stable_for_s
+        if required_s and now - self.passing_since[name] < required_s:
+            return f"passing, but not yet for {elapsed(required_s)}"
+        return ""
 
     def _why_outdated(self, result: CheckResult) -> str:
         """List the objects with no new status since the wait began: theirs may be from before the node went down."""

@@ -8,7 +8,7 @@ and a strategy for each pod: whether its replacement starts before its eviction 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
@@ -86,21 +86,24 @@ def _may_relabel(strategy: EvictionStrategy) -> bool:
     return strategy.relabels or can_move
 
 
-def _impacts_on(survey: DrainSurvey, node: str) -> list[tuple[str, PodImpact]]:
-    """Return the workload's name and the forecast for each pod on the node, once for each pod."""
-    by_pod = {}
+class _PodForecast(NamedTuple):
+    workload: str
+    impact: PodImpact
+
+
+def _forecasts_by_pod(survey: DrainSurvey, node: str) -> dict[str, _PodForecast]:
+    """If a pod has several impacts, the last one counts."""
+    forecasts = {}
     for workload in survey.forecast.applications:
         for impact in workload.impacts:
             if impact.node == node:
-                pod_key = impact.name
-                by_pod[pod_key] = (workload.name, impact)  # if a pod has several impacts, the last one counts
-    return list(by_pod.values())
+                forecasts[impact.name] = _PodForecast(workload.name, impact)
+    return forecasts
 
 
 def _downtime(survey: DrainSurvey, node: str, strategies: Mapping[str, EvictionStrategy]) -> dict[str, str]:
     reasons = {}
-    for workload, impact in _impacts_on(survey, node):
-        pod_key = impact.name
+    for pod_key, (workload, impact) in _forecasts_by_pod(survey, node).items():
         obstacle = strategies.get(pod_key, PLAIN_EVICTION).obstacle
         is_schedulable = not impact.pending
         if obstacle and impact.verdict is Verdict.DOWNTIME and is_schedulable:
@@ -124,7 +127,7 @@ def _serving_workloads(pods: Iterable[Pod]) -> list[str]:
 
 def _blocking_budgets(survey: DrainSurvey, node: str, pods: Iterable[Pod]) -> list[str]:
     """Describe the PDBs that will never allow the eviction of one of these pods."""
-    verdict_by_pod = {impact.name: impact.verdict for _, impact in _impacts_on(survey, node)}
+    verdict_by_pod = {key: forecast.impact.verdict for key, forecast in _forecasts_by_pod(survey, node).items()}
     blocked = [pod for pod in pods if verdict_by_pod.get(pod.key) is Verdict.BLOCKED]
     if not blocked:
         return []
