@@ -26,7 +26,7 @@ from orchestrator.commands.cluster.survey import MAX_CLOCK_SKEW_S, PowerSurvey, 
 from orchestrator.engine import journal, runs
 from orchestrator.engine.journal import Contents
 from orchestrator.engine.parallel import run_all
-from orchestrator.engine.plan import Blocked, Plan, Step
+from orchestrator.engine.plan import Blocked, Plan
 from orchestrator.errors import ApiError, OrchestratorError, Refused
 from orchestrator.kube.infrastructure import find_webhook_services
 from orchestrator.kube.model import Node
@@ -229,36 +229,40 @@ def prepare_start(app: Connection, options: StartOptions, warn: Say) -> StartReq
     clocks = _read_clocks(app, survey)
     if skewed := sorted(host for host, clock in clocks.items() if abs(clock - now) > MAX_CLOCK_SKEW_S):
         warn(f"warning: the clock on {names(skewed)} differs from this machine's by more than {MAX_CLOCK_SKEW_S:g}s")
-    api_blocker = _check_quorum_and_certificates(survey, skipped_hosts, now, warn)
+    quorum_blocker = _check_quorum(survey, skipped_hosts, warn)
+    certificate_blocker = _check_certificates(survey, skipped_hosts, now, warn)
     return StartRequest(
         name=runs.plan_name(START, now),
         hosts=survey.hosts,
         record=record,
         skipped_hosts=skipped_hosts,
         api_answers=not survey.api_error,
-        api_blocker=api_blocker,
+        api_blocker=quorum_blocker or certificate_blocker,
         timeout_s=options.timeout_s,
         stage_timeout_s=options.stage_timeout_s,
     )
 
 
-def _check_quorum_and_certificates(
-    survey: PowerSurvey, skipped_hosts: Sequence[str], now: float, warn: Say
-) -> Blocked | None:
-    """Warn about a lost quorum and expired certificates. Return the first of them that keeps the API down, if any."""
-    api_is_down = survey.api_error is not None
-    blockers = []
-    if api_is_down and survey.record and (no_quorum := _lack_of_quorum(survey.record.hosts, skipped_hosts)):
-        warn(f"warning: {no_quorum.why}")
-        blockers.append(no_quorum)
+def _check_quorum(survey: PowerSurvey, skipped_hosts: Sequence[str], warn: Say) -> Blocked | None:
+    """Warn and return a blocker if the API is down, and too few of the recorded etcd members would start."""
+    if survey.api_error is None or survey.record is None:
+        return None
+    blocker = _lack_of_quorum(survey.record.hosts, skipped_hosts)
+    if blocker:
+        warn(f"warning: {blocker.why}")
+    return blocker
+
+
+def _check_certificates(survey: PowerSurvey, skipped_hosts: Sequence[str], now: float, warn: Say) -> Blocked | None:
+    """Warn about an expired certificate. It is a blocker only if the API is down."""
     expiry = _first_expiry(survey)
-    if expiry and expiry.at < now:
-        renew = suggest.orchestrator("certificates renew")
-        warn(f"warning: {expiry.certificate} expired on {day(expiry.at)}. To renew it: {renew}")
-        if api_is_down:
-            remedy = f"renew them: {renew}\nthen: {start_command(skipped_hosts)}"
-            blockers.append(Blocked("certificates have expired", remedy))
-    return blockers[0] if blockers else None
+    if expiry is None or expiry.at >= now:
+        return None
+    renew = suggest.orchestrator("certificates renew")
+    warn(f"warning: {expiry.certificate} expired on {day(expiry.at)}. To renew it: {renew}")
+    if survey.api_error is None:
+        return None
+    return Blocked("certificates have expired", f"renew them: {renew}\nthen: {start_command(skipped_hosts)}")
 
 
 def _data_warnings(record: StopRecord | None, skipped_hosts: Sequence[str]) -> Iterator[str]:
@@ -302,14 +306,17 @@ def check_not_superseded(app: Connection, run: str) -> None:
     Each run writes its plan's name into the record. So a missing record or a different name means a later run.
     """
     run_journal = journal.read(runs.directory(run))
-    written = _write_still_in_effect(run_journal)
-    if run_journal.ended or written is None:
+    plan = run_journal.plan
+    finished_writes = [step for step in plan.steps_of(WriteRecord.Params) if step.id in run_journal.done]
+    began_to_remove_record = any(step.id in run_journal.history for step in plan.steps_of(ForgetRecord.Params))
+    if run_journal.ended or not finished_writes or began_to_remove_record:
         return
+    write_step = min(finished_writes, key=lambda step: step.node)
     app.use_cluster_of_run(run_journal)
-    record = read_power_facts(app.reader, written.node).record
-    if record and record.plan == written.params.plan:
+    record = read_power_facts(app.reader, write_step.node).record
+    if record and record.plan == write_step.params.plan:
         return
-    if run_journal.plan.kind == STOP:
+    if plan.kind == STOP:
         verb, repeat_command = "stop", suggest.orchestrator("cluster stop")
     else:
         verb, repeat_command = "start", suggest.orchestrator("cluster start")
@@ -319,16 +326,6 @@ def check_not_superseded(app: Connection, run: str) -> None:
         remedy=f"to check the cluster: {suggest.orchestrator('status')}\n"
         f"only if you want to {verb} it again: {repeat_command.keeping_options()}",
     )
-
-
-def _write_still_in_effect(run_journal: Contents) -> Step[WriteRecord.Params] | None:
-    """Return a step that has written the record, unless the run itself has begun to remove the record again."""
-    plan = run_journal.plan
-    removal_has_begun = any(step.id in run_journal.history for step in plan.steps_of(ForgetRecord.Params))
-    if removal_has_begun:
-        return None
-    finished = [step for step in plan.steps_of(WriteRecord.Params) if step.id in run_journal.done]
-    return min(finished, key=lambda step: step.node, default=None)
 
 
 def find_matching_stop(start: Plan, server: str) -> Contents | None:

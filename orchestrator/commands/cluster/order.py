@@ -206,11 +206,12 @@ class _Classifier:
         if stage in (STORAGE, SYSTEM):
             return _StayReason(NEEDED_BY_OTHERS)
         risk = self._main_risk(pods)
-        # Any other reason outranks an emptyDir, whose hint `--delete-emptydir-data` would not help then.
-        if risk is None or risk.kind is RiskKind.EMPTY_DIR:
-            for pod in pods:
-                if problem := _why_not_reschedulable(pod, self._nodes.get(pod.node)):
-                    return _StayReason(problem)
+        if risk and risk.kind is not RiskKind.EMPTY_DIR:
+            return _StayReason(risk.summary, risk.why)
+        for pod in pods:
+            if problem := _why_not_reschedulable(pod, self._nodes.get(pod.node)):
+                return _StayReason(problem)
+        # An emptyDir comes last: its hint `--delete-emptydir-data` only helps if there is no other reason.
         return _StayReason(risk.summary, risk.why) if risk else None
 
     def _main_risk(self, pods: Sequence[Pod]) -> Risk | None:
@@ -245,16 +246,17 @@ def _keep_later_stages_in_place(applications: Iterable[StagedApplication]) -> tu
 
     All deleted pods stop before any pod that stays. So if a client's pods stay, its database's pods must stay too.
     """
-    first_staying: dict[str, StagedApplication] = {}  # by namespace
+    first_staying_by_namespace: dict[str, StagedApplication] = {}
     adjusted = []
     for application in applications:
-        stay_reason = application.stay_reason
-        staying = first_staying.get(application.namespace)
-        if stay_reason:
-            first_staying.setdefault(application.namespace, application)
-        elif staying and _stage_index(staying) < _stage_index(application):
-            stay_reason = f"after {staying.name}"
-        adjusted.append(msgspec.structs.replace(application, stay_reason=stay_reason))
+        first_staying = first_staying_by_namespace.get(application.namespace)
+        if application.stay_reason:
+            first_staying_by_namespace.setdefault(application.namespace, application)
+            adjusted.append(application)
+        elif first_staying and _stage_index(first_staying) < _stage_index(application):
+            adjusted.append(msgspec.structs.replace(application, stay_reason=f"after {first_staying.name}"))
+        else:
+            adjusted.append(application)
     return tuple(adjusted)
 
 
