@@ -145,17 +145,13 @@ def read_packages(
 def find_path(cluster: KubeadmCluster, options: UpgradeOptions, wanted: Version, packages: NodePackages) -> OfferedPath:
     """Find the path to `wanted`, which is `--to`, or else the next minor version."""
     offered = _offered_versions(packages, wanted)
-    if options.to or wanted.major_minor in {version.major_minor for version in offered}:
-        missing_minor = ""
-        release = _choose_release(cluster.current, wanted, offered, options, packages)
-    else:  # the next minor version is not offered, so take the newest patch of the current one
-        missing_minor = minor(wanted)
-        release = _choose_release(
-            cluster.current, wanted=cluster.current, offered=offered, options=options, packages=packages
-        )
+    is_minor_offered = any(version.major_minor == wanted.major_minor for version in offered)
+    stays_on_current_minor = not options.to and not is_minor_offered
+    target = cluster.current if stays_on_current_minor else wanted
+    release = _choose_release(cluster.current, target, offered, options, packages)
     kubelet = _oldest_kubelet(cluster)
     path = upgrade_path(cluster.current, release, offered | {release}, workers=options.workers, kubelet=kubelet)
-    return OfferedPath(path, missing_minor)
+    return OfferedPath(path, missing_minor=minor(wanted) if stays_on_current_minor else "")
 
 
 def _choose_release(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import product
 from pathlib import Path
@@ -15,7 +15,7 @@ from orchestrator.engine.parallel import run_all
 from orchestrator.errors import OrchestratorError, Refused
 from orchestrator.kube.versions import UpgradePath, Version, minor
 from orchestrator.maintenance.packages.files.locations import FORMS, ReleaseFiles
-from orchestrator.maintenance.packages.sources import FILES, SOURCES
+from orchestrator.maintenance.packages.sources import FILES, SOURCES, BinarySource
 from orchestrator.maintenance.packages.staging_steps import StageFiles
 from orchestrator.text import names
 
@@ -56,24 +56,32 @@ def read_offers(
     versions_to_look_for = [*minors, to] if to else minors
     versions_in_files = files.versions("kubelet", versions_to_look_for)  # the kubelet stands for the whole release
 
-    by_name = {host.node: host for host in hosts}
+    source_by_node = {host.node: host.install_method for host in hosts}
 
-    def ask(node: str, minor_version: str) -> AvailablePackages:
-        host = by_name[node]
-        if host.install_method == FILES.name:
-            versions = {version: str(version) for version in versions_in_files if minor(version) == minor_version}
-            return AvailablePackages(versions, error="", not_released=not versions)
-        try:
-            return parse_available(reader.ask(host.node, SOURCES[host.install_method].offers, minor_version))
-        except OrchestratorError as err:
-            return AvailablePackages(versions={}, error=str(err))
+    def read_offer(node_and_minor: tuple[str, str]) -> AvailablePackages:
+        node, minor_version = node_and_minor
+        if source_by_node[node] == FILES.name:
+            return _offer_of_files(versions_in_files, minor_version)
+        return _ask_repository(reader, node, SOURCES[source_by_node[node]], minor_version)
 
     nodes_with_source = [host.node for host in hosts if host.repository_files or host.install_method == FILES.name]
-    answers = run_all(list(product(nodes_with_source, minors)), lambda pair: ask(*pair))
-    offers: dict[str, dict[str, AvailablePackages]] = {node: {} for node in by_name}
+    answers = run_all(list(product(nodes_with_source, minors)), read_offer)
+    offers: dict[str, dict[str, AvailablePackages]] = {host.node: {} for host in hosts}
     for node in nodes_with_source:
         offers[node] = {minor_version: answers[node, minor_version] for minor_version in minors}
     return offers
+
+
+def _offer_of_files(versions: Iterable[Version], minor_version: str) -> AvailablePackages:
+    patches = {version: str(version) for version in versions if minor(version) == minor_version}
+    return AvailablePackages(patches, error="", not_released=not patches)
+
+
+def _ask_repository(reader: ClusterReader, node: str, source: BinarySource, minor_version: str) -> AvailablePackages:
+    try:
+        return parse_available(reader.ask(node, source.offers, minor_version))
+    except OrchestratorError as err:
+        return AvailablePackages(versions={}, error=str(err))
 
 
 def files_to_send(

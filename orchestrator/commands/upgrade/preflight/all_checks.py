@@ -36,6 +36,7 @@ ACCEPTABLE = (
     "ShutdownPlanned", "Skew", "StrayManifest", "SwapOn", "SwapReturns", "SystemVerification", "UnfinishedPackages",
     "UnitChanged", "UnreadableObjects", "WouldNotStart",
 )  # fmt: skip
+_OWN_CHECK_NAMES = (*ACCEPTABLE, *safeguards.ACCEPTABLE, AT_RISK)
 
 
 def accepted_checks(values: Collection[str] | None) -> tuple[str, ...]:
@@ -44,17 +45,19 @@ def accepted_checks(values: Collection[str] | None) -> tuple[str, ...]:
     Our own checks match regardless of case and hyphens: `disk-space` becomes `DiskSpace`. Any other name is kept as
     typed, because it may be one of kubeadm's checks, of which there is no list.
     """
-    own_checks = (*ACCEPTABLE, *safeguards.ACCEPTABLE, AT_RISK)
-    # `accepted_names` rejects unknown names, so the typed ones count as known. The last spelling wins: ours.
-    known = (*_typed_names(values or ()), *own_checks)
-    names = accepted_names(values, known, with_subject=(AT_RISK,))
+    kubeadm_checks = _kubeadm_checks_in(values or ())
+    names = accepted_names(values, known=(*_OWN_CHECK_NAMES, *kubeadm_checks), with_subject=(AT_RISK,))
     return tuple(name for name in names if name != AT_RISK)
 
 
-def _typed_names(values: Iterable[str]) -> list[str]:
-    """Split the values of `--accept` at commas, and leave out those of the form NAME=WORKLOAD."""
-    items = [item for value in values for item in value.split(",")]
-    return [item.strip() for item in items if "=" not in item]
+def _kubeadm_checks_in(values: Iterable[str]) -> list[str]:
+    """Return the items of `--accept` that are neither NAME=WORKLOAD nor one of our own checks."""
+    items = [item.strip() for value in values for item in value.split(",")]
+    return [item for item in items if "=" not in item and not _is_own_check(item)]
+
+
+def _is_own_check(name: str) -> bool:
+    return name.replace("-", "").lower() in map(str.lower, _OWN_CHECK_NAMES)
 
 
 def findings(situation: Situation) -> tuple[Finding, ...]:

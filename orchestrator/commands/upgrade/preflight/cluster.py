@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 
 from orchestrator import suggest
 from orchestrator.cluster.facts.host import HostFacts
@@ -200,14 +201,18 @@ def _stale_member_lists(situation: Situation) -> Iterator[Finding]:
 _Components = dict[tuple[str, str], Component]
 
 
+@dataclass(frozen=True, slots=True)
+class _SimulatedStage:
+    description: str
+    components: _Components
+
+
 def skew(situation: Situation) -> Iterator[Finding]:
     """Apply the version skew policy to the cluster as it is, and after each stage of the plan."""
     running = _running_components(situation)
     violations_now = _relevant_violations(running)
-    stages = list(_stages(situation, running))
-    final = running
-    if stages:
-        _, final = stages[-1]
+    stages = list(_simulate_upgrade(situation, running))
+    final = stages[-1].components if stages else running
     yield from _current_skew(violations_now, running, final)
     yield from _skew_during_upgrade(violations_now, stages)
 
@@ -228,19 +233,18 @@ def _current_skew(violations_now: Sequence[Violation], running: _Components, fin
         yield Finding("Skew", severity, part.node, str(violation), remedy)
 
 
-def _skew_during_upgrade(
-    violations_now: Sequence[Violation], stages: Sequence[tuple[str, _Components]]
-) -> Iterator[Finding]:
+def _skew_during_upgrade(violations_now: Sequence[Violation], stages: Sequence[_SimulatedStage]) -> Iterator[Finding]:
     """Report each new violation once, for the first stage that has it."""
     reported = {(violation.part.node, violation.part.name, violation.allowed) for violation in violations_now}
-    for stage, components in stages:
-        for violation in _relevant_violations(components):
+    for stage in stages:
+        for violation in _relevant_violations(stage.components):
             key = (violation.part.node, violation.part.name, violation.allowed)
             if key not in reported:
                 reported.add(key)
                 remedy = f"upgrade all nodes, with --workers each-hop; see {POLICY}"
                 severity = _severity(violation, default=Severity.FORBIDDEN)
-                yield Finding("SkewOnTheWay", severity, violation.part.node, f"{stage}: {violation}", remedy)
+                text = f"{stage.description}: {violation}"
+                yield Finding("SkewOnTheWay", severity, violation.part.node, text, remedy)
 
 
 def _severity(violation: Violation, *, default: Severity) -> Severity:
@@ -257,23 +261,23 @@ def _running_components(situation: Situation) -> _Components:
     return {(part.node, part.name): part for part in components}
 
 
-def _stages(situation: Situation, components: _Components) -> Iterator[tuple[str, _Components]]:
+def _simulate_upgrade(situation: Situation, components: _Components) -> Iterator[_SimulatedStage]:
     """Return what runs after each stage of the plan: a control plane node, its kubelet, the workers."""
     # Source: kubeadm 1.31 and later upgrades kube-proxy on all nodes with the last control plane node.
-    all_control_planes = {host.node for host in situation.control_plane_hosts} <= set(situation.upgrading)
+    upgrades_all_control_planes = {host.node for host in situation.control_plane_hosts} <= set(situation.upgrading)
     for hop in situation.hops:
         for host in (h for h in situation.hosts_to_upgrade if h.control_plane):
             components = _upgraded(components, hop.to, {host.node}, CONTROL_PLANE)
-            yield f"with the control plane on {host.node} at {hop.to}", components
+            yield _SimulatedStage(f"with the control plane on {host.node} at {hop.to}", components)
             components = _upgraded(components, hop.to, {host.node}, PACKAGED)
-            yield f"with the kubelet on {host.node} at {hop.to}", components
-        if all_control_planes:
+            yield _SimulatedStage(f"with the kubelet on {host.node} at {hop.to}", components)
+        if upgrades_all_control_planes:
             components = _upgraded(components, hop.to, set(situation.hosts), ("kube-proxy",))
-            yield f"with kube-proxy at {hop.to}", components
+            yield _SimulatedStage(f"with kube-proxy at {hop.to}", components)
         if hop.workers:
             workers = {h.node for h in situation.hosts_to_upgrade if not h.control_plane}
             components = _upgraded(components, hop.to, workers, PACKAGED)
-            yield f"with the workers at {hop.to}", components
+            yield _SimulatedStage(f"with the workers at {hop.to}", components)
 
 
 def _upgraded(components: _Components, to: Version, nodes: set[str], names: tuple[str, ...]) -> _Components:
