@@ -52,6 +52,14 @@ def check_local(etcd: Etcd, node: str, superseded_plans: Sequence[str]) -> None:
         )
 
 
+def _minimum_bytes(host: EtcdHost, *, uncompressed: bool) -> int:
+    if host.status is None:  # the database's size is unknown
+        return 0
+    if uncompressed:
+        return host.status.db_size_bytes
+    return host.status.in_use_bytes // _BEST_COMPRESSION_RATIO
+
+
 def check_destinations(
     reader: ClusterReader, request: BackupRequest, host: EtcdHost, log: Callable[[str], None]
 ) -> None:
@@ -61,9 +69,7 @@ def check_destinations(
         destination = parse_destination(url)
         is_plain_file = bool(destination.file)  # `--to FILE.db`, as opposed to a directory
         uncompressed = is_plain_file or request.compression_level is None
-        needed = 0  # if the database's size is unknown
-        if host.status:
-            needed = host.status.db_size_bytes if uncompressed else host.status.in_use_bytes // _BEST_COMPRESSION_RATIO
+        needed = _minimum_bytes(host, uncompressed=uncompressed)
         try:
             free = reader.read_store(destination.url, host.node, open_store).free_bytes()
         except (BackupError, HostError, ApiError):

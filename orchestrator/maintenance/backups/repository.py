@@ -142,23 +142,13 @@ class Repository:
         if not name:
             raise BadUsage("the snapshot name is empty", remedy=suggest.orchestrator("etcd list"))
         newest_first = sorted(catalogue.all_copies(catalogues), key=lambda copy: -copy.record.at)
-        copies = self._matching(name, newest_first)
+        copies = _newest_usable(newest_first, self.now()) if name == "last" else _matching_name(newest_first, name)
         names = sorted({copy.record.name for copy in copies})
         if not names:
             raise self._not_found(name, catalogues, failed)
         if len(names) > 1:
             raise BadUsage(f"several snapshots begin with {name!r}", remedy=f"use one of: {', '.join(names[:5])}")
         return next((copy for copy in copies if copy.is_complete), copies[0])
-
-    def _matching(self, name: str, newest_first: Sequence[StoredSnapshot]) -> list[StoredSnapshot]:
-        if name != "last":
-            exact = [copy for copy in newest_first if copy.record.name == name]
-            return exact or [copy for copy in newest_first if copy.record.name.startswith(name)]
-        # A time in the future comes from a wrong clock. A pre-restore snapshot holds the state that was discarded.
-        now = self.now()
-        usable = [copy for copy in newest_first if copy.is_complete and copy.record.at <= now]
-        preferred = [copy for copy in usable if copy.record.reason != "pre-restore"]
-        return preferred[:1] or usable[:1]
 
     def _not_found(self, name: str, catalogues: Sequence[Catalogue], failed: Sequence[DestinationFailure]) -> BadUsage:
         known = [copy.record.name for copy in catalogue.all_copies(catalogues)]
@@ -218,6 +208,18 @@ class Repository:
                 f"{url}: {part.file} has SHA-256 {actual[:16]}…, but its record says {part.sha256[:16]}…",
                 remedy="the file was modified or damaged; use another snapshot, or another destination",
             )
+
+
+def _matching_name(copies: Sequence[StoredSnapshot], name: str) -> list[StoredSnapshot]:
+    exact = [copy for copy in copies if copy.record.name == name]
+    return exact or [copy for copy in copies if copy.record.name.startswith(name)]
+
+
+def _newest_usable(newest_first: Sequence[StoredSnapshot], now: float) -> list[StoredSnapshot]:
+    # A time in the future comes from a wrong clock. A pre-restore snapshot holds the state that was discarded.
+    usable = [copy for copy in newest_first if copy.is_complete and copy.record.at <= now]
+    preferred = [copy for copy in usable if copy.record.reason != "pre-restore"]
+    return preferred[:1] or usable[:1]
 
 
 def ensure_destination_known(app: Connection, node: str) -> None:

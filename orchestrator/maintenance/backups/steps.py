@@ -296,20 +296,21 @@ class StoreSnapshot(Converge):
     def _pack(self, step: Step[Params], path: Path, record: Record) -> tuple[Path, Part]:
         """Compress and encrypt the snapshot, once per process. An earlier process may have left half a file."""
         if step.id not in self._packed:
-            level = step.params.level
-            recipients = step.params.recipients
-            suffix = "" if level is None else ".zst"
-            if recipients:
-                suffix += ".age"
-            target = path.with_name(path.name + suffix)
-            part = record.data
-            needs_packing = level is not None or bool(recipients)
-            if needs_packing:
-                target.unlink(missing_ok=True)
-                part = pack(path, target, level=level, recipients=recipients, sha256=record.sha256)
-            file = f"{record.name}{records.DATA_SUFFIX}{suffix}"
-            self._packed[step.id] = target, msgspec.structs.replace(part, file=file)
+            self._packed[step.id] = _pack_snapshot(path, record, step.params.level, step.params.recipients)
         return self._packed[step.id]
+
+
+def _pack_snapshot(path: Path, record: Record, level: int | None, recipients: tuple[str, ...]) -> tuple[Path, Part]:
+    stored_name = record.name + records.DATA_SUFFIX
+    if level is None and not recipients:
+        return path, msgspec.structs.replace(record.data, file=stored_name)
+    suffix = "" if level is None else ".zst"
+    if recipients:
+        suffix += ".age"
+    packed_path = path.with_name(path.name + suffix)
+    packed_path.unlink(missing_ok=True)
+    part = pack(path, packed_path, level=level, recipients=recipients, sha256=record.sha256)
+    return packed_path, msgspec.structs.replace(part, file=stored_name + suffix)
 
 
 def _refuse_if_still_missing(url: str) -> None:

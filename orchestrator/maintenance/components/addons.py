@@ -61,45 +61,44 @@ class _AddonImage:
     version: Version | None = None
     by_kubeadm: bool = False  # kubeadm is the image's only field manager, and the image is not pinned by digest
 
-    def version_below(self, expected: Version | None) -> Version | None:
-        """Return the version if it is older than expected."""
-        own = self.version
-        if not own or not expected:
-            return None
-        is_older = (own.major_minor, own.patch) < (expected.major_minor, expected.patch)
-        return own if is_older else None
+    def is_older_than(self, expected: Version | None) -> bool:
+        if not self.version or not expected:
+            return False
+        return (self.version.major_minor, self.version.patch) < (expected.major_minor, expected.patch)
 
 
 def outdated_addons(reader: ClusterReader, control_plane: Version) -> OutdatedAddons | None:
     """Return the add-ons that kubeadm would upgrade. None if they are current, or their versions cannot be read."""
     # Source: kubeadm, `phases/addons`: kube-proxy's tag is the Kubernetes version, and CoreDNS is upgraded with it.
     proxy = _read_image(reader, "daemonsets", "kube-proxy")
-    old_proxy = proxy.version_below(control_plane)
-    if proxy.by_kubeadm and not old_proxy:
+    proxy_is_outdated = proxy.is_older_than(control_plane)
+    if proxy.by_kubeadm and not proxy_is_outdated:
         return None  # kubeadm has upgraded the add-ons, so an older CoreDNS was patched or skipped on purpose
     dns = _read_image(reader, "deployments", "coredns")
-    old_dns = dns.version_below(_expected_coredns(control_plane)) if dns.by_kubeadm else None
-    if not old_proxy and not old_dns:
+    dns_is_outdated = dns.by_kubeadm and dns.is_older_than(_expected_coredns(control_plane))
+    if not proxy_is_outdated and not dns_is_outdated:
         return None
-    return _only_managed_by_kubeadm(reader, OutdatedAddons(old_proxy, old_dns, control_plane))
+
+    configuration = _read_configuration_if_allowed(reader)
+    manages_proxy = not disables(configuration, "proxy")
+    manages_dns = _kubeadm_manages_dns(configuration)
+    outdated = OutdatedAddons(
+        kube_proxy=proxy.version if proxy_is_outdated and manages_proxy else None,
+        coredns=dns.version if dns_is_outdated and manages_dns else None,
+        control_plane=control_plane,
+    )
+    return outdated if outdated.versions else None
 
 
 def _expected_coredns(control_plane: Version) -> Version | None:
     return max((coredns for since, coredns in COREDNS_SINCE.items() if since <= control_plane), default=None)
 
 
-def _only_managed_by_kubeadm(reader: ClusterReader, outdated: OutdatedAddons) -> OutdatedAddons | None:
-    """Leave out the add-ons that kubeadm's configuration disables or pins. Return None if none remains."""
+def _read_configuration_if_allowed(reader: ClusterReader) -> str:
     try:
-        configuration = reader.kubeadm_configuration()
+        return reader.kubeadm_configuration()
     except ApiForbidden:
-        configuration = ""
-    managed = OutdatedAddons(
-        kube_proxy=None if disables(configuration, "proxy") else outdated.kube_proxy,
-        coredns=outdated.coredns if _kubeadm_manages_dns(configuration) else None,
-        control_plane=outdated.control_plane,
-    )
-    return managed if managed.versions else None
+        return ""
 
 
 def _kubeadm_manages_dns(configuration: str) -> bool:
