@@ -35,28 +35,26 @@ def read_command(text: str, variables: Variables) -> CommandArguments:
     Raise ValueError if a quote is not closed.
     """
     argv = command_argv(text)  # first, because it checks the quotes
-    if with_variables := _parse_program_with_variables(text, variables):
-        return with_variables
+    masked = _mask_variables(text, variables)
+    has_variables = masked != text
+    if has_variables and _is_plain_program_call(masked):
+        # `argv` is `sh -ec 'bin/install.sh $version'`, which hides the script to copy.
+        local_argv = command_argv(masked)
+        host_text = _replace_program(text, on_host(local_argv)[0])
+        return CommandArguments(local_argv=local_argv, host_argv=command_argv(host_text))
     return CommandArguments(local_argv=argv, host_argv=on_host(argv))
 
 
-def _parse_program_with_variables(text: str, variables: Variables) -> CommandArguments | None:
-    """Parse a command that needs a shell only for the variables in its arguments. Return None for any other.
+def _is_plain_program_call(masked: str) -> bool:
+    if needs_shell(masked):
+        return False
+    program = command_argv(masked)[0]
+    return _VARIABLE_PLACEHOLDER not in program
 
-    `command_argv` turns `bin/install.sh $version` into `sh -ec '...'`, so argv[0] is no longer the script to copy.
-    Mask the variables to find it. The host's shell then gets `./install.sh $version`.
-    """
-    masked = _mask_variables(text, variables)
-    has_variables = masked != text
-    if not has_variables or needs_shell(masked):
-        return None
-    masked_argv = command_argv(masked)
-    program_is_variable = _VARIABLE_PLACEHOLDER in masked_argv[0]
-    if program_is_variable:
-        return None
-    host_program = shlex.quote(on_host(masked_argv)[0])
-    text_after_program = FIRST_WORD.sub("", text, count=1)
-    return CommandArguments(local_argv=masked_argv, host_argv=command_argv(host_program + text_after_program))
+
+def _replace_program(text: str, program: str) -> str:
+    arguments = FIRST_WORD.sub("", text, count=1)
+    return shlex.quote(program) + arguments
 
 
 def _mask_variables(text: str, variables: Variables) -> str:

@@ -47,11 +47,13 @@ class LocalExecutor:
         # The rollout also has a run of its own, which has no cluster.
         cluster_runs = [run for run in oldest_first if run.rollout == self._rollout.key and run.cluster]
         newest_by_cluster = {run.cluster: run for run in cluster_runs}  # later runs overwrite earlier ones
-        states = {cluster: _state_of(run) for cluster, run in newest_by_cluster.items()}
         partly_undone = _partly_undone_playbooks(oldest_first)
-        for cluster, run in states.items():
+        states = {}
+        for cluster, summary in newest_by_cluster.items():
+            run = _state_of(summary)
             if run.state is RunState.FINISHED and run.id in partly_undone:
-                states[cluster] = replace(run, undone=True)
+                run = replace(run, undone=True)
+            states[cluster] = run
         return states
 
     def dry_run(self, cluster: RolloutCluster, identity: str, show: Show, stop: Stop) -> int:

@@ -137,28 +137,33 @@ class JobExecutor:
                 f"{cluster.name} is the management cluster, so its run would drain its own pod",
                 remedy="use another management cluster for it, or run it without --on",
             )
-        objects = self._jobs.objects
-        core = self._jobs.core_api_path
-        pvc_name = _pvc_name(cluster)
-        cluster_labels = {CLUSTER_LABEL: cluster.name}
-        metadata = {"name": name, "labels": {**cluster_labels, ROLLOUT_LABEL: self._rollout_digest}}
-        pvc = {
-            "metadata": {"name": pvc_name, "labels": cluster_labels},
-            "spec": claim_spec(self._job_settings.storage_class),
-        }
-        objects.create_if_missing(f"{core}/persistentvolumeclaims", pvc)
+        metadata = {"name": name, "labels": {CLUSTER_LABEL: cluster.name, ROLLOUT_LABEL: self._rollout_digest}}
+        self._create_pvc_if_missing(cluster)
         pod_settings = self._store_settings(metadata, local_settings)
-        files = {"playbook.yaml": read_text(self._rollout.playbook, kind="playbook", remedy="check its path")}
-        if not pod_settings.secret:  # without a Secret, the settings files go into the ConfigMap
-            files.update(pod_settings.files)
-        self._remove("configmaps", name)
-        objects.create_if_missing(f"{core}/configmaps", {"metadata": metadata, "data": files})
+        self._replace_config_map(metadata, pod_settings)
+
         spec = job_spec(self._pod(name, cluster, identity, pod_settings, "--dry-run" if dry_run else "--yes"))
         if dry_run:
             spec["activeDeadlineSeconds"] = _DRY_RUN_S
         annotations = {CONNECTION_ANNOTATION: _connection_flags(cluster)}
-        objects.create_if_missing(
+        self._jobs.objects.create_if_missing(
             self._jobs.jobs_path, {"metadata": {**metadata, "annotations": annotations}, "spec": spec}
+        )
+
+    def _create_pvc_if_missing(self, cluster: RolloutCluster) -> None:
+        pvc = {
+            "metadata": {"name": _pvc_name(cluster), "labels": {CLUSTER_LABEL: cluster.name}},
+            "spec": claim_spec(self._job_settings.storage_class),
+        }
+        self._jobs.objects.create_if_missing(f"{self._jobs.core_api_path}/persistentvolumeclaims", pvc)
+
+    def _replace_config_map(self, metadata: Mapping[str, Any], pod_settings: PodSettings) -> None:
+        files = {"playbook.yaml": read_text(self._rollout.playbook, kind="playbook", remedy="check its path")}
+        if not pod_settings.secret:
+            files.update(pod_settings.files)
+        self._remove("configmaps", metadata["name"])
+        self._jobs.objects.create_if_missing(
+            f"{self._jobs.core_api_path}/configmaps", {"metadata": metadata, "data": files}
         )
 
     def _store_settings(self, metadata: Mapping[str, Any], local_settings: LocalSettings) -> PodSettings:
