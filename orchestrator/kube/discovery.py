@@ -118,7 +118,7 @@ class DocumentReader(Protocol):
 
 def discover(reader: DocumentReader, roots: Iterable[str] = ("/api", "/apis")) -> Discovery:
     """List the kinds whose objects can be listed, each once. `/api` serves the core group, `/apis` all others."""
-    types: dict[tuple[str, str], ResourceType] = {}
+    served: list[ResourceType] = []
     failed: dict[str, str] = {}
     for path in roots:
         answer = reader.document(path, decoder(_Groups), accept=AGGREGATED)
@@ -129,22 +129,30 @@ def discover(reader: DocumentReader, roots: Iterable[str] = ("/api", "/apis")) -
             )
         for group in answer.items or ():
             for version in group.versions or ():  # the preferred one first
-                for served in _types(group.metadata.name, version):
-                    preferred = types.setdefault((served.group, served.name), served)
-                    versions = (*preferred.versions, served.version)
-                    types[served.group, served.name] = replace(preferred, versions=versions)
                 if version.freshness == "Stale":
                     failed[f"{group.metadata.name}/{version.version}"] = "its API server is not responding"
+                else:
+                    served += _listable_types(group.metadata.name, version)
+    types = _in_preferred_versions(served)
     for (duplicate_group, name), preferred_group in _DUPLICATES.items():
         if (preferred_group, name) in types:
             types.pop((duplicate_group, name), None)
     return Discovery(tuple(types[key] for key in sorted(types)), failed)
 
 
-def _types(group: str, version: _Version) -> Iterator[ResourceType]:
-    """Yield the listable kinds of a version. Skip a stale version, whose kinds may be out of date."""
+def _in_preferred_versions(preferred_first: Iterable[ResourceType]) -> dict[tuple[str, str], ResourceType]:
+    by_group_and_name: dict[tuple[str, str], list[ResourceType]] = {}
+    for resource in preferred_first:
+        by_group_and_name.setdefault((resource.group, resource.name), []).append(resource)
+    return {
+        key: replace(variants[0], versions=tuple(variant.version for variant in variants))
+        for key, variants in by_group_and_name.items()
+    }
+
+
+def _listable_types(group: str, version: _Version) -> Iterator[ResourceType]:
     for resource in version.resources or ():
-        if version.freshness != "Stale" and "list" in (resource.verbs or ()):
+        if "list" in (resource.verbs or ()):
             yield ResourceType(
                 group=group,
                 version=version.version,

@@ -11,6 +11,7 @@ _UNIT_S = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": _HOUR_S, "d": _DAY_S, "w": 7 *
 #: `M` is not a unit, because it could mean months.
 _PART = re.compile(r"([0-9]{1,12}(?:\.[0-9]{1,9})?) ?(ms|m|[shdwySHDWY])")
 _DURATION = re.compile(f"(?:{_PART.pattern})+")
+_MINUTES_AFTER_YEARS = re.compile(r"[yY][0-9.]+ ?m(?!s)")
 
 
 def parse_duration(text: str) -> float | None:
@@ -37,9 +38,14 @@ def duration(text: str, flag: str) -> float:
 def long_duration(text: str, flag: str) -> float:
     """Return the seconds of a duration that is usually days or months long.
 
-    `6m` is refused: as a retention limit or an expiry check, it would do harm if months were meant.
+    `6m` and `1y6m` are refused: as a retention limit or an expiry check, they would do harm if months were meant.
     """
     seconds = duration(text, flag)
+    if _MINUTES_AFTER_YEARS.search(text):
+        raise BadUsage(
+            f'invalid {flag} "{text}": m could mean minutes or months',
+            remedy="write months as days, such as 1y180d",
+        )
     if text.endswith("m") and 0 < seconds < _HOUR_S:
         days_if_months = seconds * 30 / 60  # 30 days for every minute
         raise BadUsage(

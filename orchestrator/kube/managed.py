@@ -242,10 +242,14 @@ def _evidence(signs: _Signs, node: Node) -> str:
     for key, value in sorted(node.labels.items()):
         if key.startswith(signs.labels):
             return f"{node.name} has the label {key}={value}"
-    has_other_provider = bool(node.provider_id) and not node.provider_id.startswith(signs.excluded_provider_prefixes)
-    version_is_evidence = has_other_provider if signs.excluded_provider_prefixes else True
-    if signs.version and version_is_evidence and re.search(signs.version, node.kubelet_version):
+    if signs.version and re.search(signs.version, node.kubelet_version) and not _may_be_in_excluded_cloud(signs, node):
         return f"{node.name} runs kubelet {node.kubelet_version}"
     if signs.image and node.os_image.startswith(signs.image):
         return f"{node.name} runs {node.os_image}"
     return ""
+
+
+def _may_be_in_excluded_cloud(signs: _Signs, node: Node) -> bool:
+    if not signs.excluded_provider_prefixes:
+        return False
+    return not node.provider_id or node.provider_id.startswith(signs.excluded_provider_prefixes)
