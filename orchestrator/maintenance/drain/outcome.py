@@ -80,25 +80,25 @@ def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[P
     """Report each workload of the `evicted` pods that is down, or has fewer ready pods or zones than `before`."""
     evicted_by_workload = {workload_key_of(pod): pod for pod in evicted if _expects_replacement(pod)}
     pods_before = in_namespaces(before.pods, (key.namespace for key in evicted_by_workload))
-    ready_before = _group_by_workload(filter(is_serving, pods_before))
+    serving_by_workload = _group_by_workload(filter(is_serving, pods_before))
     try:
-        workloads = _read_workloads(reader, evicted_by_workload, ready_before, run)
+        workloads = _read_workloads(reader, evicted_by_workload, serving_by_workload, run)
     except ApiError:  # this report must not change the result of the drain
         return
     zones = {node.name: node.labels[ZONE] for node in before.nodes if ZONE in node.labels}
     starting = []
     for workload in workloads:
+        ready_now = workload.ready_count
+        ready_before = len(workload.ready_before)
         if workload.is_down:
             why = f"{workload.name} is down: {_why(reader, workload, workload.after)}"
             run.emit("drain.stopped", level="warning", why=why)  # the workload has stopped, not the drain
-        elif workload.ready_count < len(workload.ready_before) and workload.stuck:
-            status = f"{workload.name} has {workload.ready_count} of {len(workload.ready_before)} pods Ready"
-            why = f"{status}: {_why(reader, workload, workload.stuck)}"
+        elif ready_now < ready_before and workload.stuck:
+            cause = _why(reader, workload, workload.stuck)
+            why = f"{workload.name} has {ready_now} of {ready_before} pods Ready: {cause}"
             run.emit("drain.reduced", level="warning", workload=workload.name, why=why)
-        elif workload.ready_count < len(workload.ready_before):
-            starting.append(
-                {"workload": workload.name, "ready": workload.ready_count, "before": len(workload.ready_before)}
-            )
+        elif ready_now < ready_before:
+            starting.append({"workload": workload.name, "ready": ready_now, "before": ready_before})
         if lost := _lost_zones(workload, zones):
             run.emit("drain.reduced", level="warning", workload=workload.name, why=lost)
     if starting:

@@ -240,7 +240,9 @@ class Drain(Converge):
             remaining = _remaining_pods(classified, step.params, run.first_facts(facts))
             if skip_storage_pods:
                 remaining = [pod for pod in remaining if not serves_volumes(pod)]
-            pods, *later_groups = groups(remaining, selectors)[index:]
+            pod_groups = groups(remaining, selectors)
+            pods = pod_groups[index]
+            later_groups = pod_groups[index + 1 :]
             if not pods:
                 continue
             if index > 0:

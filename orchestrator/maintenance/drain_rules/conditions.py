@@ -46,8 +46,9 @@ class DrainConditions:
 
     def missing(self, node: Node) -> bool:
         """Return whether the conditions of a drained node still have to be set."""
-        current = {kind: condition.status for kind, condition in node.conditions.items()}
-        return self._settable(node.name) and any(current.get(kind) != c.status for kind, c in COMPLETED.items())
+        statuses = {kind: condition.status for kind, condition in node.conditions.items()}
+        reports_drained = statuses.get(IN_PROGRESS) == "False" and statuses.get(DRAINED) == "True"
+        return self._settable(node.name) and not reports_drained
 
     def outdated(self, node: Node) -> bool:
         """Return whether the conditions still report a drain, whoever set them, and can be cleared."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import fields
 from enum import StrEnum
 
 import msgspec
@@ -59,7 +58,13 @@ class DrainParams(StepParams, frozen=True):
 
     def rules(self) -> Rules:
         """Return the flags that decide which pods are evicted."""
-        return Rules(**{rule.name: getattr(self, rule.name) for rule in fields(Rules)})
+        return Rules(
+            force=self.force,
+            ignore_daemonsets=self.ignore_daemonsets,
+            delete_emptydir_data=self.delete_emptydir_data,
+            skip_wait_for_delete_timeout_s=self.skip_wait_for_delete_timeout_s,
+            disable_eviction=self.disable_eviction,
+        )
 
 
 def parse_move_first_overrides(texts: Iterable[str]) -> dict[str, MoveFirst]:

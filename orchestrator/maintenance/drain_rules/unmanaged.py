@@ -73,22 +73,23 @@ def unmanaged(
     """Return those `pods` that no controller would replace, by node, kind and name, except finished ones."""
     owners = Owners(workloads)
     all_budgets = tuple(budgets)
-    usual = Rules(ignore_daemonsets=True)
-    forced = Rules(ignore_daemonsets=True, force=True)
-    pods_found = [
-        Unmanaged(
+    without_force = Rules(ignore_daemonsets=True)
+    with_force = Rules(ignore_daemonsets=True, force=True)
+
+    def predict(pod: Pod, kind: UnmanagedKind) -> Unmanaged:
+        return Unmanaged(
             pod,
             kind,
             _why(kind, pod),
-            drain=_after_drain(pod, kind, usual, all_budgets, now),
-            forced=_after_drain(pod, kind, forced, all_budgets, now),
+            drain=_after_drain(pod, kind, without_force, all_budgets, now),
+            forced=_after_drain(pod, kind, with_force, all_budgets, now),
             on_node_loss=_after_node_loss(pod, kind),
         )
-        for pod in pods
-        if not pod.finished and (kind := _kind(pod, owners)) is not None
-    ]
-    order = list(UnmanagedKind)
-    return tuple(sorted(pods_found, key=lambda u: (u.pod.node, order.index(u.kind), u.pod.key)))
+
+    pods_with_kinds = ((pod, _kind(pod, owners)) for pod in pods if not pod.finished)
+    found = [predict(pod, kind) for pod, kind in pods_with_kinds if kind is not None]
+    kind_order = list(UnmanagedKind)
+    return tuple(sorted(found, key=lambda each: (each.pod.node, kind_order.index(each.kind), each.pod.key)))
 
 
 def _kind(pod: Pod, owners: Owners) -> UnmanagedKind | None:

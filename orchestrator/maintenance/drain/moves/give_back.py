@@ -43,21 +43,25 @@ def finish_or_revert_moves(
     ready first. If all are ready, the one that it deletes would lose requests.
     """
     pods = moving_pods(writer, node)
-    deployment_pods = [(pod, strategy) for pod in pods if (strategy := strategies.get(pod.key)) and strategy.deployment]
-    namespace_pods = pods_in_namespaces(writer, {pod.namespace for pod, _ in deployment_pods})
-    ready_siblings_by_uid = replaced_pods(deployment_pods, namespace_pods)  # only for pods whose replacement is ready
+    ready_siblings_by_replaced_uid = _find_replaced(writer, pods, strategies)
     evicted = set()
     for pod in pods:
         run.guard()
-        is_replaced = pod.uid in ready_siblings_by_uid
-        is_evicted = False
-        if is_replaced and writer.would_evict(pod, grace_s=None, timeout_s=TIMEOUT_S) == Evicted():
-            is_evicted = _finish_move(writer, pod, strategies[pod.key], ready_siblings_by_uid[pod.uid], run)
-        if is_evicted:
+        is_replaced = pod.uid in ready_siblings_by_replaced_uid
+        may_evict = is_replaced and writer.would_evict(pod, grace_s=None, timeout_s=TIMEOUT_S) == Evicted()
+        if may_evict and _finish_move(writer, pod, strategies[pod.key], ready_siblings_by_replaced_uid[pod.uid], run):
             evicted.add(pod.key)
         else:
             _revert_move(writer, pod)
     return evicted
+
+
+def _find_replaced(
+    reader: KubeReader, pods: Sequence[Pod], strategies: Mapping[str, EvictionStrategy]
+) -> dict[str, tuple[Pod, ...]]:
+    deployment_pods = [pod for pod in pods if pod.key in strategies and strategies[pod.key].deployment]
+    namespace_pods = pods_in_namespaces(reader, {pod.namespace for pod in deployment_pods})
+    return replaced_pods([(pod, strategies[pod.key]) for pod in deployment_pods], namespace_pods)
 
 
 def _revert_move(writer: KubeWriter, pod: Pod) -> None:
