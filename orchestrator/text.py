@@ -144,11 +144,15 @@ def decode_text(content: bytes) -> str:
 
     Raise UnicodeDecodeError if the file has another encoding.
     """
-    encoding = next((name for mark, name in _MARKS if content.startswith(mark)), "utf-8-sig")
-    if encoding == "utf-8-sig" and b"\0" in content[:2]:
-        # UTF-16 without a mark: one of the two bytes of an ASCII character is zero.
-        encoding = "utf-16-be" if content[0] == 0 else "utf-16-le"
-    return content.decode(encoding)
+    for mark, encoding in _MARKS:
+        if content.startswith(mark):
+            return content.decode(encoding)
+    # UTF-16 without a mark: one of the two bytes of an ASCII character is zero.
+    if content[:1] == b"\0":
+        return content.decode("utf-16-be")
+    if content[1:2] == b"\0":
+        return content.decode("utf-16-le")
+    return content.decode("utf-8-sig")
 
 
 def bare_node_name(text: str) -> str:

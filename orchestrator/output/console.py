@@ -155,9 +155,11 @@ def step_label(action: str, step: str = "") -> str:
     kind = action_type(action)
     if kind is None:
         return action
-    # A step's ID is `WAVE/NODE/ACTION[:MARK]`. The mark tells a node's steps with the same action apart.
-    mark = step.rpartition("/")[2].partition(":")[2] if kind.label_shows_id_suffix else ""
-    return f"{kind.label} {mark.replace(',', ', ')}".rstrip()
+    if not kind.label_shows_id_suffix:
+        return kind.label
+    _wave_and_node, _, action_and_suffix = step.rpartition("/")
+    _action, _, suffix = action_and_suffix.partition(":")
+    return f"{kind.label} {suffix.replace(',', ', ')}".rstrip()
 
 
 def _ongoing(action: str) -> str:

@@ -127,9 +127,7 @@ def screen(progress: RunProgress, now: float, width: int) -> list[str]:
     if progress.title:
         status = ", ".join(filter(None, [progress.stage(), elapsed(now - progress.since)]))
         lines += wrap(f"{progress.activity()}: {status}", width, indent=2)
-    all_nodes = list(progress.steps)
-    always_shown = all_nodes if len(all_nodes) <= ROWS else []
-    nodes = list(dict.fromkeys([*always_shown, *progress.running]))
+    nodes = _nodes_with_rows(progress)
     name_width = max(map(len, nodes), default=0)
     position_width = max((len(step.position) for step in progress.running.values()), default=0)
     for node in nodes:
@@ -143,6 +141,13 @@ def screen(progress: RunProgress, now: float, width: int) -> list[str]:
         lines += wrap(prefix + text, width, indent=min(len(prefix), width // 2))
         lines += wrap_long_lines("\n".join(waits), width).splitlines()
     return lines
+
+
+def _nodes_with_rows(progress: RunProgress) -> list[str]:
+    if len(progress.steps) > ROWS:
+        return list(progress.running)
+    unplanned_nodes = [node for node in progress.running if node not in progress.steps]
+    return [*progress.steps, *unplanned_nodes]
 
 
 def _idle_state(progress: RunProgress, node: str) -> str:

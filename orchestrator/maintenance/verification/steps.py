@@ -113,20 +113,23 @@ class RecordBaseline(RunOnce):
 
         An earlier run's result is reused if its pod started.
         """
-        earlier: dict[str, ProbeResult] = {}
+        earlier_results: dict[str, ProbeResult] = {}
         if params.earlier and params.earlier.probes:
-            earlier = params.earlier.probes
+            earlier_results = params.earlier.probes
         if not params.probes_enabled or params.nodes_to_probe is None:
-            return earlier or None
+            return earlier_results or None
+
         nodes = writer.nodes()
-        wanted = _nodes_to_probe(nodes, params.nodes_to_probe, with_sample=params.probes_sample)
-        results = {name: result for name, result in earlier.items() if START in result.passed}
-        to_probe = [node for node in nodes if node.name in wanted and node.name not in results]
-        probe_checks = dict.fromkeys(wanted, ALL_CHECKS)
-        results |= run_probes(writer, run, to_probe, probe_checks)
+        wanted_names = _nodes_to_probe(nodes, params.nodes_to_probe, with_sample=params.probes_sample)
+        checks_by_node = dict.fromkeys(wanted_names, ALL_CHECKS)
+        reused_results = {name: result for name, result in earlier_results.items() if START in result.passed}
+        first_round = [node for node in nodes if node.name in wanted_names and node.name not in reused_results]
+        results = reused_results | run_probes(writer, run, first_round, checks_by_node)
+
         # One lost packet must not turn off a check for the whole run.
         outliers = nodes_to_retry(results)
-        results |= run_probes(writer, run, [node for node in to_probe if node.name in outliers], probe_checks)
+        second_round = [node for node in first_round if node.name in outliers]
+        results |= run_probes(writer, run, second_round, checks_by_node)
         return results or None
 
     def result(self, facts: StepFacts, step: Step[Any]) -> str:

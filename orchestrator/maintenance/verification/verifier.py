@@ -124,17 +124,21 @@ class Verifier:
         """Probe the nodes that have not passed yet. With `cordoned`, tolerate missing DNS or webhook pods."""
         if not self.baseline.probes_enabled:
             return []
-        baseline_probes = self.baseline.probes
         self._pass_exempt_nodes(nodes)
-        checks = {node.name: self._required_checks(node.name) for node in nodes if node.name not in self.passed_nodes}
+        pending_nodes = [node for node in nodes if node.name not in self.passed_nodes]
+        checks_by_node = {node.name: self._required_checks(node.name) for node in pending_nodes}
+        results = run_probes(self._writer, self._run, pending_nodes, checks_by_node)
+        for result in results.values():
+            self._checks_passed_on_any_node.update(result.passed)
+        return self._judge_probes(results, cordoned=cordoned)
+
+    def _judge_probes(self, results: Mapping[str, ProbeResult], *, cordoned: bool) -> list[Regression]:
+        baseline_probes = self.baseline.probes or {}
         regressions = []
-        results = run_probes(self._writer, self._run, [node for node in nodes if node.name in checks], checks)
-        self._checks_passed_on_any_node.update(check for result in results.values() for check in result.passed)
         for name, result in results.items():
             if cordoned and result.needs_workloads:
                 continue  # neither passed nor failed: DNS or webhook pods may be waiting for the uncordon
-            is_in_baseline = baseline_probes is not None and name in baseline_probes
-            if result.unreachable and is_in_baseline:
+            if result.unreachable and name in baseline_probes:
                 regressions.append(Regression(name, f"{name} can no longer be probed: {result.not_checked}"))
             elif not result.failed:  # it passed, or could not be probed
                 self._record_pass(name, result)
