@@ -117,29 +117,35 @@ class _Reader:
         keys = self._read_mapping(root, "a playbook must be a mapping with keys such as `steps:`")
         self._report_unknown_keys(keys, _TOP_KEYS)
         self._read_variables(keys.get("vars"), given)
-        for name in given:
-            if name not in self._variables:
-                self.mistakes.append(
-                    (_FIRST_LINE, f"the playbook has no variable `{name}`{near(name, self._variables)}")
-                )
-        steps = keys.get("steps")
-        if not isinstance(steps, yaml.SequenceNode) or not steps.value:
-            self._report(steps or root, "`steps` is missing: it must be a list of commands")
-            items = []
-        else:
-            items = steps.value
-        tasks = tuple(task for node in items if (task := self._read_task(node)))
-        name, cluster, window = (
-            self._read_text(keys[key]) if key in keys else "" for key in ("name", "cluster", "window")
-        )
-        try:
-            if window:
-                check_window(window)
-        except BadUsage as err:
-            self._report(keys["window"], str(err))
+        self._report_undeclared_variables(given)
+        tasks = self._read_tasks(keys.get("steps"), root)
+        name = self._read_text(keys["name"]) if "name" in keys else ""
+        cluster = self._read_text(keys["cluster"]) if "cluster" in keys else ""
+        window = self._read_window(keys["window"]) if "window" in keys else ""
         settings, mistakes = roll_settings.read(root, self._path, self._read_text)
         self.mistakes += mistakes
         return Playbook(name, cluster, window, self._variables, tasks, settings)
+
+    def _report_undeclared_variables(self, given: Mapping[str, str]) -> None:
+        for name in given:
+            if name not in self._variables:
+                message = f"the playbook has no variable `{name}`{near(name, self._variables)}"
+                self.mistakes.append((_FIRST_LINE, message))
+
+    def _read_tasks(self, steps: yaml.Node | None, root: yaml.Node | None) -> tuple[Task, ...]:
+        if not isinstance(steps, yaml.SequenceNode) or not steps.value:
+            self._report(steps or root, "`steps` is missing: it must be a list of commands")
+            return ()
+        return tuple(task for node in steps.value if (task := self._read_task(node)))
+
+    def _read_window(self, node: yaml.Node) -> str:
+        window = self._read_text(node)
+        if window:
+            try:
+                check_window(window)
+            except BadUsage as err:
+                self._report(node, str(err))
+        return window
 
     def _read_variables(self, variables: yaml.Node | None, given: Mapping[str, str]) -> None:
         total_bytes = 0

@@ -117,8 +117,12 @@ class PlayCommand(_Task):
 
         def args_without_prompt(self, *, quiet: bool) -> list[str]:
             """Return the command line without a question: the playbook was confirmed as a whole."""
-            flags = {"--yes": self.asks, "--quiet": quiet and self.can_be_quiet}
-            return self.line(*(flag for flag, given in flags.items() if given))
+            flags = []
+            if self.asks:
+                flags.append("--yes")
+            if quiet and self.can_be_quiet:
+                flags.append("--quiet")
+            return self.line(*flags)
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> _Task.Facts:
         """Read whether the command has a run, and how that ended."""

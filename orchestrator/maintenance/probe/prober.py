@@ -110,11 +110,12 @@ class Prober:
         dns = None
         try:
             dns = self.writer.probes().dns_service()
-            return _Targets(dns, self.writer.probes().create_service(self.owner, dns)) if dns else _Targets()
+            addresses = self.writer.probes().create_service(self.owner, dns) if dns else ()
         except ApiError as err:
             if err.status is None:  # the API server did not respond
                 raise
             return _Targets(dns, error=err)
+        return _Targets(dns, service_addresses=addresses)
 
     def _probe_node(self, node: Node, checks: Collection[str], targets: _Targets) -> ProbeResult:
         if node.labels.get("kubernetes.io/os", "linux") != "linux":

@@ -82,10 +82,19 @@ def availability_summary(run: RunDetails) -> str:
         return ""
     kinds = [row.kind for row in run.availability if not row.before]  # `before`: already low before the run
     pdbs = kinds.count(BUDGET)
-    numbers = ((len(kinds) - pdbs, "workload"), (pdbs, "PDB"))
-    subjects = " and ".join(count(number, noun) for number, noun in numbers if number)
-    text = f"{subjects} had too few Ready pods" if subjects else "no workload dropped below its replica count"
-    return text + (f" (not watched for {format_duration(run.unwatched_s)})" if run.unwatched_s >= 1 else "")
+    workloads = len(kinds) - pdbs
+    affected = []
+    if workloads:
+        affected.append(count(workloads, "workload"))
+    if pdbs:
+        affected.append(count(pdbs, "PDB"))
+    if affected:
+        text = f"{' and '.join(affected)} had too few Ready pods"
+    else:
+        text = "no workload dropped below its replica count"
+    if run.unwatched_s >= 1:
+        text += f" (not watched for {format_duration(run.unwatched_s)})"
+    return text
 
 
 def shortage(row: RunShortage) -> tuple[str, str, str, str, str]:

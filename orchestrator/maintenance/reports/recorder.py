@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Any, Self
 
@@ -97,26 +97,30 @@ class AvailabilityRecorder:
                 return
             match change:
                 case Listed(objects):  # always the first change, and the first after a gap
-                    self._kinds_in_gap.discard(kind)
-                    self._below[kind] = {replicas.key: replicas for replicas in map(count, objects) if replicas.below}
-                    below = [
-                        {
-                            "name": replicas.key,
-                            "ready": replicas.ready,
-                            "wanted": replicas.wanted,
-                            "budget": self._covering_budgets(kind, replicas),
-                        }
-                        for replicas in self._below[kind].values()
-                    ]
-                    self._sink.emit(Event("availability.watched", {"kind": kind, "below": below}))
+                    self._handle_list(kind, map(count, objects))
                 case Changed(obj, deleted):
                     self._compare(kind, count(obj), deleted=deleted)
                 case Gap(why, silent_s):
-                    if kind not in self._kinds_in_gap:  # every failed retry yields another Gap
-                        self._kinds_in_gap.add(kind)
-                        self._sink.emit(
-                            Event("availability.unwatched", {"kind": kind, "why": why, "silent_s": silent_s})
-                        )
+                    self._handle_gap(kind, why, silent_s)
+
+    def _handle_list(self, kind: str, listed: Iterable[Replicas]) -> None:
+        self._kinds_in_gap.discard(kind)
+        self._below[kind] = {replicas.key: replicas for replicas in listed if replicas.below}
+        below = [
+            {
+                "name": replicas.key,
+                "ready": replicas.ready,
+                "wanted": replicas.wanted,
+                "budget": self._covering_budgets(kind, replicas),
+            }
+            for replicas in self._below[kind].values()
+        ]
+        self._sink.emit(Event("availability.watched", {"kind": kind, "below": below}))
+
+    def _handle_gap(self, kind: str, why: str, silent_s: float) -> None:
+        if kind not in self._kinds_in_gap:  # every failed retry yields another Gap
+            self._kinds_in_gap.add(kind)
+            self._sink.emit(Event("availability.unwatched", {"kind": kind, "why": why, "silent_s": silent_s}))
 
     def _compare(self, kind: str, replicas: Replicas, *, deleted: bool) -> None:
         """Emit an event if a shortage of Ready pods has begun, changed or ended."""
