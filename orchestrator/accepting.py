@@ -32,14 +32,14 @@ def accepted_names(
     `with_subject` lists the names that take a subject. `accepted_subjects` reads those, and they are not returned.
     """
     known_by_key = {_normalize(name): name for name in known}
-    with_subject_by_key = {_normalize(name): name for name in with_subject}
+    names_with_subject = tuple(with_subject)
     names = []
     for name, subject in _parse(values):
         key = _normalize(name)
         if key in known_by_key and not subject:
             names.append(known_by_key[key])
-        elif key not in with_subject_by_key:
-            choices = sorted({shown_name(each) for each in (*known_by_key.values(), *with_subject_by_key.values())})
+        elif not is_among(name, names_with_subject):
+            choices = sorted({shown_name(each) for each in (*known_by_key.values(), *names_with_subject)})
             raise _unknown(f"{name}={subject}" if subject else name, choices)
     return tuple(dict.fromkeys(names))
 
@@ -47,6 +47,11 @@ def accepted_names(
 def accepted_subjects(values: Iterable[str] | None, name: str) -> tuple[str, ...]:
     """Return each SUBJECT of `NAME=SUBJECT`; "" for the name alone."""
     return tuple(dict.fromkeys(subject for given, subject in _parse(values) if _normalize(given) == _normalize(name)))
+
+
+def is_among(name: str, names: Iterable[str]) -> bool:
+    """Return whether a name is one of `names`, in any spelling."""
+    return _normalize(name) in map(_normalize, names)
 
 
 def _parse(values: Iterable[str] | None) -> list[tuple[str, str]]:

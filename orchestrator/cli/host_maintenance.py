@@ -8,7 +8,7 @@ from typing import Annotated, Any
 
 import typer
 
-from orchestrator.accepting import accepted_names
+from orchestrator.accepting import accepted_names, is_among
 from orchestrator.cli import perform, run_metrics
 from orchestrator.cli.context import create_app, split_commas
 from orchestrator.cli.drain_flags import DrainFlags, drain_params
@@ -239,9 +239,8 @@ def _accepted(values: list[str] | None) -> tuple[str, ...]:
     typed_checks = [name for name in split_commas(values) if "=" not in name and "/" not in name and name != AT_RISK]
     check_accepted(typed_checks)  # rejects malformed names
     own_checks = (*ACCEPTABLE, *safeguards.ACCEPTABLE, VERSION_SKEW)
-    # Every typed name counts as known. If it is also one of our own checks, our spelling wins, because it comes last.
-    spellings = (*typed_checks, *own_checks)
-    return accepted_names(values, known=spellings, with_subject=(AT_RISK,))
+    kubeadm_checks = [name for name in typed_checks if not is_among(name, own_checks)]
+    return accepted_names(values, known=(*own_checks, *kubeadm_checks), with_subject=(AT_RISK,))
 
 
 def result_text(app: App, work: HostWork, outcome: RunOutcome, command: HostCommand | None = None) -> str:
