@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import sqlite3
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -215,10 +216,10 @@ def summarize(changes: Iterable[Change], before: str, revision: int) -> RestoreD
 
     `before` and `revision` identify the snapshot of the old state.
     """
-    counts: dict[_GroupKey, int] = {}
+    counts: Counter[_GroupKey] = Counter()
     example_names: dict[_GroupKey, list[str]] = {}
-    # Kind -> outcome -> names.
-    node_and_volume_names: dict[str, dict[str, list[str]]] = {"Node": {}, "PersistentVolume": {}}
+    nodes: dict[str, tuple[str, ...]] = {}
+    volumes: dict[str, tuple[str, ...]] = {}
     routine = 0
     for change in changes:
         kind = change.key.kind
@@ -229,32 +230,34 @@ def summarize(changes: Iterable[Change], before: str, revision: int) -> RestoreD
             routine += 1
             continue
         group = _GroupKey(outcome, kind, change.key.namespace)
-        counts[group] = counts.get(group, 0) + 1
+        counts[group] += 1
         if counts[group] <= _NAMES_PER_GROUP:
             example_names.setdefault(group, []).append(change.key.name)
-        if kind in node_and_volume_names and outcome != DIFFERENT:
-            same_outcome = node_and_volume_names[kind].setdefault(outcome, [])
-            if len(same_outcome) < MAX_NAMES:
-                same_outcome.append(change.key.name)
-    order = (LOST, BACK, DIFFERENT)
-    groups = sorted(counts, key=lambda group: (order.index(group.outcome), group.kind, group.namespace))
+        if kind == "Node":
+            _record_if_lost_or_back(nodes, outcome, change.key.name)
+        elif kind == "PersistentVolume":
+            _record_if_lost_or_back(volumes, outcome, change.key.name)
+    groups = _sorted_groups(counts, example_names)
     return RestoreDiff(
-        before=before,
-        before_revision=revision,
-        groups=tuple(
-            ChangeGroup(
-                outcome=group.outcome,
-                kind=group.kind,
-                namespace=group.namespace,
-                objects=counts[group],
-                names=tuple(example_names[group]),
-            )
-            for group in groups
-        ),
-        routine=routine,
-        nodes={outcome: tuple(names) for outcome, names in node_and_volume_names["Node"].items()},
-        volumes={outcome: tuple(names) for outcome, names in node_and_volume_names["PersistentVolume"].items()},
+        before=before, before_revision=revision, groups=groups, routine=routine, nodes=nodes, volumes=volumes
     )
+
+
+def _record_if_lost_or_back(names_by_outcome: dict[str, tuple[str, ...]], outcome: str, name: str) -> None:
+    names = names_by_outcome.get(outcome, ())
+    if outcome in (LOST, BACK) and len(names) < MAX_NAMES:
+        names_by_outcome[outcome] = (*names, name)
+
+
+def _sorted_groups(counts: Counter[_GroupKey], example_names: dict[_GroupKey, list[str]]) -> tuple[ChangeGroup, ...]:
+    groups = [
+        ChangeGroup(
+            outcome=key.outcome, kind=key.kind, namespace=key.namespace, objects=count, names=tuple(example_names[key])
+        )
+        for key, count in counts.items()
+    ]
+    order = (LOST, BACK, DIFFERENT)
+    return tuple(sorted(groups, key=lambda group: (order.index(group.outcome), group.kind, group.namespace)))
 
 
 def encode(summary: RestoreDiff) -> bytes:

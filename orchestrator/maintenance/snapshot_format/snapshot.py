@@ -35,7 +35,6 @@ SECTOR_BYTES = 512
 MAX_ROWS = 1024
 MAX_ROW_BYTES = 1 << 16
 
-_NO_PAGE = 0  # for a key that `meta` lacks
 _CHUNK_BYTES = 1 << 20
 _ALARMS = {1: "NOSPACE", 2: "CORRUPT"}
 _MEMBER_ID = re.compile(rb"[0-9a-f]{1,16}")
@@ -101,7 +100,6 @@ def examine(file: Path | BinaryIO, *, has_checksum: bool = True) -> Snapshot:
         counts = {name: sum(len(leaf.pairs) for leaf in walk.leaves(bucket)) for name, bucket in buckets.items()}
         finished = _compacted_revision(walk, meta, b"finishedCompactRev")
         scheduled = _compacted_revision(walk, meta, b"scheduledCompactRev")
-        _, storage_version = meta.get(b"storageVersion", (_NO_PAGE, b""))
         prefixes = counter.prefixes()
         return Snapshot(
             size_bytes=source.size_bytes,
@@ -111,7 +109,7 @@ def examine(file: Path | BinaryIO, *, has_checksum: bool = True) -> Snapshot:
             compact_revision=max(finished, scheduled),  # etcd completes a scheduled compaction at its start
             keys=sum(prefixes.values()),
             prefixes=MappingProxyType(prefixes),
-            storage=storage_version.decode(errors="backslashreplace"),
+            storage=_meta_text(meta, b"storageVersion"),
             term=_meta_number(walk, meta, b"term"),
             consistent_index=_meta_number(walk, meta, b"consistent_index"),
             members=tuple(Peer(id=f"{m.id:x}", name=m.name, peer_urls=m.peer_urls) for m in members),
@@ -252,15 +250,26 @@ def _alarms(walk: Walk, bucket: Bucket | None) -> tuple[str, ...]:
 
 
 def _compacted_revision(walk: Walk, meta: _Meta, key: bytes) -> int:
-    page, value = meta.get(key, (_NO_PAGE, b""))
+    if key not in meta:
+        return 0
+    page, value = meta[key]
     try:
         return mvcc.parse_revision(value) if value else 0
     except ValueError as err:
         raise walk.invalid(page, f"has a damaged {key.decode()}: {err}") from err
 
 
+def _meta_text(meta: _Meta, key: bytes) -> str:
+    if key not in meta:
+        return ""
+    _page, value = meta[key]
+    return value.decode(errors="backslashreplace")
+
+
 def _meta_number(walk: Walk, meta: _Meta, key: bytes) -> int:
-    page, value = meta.get(key, (_NO_PAGE, bytes(8)))
+    if key not in meta:
+        return 0
+    page, value = meta[key]
     if len(value) != 8:
         raise walk.invalid(page, f"has {len(value)} bytes for {key.decode()} instead of 8")
     return int.from_bytes(value, "big")

@@ -113,11 +113,17 @@ def _owner_key(owner: OwnerRef, namespace: str, key_by_uid: Mapping[str, str]) -
     return key_by_uid.get(owner.uid) or f"{owner.kind} {namespace}/{owner.name}"
 
 
+@dataclass(frozen=True, slots=True)
+class _NamespaceHealth:
+    computed_from: object
+    health: ClusterHealth
+
+
 class HealthTracker:
     """Sums up a cluster again and again, and recomputes only the namespaces that have changed."""
 
     def __init__(self) -> None:
-        self._namespaces: dict[str, tuple[object, ClusterHealth]] = {}  # the input of each, and its result
+        self._namespaces: dict[str, _NamespaceHealth] = {}
 
     def health(
         self, nodes: Collection[Node], pods: Sequence[Pod], workloads: Sequence[Workload], restarting: Collection[str]
@@ -133,16 +139,22 @@ class HealthTracker:
             namespace_pods = pods_in.get(name, ())
             namespace_workloads = workloads_in.get(name, ())
             inputs = namespace_pods, namespace_workloads, restarting_in.get(name)
-            previous_inputs, namespace_health = self._namespaces.get(name, (None, None))
-            if namespace_health is None or inputs != previous_inputs:
-                namespace_health = cluster_health((), namespace_pods, namespace_workloads, restarting)
-            namespaces[name] = inputs, namespace_health
-            total.workloads.update(namespace_health.workloads)
-            total.restarts.update(namespace_health.restarts)
-            for node, problems in namespace_health.daemons.items():
-                total.daemons.setdefault(node, {}).update(problems)
-        self._namespaces = dict(namespaces)
+            cached = self._namespaces.get(name)
+            if cached and cached.computed_from == inputs:
+                health = cached.health
+            else:
+                health = cluster_health((), namespace_pods, namespace_workloads, restarting)
+            namespaces[name] = _NamespaceHealth(inputs, health)
+            _add_namespace(total, health)
+        self._namespaces = namespaces
         return total
+
+
+def _add_namespace(total: ClusterHealth, namespace: ClusterHealth) -> None:
+    total.workloads.update(namespace.workloads)
+    total.restarts.update(namespace.restarts)
+    for node, problems in namespace.daemons.items():
+        total.daemons.setdefault(node, {}).update(problems)
 
 
 def _node_health(nodes: Collection[Node]) -> ProblemsByNode:

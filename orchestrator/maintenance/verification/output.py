@@ -6,14 +6,15 @@ own health checks, and the tests of nodes with a temporary pod (probes).
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterator, Mapping
 
 from orchestrator.engine.journal import Contents
 from orchestrator.engine.plan import read_facts, recorded
-from orchestrator.maintenance.custom_checks.model import check_names
+from orchestrator.maintenance.custom_checks.model import HealthCheck, check_names
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.verification import notes
-from orchestrator.maintenance.verification.notes import HealthSummary, NodeProbe
+from orchestrator.maintenance.verification.notes import HealthSummary, NodeProbe, RunBaseline
 from orchestrator.output.run_result import VerificationShape
 from orchestrator.output.text import count, wrap_to_terminal
 from orchestrator.text import names
@@ -36,30 +37,41 @@ def verification_of(run: Contents) -> VerificationShape | None:
         checked.append(
             f"{count(summary.nodes, 'node')} and {count(summary.workloads, 'workload')}, against the baseline"
         )
-    # The user's own checks ran in the plan's health gates, or else with each comparison against the baseline.
-    started_gates = (step for step in run.plan.steps_of(HealthGate.Params) if step.id in run.history)
-    baseline_checks = () if summary.not_compared else baseline.checks
-    checks = next((gate.params.custom_checks for gate in started_gates if gate.params.custom_checks), baseline_checks)
-    if checks:
+    if checks := _user_checks_that_ran(run, baseline, summary):
         checked.append(f"health checks: {check_names(checks)}")
     for name, error in baseline.skipped_checks.items():
         not_checked.append(f"health check {name}: unavailable before the run: {error}")
 
-    nodes_by_passed_checks: dict[tuple[str, ...], list[str]] = {}
-    nodes_by_skip_reason: dict[str, list[str]] = {}
-    for node in sorted(notes.noted_nodes(run.history, notes.PROBED)):
-        probe = read_facts(run.history[notes.PROBED + node], NodeProbe)
-        if probe.passed:
-            nodes_by_passed_checks.setdefault(probe.passed, []).append(node)
-        if probe.not_checked:
-            nodes_by_skip_reason.setdefault(probe.not_checked, []).append(node)
-    checked += [f"on {count(len(nodes), 'node')}: {', '.join(what)}" for what, nodes in nodes_by_passed_checks.items()]
-    not_checked += [f"probe on {names(nodes, max_names=3)}: {why}" for why, nodes in nodes_by_skip_reason.items()]
+    probed_nodes = sorted(notes.noted_nodes(run.history, notes.PROBED))
+    probes = {node: read_facts(run.history[notes.PROBED + node], NodeProbe) for node in probed_nodes}
+    checked += _describe_passed(probes)
+    not_checked += _describe_skipped(probes)
     if not baseline.probes_enabled:
         not_checked.append("new pods, DNS and Services: probe-pods is off")
     gone = sorted({*notes.noted_nodes(run.history, notes.DELETED), *summary.deleted})
     deleted = [f"{node}: deleted during the run" for node in gone]
     return VerificationShape(checked=checked, ignored=[*deleted, *summary.ignored], not_checked=not_checked)
+
+
+def _user_checks_that_ran(run: Contents, baseline: RunBaseline, summary: HealthSummary) -> tuple[HealthCheck, ...]:
+    """They ran in the plan's health gates, or else with each comparison against the baseline."""
+    for gate in run.plan.steps_of(HealthGate.Params):
+        if gate.id in run.history and gate.params.custom_checks:
+            return gate.params.custom_checks
+    return () if summary.not_compared else baseline.checks
+
+
+def _describe_passed(probes: Mapping[str, NodeProbe]) -> list[str]:
+    node_counts = Counter(probe.passed for probe in probes.values() if probe.passed)
+    return [f"on {count(number, 'node')}: {', '.join(checks)}" for checks, number in node_counts.items()]
+
+
+def _describe_skipped(probes: Mapping[str, NodeProbe]) -> list[str]:
+    nodes_by_reason: dict[str, list[str]] = {}
+    for node, probe in probes.items():
+        if probe.not_checked:
+            nodes_by_reason.setdefault(probe.not_checked, []).append(node)
+    return [f"probe on {names(nodes, max_names=3)}: {reason}" for reason, nodes in nodes_by_reason.items()]
 
 
 def verification_lines(result: VerificationShape) -> Iterator[str]:
