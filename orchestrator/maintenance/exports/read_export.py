@@ -91,15 +91,17 @@ class Export:
         self, path: str, content: bytes, decrypt: Callable[[bytes], bytes] | None = None
     ) -> Iterator[ExportedObject]:
         """Yield the objects of one of `files`, like `objects`."""
-        if path.endswith(ENCRYPTED_SECRET_SUFFIX) and decrypt:
-            content = decrypt(content)
-        elif path.endswith(ENCRYPTED_SECRET_SUFFIX) and self.is_single_file:
-            raise BadUsage(
-                f"{self.source} is encrypted",
-                remedy="to restore it, add --identity FILE; to compare it, decrypt it first with age --decrypt",
-            )
-        elif not path.endswith(MANIFEST_SUFFIXES):
+        if not path.endswith((*MANIFEST_SUFFIXES, ENCRYPTED_SECRET_SUFFIX)):
             return
+        if path.endswith(ENCRYPTED_SECRET_SUFFIX):
+            if decrypt is None:
+                if self.is_single_file:
+                    raise BadUsage(
+                        f"{self.source} is encrypted",
+                        remedy="to restore it, add --identity FILE; to compare it, decrypt it first with age --decrypt",
+                    )
+                return
+            content = decrypt(content)
         name = self.name_of(path)
         text = as_text(name, content)
         manifests = list(list_items(parse_documents(name, text)))

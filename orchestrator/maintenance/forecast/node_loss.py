@@ -90,18 +90,17 @@ def _api_downtime_notes(facts: ClusterFacts, lost: set[str]) -> Iterator[str]:
     def loses_quorum(nodes: Sequence[Node]) -> bool:
         return any(node.name in lost for node in nodes) and 2 * survivors(nodes) <= len(nodes)
 
+    def loses_all(nodes: Sequence[Node]) -> bool:
+        return any(node.name in lost for node in nodes) and survivors(nodes) == 0
+
     effect = "the API is down, and no pod is replaced until it is back"
     remaining = f"{survivors(control_planes)} of {len(control_planes)} control plane nodes are left"
     if loses_quorum(etcd_members):
         yield f"{survivors(etcd_members)} of {len(etcd_members)} etcd members are left: {effect}"
-        return
-    if etcd_members:  # etcd keeps its quorum, so one API server is enough
-        loses_an_api_server = any(node.name in lost for node in control_planes)
-        is_api_at_risk = loses_an_api_server and survivors(control_planes) == 0
-    else:  # without the labels, assume that etcd runs on the control plane nodes
-        is_api_at_risk = loses_quorum(control_planes)
-    if is_api_at_risk:
-        yield f"{remaining}: {effect}" if etcd_members else f"{remaining}. If etcd runs on them, {effect}"
+    elif etcd_members and loses_all(control_planes):
+        yield f"{remaining}: {effect}"
+    elif not etcd_members and loses_quorum(control_planes):
+        yield f"{remaining}. If etcd runs on them, {effect}"
 
 
 class _Loss:
