@@ -29,7 +29,7 @@ _OPTIONAL_QUOTE = r"""["']?"""
 _VALUE = r"""[^\s"',}]+"""
 
 
-def new_contents(  # noqa: C901  a case for each edit
+def new_contents(
     host: HostCertificates,
     changes: Iterable[FileChange],
     *,
@@ -38,50 +38,66 @@ def new_contents(  # noqa: C901  a case for each edit
     issue: Issue,
 ) -> dict[str, bytes | None]:
     """Return path -> contents, in the order in which the files are replaced. None removes a file."""
-    files: dict[str, bytes | None] = {}
+    editor = _FileEditor(host.node, read)
     leaves = {file.path: file for file in host.leaves}
-
-    def replace_value(path: str, prefix_pattern: str, value: bytes) -> None:
-        """Replace the value that follows a pattern. The rest of the file stays as it is."""
-        pattern = f"(?P<prefix>{prefix_pattern}{_OPTIONAL_QUOTE}){_VALUE}".encode()
-        content = files.get(path) or read(path)
-        files[path], matches = re.subn(pattern, lambda match: match["prefix"] + value, content)
-        if matches != 1:
-            raise Refused(
-                f"{host.node}: cannot edit {path}", remedy="restore kubeadm's format of the file, then resume"
-            )
-
-    def embed(path: str, name: str, content: bytes) -> None:
-        """Set a kubeconfig field such as `client-key-data: BASE64`."""
-        replace_value(path, f"{name}-data{_OPTIONAL_QUOTE}: *", base64.b64encode(content))
-
     for change in changes:
         path = change.path
         match change.edit:
             case FileEdit.PUT:
-                files[path] = change.value.encode()
-            case FileEdit.COPY:  # the value is the path of a new private key
-                files[path] = read_key(change.value)
-            case FileEdit.EMBED:  # the value has the CAs for a kubeconfig
-                embed(path, "certificate-authority", change.value.encode())
-            case FileEdit.SET_SIGNER_FLAG:  # the value is the path of the signing certificate
-                replace_value(path, _SIGNER_FLAG_PREFIX, change.value.encode())
+                editor.contents[path] = change.value.encode()
+            case FileEdit.COPY:
+                new_key_path = change.value
+                editor.contents[path] = read_key(new_key_path)
+            case FileEdit.EMBED:
+                trusted_cas = change.value
+                editor.set_kubeconfig_field(path, "certificate-authority-data", trusted_cas.encode())
+            case FileEdit.SET_SIGNER_FLAG:
+                signer_path = change.value
+                editor.replace_value_after(path, _SIGNER_FLAG_PREFIX, signer_path.encode())
             case FileEdit.REMOVE:
-                if key_path := leaves[path].key_path:
-                    files[key_path] = None
-                files[path] = None
-            case FileEdit.ISSUE:  # the value identifies the issuing CA
-                file = leaves[path]
-                certificates, key = issue(file, change.value)
-                if file.embedded:  # a kubeconfig
-                    embed(path, "client-certificate", certificates)
-                    embed(path, "client-key", key)
-                elif file.key_path == path:
-                    files[path] = certificates + key
-                else:  # the certificate comes last: as long as it is the old one, a resumed run recreates both
-                    files[file.key_path] = key
-                    files[path] = certificates
-    return files
+                editor.remove_certificate_and_key(leaves[path])
+            case FileEdit.ISSUE:
+                issuing_ca = change.value
+                certificates, key = issue(leaves[path], issuing_ca)
+                editor.set_certificate_and_key(leaves[path], certificates, key)
+    return editor.contents
+
+
+class _FileEditor:
+    """Edits the files of a host in memory."""
+
+    def __init__(self, node: str, read: Callable[[str], bytes]) -> None:
+        self.contents: dict[str, bytes | None] = {}
+        self._node = node
+        self._read = read
+
+    def set_certificate_and_key(self, file: CertificateFile, certificates: bytes, key: bytes) -> None:
+        if file.embedded:
+            self.set_kubeconfig_field(file.path, "client-certificate-data", certificates)
+            self.set_kubeconfig_field(file.path, "client-key-data", key)
+        elif file.key_path == file.path:
+            self.contents[file.path] = certificates + key
+        else:  # the certificate comes last: as long as it is the old one, a resumed run recreates both
+            self.contents[file.key_path] = key
+            self.contents[file.path] = certificates
+
+    def remove_certificate_and_key(self, file: CertificateFile) -> None:
+        if file.key_path:
+            self.contents[file.key_path] = None
+        self.contents[file.path] = None
+
+    def set_kubeconfig_field(self, path: str, field: str, content: bytes) -> None:
+        self.replace_value_after(path, f"{field}{_OPTIONAL_QUOTE}: *", base64.b64encode(content))
+
+    def replace_value_after(self, path: str, prefix_pattern: str, value: bytes) -> None:
+        pattern = f"(?P<prefix>{prefix_pattern}{_OPTIONAL_QUOTE}){_VALUE}".encode()
+        current = self.contents.get(path) or self._read(path)
+        edited, match_count = re.subn(pattern, lambda match: match["prefix"] + value, current)
+        if match_count != 1:
+            raise Refused(
+                f"{self._node}: cannot edit {path}", remedy="restore kubeadm's format of the file, then resume"
+            )
+        self.contents[path] = edited
 
 
 def embedded_key(kubeconfig: bytes) -> bytes:

@@ -436,13 +436,7 @@ def trust_bundle_for(chain: Iterable[PemCertificate], replacement: StagedReplace
 
 def replacement_changes(host: HostCertificates, replacement: StagedReplacement, phase: Phase) -> tuple[FileChange, ...]:
     """Return what a phase still has to change on a host, in the order in which the files are replaced."""
-    changes = []
-    for file in host.files:
-        is_trust_bundle = file.first.is_ca and file.path != host.in_pki(SIGNER_FILE)
-        if is_trust_bundle:
-            wanted = trust_bundle_for(file.chain, replacement, phase)
-            if wanted != "".join(certificate.pem for certificate in file.chain):
-                changes.append(FileChange(file.path, FileEdit.EMBED if file.embedded else FileEdit.PUT, wanted))
+    changes = list(_trust_bundle_changes(host, replacement, phase))
     for ca in replacement.cas:
         if host.is_control_plane:
             changes += _key_changes(host, replacement, ca, phase)
@@ -452,6 +446,15 @@ def replacement_changes(host: HostCertificates, replacement: StagedReplacement, 
     # The controller manager may start at any time, and cannot sign with a file of two certificates. So it is pointed
     # away from `ca.crt` before that gets a second CA, and back only after the old CA is dropped.
     return (*changes, *signer_changes) if phase is Phase.DROP else (*signer_changes, *changes)
+
+
+def _trust_bundle_changes(host: HostCertificates, replacement: StagedReplacement, phase: Phase) -> Iterator[FileChange]:
+    bundles = [file for file in host.files if file.first.is_ca and file.path != host.in_pki(SIGNER_FILE)]
+    for bundle in bundles:
+        current = "".join(certificate.pem for certificate in bundle.chain)
+        wanted = trust_bundle_for(bundle.chain, replacement, phase)
+        if current != wanted:
+            yield FileChange(bundle.path, FileEdit.EMBED if bundle.embedded else FileEdit.PUT, wanted)
 
 
 def _key_changes(
@@ -485,12 +488,14 @@ def _signer_changes(host: HostCertificates, replacement: StagedReplacement, phas
     if not current_path or CaKind.CLUSTER not in replacement.cas:
         return
     signing_pem = replacement.trusted(CaKind.CLUSTER, phase)[0]
-    file = host.file(host.in_pki(SIGNER_FILE))
-    if phase is not Phase.DROP and (not file or file.first.pem != signing_pem):
-        yield FileChange(host.in_pki(SIGNER_FILE), FileEdit.PUT, signing_pem)
+    if phase is Phase.DROP:
+        wanted_name = CaKind.CLUSTER.public_file
+    else:
+        wanted_name = SIGNER_FILE
+        signer = host.file(host.in_pki(SIGNER_FILE))
+        if not signer or signer.first.pem != signing_pem:
+            yield FileChange(host.in_pki(SIGNER_FILE), FileEdit.PUT, signing_pem)
     # The flag keeps its directory: a link to it may not exist in the container.
-    wanted = posixpath.join(
-        posixpath.dirname(current_path), CaKind.CLUSTER.public_file if phase is Phase.DROP else SIGNER_FILE
-    )
-    if current_path != wanted:
-        yield FileChange(CONTROLLER_MANAGER, FileEdit.SET_SIGNER_FLAG, wanted)
+    wanted_path = posixpath.join(posixpath.dirname(current_path), wanted_name)
+    if current_path != wanted_path:
+        yield FileChange(CONTROLLER_MANAGER, FileEdit.SET_SIGNER_FLAG, wanted_path)

@@ -7,7 +7,13 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from orchestrator.commands.certificates import hints
-from orchestrator.commands.certificates.facts import SIGNER_FILE, CertificateFile, PemCertificate, should_renew
+from orchestrator.commands.certificates.facts import (
+    SIGNER_FILE,
+    CertificateFile,
+    HostCertificates,
+    PemCertificate,
+    should_renew,
+)
 from orchestrator.commands.certificates.hosts import Survey
 from orchestrator.commands.certificates.own_kubeconfig import OwnKubeconfig
 from orchestrator.commands.certificates.schema import CertificateList
@@ -45,17 +51,22 @@ def list_rows(
     for node in control_planes_first:
         host = survey.hosts[node]
         leaves = [row(node, file, file.first) for file in host.leaves]
-        cas: dict[str, ListedCertificate] = {}
-        # SIGNER_FILE is only a temporary copy of the cluster CA, for the controller manager during a replacement.
-        ca_files = [file for file in host.files if file.first.is_ca and file.path != host.in_pki(SIGNER_FILE)]
-        for file in ca_files:
-            for certificate in file.chain:
-                cas.setdefault(certificate.fingerprint, row(node, file, certificate))
-        rows += sorted([*leaves, *cas.values()], key=lambda r: (day(r.certificate.expires), r.file.path))
+        cas = [row(node, file, ca) for ca, file in _first_file_by_ca(host).items()]
+        rows += sorted([*leaves, *cas], key=lambda each: (day(each.certificate.expires), each.file.path))
     if user_config.client:
         own_file = CertificateFile(path=f"context {context}", chain=(user_config.client,), used_by=("you",))
         rows.append(row(node=None, file=own_file, certificate=user_config.client))
     return rows
+
+
+def _first_file_by_ca(host: HostCertificates) -> dict[PemCertificate, CertificateFile]:
+    # SIGNER_FILE is only a temporary copy of the cluster CA, for the controller manager during a replacement.
+    ca_files = [file for file in host.files if file.first.is_ca and file.path != host.in_pki(SIGNER_FILE)]
+    file_by_ca: dict[PemCertificate, CertificateFile] = {}
+    for file in ca_files:
+        for ca in file.chain:
+            file_by_ca.setdefault(ca, file)
+    return file_by_ca
 
 
 def read_errors(survey: Survey) -> list[str]:

@@ -99,26 +99,34 @@ def backup_path(path: Path, plan: str) -> Path:
 
 def replace_credentials(new: Mapping[Credential, bytes], plan: str) -> None:
     """Write the new contents. Each file is backed up and replaced once, and only its owner can read it."""
-    files: dict[Path, bytes] = {}
     try:
-        for old, content in new.items():
-            if old.path is None:
-                raise Refused("your kubeconfig can no longer be edited", remedy="revert your change to it, then resume")
-            if old.embedded:
-                text = files.get(old.path) or old.path.read_bytes()
-                files[old.path] = text.replace(base64.b64encode(old.content), base64.b64encode(content))
-            else:  # certificate and key may share a file
-                files[old.path] = files.get(old.path, b"") + content
-        for path, content in files.items():
-            owner = path.stat()
-            if not backup_path(path, plan).exists():
-                replace_file(backup_path(path, plan), path.read_bytes())
-            replace_file(path, content)
-            if os.geteuid() == 0:  # under sudo, keep the files' owner
-                for written in (path, backup_path(path, plan)):
-                    os.chown(written, owner.st_uid, owner.st_gid)
+        for path, content in _edited_files(new).items():
+            _replace_with_backup(path, content, backup_path(path, plan))
     except OSError as err:
         raise Refused(f"cannot write {err.filename}: {err.strerror}", remedy="fix that, then resume") from err
+
+
+def _edited_files(new: Mapping[Credential, bytes]) -> dict[Path, bytes]:
+    files: dict[Path, bytes] = {}
+    for old, new_content in new.items():
+        if old.path is None:
+            raise Refused("your kubeconfig can no longer be edited", remedy="revert your change to it, then resume")
+        if old.embedded:
+            text = files.get(old.path) or old.path.read_bytes()
+            files[old.path] = text.replace(base64.b64encode(old.content), base64.b64encode(new_content))
+        else:  # certificate and key may share a file
+            files[old.path] = files.get(old.path, b"") + new_content
+    return files
+
+
+def _replace_with_backup(path: Path, content: bytes, backup: Path) -> None:
+    original = path.stat()
+    if not backup.exists():
+        replace_file(backup, path.read_bytes())
+    replace_file(path, content)
+    if os.geteuid() == 0:  # under sudo, keep the files' owner
+        os.chown(path, original.st_uid, original.st_gid)
+        os.chown(backup, original.st_uid, original.st_gid)
 
 
 def _occurrences(credential: Credential) -> int:

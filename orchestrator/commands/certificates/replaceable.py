@@ -7,7 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 
-from orchestrator.commands.certificates.facts import SIGNER_FILE, SIGNER_FLAG, CaKind, HostCertificates, PemCertificate
+from orchestrator.commands.certificates.facts import (
+    SIGNER_FILE,
+    SIGNER_FLAG,
+    CaKind,
+    CertificateFile,
+    HostCertificates,
+    PemCertificate,
+)
 from orchestrator.errors import Refused
 
 #: The flags that have to point to kubeadm's files, for each CA that is replaced: CA, component, flag, allowed files.
@@ -32,12 +39,16 @@ def default_cas(source: HostCertificates) -> tuple[CaKind, ...]:
 def refuse_unreplaceable(hosts: Collection[HostCertificates], source: HostCertificates, cas: Sequence[CaKind]) -> None:
     """Raise Refused if one of the CAs cannot be replaced."""
     for ca in cas:
-        if why := next(_obstacles(hosts, source, ca), ""):
-            others = [each for each in default_cas(source) if not any(_obstacles(hosts, source, each))]
-            remedies = [f"to replace the others, pass --only {','.join(others)}"] if others else []
+        if why := _first_obstacle(hosts, source, ca):
+            replaceable = [other for other in default_cas(source) if not _first_obstacle(hosts, source, other)]
+            remedies = [f"to replace the others, pass --only {','.join(replaceable)}"] if replaceable else []
             by_minikube = source.is_copied_by_minikube(source.in_pki(ca.public_file))
             remedies.append(_BY_MINIKUBE if by_minikube else _BY_HAND)
             raise Refused(f"the {ca} CA cannot be replaced: {why}", remedy="\n".join(remedies))
+
+
+def _first_obstacle(hosts: Collection[HostCertificates], source: HostCertificates, ca: CaKind) -> str:
+    return next(_obstacles(hosts, source, ca), "")
 
 
 def _obstacles(hosts: Collection[HostCertificates], source: HostCertificates, ca: CaKind) -> Iterator[str]:
@@ -71,17 +82,23 @@ def _other_uses(hosts: Collection[HostCertificates], source: HostCertificates, c
         return
     ca_certificate = file.first
     for host in hosts:
-        run_updates_host = host.is_control_plane or (bool(host.kubelet_name) and ca is CaKind.CLUSTER)
-        in_use = [leaf for leaf in host.leaves if leaf.used_by and leaf.first.is_issued_by(ca_certificate)]
-        for leaf in in_use:
-            used_by_etcd_service = "etcd" in leaf.used_by and "etcd" not in host.static_pod_flags
-            can_reissue = run_updates_host and bool(leaf.key_path) and not used_by_etcd_service
-            if not can_reissue:
+        for leaf in host.leaves:
+            if leaf.used_by and leaf.first.is_issued_by(ca_certificate) and not _can_reissue(host, leaf, ca):
                 yield f"it has also issued {leaf.path} on {host.node}, which kubeadm does not manage"
     etcd_ca_file = source.file(source.static_pod_flags["kube-apiserver"].get("etcd-cafile", ""))
     etcd_is_external = "etcd" not in source.static_pod_flags
     if etcd_is_external and etcd_ca_file and ca_certificate.shares_key_with_any(etcd_ca_file.chain):
         yield "an external etcd also uses it"
+
+
+def _can_reissue(host: HostCertificates, leaf: CertificateFile, ca: CaKind) -> bool:
+    used_by_etcd_service = "etcd" in leaf.used_by and "etcd" not in host.static_pod_flags
+    if used_by_etcd_service or not leaf.key_path:
+        return False
+    if host.is_control_plane:
+        return True
+    is_worker = bool(host.kubelet_name)
+    return is_worker and ca is CaKind.CLUSTER
 
 
 def _is_root_ca(certificate: PemCertificate) -> bool:
