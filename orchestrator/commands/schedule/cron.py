@@ -69,8 +69,7 @@ class Cron:
         """Write the line of a schedule into the crontab, replacing any older one for the same playbook."""
         lines = [line for line in self._lines() if not line.endswith(_line_suffix(job.playbook))]
         # The line uses the machine's time zone, so it goes above any CRON_TZ setting.
-        zone_positions = (index for index, line in enumerate(lines) if _CRON_TZ_LINE.fullmatch(line.rstrip("\n")))
-        lines.insert(next(zone_positions, len(lines)), self.files(job)["crontab"])
+        lines.insert(_count_lines_above_cron_tz(lines), self.files(job)["crontab"])
         check("crontab", "-", stdin="".join(lines))
 
     def scheduled(self) -> tuple[Scheduled, ...]:
@@ -86,14 +85,18 @@ class Cron:
 
     def _parse_schedule(self, line: re.Match[str], zone: tzinfo | None) -> Scheduled:
         fields, playbook = line.group("times", "playbook")
-        at = " ".join(fields.split())
-        next_run = ""
-        if local_times := parse_weekly(at):
-            at = f"{_day_names(local_times)} {local_times.opens:%H:%M}"
-            times = replace(local_times, zone=zone)
-            next_start = times.to_datetime(times.opens_at(self._wall()))
-            next_run = f"{next_start:%a %Y-%m-%d %H:%M:%S %Z}"
+        cron_expression = " ".join(fields.split())
+        if weekly := parse_weekly(cron_expression):
+            at = f"{_day_names(weekly)} {weekly.opens:%H:%M}"
+            next_run = self._format_next_run(replace(weekly, zone=zone))
+        else:
+            at = cron_expression
+            next_run = ""
         return Scheduled(playbook=playbook.replace(r"\%", "%"), at=at, next=next_run, last="", location="crontab")
+
+    def _format_next_run(self, times: Window) -> str:
+        start = times.to_datetime(times.opens_at(self._wall()))
+        return f"{start:%a %Y-%m-%d %H:%M:%S %Z}"
 
     def remove(self, schedule: Scheduled) -> tuple[str, ...]:
         """Delete the line of a schedule. Return what was deleted."""
@@ -119,6 +122,13 @@ class Cron:
         if listed.returncode == 0:
             return listed.stdout
         return "" if _NO_CRONTAB.search(listed.stderr) else None
+
+
+def _count_lines_above_cron_tz(lines: list[str]) -> int:
+    for index, line in enumerate(lines):
+        if _CRON_TZ_LINE.fullmatch(line.rstrip("\n")):
+            return index
+    return len(lines)
 
 
 def _day_names(times: Window) -> str:

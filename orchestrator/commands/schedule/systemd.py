@@ -81,9 +81,8 @@ class Systemd:
 
     def files(self, job: Job) -> dict[str, str]:
         """Return the files of a schedule by their paths."""
-        stem = self._directory / (_PREFIX + re.sub(r"[^A-Za-z0-9_.-]", "-", Path(job.playbook).stem))
-        service = Path(f"{stem}.service")
-        timer = Path(f"{stem}.timer")
+        service = self._unit_path(job, "service")
+        timer = self._unit_path(job, "timer")
         for path in (service, timer):
             if path.exists() and _unit_value(path, "Description") != _DESCRIPTION + job.playbook:
                 raise Refused(
@@ -91,25 +90,21 @@ class Systemd:
                     remedy=f"rename the playbook. To list the schedules: {suggest.orchestrator('schedule show')}",
                 )
         description = _escape_percent(_DESCRIPTION + job.playbook)
-        variables = (f"Environment={_quoted(f'{name}={value}')}" for name, value in job.environment.items())
-        # Source: systemd.service(5), "Command lines": `$` begins a variable in arguments, not in the program's path.
-        argv = (job.argv[0], *(arg.replace("$", "$$") for arg in job.argv[1:]))
-        text = _SERVICE.format(
-            description=description,
-            directory=_escape_percent(job.directory),
-            environment="\n".join(variables),
-            command=" ".join(map(_quoted, argv)),
-        )
+        calendar = _escape_percent(_calendar(job.at))
         return {
-            str(service): _MARK + text,
-            str(timer): _MARK + _TIMER.format(description=description, calendar=_escape_percent(_calendar(job.at))),
+            str(service): _MARK + _format_service(job, description),
+            str(timer): _MARK + _TIMER.format(description=description, calendar=calendar),
         }
+
+    def _unit_path(self, job: Job, unit_type: str) -> Path:
+        name = re.sub(r"[^A-Za-z0-9_.-]", "-", Path(job.playbook).stem)
+        return self._directory / f"{_PREFIX}{name}.{unit_type}"
 
     def install(self, job: Job) -> None:
         """Write the files of a schedule, and start its timer. If that fails, an older schedule stays."""
         files = {Path(path): text.encode() for path, text in self.files(job).items()}
         old_files = {path: path.read_bytes() if path.exists() else None for path in files}
-        _service, timer = files.keys()
+        timer = self._unit_path(job, "timer")
         had_timer = bool(old_files[timer])
         try:
             self._write(files)
@@ -204,6 +199,19 @@ def home_hint(program: Path, enforce: Path = Path("/sys/fs/selinux/enforce")) ->
     if not at_home or not enforce.exists() or enforce.read_text(encoding="utf-8").strip() != "1":
         return ""
     return f"SELinux may keep systemd from starting {program} (203/EXEC). Install it under /opt instead."
+
+
+def _format_service(job: Job, description: str) -> str:
+    assignments = [f"{name}={value}" for name, value in job.environment.items()]
+    program, *arguments = job.argv
+    # Source: systemd.service(5), "Command lines": `$` begins a variable in arguments, not in the program's path.
+    escaped_arguments = [argument.replace("$", "$$") for argument in arguments]
+    return _SERVICE.format(
+        description=description,
+        directory=_escape_percent(job.directory),
+        environment="\n".join(f"Environment={_quoted(assignment)}" for assignment in assignments),
+        command=" ".join(_quoted(word) for word in (program, *escaped_arguments)),
+    )
 
 
 def _unit_value(path: Path, key: str) -> str:

@@ -38,24 +38,25 @@ def status(app: Connection, checks: Iterable[HealthCheck] = (), *, with_backup: 
     api_servers = [pod for pod in pods if _is_api_server(pod)]
     server_flags = info.server_settings() if api_servers else []
     trial = trial_in_pods(server_flags)  # an upgrade in which the new control plane still emulates the old version
-    detached = control_plane.detached_api_servers(reader, nodes, api_servers, server_flags)
     checks_addons = bool(api_servers) and not trial  # a trial keeps the old add-ons on purpose
+    detached = control_plane.detached_api_servers(reader, nodes, api_servers, server_flags)
+    outdated_addons = control_plane.old_addons(reader, cluster_overview) if checks_addons else None
+
+    read_at = app.clock.wall()
     cluster_overview = replace(
         cluster_overview,
         detached_api_servers=detached,
         etcd_looks_empty=control_plane.looks_empty(cluster_overview, api_servers),
-        outdated_addons=control_plane.old_addons(reader, cluster_overview) if checks_addons else None,
+        outdated_addons=outdated_addons,
+        unready=_with_pod_events(reader, cluster_overview.unready),
+        checks=tuple(validate_and_run(reader, checks)),
     )
-
-    read_at = app.clock.wall()
-    cluster_overview = _with_pod_events(reader, cluster_overview)
-    check_results = tuple(validate_and_run(reader, checks))
     cordoning_runs = {state.cordon.run for state in cluster_overview.nodes if state.cordon and state.cordon.run}
     return StatusReport(
         server=app.session.server,
         context=app.session.choice.context,
         at=read_at,
-        overview=replace(cluster_overview, checks=check_results),
+        overview=cluster_overview,
         server_expires=info.serving_certificate_expiry(),
         credentials=info.credentials(),
         backup=last_backup(app) if with_backup else NewestBackup(),
@@ -131,13 +132,13 @@ def _with_workload_events(reader: KubeReader, workloads: Iterable[Workload]) -> 
     return tuple(result)
 
 
-def _with_pod_events(reader: KubeReader, cluster_overview: Overview) -> Overview:
+def _with_pod_events(reader: KubeReader, unready: Iterable[Pod]) -> tuple[Pod, ...]:
     """Add events to the first few pods that are not ready, if their conditions have no message."""
-    pods = list(cluster_overview.unready)
+    pods = list(unready)
     for index, pod in enumerate(pods[:MAX_CAUSES]):
         if pod.deleting_since is None and not pod.waiting_message:
             pods[index] = replace(pod, waiting_message=newest_warning(reader, pod.namespace, pod.uid))
-    return replace(cluster_overview, unready=tuple(pods))
+    return tuple(pods)
 
 
 def with_hosts(app: Connection, report: StatusReport) -> StatusReport:

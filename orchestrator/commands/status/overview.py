@@ -216,21 +216,19 @@ def overview(
     all_workloads = tuple(workloads)
     owners = Owners(all_workloads)
     active_pods = [p for p in all_pods if not p.finished]
-    by_node: dict[str, list[Pod]] = defaultdict(list)
-    for pod in active_pods:
-        by_node[pod.node].append(pod)
     sorted_nodes = sorted(nodes, key=lambda n: n.name)
     all_applications = applications(active_pods, all_workloads, owners)
     missing = _missing_pods(all_applications, now)
-    under_replicated_apps = {each.application.identity for each in missing}
-    pods_of_under_replicated_apps = [pod for pod in active_pods if owners.identity(pod) in under_replicated_apps]
+
     all_budgets = tuple(budgets)
     pdb_index = _index_by_label(all_budgets)
     unready = tuple(sorted((pod for pod in active_pods if not pod.ready), key=lambda pod: pod.key))
-    blocking_budgets = _blocking_budgets(all_budgets, pdb_index, unready, pods_of_under_replicated_apps)
+    pdbs_lacking_pods = _pdbs_lacking_pods(missing, active_pods, owners, pdb_index)
+    blocking_budgets = _blocking_budgets(all_budgets, pdb_index, unready, pdbs_lacking_pods)
+
     return Overview(
         server_version=server_version,
-        nodes=tuple(_node(n, by_node.get(n.name, []), owners, server_version, now) for n in sorted_nodes),
+        nodes=_node_states(sorted_nodes, active_pods, owners, server_version, now),
         applications=all_applications,
         static_pods=sum(p.mirror for p in active_pods),
         finished_pods=len(all_pods) - len(active_pods),
@@ -250,6 +248,15 @@ def _missing_pods(all_applications: Iterable[Application], now: float) -> tuple[
             why = application.workload.failure if application.workload else ""
             missing.append(MissingPods(application, count, why))
     return tuple(missing)
+
+
+def _node_states(
+    nodes: Iterable[Node], pods: Iterable[Pod], owners: Owners, server_version: str, now: float
+) -> tuple[NodeState, ...]:
+    pods_by_node: dict[str, list[Pod]] = defaultdict(list)
+    for pod in pods:
+        pods_by_node[pod.node].append(pod)
+    return tuple(_node(node, pods_by_node[node.name], owners, server_version, now) for node in nodes)
 
 
 def _node(node: Node, pods: Sequence[Pod], owners: Owners, server_version: str, now: float) -> NodeState:
@@ -317,15 +324,22 @@ def _overlaps(pods: Iterable[Pod], index: _PdbIndex) -> tuple[Overlap, ...]:
     )
 
 
+def _pdbs_lacking_pods(
+    missing: Iterable[MissingPods], pods: Iterable[Pod], owners: Owners, index: _PdbIndex
+) -> set[str]:
+    under_replicated = {each.application.identity for each in missing}
+    their_pods = [pod for pod in pods if owners.identity(pod) in under_replicated]
+    return {budget.key for pod in their_pods for budget in _pdbs_selecting(pod, index)}
+
+
 def _blocking_budgets(
-    budgets: Iterable[Budget], index: _PdbIndex, unready: Iterable[Pod], pods_of_under_replicated_apps: Iterable[Pod]
+    budgets: Iterable[Budget], index: _PdbIndex, unready: Iterable[Pod], pdbs_lacking_pods: set[str]
 ) -> list[BlockingBudget]:
     """Find the PDBs that allow no eviction."""
     unready_by_pdb: dict[str, list[str]] = defaultdict(list)
     for pod in unready:
         for budget in _pdbs_selecting(pod, index):
             unready_by_pdb[budget.key].append(pod.key)
-    pdbs_lacking_pods = {budget.key for pod in pods_of_under_replicated_apps for budget in _pdbs_selecting(pod, index)}
     blocking_budgets = []
     for budget in sorted(budgets, key=lambda budget: budget.key):
         unready_pods = tuple(unready_by_pdb[budget.key])
@@ -390,16 +404,18 @@ def _blame_missing_pods(closed_budget: ClosedBudget) -> ClosedBudget:
 def _etcd(pods: Iterable[Pod], nodes: Sequence[Node], *, api_check_passes: bool | None) -> EtcdOverview:
     """Assess etcd from its static pods and the API server's check."""
     # Source: kubeadm labels etcd's static pods `component: etcd`. Their readiness probe asks the member.
-    members = tuple(
+    pod_members = tuple(
         EtcdMember(p.key, p.node, p.ready)
         for p in sorted(pods, key=lambda p: p.key)
         if p.mirror and p.namespace == "kube-system" and p.labels.get("component") == "etcd"
     )
     if rancher.distribution(nodes):  # k3s or RKE2: roles say which servers have a member
-        static_pods = {m.node: m for m in members}
-        members = tuple(_rancher_member(n, static_pods.get(n.name)) for n in nodes if rancher.ETCD_ROLE in n.roles)
+        pod_member_by_node = {member.node: member for member in pod_members}
+        etcd_nodes = [node for node in nodes if rancher.ETCD_ROLE in node.roles]
+        members = tuple(_rancher_member(node, pod_member_by_node.get(node.name)) for node in etcd_nodes)
         nodes_without_member: tuple[str, ...] = ()
     else:
+        members = pod_members
         nodes_without_member = _control_planes_without_member(nodes, members)
     health = _etcd_health(members, nodes_without_member, api_check_passes=api_check_passes)
     return EtcdOverview(health, api_check_passes, members, nodes_without_member)
