@@ -9,6 +9,7 @@ A snapshot is good if its files are all present and its last drill (test restore
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -246,21 +247,27 @@ def _kept_by_rules(records: Sequence[Record], policy: RetentionPolicy) -> dict[s
     """Return the snapshots that the counting rules keep, with the rules. `records` are newest first."""
     if not any(getattr(policy, rule) for rule in _COUNTING_RULES):
         return {r.name: ("within the limits",) for r in records}
-    kept: dict[str, tuple[str, ...]] = {}
+    reasons: dict[str, tuple[str, ...]] = defaultdict(tuple)
     for number, record in enumerate(records[: policy.last], start=1):
-        kept[record.name] = (f"last {number} of {policy.last}",)
-    # A damaged record may have a time before 1970 that `datetime` cannot hold.
-    times = [(r, datetime.fromtimestamp(max(r.at, 0.0), UTC)) for r in records]
+        reasons[record.name] += (f"last {number} of {policy.last}",)
     for rule, period_format in PERIODS:
         limit = getattr(policy, rule)
         if not limit:
             continue
-        newest: dict[str, Record] = {}
-        for record, time in times:
-            newest.setdefault(time.strftime(period_format), record)
-        for number, (period, record) in enumerate(list(newest.items())[:limit], start=1):
-            kept[record.name] = (*kept.get(record.name, ()), f"{rule} {number} of {limit}: {period}")
-    return kept
+        newest_by_period = _newest_by_period(records, period_format)
+        latest_periods = list(newest_by_period)[:limit]
+        for number, period in enumerate(latest_periods, start=1):
+            reasons[newest_by_period[period].name] += (f"{rule} {number} of {limit}: {period}",)
+    return reasons
+
+
+def _newest_by_period(newest_first: Sequence[Record], period_format: str) -> dict[str, Record]:
+    newest: dict[str, Record] = {}
+    for record in newest_first:
+        # A damaged record may have a time before 1970 that `datetime` cannot hold.
+        taken_at = datetime.fromtimestamp(max(record.at, 0.0), UTC)
+        newest.setdefault(taken_at.strftime(period_format), record)
+    return newest
 
 
 def _apply_limits(

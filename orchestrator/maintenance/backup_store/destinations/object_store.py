@@ -253,14 +253,19 @@ def explain(text: str, cloud: str) -> tuple[str, str]:
             f"{server} rejected the request: {status[1]}",
             f"check the credentials and their permissions: {CREDENTIALS[cloud]}",
         )
-    if match := re.search(r"InvalidCertificate\(\s*(\w+)", details):
-        why = f"its certificate is not trusted ({match[1]}); add ca=FILE to the URL to trust its CA"
-    else:
-        why = next((why for mark, why in _CONNECTION_ERRORS.items() if mark in details or mark in summary), "")
-    if why:
+    if why := _connection_problem(summary, details):
         return f"cannot connect to {server}: {why}", f"check the endpoint and the network: curl -v {server}"
     without_queries = re.sub(r"\?\S*", "", " ".join(summary.split()))  # a URL's query may contain a signature
     return without_queries[:256], _GENERIC_HINT
+
+
+def _connection_problem(summary: str, details: str) -> str:
+    if match := re.search(r"InvalidCertificate\(\s*(\w+)", details):
+        return f"its certificate is not trusted ({match[1]}); add ca=FILE to the URL to trust its CA"
+    for phrase, meaning in _CONNECTION_ERRORS.items():
+        if phrase in details or phrase in summary:
+            return meaning
+    return ""
 
 
 def _xml_text(xml: str, name: str) -> str:

@@ -54,6 +54,7 @@ def open_store(url: str, *, resolve_host: HostResolver | None) -> Store:
     if match := _SCHEME.match(url):
         scheme = match[1].lower()
         _check_no_credentials(url, scheme)
+        _check_syntax(url)
         if scheme in _OBJECT_STORES:
             return ObjectStore(url)
         if scheme == "file":
@@ -95,6 +96,7 @@ def missing_directory(text: str) -> Path | None:
     if parse_destination(text).file:
         return None
     if text.lower().startswith("file://"):
+        _check_syntax(text)
         path = _file_url_path(text)
     elif is_remote_file(text):
         return None
@@ -151,6 +153,13 @@ def _has_credentials(url: str, scheme: str) -> bool:
         return False
     # A slash in a password, as in `KEY:ab/cd@bucket`, moves the `@` into the path.
     return ":" in authority.partition("?")[0] and "@" in path
+
+
+def _check_syntax(url: str) -> None:
+    try:
+        urlsplit(url)
+    except ValueError:  # its message may quote a password
+        raise BadUsage("the destination URL has an invalid host or bucket name", remedy=_FORMS) from None
 
 
 def _file_url_path(url: str) -> Path:

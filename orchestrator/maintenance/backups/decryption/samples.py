@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from orchestrator.maintenance.backups.decryption.facts import (
     DecryptionProblem,
     EncryptionConfiguration,
+    NamedKey,
     StoredObjects,
     wrong_secret,
 )
@@ -29,29 +30,44 @@ def find_mismatched_keys(
         cipher = objects.cipher  # the provider and the key's name; None if the objects are not encrypted
         if cipher is None or cipher.provider == "kms" or cipher in problems:
             continue
-        keys = [key for configured, key in configuration.ciphers_for(objects.sample) if configured == cipher and key]
-        # If no key has that name, `facts.find_problems` reports it.
-        if keys and not any(_decrypts(cipher.provider, key.name, key.secret, objects) for key in keys):
+        keys = _keys_with_matching_name(configuration, objects)
+        if not keys:  # `facts.find_problems` reports that
+            continue
+        if not any(
+            _decrypts(cipher.provider, key, etcd_key=objects.etcd_key, etcd_value=objects.value) for key in keys
+        ):
             problems[cipher] = wrong_secret(objects, path)
     return list(problems.values())
 
 
-def _decrypts(provider: str, name: str, secret: str, objects: StoredObjects) -> bool:
+def _keys_with_matching_name(configuration: EncryptionConfiguration, objects: StoredObjects) -> list[NamedKey]:
+    keys = []
+    for configured in configuration.ciphers_for(objects.sample):
+        if configured.encryption_key is None:  # the identity and KMS providers
+            continue
+        if configured.cipher == objects.cipher:
+            keys.append(configured.encryption_key)
+    return keys
+
+
+def _decrypts(provider: str, key: NamedKey, *, etcd_key: bytes, etcd_value: bytes) -> bool:
     # Source: k8s.io/apiserver, `storage/value/encrypt`: the IV or nonce comes first, and GCM authenticates etcd's key.
     from cryptography.exceptions import InvalidTag  # noqa: PLC0415  slow to import
     from cryptography.hazmat.primitives.ciphers import Cipher, aead, algorithms, modes  # noqa: PLC0415
     from nacl.exceptions import CryptoError  # noqa: PLC0415
     from nacl.secret import SecretBox  # noqa: PLC0415
 
-    data = objects.value.removeprefix(f"k8s:enc:{provider}:v1:{name}:".encode())
+    payload = etcd_value.removeprefix(f"k8s:enc:{provider}:v1:{key.name}:".encode())
     try:
-        key = base64.b64decode(secret)
+        secret = base64.b64decode(key.secret)
         if provider == "secretbox":
-            SecretBox(key).decrypt(data)
+            SecretBox(secret).decrypt(payload)
         elif provider == "aesgcm":
-            aead.AESGCM(key).decrypt(data[:_GCM_NONCE_BYTES], data[_GCM_NONCE_BYTES:], objects.etcd_key)
+            nonce, ciphertext = payload[:_GCM_NONCE_BYTES], payload[_GCM_NONCE_BYTES:]
+            aead.AESGCM(secret).decrypt(nonce, ciphertext, etcd_key)
         else:  # CBC has no authentication, so the result has to look like an object
-            plain = Cipher(algorithms.AES(key), modes.CBC(data[:_IV_BYTES])).decryptor().update(data[_IV_BYTES:])
+            iv, ciphertext = payload[:_IV_BYTES], payload[_IV_BYTES:]
+            plain = Cipher(algorithms.AES(secret), modes.CBC(iv)).decryptor().update(ciphertext)
             return plain.startswith((b"k8s\x00", b'{"', b"\xd9\xd9\xf7"))  # protobuf, JSON, CBOR
     except (InvalidTag, CryptoError, ValueError):
         return False
