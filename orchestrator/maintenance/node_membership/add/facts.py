@@ -46,7 +46,7 @@ _CONTAINERD_BEFORE_1_6 = re.compile(r"v?1\.[0-5]\D")
 
 #: Source: Kubernetes, "Ports and Protocols".
 _KUBELET_PORT = 10250
-_ETCD_PORTS = (2379, 2380)
+_ETCD_PORT_BY_SERVICE = {"etcd-client": 2379, "etcd-server": 2380}
 #: A firewalld zone that accepts everything, allows a Kubernetes service, or has a rich rule that accepts something.
 _MAY_ALLOW_KUBERNETES = re.compile(r"target: ACCEPT|^\s*services:.*(kube|k8s)|^\s*rule .*accept", re.MULTILINE)
 
@@ -274,10 +274,9 @@ def _behind_firewall(machine: HostState, cluster: ClusterToJoin, role: NodeRequi
     if not zones or _MAY_ALLOW_KUBERNETES.search(zones):
         return
     open_ranges = _open_tcp_ranges(zones)
-    needed = [role.api_port, _KUBELET_PORT] if role.control_plane else [_KUBELET_PORT]
-    allows_etcd_service = "etcd-" in zones
-    if role.control_plane and not allows_etcd_service:
-        needed += _ETCD_PORTS
+    needed = [_KUBELET_PORT]
+    if role.control_plane:
+        needed = [role.api_port, _KUBELET_PORT, *_etcd_ports_without_service(zones)]
     closed = [f"{port}/tcp" for port in needed if not any(port in ports for ports in open_ranges)]
     if not closed:
         return
@@ -291,6 +290,13 @@ def _behind_firewall(machine: HostState, cluster: ClusterToJoin, role: NodeRequi
         )
     else:
         yield HostProblem(f"{text}; it is off on the control plane", "on that host: systemctl disable --now firewalld")
+
+
+def _etcd_ports_without_service(zones: str) -> list[int]:
+    allowed_services = re.findall(r"etcd-[\w-]+", zones)
+    if any(service not in _ETCD_PORT_BY_SERVICE for service in allowed_services):
+        return []  # a custom service may open both ports
+    return [port for service, port in _ETCD_PORT_BY_SERVICE.items() if service not in allowed_services]
 
 
 def _open_tcp_ranges(zones: str) -> list[range]:

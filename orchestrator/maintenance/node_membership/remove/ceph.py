@@ -48,6 +48,11 @@ class _OwnerSpec(_Pool):
     data_pool: _Pool | None = None
     data_pools: list[_Pool] | None = None
 
+    @property
+    def pools(self) -> list[_Pool]:
+        single_pools = [pool for pool in (self.metadata_pool, self.data_pool) if pool is not None]
+        return [self, *single_pools, *(self.data_pools or ())]
+
 
 class PoolOwner(Wire):
     """A CephBlockPool, CephFilesystem or CephObjectStore."""
@@ -63,13 +68,12 @@ def shortfalls(owners: Iterable[PoolOwner], pods: Iterable[Pod], removed: Collec
         osds = [pod for pod in all_osds if pod.namespace == owner.metadata.namespace]
         # A portable OSD moves to another node with its PVC.
         staying = [pod for pod in osds if pod.node not in removed or pod.labels.get("portable") == "true"]
-        spec = owner.spec
-        for pool in filter(None, (spec, spec.metadata_pool, spec.data_pool, *(spec.data_pools or ()))):
+        for pool in owner.spec.pools:
             domain = pool.failure_domain or "host"
-            remaining = _count_domains(staying, domain)
-            # A pool that is already undersized only counts if the removal makes it worse.
-            if remaining < min(pool.domains_needed, _count_domains(osds, domain)):
-                yield f"{owner.metadata.name} ({remaining} of {pool.domains_needed} {domain}s)"
+            domains_before = _count_domains(osds, domain)
+            domains_after = _count_domains(staying, domain)
+            if domains_after < domains_before and domains_after < pool.domains_needed:
+                yield f"{owner.metadata.name} ({domains_after} of {pool.domains_needed} {domain}s)"
 
 
 def _count_domains(osds: Collection[Pod], domain: str) -> int:

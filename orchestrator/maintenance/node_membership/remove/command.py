@@ -78,13 +78,14 @@ def prepare(
     removed_control_planes = [node for node in removed if node.control_plane]
     remaining_control_planes = [node.name for node in staying if node.control_plane]
     warnings: list[str] = []
+    targets = {name: RemoveTarget(name, reachable=not unreachable) for name in names}
 
-    members_by_node: dict[str, list[Member]] = {}
     if removed_control_planes:
         _refuse_api_loss(app, removed_control_planes, staying, say)
         etcd = _read_remaining_members(reader, remaining_control_planes)
         members_by_node = _members_to_remove(etcd, removed_control_planes)
         warnings += _fault_tolerance_warnings(etcd, members_by_node)
+        targets |= {name: _with_members(targets[name], members) for name, members in members_by_node.items()}
 
     say(f"Checking {', '.join(names)}")
     for node in removed:
@@ -95,33 +96,23 @@ def prepare(
             _require_resettable_host(reader, node.name)
             _refuse_unschedulable_pods(reader, node, staying, request, app.clock.wall())
 
-    files_by_node: dict[str, tuple[str, ...]] = {}
     if removed_control_planes and not unreachable:
         address = find_address(reader, [node.name for node in nodes if node.control_plane], app.session.server)
         _refuse_last_holder(address, names)
         warnings += api_address.describe(address, names)
         request = replace(request, api_address=address)
         for node in removed_control_planes:
-            files_by_node[node.name], file_warnings = find_site_files(reader, node.name, remaining_control_planes)
+            files, file_warnings = find_site_files(reader, node.name, remaining_control_planes)
+            targets[node.name] = replace(targets[node.name], files=files)
             warnings += file_warnings
 
     replicas = forecast_replicas(reader, request.safeguards.checks, names)
     warnings += replicas.warnings
+    # Storage may stay degraded after the last removal, so the run must not wait for these checks then.
+    last = names[-1]
+    targets[last] = replace(targets[last], failing_checks=replicas.failing_checks)
 
-    def target(name: str) -> RemoveTarget:
-        members = members_by_node.get(name, [])
-        return RemoveTarget(
-            name,
-            member=name if members else "",
-            peers=tuple(url for member in members for url in member.peer_urls),
-            member_ids=tuple(member.hex_id for member in members),
-            reachable=not unreachable,
-            files=files_by_node.get(name, ()),
-            # Storage may stay degraded after the last removal, so the run must not wait for these checks then.
-            failing_checks=replicas.failing_checks if name == names[-1] else (),
-        )
-
-    plan = planner.remove(runs.plan_name(planner.KIND, app.clock.wall()), [target(name) for name in names], request)
+    plan = planner.remove(runs.plan_name(planner.KIND, app.clock.wall()), [targets[name] for name in names], request)
     return PreparedRemoval(plan, tuple(warnings), replicas.findings)
 
 
@@ -200,6 +191,15 @@ def _members_to_remove(etcd: EtcdFacts, nodes: Sequence[Node]) -> dict[str, list
             )
         members_by_node[node.name] = members
     return members_by_node
+
+
+def _with_members(target: RemoveTarget, members: Sequence[Member]) -> RemoveTarget:
+    return replace(
+        target,
+        member=target.name if members else "",
+        peers=tuple(url for member in members for url in member.peer_urls),
+        member_ids=tuple(member.hex_id for member in members),
+    )
 
 
 def _refuse_last_holder(address: ApiAddress | None, removed: Sequence[str]) -> None:

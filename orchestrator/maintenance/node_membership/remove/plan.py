@@ -183,13 +183,13 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     for node in plan.nodes():
         if node not in started:
             continue
-        member_ids = etcd_removals[node].old_ids if node in etcd_removals else ()
+        etcd_removal = etcd_removals.get(node)
         params = ReturnNode.Params(
             found_unschedulable=cordoned_before_run.get(node, False),
-            member_ids=member_ids,
+            member_ids=etcd_removal.old_ids if etcd_removal else (),
             reset_step_id=reset_step_ids.get(node, ""),
             # Before a reachable node leaves etcd, its kubelet is stopped.
-            may_have_stopped_kubelet=node in etcd_removals and not etcd_removals[node].unreachable,
+            may_have_stopped_kubelet=etcd_removal is not None and not etcd_removal.unreachable,
             may_have_stopped_keepalived=node in handover.paused_nodes(plan, history),
         )
         lanes.append([build.step(node, params, PATCH_TIMEOUT_S)])

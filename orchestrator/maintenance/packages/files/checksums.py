@@ -26,13 +26,18 @@ def expected_checksum(path: str, read: Callable[[str], bytes | None], shown_as: 
 
     `read(relative_path)` returns a file's contents, or None. `shown_as` is the file's name in messages.
     """
-    for checksum_file, listed_as in _checksum_files(path):
+
+    def read_text(name: str) -> str:
         try:
-            text = decode_text(read(checksum_file) or b"")
+            return decode_text(read(name) or b"")
         except UnicodeDecodeError:
-            continue
-        is_for_this_file_only = not listed_as
-        if checksum := listed_checksum(text, listed_as, ignore_names=is_for_this_file_only):
+            return ""
+
+    for extension in ("sha256", "sha512", "sha256sum"):
+        if checksum := listed_checksum(read_text(f"{path}.{extension}"), path, ignore_names=True):
+            return checksum
+    for list_path, listed_as in _checksum_lists(path):
+        if checksum := listed_checksum(read_text(list_path), listed_as, ignore_names=False):
             return checksum
     file_name = path.rpartition("/")[2]
     raise Refused(
@@ -41,13 +46,11 @@ def expected_checksum(path: str, read: Callable[[str], bytes | None], shown_as: 
     )
 
 
-def _checksum_files(path: str) -> Iterator[tuple[str, str]]:
-    """Yield the files that may have the checksum, each with the name under which it would list `path`.
+def _checksum_lists(path: str) -> Iterator[tuple[str, str]]:
+    """Yield the lists that may have the checksum, each with the name under which it would list `path`.
 
     For `bin/kubelet`, these include (`bin/SHA256SUMS`, `kubelet`), and then (`SHA256SUMS`, `bin/kubelet`).
     """
-    for extension in ("sha256", "sha512", "sha256sum"):
-        yield f"{path}.{extension}", ""  # only for this file, so it needs no name
     parts = path.split("/")
     for depth in reversed(range(len(parts))):
         relative_path = "/".join(parts[depth:])

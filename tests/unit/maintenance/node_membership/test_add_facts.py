@@ -142,6 +142,15 @@ def test_firewalld_has_to_let_the_cluster_in(old, new, worker, control_plane):
     assert [", ".join(re.findall(r"\d+/tcp", text)) for text in found] == [worker, control_plane]
 
 
+@pytest.mark.parametrize(
+    ("service", "blocked"), [("etcd-client", ["2380/tcp"]), ("etcd-server", ["2379/tcp"]), ("etcd-custom", [])]
+)
+def test_builtin_etcd_service_opens_only_its_own_port(service, blocked):
+    zones = ZONE.replace("ssh", service).replace("ports:", "ports: 6443/tcp 10250/tcp")
+
+    assert re.findall(r"\d+/tcp", problem(firewalld=zones, control_plane=True)) == blocked
+
+
 def test_firewalld_hint_follows_the_control_planes_setting():
     assert "systemctl disable --now firewalld" in refusal(firewalld=ZONE)[1]
     assert "--add-port=10250/tcp" in refusal(firewalld=ZONE, cluster=replace(CLUSTER, runs_firewalld=True))[1]
