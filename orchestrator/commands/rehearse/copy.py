@@ -129,7 +129,7 @@ class ClusterCopy:
         for each in objects:
             namespace = each["metadata"]["namespace"]
             plural = f"{each['kind'].lower()}s"
-            self._api.create_if_missing(f"/apis/{each['apiVersion']}/namespaces/{namespace}/{plural}", each)
+            self._api.create_if_missing(f"/apis/{each['apiVersion']}/namespaces/{namespace}/{plural}", dict(each))
 
     def wait_for_workloads(self) -> list[str]:
         """Wait until all workloads are ready. Return those that do not become ready on the copy."""

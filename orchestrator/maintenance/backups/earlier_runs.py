@@ -103,7 +103,7 @@ def scheduled_backups(server: str) -> Iterator[ScheduledBackup]:
 
 
 def _is_running(run_id: str) -> bool:
-    return journal.locked(runs.directory(run_id))
+    return bool(journal.locked(runs.directory(run_id)))
 
 
 def plans_with_local_files(earlier: Iterable[ScheduledBackup]) -> tuple[str, ...]:

@@ -120,9 +120,12 @@ class MoveRules:
             yield Obstacle(
                 f"its Deployment {'could not be read' if unread else 'does not exist'}", access_denied=unread
             )
-            return
-        if pod.move_record:
-            return  # a move that has begun must finish
+        elif not pod.move_record:  # a move that has begun must finish
+            yield from self._obstacles_to_new_move(pod, deployment, new_labels)
+
+    def _obstacles_to_new_move(
+        self, pod: Pod, deployment: Deployment, new_labels: Mapping[str, str]
+    ) -> Iterator[Obstacle]:
         yield from map(Obstacle, self._deployment_obstacles(deployment))
         yield from map(Obstacle, self._node_obstacles(pod))
         yield from map(Obstacle, self._selector_obstacles(pod))

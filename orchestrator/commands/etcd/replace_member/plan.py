@@ -68,8 +68,7 @@ def replace(  # noqa: PLR0913  keyword arguments with defaults
     )
     disarm_on = snapshot_node if has_alarms else None
     if only_needs_promotion:
-        if not is_stray:
-            build.add(snapshot_node, backup, _BACKUP_S)
+        build.add(snapshot_node, backup, _BACKUP_S)
     elif is_stray:  # it stops before the backup, because every write that it accepts is lost
         stop_step_id = _add_stop_steps(build, node, components_to_stop)
         build.add(snapshot_node, backup, _BACKUP_S)

@@ -10,7 +10,6 @@ from orchestrator.cluster.facts.kubeadm import control_plane_endpoint
 from orchestrator.engine.plan import Done
 from orchestrator.errors import CommandFailed, FactUnreadable, Refused
 from orchestrator.maintenance.drain_rules.fencing import OUT_OF_SERVICE
-from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.node_membership.remove import command as removals
 from orchestrator.maintenance.node_membership.remove import steps as removal_steps
 from orchestrator.maintenance.node_membership.remove.plan import RemoveRequest
@@ -143,13 +142,14 @@ def test_undo_restarts_the_api_server_of_a_node_that_has_not_left_etcd(world):
     assert "cp-1" in world.site.members.names()
 
 
-def test_undo_does_not_mistake_an_unresponsive_etcd_for_a_removed_member(world, monkeypatch):
+def test_undo_does_not_mistake_an_unresponsive_etcd_for_a_removed_member(world):
     with pytest.raises(Crash):
         world.start(prepare(world, "cp-1").plan, life=At(("stop_api_server", "cp-1")))
     known = world.read()
     world.clock.sleep(60)
     [step] = plan_undo("run-1", known.plan, known.history).steps_of(removal_steps.ReturnNode.Params)
-    monkeypatch.setattr(removal_steps, "first_responding_member_list", lambda *_: ("", EtcdFacts()))
+    for name in ("cp-2", "cp-3"):
+        world.machine(name).gone(("etcd",), 0.0, 1e6)
 
     with pytest.raises(FactUnreadable, match="no other member responds"):
         removal_steps.ReturnNode().probe(world.site.reader(), step)

@@ -77,7 +77,7 @@ def test_every_member_is_restored_from_one_snapshot_with_one_token_under_its_own
     data = [s.params for s in plan.steps() if s.action == "rebuild.data"]
 
     assert {(p.token, p.bump, p.trailer) for p in data} == {("t", 1000, True)}
-    assert {p.cluster for p in data} == {"m1=https://198.18.0.1:2380,m2=https://198.18.0.2:2380"}
+    assert {p.initial_cluster for p in data} == {"m1=https://198.18.0.1:2380,m2=https://198.18.0.2:2380"}
     assert [(p.member_name, p.peer_url) for p in data] == [(p.member, p.peer_url) for p in PLANES]
 
 

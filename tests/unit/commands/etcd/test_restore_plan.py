@@ -104,7 +104,7 @@ def test_every_member_is_restored_from_the_same_file_with_one_token_under_its_ow
     stages = [s.params for s in plan.steps() if s.action == "restore.stage"]
 
     assert {(p.file, p.token, p.bump) for p in stages} == {("staging/x.db", "t", 1000)}
-    assert {p.cluster for p in stages} == {",".join(f"m{n}=https://198.18.0.{n}:2380" for n in (1, 2, 3))}
+    assert {p.initial_cluster for p in stages} == {",".join(f"m{n}=https://198.18.0.{n}:2380" for n in (1, 2, 3))}
     assert [(p.member_name, p.peer_url) for p in stages] == [(f"m{n}", f"https://198.18.0.{n}:2380") for n in (1, 2, 3)]
     assert {p.cluster_name for p in stages} == {"prod"}  # what an operator types
 
@@ -547,3 +547,9 @@ def test_fetch_without_old_data_reports_no_download(plan):
     fetch = step(restore.undo("run-1", plan, past_until(plan, 6)), "restore.fetch")
 
     assert decision_of(FetchOldData(), facts(), fetch, BEGUN) == Done("no old database to download")
+
+
+def test_hosts_that_only_run_etcd_have_no_clients_to_stop():
+    plan = restore_plan([replace(host, components=("etcd",)) for host in PLANES])
+
+    assert {step.params.names for step in plan.steps_of(StopStaticPods.Params)} == {("etcd",)}

@@ -520,3 +520,9 @@ def test_a_node_can_run_no_pods_before_it_joins():
     found = by_name(through(stages, node("n1", room={"cpu": "1"}), node("n2"), deployment("web", "n2", cpu="2")))["web"]
 
     assert found.worst_impact.why.endswith("cpu (1 node), cordoned (1 node)")
+
+
+def test_only_moving_and_staying_are_harmless():
+    harmless = {verdict for verdict in Verdict if not verdict.is_worse_than(Verdict.RESCHEDULED)}
+
+    assert harmless == {Verdict.RESCHEDULED, Verdict.STAYS}
