@@ -7,7 +7,6 @@ rollout (`--fleet`) starts `play` again for each cluster, without that flag.
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -16,19 +15,19 @@ from typing import Annotated, Any, NoReturn
 
 import typer
 
-from orchestrator import child_process, suggest
-from orchestrator.child_process import own_command
+from orchestrator import suggest
 from orchestrator.cli import command_line, perform, playbooks, run_metrics
-from orchestrator.cli.command_line import STEP_POSITION_VARIABLE, options_of, root_command
+from orchestrator.cli.command_line import options_of, root_command
 from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.fleet import PANEL, FleetFile
 from orchestrator.cli.lock_wait import when_unlocked
 from orchestrator.cli.metrics_file import MetricsFile
 from orchestrator.cli.options import Common, DryRunChoice, Quiet, complete_contexts
-from orchestrator.cli.output import discard, say, write
+from orchestrator.cli.output import say, write
 from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.play import after_failure
+from orchestrator.commands.play.dry_run import dry_run_steps
 from orchestrator.commands.play.risks import describe_risks
 from orchestrator.commands.play.rollout import member
 from orchestrator.commands.play.rollout.command import RolloutRequest, roll_out
@@ -40,22 +39,16 @@ from orchestrator.engine.stopping import interrupted_by_sigterm
 from orchestrator.errors import (
     ApiError,
     BadUsage,
-    CommandFailed,
     Interrupted,
     OrchestratorError,
-    Refused,
 )
 from orchestrator.kube.durations import duration
 from orchestrator.maintenance.playbooks.file import Playbook, Task
-from orchestrator.maintenance.playbooks.held_output import program_output
 from orchestrator.maintenance.playbooks.plan import play as plan_of
 from orchestrator.maintenance.playbooks.steps import PlayCommand
 from orchestrator.operations import WORK_NEEDED, App, RunOutcome
 from orchestrator.output.text import columns, count
 
-_WHEN_SUFFIXES = {"ok": "", "always": ", even after a failure", "failed": ", only after a failure"}
-#: Exit codes of a dry run that found no problem.
-_DRY_RUN_OK = (0, WORK_NEEDED)
 #: The fixed JSON outcome of undoing a playbook. Only the text lists the nodes that are still cordoned.
 _UNDO_OUTCOME = "as it was found"
 
@@ -242,13 +235,13 @@ def _start_new_run(
     title = f"play {playbook.name or path.stem}"
     plan = plan_of(playbook, commands, name=runs.plan_name("play", app.clock.wall()), title=title)
     if app.settings.dry_run is not DryRun.NONE:
-        _dry_run_steps(app, playbook, commands, quiet=False)
+        dry_run_steps(app, playbook, commands, quiet=False)
         raise typer.Exit(WORK_NEEDED)
     steps = count(len(playbook.tasks), "step")
     summary = f"Cluster {_cluster_name(app)}: {title} ({steps}{describe_risks(step_args.values())})"
 
     def start() -> None:
-        _dry_run_steps(app, playbook, commands, quiet=quiet)
+        dry_run_steps(app, playbook, commands, quiet=quiet)
         perform.run_and_finish(app, plan, common.output, "finished", summary=summary, metadata=metadata)
 
     try:
@@ -352,32 +345,3 @@ def _command(app: App, playbook: Playbook, task: Task, args: tuple[str, ...]) ->
         can_be_quiet="--quiet" in supported_flags,
         reverts_etcd=args[:2] == ("etcd", "restore"),  # this also reverts the run lock, which is stored in etcd
     )
-
-
-def _dry_run_steps(app: App, playbook: Playbook, commands: Mapping[int, PlayCommand.Params], *, quiet: bool) -> None:
-    """Show what each command would do, before the first one starts. With `quiet`, show only what would be refused."""
-    log = discard if quiet else say
-    problems = []
-    for number, task in enumerate(playbook.tasks, start=1):
-        log(f"step {number} of {len(playbook.tasks)}: {task.name}{_WHEN_SUFFIXES[task.when]}")
-        if task.shell and task.name != task.shell.strip():  # the name does not show the script already
-            log("\n".join(f"  {line}" for line in task.shell.strip().splitlines()))
-        elif task.command and task.when != "failed" and "--dry-run" in options_of(commands[number].args):
-            try:
-                _dry_run_step(app, playbook, number, commands[number], quiet=quiet)
-            except CommandFailed as err:
-                problems.append(str(err))
-                if err.rc == ApiError.exit_code:  # each later step would wait for the API again
-                    break
-    if problems:
-        raise Refused("\n".join(problems), remedy="see the output above; nothing was changed")
-
-
-def _dry_run_step(app: App, playbook: Playbook, number: int, step: PlayCommand.Params, *, quiet: bool) -> None:
-    """Give one command a dry run. Raise CommandFailed if that finds a problem."""
-    argv = own_command(*step.line("--dry-run"))
-    env = {**os.environ, **playbook.environment, STEP_POSITION_VARIABLE: f"step{number}"}
-    with program_output(quiet=quiet) as output:  # with `quiet`, the output is only shown if this block raises
-        code = child_process.run(argv, process_factory=app.start_process, env=env, **output).returncode
-        if code not in _DRY_RUN_OK:
-            raise CommandFailed(f"{step.name}: its dry run exited with code {code}", remedy="", rc=code)

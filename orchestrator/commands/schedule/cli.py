@@ -9,23 +9,23 @@ from collections.abc import Sequence
 from dataclasses import replace
 from enum import StrEnum
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated
 from zoneinfo import ZoneInfo, available_timezones
 
 import typer
 
 from orchestrator import suggest
 from orchestrator.cli import playbooks
-from orchestrator.cli.command_line import find_command, option_names
 from orchestrator.cli.declare import command, explicit_settings_path
-from orchestrator.cli.drain_settings import DRAIN_VARIABLES
 from orchestrator.cli.metrics_file import MetricsFile, check_output_file
 from orchestrator.cli.options import Context, DryRunChoice, Kubeconfig
 from orchestrator.cli.output import say, write
 from orchestrator.cli.pod_settings import LocalSettings
 from orchestrator.commands.schedule.cron import Cron
-from orchestrator.commands.schedule.job import EXAMPLE, WAIT_FOR_LOCK, Job, parse_weekly
+from orchestrator.commands.schedule.invocation import job_environment, play_argv
+from orchestrator.commands.schedule.job import EXAMPLE, Job, parse_weekly
 from orchestrator.commands.schedule.manifest import SSH_SECRET, PodJob, manifests
+from orchestrator.commands.schedule.pod_access import uses_ssh, with_drain_settings
 from orchestrator.commands.schedule.systemd import Systemd
 from orchestrator.engine.window import Window
 from orchestrator.errors import BadUsage, OrchestratorError, Refused
@@ -36,8 +36,6 @@ from orchestrator.output.text import columns
 from orchestrator.yaml_file import read_text
 
 Scheduler = Systemd | Cron
-#: Variables that a login session has and a service lacks. They locate programs, settings and runs.
-_LOGIN_VARIABLES = ("HOME", "PATH", "TZ", "XDG_CONFIG_HOME", "XDG_STATE_HOME")
 
 
 class Width(StrEnum):
@@ -94,31 +92,11 @@ def install(
         check_output_file(metrics_file)
     is_built_in = path == playbooks.built_in_playbooks().get(playbook)
     name_or_path = playbook if is_built_in else os.path.abspath(path)  # noqa: PTH100  it also removes `..`
-    argv = _play_argv(name_or_path, choice.context, variables or (), metrics_file)
-    environment = _job_environment(choice.files, explicit_settings_path(ctx))
+    argv = play_argv(name_or_path, choice.context, variables or (), metrics_file)
+    environment = job_environment(choice.files, explicit_settings_path(ctx))
     refuse_cache(Path(sys.prefix))
     job = Job(playbook=name_or_path, at=at, argv=argv, directory=str(Path.cwd()), environment=environment)
     _install_job(job, dry_run)
-
-
-def _play_argv(playbook: str, context: str, variables: Sequence[str], metrics_file: Path | None) -> tuple[str, ...]:
-    """Return the command line that the scheduler runs."""
-    flags = [f"--context={context}"] if context else []
-    flags += [f"--var={text}" for text in variables]
-    if metrics_file:
-        flags.append(f"--metrics-file={metrics_file.absolute()}")
-    # -P: a directory `orchestrator` in the working directory is not the program.
-    return (sys.executable, "-P", "-m", "orchestrator", "play", playbook, *flags, WAIT_FOR_LOCK, "--yes", "--quiet")
-
-
-def _job_environment(kubeconfig_files: Sequence[Path], settings: Path | None) -> dict[str, str]:
-    """Return the variables with which a scheduled run finds the same files as this one."""
-    environment = {variable: os.environ[variable] for variable in _LOGIN_VARIABLES if variable in os.environ}
-    if kubeconfig_files:
-        environment["KUBECONFIG"] = os.pathsep.join(str(file.absolute()) for file in kubeconfig_files)
-    if settings:
-        environment["ORCHESTRATOR_CONFIG"] = str(settings.absolute())
-    return environment
 
 
 def _install_job(job: Job, dry_run: DryRunChoice) -> None:
@@ -200,14 +178,14 @@ def manifest(
     job = PodJob(
         playbook=path.name,
         text=read_text(path, kind="playbook", remedy=""),
-        commands=tuple(_with_drain_settings(args, settings, root) for args in commands.values()),
+        commands=tuple(with_drain_settings(args, settings, root) for args in commands.values()),
         variables=tuple(variables or ()),
         times=times,
         time_zone=time_zone,
         image=image,
         namespace=namespace,
         cluster=(context_name, cluster_name),
-        reaches_hosts=any(_uses_ssh(root, args) for args in commands.values()),
+        reaches_hosts=any(uses_ssh(root, args) for args in commands.values()),
         secrets=tuple(secret or ()),
         settings=settings.for_config_map(),
         storage_class=storage_class,
@@ -286,26 +264,6 @@ def _describe_settings(settings: LocalSettings) -> None:
         say(f"warning: not in the manifest, to protect secrets: {left_out}; set them in a Secret, and pass --secret")
     for warning in settings.warnings():
         say(f"warning: {warning}")
-
-
-def _uses_ssh(root: Any, args: Sequence[str]) -> bool:
-    click_command, _ = find_command(root, args)
-    return "--ssh" in option_names(click_command)
-
-
-def _with_drain_settings(args: tuple[str, ...], settings: LocalSettings, root: Any) -> tuple[str, ...]:
-    """Turn drain settings into flags, unless the step sets them. This only serves to compute the RBAC rules."""
-    click_command, command_words = find_command(root, args)
-    given = {arg.partition("=")[0] for arg in args}
-    flags = []
-    for option in click_command.params:
-        if option.envvar not in DRAIN_VARIABLES.values():
-            continue
-        is_overridden = given & {*option.opts, *option.secondary_opts}
-        if is_overridden:
-            continue
-        flags += [f"{option.opts[0]}={each}" for each in settings.items_of(option.envvar)]
-    return (*command_words, *flags, *args[len(command_words) :])
 
 
 def _warn_if_skipped(times: Window) -> None:

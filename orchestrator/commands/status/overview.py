@@ -11,6 +11,7 @@ from enum import StrEnum
 from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.facts.reboot import RebootNeed
 from orchestrator.cluster.unfinished.facts import UnfinishedWork
+from orchestrator.commands.status.pdb_index import PdbsByLabel, index_by_label, pdbs_selecting
 from orchestrator.kube import rancher, versions
 from orchestrator.kube.model import EXCLUDE_FROM_BALANCERS, Budget, Node, Pod, Taint, Workload
 from orchestrator.kube.server_info import Credentials
@@ -26,10 +27,6 @@ from orchestrator.maintenance.forecast.on_demand import opens_on_demand
 
 #: Moving a pod takes minutes. A pod that was detached from its ReplicaSet longer ago was left behind.
 _MAX_MOVE_S = 900.0
-#: A namespace, a label key and its value. The last two are "" for a selector without matchLabels.
-_Label = tuple[str, str, str]
-_NO_LABEL = ("", "")
-_PdbIndex = Mapping[_Label, list[Budget]]
 
 
 class PlacementReason(StrEnum):
@@ -221,7 +218,7 @@ def overview(
     missing = _missing_pods(all_applications, now)
 
     all_budgets = tuple(budgets)
-    pdb_index = _index_by_label(all_budgets)
+    pdb_index = index_by_label(all_budgets)
     unready = tuple(sorted((pod for pod in active_pods if not pod.ready), key=lambda pod: pod.key))
     pdbs_lacking_pods = _pdbs_lacking_pods(missing, active_pods, owners, pdb_index)
     blocking_budgets = _blocking_budgets(all_budgets, pdb_index, unready, pdbs_lacking_pods)
@@ -310,11 +307,11 @@ def _why_here(pod: Pod, taints: Sequence[Taint]) -> PlacementReason:
     return PlacementReason.DAEMON_SET if _of_daemon_set(pod) else PlacementReason.TOLERATES
 
 
-def _overlaps(pods: Iterable[Pod], index: _PdbIndex) -> tuple[Overlap, ...]:
+def _overlaps(pods: Iterable[Pod], index: PdbsByLabel) -> tuple[Overlap, ...]:
     """Group the pods that have several PDBs by their namespace and those PDBs."""
     groups: dict[tuple[str, tuple[str, ...]], list[str]] = defaultdict(list)
     for pod in pods:
-        covering = _pdbs_selecting(pod, index)
+        covering = pdbs_selecting(pod, index)
         if len(covering) > 1:
             pdb_names = tuple(sorted(budget.name for budget in covering))
             groups[pod.namespace, pdb_names].append(pod.key)
@@ -325,20 +322,20 @@ def _overlaps(pods: Iterable[Pod], index: _PdbIndex) -> tuple[Overlap, ...]:
 
 
 def _pdbs_lacking_pods(
-    missing: Iterable[MissingPods], pods: Iterable[Pod], owners: Owners, index: _PdbIndex
+    missing: Iterable[MissingPods], pods: Iterable[Pod], owners: Owners, index: PdbsByLabel
 ) -> set[str]:
     under_replicated = {each.application.identity for each in missing}
     their_pods = [pod for pod in pods if owners.identity(pod) in under_replicated]
-    return {budget.key for pod in their_pods for budget in _pdbs_selecting(pod, index)}
+    return {budget.key for pod in their_pods for budget in pdbs_selecting(pod, index)}
 
 
 def _blocking_budgets(
-    budgets: Iterable[Budget], index: _PdbIndex, unready: Iterable[Pod], pdbs_lacking_pods: set[str]
+    budgets: Iterable[Budget], index: PdbsByLabel, unready: Iterable[Pod], pdbs_lacking_pods: set[str]
 ) -> list[BlockingBudget]:
     """Find the PDBs that allow no eviction."""
     unready_by_pdb: dict[str, list[str]] = defaultdict(list)
     for pod in unready:
-        for budget in _pdbs_selecting(pod, index):
+        for budget in pdbs_selecting(pod, index):
             unready_by_pdb[budget.key].append(pod.key)
     blocking_budgets = []
     for budget in sorted(budgets, key=lambda budget: budget.key):
@@ -362,24 +359,6 @@ def _mark_opened_by_operator(
         else each
         for each in blocking
     )
-
-
-def _index_by_label(budgets: Iterable[Budget]) -> _PdbIndex:
-    """Index PDBs by namespace and one of their labels, so that each pod is compared with only a few."""
-    index: dict[_Label, list[Budget]] = defaultdict(list)
-    for budget in budgets:
-        if budget.selector is not None:
-            key, value = next(iter(budget.selector.labels.items()), _NO_LABEL)
-            index[budget.namespace, key, value].append(budget)
-    return dict(index)
-
-
-def _pdbs_selecting(pod: Pod, index: _PdbIndex) -> list[Budget]:
-    """Return the PDBs that select a pod."""
-    candidates: list[Budget] = []
-    for key, value in [_NO_LABEL, *pod.labels.items()]:
-        candidates += index.get((pod.namespace, key, value), ())
-    return [budget for budget in candidates if budget.covers(pod)]
 
 
 def _explain_blocking(budget: Budget, unready: tuple[str, ...], *, lacks_pods: bool) -> BlockingBudget | None:

@@ -17,10 +17,11 @@ from functools import partial
 from typing import NamedTuple
 
 import msgspec
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from orchestrator.commands.play.rollout.model import FleetRollout
 from orchestrator.commands.play.rollout.record import ClusterRecord, RecordFile
+from orchestrator.commands.play.rollout.record_merge import changed_fields, merge
 from orchestrator.decoding import decoder
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import ApiForbidden, FactUnreadable
@@ -42,8 +43,6 @@ from orchestrator.maintenance.verification.facts import ClusterHealth
 OpenCluster = Callable[[FleetCluster], AbstractContextManager[tuple[str, EntryStore]]]
 #: A compressed record that is larger than this is shared without its baseline.
 _MAX_RECORD_BYTES = 90_000
-#: A machine claims a run by writing these fields before it starts the run.
-_CLAIM_FIELDS = frozenset({"is_claimed", "journal_location", "attempt"})
 
 
 def record_in(mark: RolloutMark) -> ClusterRecord:
@@ -80,58 +79,6 @@ def _is_same_rollout(mark: RolloutMark, portable_key: str, steps_digest: str) ->
 def _playbook_of(key: str) -> str:
     playbook, _, _digest = key.rpartition("-")
     return playbook
-
-
-def _changes(before: ClusterRecord, after: ClusterRecord) -> dict[str, object]:
-    return {field: value for field, value in asdict(after).items() if value != getattr(before, field)}
-
-
-def merge(base: ClusterRecord | None, ours: ClusterRecord, theirs: ClusterRecord | None) -> ClusterRecord:
-    """Do a three-way merge of this machine's record (`ours`) and the cluster's (`theirs`).
-
-    `base` is what the cluster had stored at the last exchange. A later attempt wins as a whole, and so does the
-    machine that claimed the run first. If the cluster has lost progress, ours wins. Otherwise, merge field by field.
-
-    If the record of a finished run has vanished or regressed, etcd was restored, so the change is marked as reverted.
-    """
-    base = base or ClusterRecord(identity=ours.identity)
-    if theirs is None:
-        # A record may only disappear after the rollout has finished, to make room for others.
-        may_be_pruned = base.rollout_state == "finished"
-        run_had_finished = base.finished and ours.finished
-        return _as_reverted(ours) if run_had_finished and not may_be_pruned else ours
-    if ours.attempt != theirs.attempt:  # one side has started the cluster over
-        return max(ours, theirs, key=lambda record: record.attempt)
-    if _has_lost_progress(base, theirs):
-        return _as_reverted(ours) if base.finished else ours
-    if _was_claimed_elsewhere_first(base, ours, theirs):
-        return theirs
-    return _merge_fields(base, ours, theirs)
-
-
-def _as_reverted(record: ClusterRecord) -> ClusterRecord:
-    return replace(record, why_reverted="its record has gone back in time, as after a restore of etcd")
-
-
-def _has_lost_progress(base: ClusterRecord, theirs: ClusterRecord) -> bool:
-    if base.attempt != theirs.attempt:
-        return False
-    return (base.run_exists and not theirs.run_exists) or (base.finished and not theirs.finished)
-
-
-def _was_claimed_elsewhere_first(base: ClusterRecord, ours: ClusterRecord, theirs: ClusterRecord) -> bool:
-    """Return whether both machines set out to start the run. Their claim is already stored, so it was first."""
-    started_elsewhere = theirs.is_claimed and theirs.journal_location != ours.journal_location
-    claimed_here = bool(_changes(base, ours).keys() & _CLAIM_FIELDS)
-    return started_elsewhere and claimed_here
-
-
-def _merge_fields(base: ClusterRecord, ours: ClusterRecord, theirs: ClusterRecord) -> ClusterRecord:
-    merged = replace(theirs, **_changes(base, ours))
-    if merged.baseline is None and merged.journal_location == ours.journal_location:
-        # A baseline that is too large to share exists only on this machine.
-        return replace(merged, baseline=ours.baseline)
-    return merged
 
 
 class _MergeResult(NamedTuple):
@@ -263,7 +210,7 @@ class SharedRecords:
         """Apply what the merge has changed in place, because callers hold references to the record."""
         cluster_record = self._file.record.clusters.setdefault(name, copy.copy(merged))
         if ours:
-            for field, value in _changes(ours, merged).items():
+            for field, value in changed_fields(ours, merged).items():
                 setattr(cluster_record, field, value)
 
     def _merge_and_store(self, name: str, identity: str, ours: ClusterRecord | None, store: EntryStore) -> _MergeResult:

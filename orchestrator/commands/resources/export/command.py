@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import json
 import threading
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from enum import StrEnum
@@ -21,6 +21,7 @@ from urllib.parse import quote
 from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.resources.export.selection import ExportSelection, choose_types, relevant_failures
+from orchestrator.commands.resources.export.unread_kinds import coverage_of, kinds_to_retain
 from orchestrator.engine.parallel import TaskFailed, Workers
 from orchestrator.errors import ApiError, ApiForbidden, BadUsage
 from orchestrator.kube.discovery import ResourceType, discover
@@ -80,21 +81,6 @@ class _Tally:
     encrypted: dict[str, str] = field(default_factory=dict)  # path -> a fingerprint of the encryption's inputs
 
 
-@dataclass(frozen=True, slots=True)
-class _Coverage:
-    """Which kinds an export could read, and which it could not."""
-
-    read_kinds: set[str]  # such as `deployments.apps`
-    failed_kinds: set[str]
-    failed_groups: set[str]  # API groups with a version whose discovery failed
-
-    def is_unread(self, resource: str, group: str) -> bool:
-        kind = f"{resource}.{group}" if group else resource
-        if kind in self.read_kinds:
-            return False
-        return kind in self.failed_kinds or group in self.failed_groups
-
-
 def export(app: Connection, options: ExportOptions) -> Exported:
     """Write the selected objects to files. Nothing is written if the selection or the target cannot be used."""
     reader = ApiObjects(app.session, app.clock, app.sink, retry_timeout_s=app.settings.retry_timeout_s)
@@ -106,9 +92,9 @@ def export(app: Connection, options: ExportOptions) -> Exported:
         tallies, failed_kinds = _Exporter(reader, writer, options).run(types)
         failed_apis = relevant_failures(discovery.failed, options.selection)
         unread = {**failed_apis, **failed_kinds}
-        coverage = _coverage_of(tallies, failed_kinds, failed_apis)
+        coverage = coverage_of([tally.resource_type for tally in tallies], failed_kinds, failed_apis)
         # A kind that cannot be read now keeps its index entry and its files from the previous export.
-        index = _index(options, tallies, unread, _retained_kinds(writer.previous_index, coverage))
+        index = _index(options, tallies, unread, kinds_to_retain(writer.previous_index, coverage))
         with suppress(ApiForbidden):
             index["cluster"] = reader.identity()
         writer.finish(index, should_keep=lambda ref: coverage.is_unread(ref.resource, ref.group))
@@ -120,24 +106,6 @@ def export(app: Connection, options: ExportOptions) -> Exported:
         created_again=sum(tally.created_again for tally in tallies),
         unread=unread,
     )
-
-
-def _coverage_of(tallies: list[_Tally], failed_kinds: Iterable[str], failed_api_versions: Iterable[str]) -> _Coverage:
-    return _Coverage(
-        read_kinds={tally.resource_type.full_name for tally in tallies},
-        failed_kinds=set(failed_kinds),
-        failed_groups={_group_of(api_version) for api_version in failed_api_versions if "/" in api_version},
-    )
-
-
-def _retained_kinds(previous_index: Mapping[str, Any], coverage: _Coverage) -> list[dict[str, Any]]:
-    previous_kinds = previous_index.get("kinds", ())
-    return [kind for kind in previous_kinds if coverage.is_unread(kind["resource"], _group_of(kind["apiVersion"]))]
-
-
-def _group_of(api_version: str) -> str:
-    """Return `apps` for `apps/v1`, and "" for `v1`."""
-    return api_version.rpartition("/")[0]
 
 
 def _check_previous_export(writer: ExportWriter, options: ExportOptions) -> None:

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.resources.restore.records import Entry, Records, Result
+from orchestrator.commands.resources.restore.single_object import read_section, restore_object
 from orchestrator.commands.resources.restore.throttle import Throttle
 from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.plan import (
@@ -25,7 +26,7 @@ from orchestrator.engine.plan import (
     StepFacts,
     StepParams,
 )
-from orchestrator.errors import ApiConflict, ApiError
+from orchestrator.errors import ApiError
 from orchestrator.kube.objects import ApiObjects, is_refusal
 from orchestrator.output.text import count
 
@@ -150,7 +151,7 @@ class _WaveApplier:
         return rejections
 
     def _restore(self, entry: Entry) -> None:
-        outcome = restore_object(self._api, entry, self._params.existing)
+        outcome = restore_object(self._api, entry, self._params.existing, field_manager=MANAGER)
         self._records.report(Result(self._wave, entry.title, outcome))
 
 
@@ -160,73 +161,6 @@ def describe_refusal(err: ApiError) -> str:
     reason = _OBJECT_PREFIX.sub("", message, count=1)
     # Source: `sigs.k8s.io/structured-merge-diff`, typed/validate.go: `expected string, got ...`.
     return _QUOTED_VALUE.sub("", reason)
-
-
-def restore_object(api: ApiObjects, entry: Entry, existing: str) -> str:
-    """Restore one object, and return what was done.
-
-    Raise ApiError if the object is refused, or if something has to happen before it can be applied.
-    """
-    if entry.existed and existing == "recreate":
-        _delete_old(api, entry)
-    if entry.deleted_claim_uid:  # the UID of a deleted PVC, to which this PVC's volume is still bound
-        _free_volume(api, entry)
-    _write(api, entry, is_update=entry.existed and existing == "update")
-    if entry.manifest["kind"] == "CustomResourceDefinition":
-        _require_established(api, entry)
-    if not entry.existed:
-        return "created"
-    return {"update": "updated", "recreate": "recreated"}[existing]
-
-
-def _delete_old(api: ApiObjects, entry: Entry) -> None:
-    api.remove(entry.path, entry.uid)
-    live = api.get_or_none(entry.path)
-    if live and live["metadata"]["uid"] == entry.uid:
-        raise _retry_later(entry, "it is still being deleted")
-
-
-def _write(api: ApiObjects, entry: Entry, *, is_update: bool) -> None:
-    """Write the object, and then put back the exported managedFields, or else the live ones.
-
-    Our write makes us the field manager, so the next apply of Helm or Argo CD would otherwise conflict.
-    """
-    managed_fields = entry.managers
-    if is_update and not managed_fields:
-        managed_fields = _read_section(api, entry, "metadata").get("managedFields") or ()
-    api.write(entry.path, entry.manifest, manager=MANAGER, skip_create=is_update)
-    if managed_fields:
-        api.merge(entry.path, {"metadata": {"managedFields": managed_fields}})
-
-
-def _require_established(api: ApiObjects, crd: Entry) -> None:
-    # Source: CustomResourceDefinitionStatus: the API server serves the kind once it is `Established`.
-    conditions = _read_section(api, crd, "status").get("conditions") or ()
-    if not any((condition["type"], condition["status"]) == ("Established", "True") for condition in conditions):
-        raise _retry_later(crd, "it is not established")
-
-
-def _read_section(api: ApiObjects, entry: Entry, name: str) -> dict[str, Any]:
-    """Read a top-level field of the object in the cluster; empty if either does not exist."""
-    live = api.get_or_none(entry.path) or {}
-    return live.get(name) or {}
-
-
-def _free_volume(api: ApiObjects, entry: Entry) -> None:
-    """Make a deleted PVC's volume available to the new PVC."""
-    # Source: component-helpers, `storage/volume/pv_helpers.go`, IsVolumeBoundToClaim: a claimRef without a UID matches
-    # any PVC with that namespace and name.
-    volume = api.get_or_none(entry.volume_path)
-    if volume and (volume["spec"].get("claimRef") or {}).get("uid") == entry.deleted_claim_uid:
-        precondition = {"resourceVersion": volume["metadata"]["resourceVersion"]}  # refused if somebody else was faster
-        api.merge(
-            entry.volume_path, {"metadata": precondition, "spec": {"claimRef": {"uid": None, "resourceVersion": None}}}
-        )
-
-
-def _retry_later(entry: Entry, why: str) -> ApiConflict:
-    """Return an error that counts as a rejection, and from which `describe_refusal` extracts `why`."""
-    return ApiConflict(f"{entry.title}: {why}", remedy="check its status and finalizers", status=409)
 
 
 class _CopiesStep(Converge):
@@ -294,7 +228,7 @@ def _wait_for_binding(api: ApiObjects, claims: list[Entry], run: StepContext) ->
     deadline = run.clock.now() + _BIND_S
 
     def is_bound(entry: Entry) -> bool:
-        return _read_section(api, entry, "status").get("phase") == "Bound"
+        return read_section(api, entry, "status").get("phase") == "Bound"
 
     while claims := [entry for entry in claims if not is_bound(entry)]:
         none_can_bind = all(entry.why_pending for entry in claims)

@@ -1,0 +1,53 @@
+"""Give the steps of a playbook a dry run, each in a child process."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+
+from orchestrator import child_process
+from orchestrator.child_process import own_command
+from orchestrator.cli.command_line import STEP_POSITION_VARIABLE, options_of
+from orchestrator.cli.output import discard, say
+from orchestrator.errors import (
+    ApiError,
+    CommandFailed,
+    Refused,
+)
+from orchestrator.maintenance.playbooks.file import Playbook
+from orchestrator.maintenance.playbooks.held_output import program_output
+from orchestrator.maintenance.playbooks.steps import PlayCommand
+from orchestrator.operations import WORK_NEEDED, App
+
+_WHEN_SUFFIXES = {"ok": "", "always": ", even after a failure", "failed": ", only after a failure"}
+#: Exit codes of a dry run that found no problem.
+_DRY_RUN_OK = (0, WORK_NEEDED)
+
+
+def dry_run_steps(app: App, playbook: Playbook, commands: Mapping[int, PlayCommand.Params], *, quiet: bool) -> None:
+    """Show what each command would do, before the first one starts. With `quiet`, show only what would be refused."""
+    log = discard if quiet else say
+    problems = []
+    for number, task in enumerate(playbook.tasks, start=1):
+        log(f"step {number} of {len(playbook.tasks)}: {task.name}{_WHEN_SUFFIXES[task.when]}")
+        if task.shell and task.name != task.shell.strip():  # the name does not show the script already
+            log("\n".join(f"  {line}" for line in task.shell.strip().splitlines()))
+        elif task.command and task.when != "failed" and "--dry-run" in options_of(commands[number].args):
+            try:
+                _dry_run_step(app, playbook, number, commands[number], quiet=quiet)
+            except CommandFailed as err:
+                problems.append(str(err))
+                if err.rc == ApiError.exit_code:  # each later step would wait for the API again
+                    break
+    if problems:
+        raise Refused("\n".join(problems), remedy="see the output above; nothing was changed")
+
+
+def _dry_run_step(app: App, playbook: Playbook, number: int, step: PlayCommand.Params, *, quiet: bool) -> None:
+    """Give one command a dry run. Raise CommandFailed if that finds a problem."""
+    argv = own_command(*step.line("--dry-run"))
+    env = {**os.environ, **playbook.environment, STEP_POSITION_VARIABLE: f"step{number}"}
+    with program_output(quiet=quiet) as output:  # with `quiet`, the output is only shown if this block raises
+        code = child_process.run(argv, process_factory=app.start_process, env=env, **output).returncode
+        if code not in _DRY_RUN_OK:
+            raise CommandFailed(f"{step.name}: its dry run exited with code {code}", remedy="", rc=code)

@@ -1,0 +1,66 @@
+"""Report clients and objects that use deprecated or removed API versions. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from orchestrator import suggest
+from orchestrator.commands.upgrade.preflight import removed_apis
+from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.kube.versions import Version, minor, parse
+from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+
+
+def forbidden_reads(situation: Situation) -> Iterator[Finding]:
+    """Report what cannot be checked, because the user may not read it."""
+    inputs = {
+        "the deprecated APIs that clients request (/metrics of the API server)": situation.deprecated_requests,
+        "the API versions in which objects were written (list permission)": situation.removed_api_uses,
+        "the number of objects that the new version cannot read (/metrics)": situation.unreadable_objects,
+    }
+    forbidden_inputs = [description for description, facts in inputs.items() if facts is None]
+    for description in forbidden_inputs:
+        text = f"cannot check for removed APIs: you are not allowed to read {description}"
+        remedy = f"`{suggest.orchestrator('help rbac')}` lists the permission"
+        yield Finding("ApisUnread", Severity.NOTE, CLUSTER, text, remedy)
+
+
+def unreadable_objects(situation: Situation) -> Iterator[Finding]:
+    """Report stored objects that the new version cannot read."""
+    for kind, count in situation.unreadable_objects or ():
+        text = f"there are {count} {kind.name}, which {kind.since} cannot read"
+        delete = suggest.kubectl("delete", kind.name, "--all", "--all-namespaces")
+        remedy = f"delete them now, and recreate them after the upgrade: {delete}"
+        yield Finding("UnreadableObjects", Severity.ERROR, CLUSTER, text, remedy)
+
+
+def written_in_removed_apis(situation: Situation, target: Version) -> Iterator[Finding]:
+    """Report objects that were written in an API version that `target` does not serve."""
+    # Only a warning: the objects are still served in other versions, but their client's next write would fail.
+    for use in situation.removed_api_uses or ():
+        for removed in removed_apis.apis([use.api], target):
+            text = (
+                f"{use.manager or 'a client'} wrote {use.count} objects as {use.api}, which was removed in "
+                f"{removed.since}: {use.example}{' and others' if use.count > 1 else ''}"
+            )
+            remedy = f"change its manifests to {removed.instead or 'a version that is served'}"
+            yield Finding("WrittenInRemovedApis", Severity.WARNING, CLUSTER, text, remedy)
+
+
+def requested_api_finding(request: str, target: Version) -> Finding:
+    """Return the finding for an API that clients request: `GROUP/VERSION/RESOURCE@RELEASE`."""
+    # RELEASE is the version that removes the API, if the server knows it. The core group is empty.
+    name, _, release = request.removeprefix("/").rpartition("@")
+    removed = removed_apis.apis([name], target)
+    since = removed[0].since if removed else release
+    instead = removed[0].instead if removed else ""
+    remedy = f"use {instead or 'its newer version'}; to find the clients, search the audit log for k8s.io/deprecated"
+    version = parse(since)
+    if version is None:
+        text = f"clients request {name}, which is deprecated; its removal is not scheduled yet"
+        return Finding("DeprecatedApis", Severity.NOTE, CLUSTER, text, remedy)
+    if version.major_minor <= target.major_minor:
+        text = f"clients request {name}, which was removed in {since}"
+        return Finding("RemovedApis", Severity.ERROR, CLUSTER, text, remedy)
+    text = f"clients request {name}, which will be removed in {since}; {minor(target)} still serves it"
+    return Finding("DeprecatedApis", Severity.WARNING, CLUSTER, text, remedy)

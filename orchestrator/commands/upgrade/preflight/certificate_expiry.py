@@ -1,0 +1,71 @@
+"""The preflight check of the control plane's certificates. Pure.
+
+A hop is one version on the upgrade path; workers may skip it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from orchestrator import suggest
+from orchestrator.cluster.facts.emulation import trial_in_manifests
+from orchestrator.cluster.facts.host import HostFacts
+from orchestrator.cluster.facts.kubeadm import Certificate
+from orchestrator.cluster.facts.limits import (
+    CA_EXPIRY_WARNING_S,
+    CERTIFICATE_EXPIRY_WARNING_S,
+)
+from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.maintenance.findings import Finding, Severity
+
+
+def certificates(situation: Situation) -> Iterator[Finding]:
+    """Find control plane certificates that have expired, or expire soon without being renewed."""
+    for host in situation.control_plane_hosts:
+        if host.certificates_error:
+            text = f"cannot read the certificates' expiry dates: {host.certificates_error}"
+            remedy = f"run on {host.node}: `kubeadm certs check-expiration`"
+            yield Finding("CertificatesUnread", Severity.ERROR, host.node, text, remedy)
+        # Source: kubeadm 1.36, `upgradeComponent`: certificates are renewed only with a changed manifest.
+        manifests_change = _manifests_change(situation, host)
+        for certificate in host.certificates:
+            # A missing certificate cannot expire: only the first control plane node has super-admin.conf.
+            if not certificate.missing and certificate.expires is not None:
+                remaining_s = certificate.expires - situation.now
+                # Source: kubeadm 1.34, `renewCertsByComponent`: etcd's are renewed only if etcd is upgraded.
+                skipped = situation.skips_etcd and certificate.name.startswith("etcd-")
+                renewed = situation.renews_certificates and manifests_change and not skipped
+                yield from _certificate(host.node, certificate, remaining_s, renewed=renewed)
+
+
+def _manifests_change(situation: Situation, host: HostFacts) -> bool:
+    is_upgraded = bool(situation.hops) and host.node in situation.upgrading
+    version_changes = any(hop.to != host.api_server_version for hop in situation.hops)
+    # In a trial, the new version already runs, and emulates the old one. Finishing it changes the manifests.
+    finishes_trial = trial_in_manifests(host.manifests.values()) is not None
+    return is_upgraded and (version_changes or finishes_trial)
+
+
+def _certificate(node: str, certificate: Certificate, remaining_s: float, *, renewed: bool) -> Iterator[Finding]:
+    """Report a certificate that has expired, or expires soon. `renewed`: kubeadm renews what it can on this node."""
+    # Source: a kubeadm upgrade renews the certificates that kubeadm can renew, and no CA.
+    name = certificate.name
+    if certificate.is_ca:
+        expired_check, expiring_check = "AuthorityEnded", "AuthorityEnds"
+        warning_s = CA_EXPIRY_WARNING_S
+        text = f"the CA {name}"
+        remedy = str(suggest.orchestrator("certificates replace-ca"))
+    else:
+        expired_check, expiring_check = "CertificateEnded", "CertificateEnds"
+        warning_s = CERTIFICATE_EXPIRY_WARNING_S
+        text = f"the certificate {name}"
+        remedy = str(suggest.orchestrator("certificates renew"))
+        if certificate.external:
+            remedy = f"have your external CA renew {name} on {node}; kubeadm does not have the CA's key"
+    gets_renewed = renewed and not certificate.is_ca and not certificate.external
+    if remaining_s <= 0:
+        text += f" expired {-remaining_s / 86400:.0f} days ago"
+        yield Finding(expired_check, Severity.FORBIDDEN, node, text, remedy)
+    elif remaining_s < warning_s and not gets_renewed:
+        text += f" expires in {remaining_s / 86400:.0f} days, and this upgrade does not renew it"
+        yield Finding(expiring_check, Severity.WARNING, node, text, remedy)

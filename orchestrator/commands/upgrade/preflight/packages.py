@@ -1,0 +1,117 @@
+"""Preflight checks of package repositories and installed packages. Pure.
+
+A hop is one version on the upgrade path; workers may skip it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from orchestrator.cluster.facts.host import HostFacts
+from orchestrator.cluster.facts.packages import AvailablePackages
+from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.kube.versions import minor
+from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.maintenance.packages.checks import expiring_keys, unusable_repository
+from orchestrator.text import names as format_names
+
+_MAX_VERSIONS_SHOWN = 3
+#: "files" needs no entry: plain binaries are always reported as fully installed (`cluster/facts/files/installed.sh`).
+_REPAIR_COMMANDS = {"apt": "dpkg --configure -a && apt-get --fix-broken install", "dnf": "dnf remove --duplicates"}
+_NO_REPOSITORY = "no Kubernetes repository is configured"
+
+
+def repositories(situation: Situation) -> Iterator[Finding]:
+    """Check that each host's repository is reachable, is signed, and has the version of each hop."""
+    for hop in situation.hops:
+        lacking = []
+        for host in situation.hosts_to_upgrade:
+            if not hop.workers and not host.control_plane:
+                continue  # the worker skips this hop
+            available = _available(situation, host, minor(hop.to))
+            if available is not None and available.error:
+                yield unusable_repository(host, minor(hop.to), available, Severity.ERROR)
+            if available is None or hop.to not in available.versions:
+                lacking.append(f"{host.node} ({_offered(available)})")
+        if lacking:
+            text = f"Kubernetes {hop.to} is not available on {format_names(lacking)}"
+            remedy = (
+                f"make https://pkgs.k8s.io/core:/stable:/v{minor(hop.to)}/, or a mirror that has {hop.to}, "
+                "reachable from these nodes; the repository is set in /etc/apt/sources.list.d or /etc/yum.repos.d"
+            )
+            yield Finding("PackageVersion", Severity.FORBIDDEN, CLUSTER, text, remedy)
+
+
+def next_minor_repository(situation: Situation) -> Iterator[Finding]:
+    """Find hosts that cannot look for the next minor version: "nothing newer" would then be a guess."""
+    next_minor = situation.missing_minor
+    if not next_minor:
+        return
+    severity = Severity.WARNING if situation.hops else Severity.ERROR
+    for host in situation.hosts_to_upgrade:
+        available = _available(situation, host, next_minor) or AvailablePackages({}, error=_NO_REPOSITORY)
+        is_unreleased = available.not_released
+        if available.error and not is_unreleased:
+            yield unusable_repository(host, next_minor, available, severity, "; there may be a newer version")
+
+
+def _available(situation: Situation, host: HostFacts, minor_version: str) -> AvailablePackages | None:
+    """Return what the host's repository offers; None if it has no Kubernetes repository."""
+    return situation.available_packages.get(host.node, {}).get(minor_version)
+
+
+def _offered(available: AvailablePackages | None) -> str:
+    if available is None:
+        return _NO_REPOSITORY
+    offered = [str(version) for version in sorted(available.versions)[-_MAX_VERSIONS_SHOWN:]]
+    for version, missing_packages in sorted(available.missing_packages.items())[-_MAX_VERSIONS_SHOWN:]:
+        offered.append(f"{version} without {' and '.join(missing_packages)}")
+    return f"available: {', '.join(offered) or 'nothing'}"
+
+
+def keys(situation: Situation) -> Iterator[Finding]:
+    """Find repository signing keys that expire soon. After that, apt refuses the repository."""
+    for host in situation.hosts_to_upgrade:
+        expires: dict[str, float] = {}
+        for available in situation.available_packages.get(host.node, {}).values():
+            expires.update(available.key_expiry_by_file)
+        # Without a hop, use the version of the host's API server or kubelet.
+        newest = max((hop.to for hop in situation.hops), default=host.api_server_version or host.kubelet)
+        yield from expiring_keys(host, expires, minor(newest) if newest else "", situation.now)
+
+
+def installed(situation: Situation) -> Iterator[Finding]:
+    """Find packages that are held, half installed or missing."""
+    for host in situation.hosts_to_upgrade:
+        broken = [package.name for package in host.packages.values() if not package.fully_installed]
+        if host.half_installed_packages or broken:  # `half_installed_packages` is the package manager's own report
+            what = host.half_installed_packages.strip().partition("\n")[0] or format_names(broken)
+            package_tool = "rpm" if host.install_method == "dnf" else "dpkg"
+            text = f"{package_tool} has an unfinished installation: {what}"
+            remedy = f"run on the node: `{_REPAIR_COMMANDS[host.install_method]}`"
+            yield Finding("UnfinishedPackages", Severity.ERROR, host.node, text, remedy, host.half_installed_packages)
+        missing = [name for name in ("kubeadm", "kubelet") if name not in host.packages]
+        if missing and host.install_method != "files":
+            text = f"not installed from a package: {' and '.join(missing)}"
+            package_manager = "dnf" if host.install_method == "dnf" else "apt-get"
+            remedy = (
+                f"run `{package_manager} install {' '.join(missing)}` for the running "
+                "version and remove the other binaries, or disable the Kubernetes repository and use --files"
+            )
+            yield Finding("NotPackaged", Severity.ERROR, host.node, text, remedy)
+        if held := [package.name for package in host.packages.values() if package.held]:
+            text = f"held packages: {', '.join(held)}; they will be held again after the upgrade"
+            yield Finding("HeldPackages", Severity.NOTE, host.node, text, "")
+
+
+def unreplaceable_binaries(situation: Situation) -> Iterator[Finding]:
+    """Find binaries that are read-only, or that are used instead of the package's."""
+    for host in situation.hosts_to_upgrade:
+        if host.read_only_binaries:
+            text = f"{format_names(host.read_only_binaries)} cannot be replaced: the file system is read-only"
+            remedy = "upgrade what provides it, such as Flatcar's system extension, or move the binaries to /opt/bin"
+            yield Finding("ProgramsReadOnly", Severity.FORBIDDEN, host.node, text, remedy)
+        for binary, path in sorted(host.shadowing_binaries.items()):
+            text = f"{path} is used instead of the package's /usr/bin/{binary}, and would not be upgraded"
+            remedy = f"remove {path}, check `systemctl cat kubelet` for references, then restart the kubelet"
+            yield Finding("NotPackaged", Severity.ERROR, host.node, text, remedy)

@@ -1,0 +1,159 @@
+"""Preflight checks of version skew, now and at each stage of the upgrade. Pure.
+
+A hop is one version on the upgrade path; workers may skip it.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from orchestrator.cluster.facts.host import HostFacts
+from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE
+from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.kube.versions import POLICY, Component, Version, Violation, minor, parse, violations
+from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.text import names as format_names
+
+#: The components that packages install.
+PACKAGED = ("kubelet", "kubectl")
+
+
+#: (node, component name) -> the component with its version.
+_Components = dict[tuple[str, str], Component]
+
+
+@dataclass(frozen=True, slots=True)
+class _SimulatedStage:
+    description: str
+    components: _Components
+
+
+def skew(situation: Situation) -> Iterator[Finding]:
+    """Apply the version skew policy to the cluster as it is, and after each stage of the plan."""
+    running = _running_components(situation)
+    violations_now = _relevant_violations(running)
+    stages = list(_simulate_upgrade(situation, running))
+    final = stages[-1].components if stages else running
+    yield from _current_skew(violations_now, running, final)
+    yield from _skew_during_upgrade(violations_now, stages)
+
+
+def _current_skew(violations_now: Sequence[Violation], running: _Components, final: _Components) -> Iterator[Finding]:
+    unresolved = {(violation.part.node, violation.part.name) for violation in _relevant_violations(final)}
+    oldest_server = min((version.major_minor for version in _api_server_versions(running).values()), default=(0, 0))
+    for violation in violations_now:
+        part = violation.part
+        severity = _severity(violation, default=Severity.ERROR)
+        remedy = f"change that version, unless this upgrade resolves the skew; see {POLICY}"
+        proxy_is_ahead = part.name == "kube-proxy" and part.version.major_minor > oldest_server
+        upgrade_resolves = (part.node, part.name) not in unresolved
+        if proxy_is_ahead and upgrade_resolves:
+            # This is the normal state after a rollback, and must not block the next upgrade.
+            severity = Severity.WARNING
+            remedy = "this upgrade resolves the skew"
+        yield Finding("Skew", severity, part.node, str(violation), remedy)
+
+
+def _skew_during_upgrade(violations_now: Sequence[Violation], stages: Sequence[_SimulatedStage]) -> Iterator[Finding]:
+    """Report each new violation once, for the first stage that has it."""
+    reported = {(violation.part.node, violation.part.name, violation.allowed) for violation in violations_now}
+    for stage in stages:
+        for violation in _relevant_violations(stage.components):
+            key = (violation.part.node, violation.part.name, violation.allowed)
+            if key not in reported:
+                reported.add(key)
+                remedy = f"upgrade all nodes, with --workers each-hop; see {POLICY}"
+                severity = _severity(violation, default=Severity.FORBIDDEN)
+                text = f"{stage.description}: {violation}"
+                yield Finding("SkewOnTheWay", severity, violation.part.node, text, remedy)
+
+
+def _severity(violation: Violation, *, default: Severity) -> Severity:
+    """Return a warning for kubectl: it breaks nothing unless somebody uses it on that host."""
+    return Severity.WARNING if violation.part.name == "kubectl" else default
+
+
+def _running_components(situation: Situation) -> _Components:
+    """Return what runs. For an unreachable host, use the kubelet version that the API reports."""
+    components = [part for host in situation.hosts.values() for part in _host_components(host)]
+    unreachable = [node for node in situation.nodes if node.name in situation.unreachable]
+    kubelets = {node.name: parse(node.kubelet_version) for node in unreachable}
+    components += [Component("kubelet", name, version) for name, version in kubelets.items() if version]
+    return {(part.node, part.name): part for part in components}
+
+
+def _simulate_upgrade(situation: Situation, components: _Components) -> Iterator[_SimulatedStage]:
+    """Return what runs after each stage of the plan: a control plane node, its kubelet, the workers."""
+    # Source: kubeadm 1.31 and later upgrades kube-proxy on all nodes with the last control plane node.
+    upgrades_all_control_planes = {host.node for host in situation.control_plane_hosts} <= set(situation.upgrading)
+    for hop in situation.hops:
+        for host in (h for h in situation.hosts_to_upgrade if h.control_plane):
+            components = _upgraded(components, hop.to, {host.node}, CONTROL_PLANE)
+            yield _SimulatedStage(f"with the control plane on {host.node} at {hop.to}", components)
+            components = _upgraded(components, hop.to, {host.node}, PACKAGED)
+            yield _SimulatedStage(f"with the kubelet on {host.node} at {hop.to}", components)
+        if upgrades_all_control_planes:
+            components = _upgraded(components, hop.to, set(situation.hosts), ("kube-proxy",))
+            yield _SimulatedStage(f"with kube-proxy at {hop.to}", components)
+        if hop.workers:
+            workers = {h.node for h in situation.hosts_to_upgrade if not h.control_plane}
+            components = _upgraded(components, hop.to, workers, PACKAGED)
+            yield _SimulatedStage(f"with the workers at {hop.to}", components)
+
+
+def _upgraded(components: _Components, to: Version, nodes: set[str], names: tuple[str, ...]) -> _Components:
+    """Return a copy in which the named components of these nodes are at least at `to`."""
+    upgraded = dict(components)
+    for (node, name), component in components.items():
+        if node in nodes and name in names:
+            upgraded[node, name] = Component(name, node, max(component.version, to))
+    return upgraded
+
+
+def _relevant_violations(components: _Components) -> tuple[Violation, ...]:
+    """Return violations of the policy, except components that are only newer than another node's API server."""
+    # Source: kubeadm connects the kubelet, controller manager and scheduler of a control plane to its own API server,
+    # and its documentation upgrades one control plane after another.
+    server_versions = _api_server_versions(components)
+
+    def follows_local_server(part: Component) -> bool:
+        if part.name == "kube-apiserver" or part.node not in server_versions:
+            return False
+        newer_than_oldest_server = part.version.major_minor > min(server_versions.values()).major_minor
+        newer_than_local_server = part.version.major_minor > server_versions[part.node].major_minor
+        return newer_than_oldest_server and not newer_than_local_server
+
+    return tuple(each for each in violations(tuple(components.values())) if not follows_local_server(each.part))
+
+
+def _api_server_versions(components: _Components) -> dict[str, Version]:
+    return {part.node: part.version for part in components.values() if part.name == "kube-apiserver"}
+
+
+def _host_components(host: HostFacts) -> Iterator[Component]:
+    """Return what runs on a host. A static pod that does not run counts with the version of its manifest."""
+    manifests = {name: manifest.version for name, manifest in host.manifests.items()}
+    versions = {name: host.components.get(name) or manifests.get(name) for name in CONTROL_PLANE}
+    kubectl = host.packages.get("kubectl")
+    versions |= {"kubelet": host.running_kubelet_version or host.kubelet, "kube-proxy": host.kube_proxy_version}
+    versions["kubectl"] = kubectl.version if kubectl else None
+    return (Component(component, host.node, version) for component, version in versions.items() if version)
+
+
+def kubelets(situation: Situation) -> Iterator[Finding]:
+    """Find kubelets of several minor versions, and those that were installed but not restarted."""
+    by_minor: defaultdict[str, list[str]] = defaultdict(list)
+    for host in situation.hosts.values():
+        if running := host.running_kubelet_version or host.kubelet:
+            by_minor[minor(running)].append(host.node)
+        binary_changed_since_start = host.kubelet_binary_replaced or host.running_kubelet_version != host.kubelet
+        if host.running_kubelet_version and host.kubelet and binary_changed_since_start:
+            text = f"kubelet {host.kubelet} is installed, but {host.running_kubelet_version} is still running"
+            remedy = f"run `systemctl restart kubelet` on {host.node}; drain it first if the minor versions differ"
+            yield Finding("KubeletNotRestarted", Severity.WARNING, host.node, text, remedy)
+    if len(by_minor) > 1:
+        versions = "; ".join(f"{version}: {format_names(names)}" for version, names in sorted(by_minor.items()))
+        text = f"the kubelets have different minor versions: {versions}"
+        yield Finding("MixedVersions", Severity.NOTE, CLUSTER, text, "")
