@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
-from enum import StrEnum
 from functools import cached_property, partial
 from typing import Any
 
@@ -31,6 +30,7 @@ from orchestrator.features import load, run_kind
 from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.protocols import EvictionAnswer
 from orchestrator.maintenance.holds.gate import HoldGate, announce_undo
+from orchestrator.maintenance.lock_location import LockLocation, explicit_lock_node, lock_location
 from orchestrator.maintenance.playbooks.lock import ChildCommandLeaseStore, PlaybookLease
 from orchestrator.maintenance.undo import has_begun_work, plan_abandon, plan_undo, undoes_everything, would_undo
 from orchestrator.output.console import stopping_text
@@ -52,14 +52,6 @@ class RunOutcome:
     previews: tuple[Preview, ...]  # the decision about each step before the run
     kept_open: str = ""  # the run that `undo` left open, because none of its changes can be undone
     took_s: float = 0.0  # from the confirmation to the end of the run
-
-
-class _LockLocation(StrEnum):
-    """The values of a step's `LOCK_LOCATION`."""
-
-    API = "api"  # a Lease
-    HOST = "host"  # a node's disk
-    BOTH = "both"  # a node's disk, and also a Lease while the API server responds
 
 
 class App(Connection):
@@ -275,11 +267,11 @@ class App(Connection):
         return AvailabilityRecorder(self.session, sink)
 
     def _lock(self, plan: Plan) -> LeaseStore:
-        if _lock_location(plan) is _LockLocation.API:
+        if lock_location(plan) is LockLocation.API:
             return self._api_lock(plan)
 
         # The first node by name, so that every process with these nodes looks for the lock on the same host.
-        node = _explicit_lock_node(plan) or min(plan.nodes())
+        node = explicit_lock_node(plan) or min(plan.nodes())
         return NodeLock(self.host(node), self.clock)
 
     def _api_lock(self, plan: Plan) -> LeaseStore:
@@ -293,11 +285,11 @@ class App(Connection):
 
     def _hold_api_lock_too(self, plan: Plan, run: str) -> contextlib.AbstractContextManager[None]:
         """Also hold the Lease if the API server responds, because other runs only check the Lease."""
-        if _lock_location(plan) is not _LockLocation.BOTH:
+        if lock_location(plan) is not LockLocation.BOTH:
             return contextlib.nullcontext()
 
         # A restore reverts etcd, including the Lease. Plans that choose their lock node, such as backups, do not.
-        may_revert_etcd = not _explicit_lock_node(plan)
+        may_revert_etcd = not explicit_lock_node(plan)
         store = self._api_lock(plan)
         sink = FilteredSink(self.sink)
         lease = Lease(
@@ -382,21 +374,6 @@ def _rollback_hint_on_error(plan: Plan, journal: Journal) -> Iterator[None]:
         if rollback_hint and (hint := load(rollback_hint)(plan, journal.history, err)):
             err.remedy = f"{err.remedy}\n{hint}"
         raise
-
-
-def _explicit_lock_node(plan: Plan) -> str:
-    """Return the node that a step has chosen for the run's lock, or ""."""
-    return next((step.params.lock_node for step in plan.steps() if step.params.lock_node), "")
-
-
-def _lock_location(plan: Plan) -> _LockLocation:
-    if _explicit_lock_node(plan):  # the API may be up for a part of such a run, as in `cluster stop`
-        return _LockLocation.BOTH
-    required = {step.params.LOCK_LOCATION for step in plan.steps()}
-    api_cannot_store_lease = _LockLocation.HOST in required or any(step.params.without_api for step in plan.steps())
-    if api_cannot_store_lease:
-        return _LockLocation.HOST
-    return _LockLocation.BOTH if _LockLocation.BOTH in required else _LockLocation.API
 
 
 def _ignores_budgets(plan: Plan) -> bool:

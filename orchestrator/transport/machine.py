@@ -35,6 +35,7 @@ from orchestrator.transport import commands
 from orchestrator.transport.commands import Sudo
 from orchestrator.transport.output import CommandOutput
 from orchestrator.transport.secrets import Secrets
+from orchestrator.transport.sudo_password import SudoPassword, sudo_error
 
 CHUNK_BYTES = 1 << 18
 #: Timeout of the commands that find out how to become root.
@@ -125,7 +126,7 @@ class Machine:
         on_line: Callable[[str], None] | None = None,
     ) -> Completed:
         sudo_mode = self.sudo() if sudo and self.uses_sudo else Sudo.NONE
-        stdin_prefix = commands.password_lines(self._password(self._sudo_prompt)) if sudo_mode is Sudo.PASSWORD else b""
+        stdin_prefix = commands.password_lines(self._sudo_password.current()) if sudo_mode is Sudo.PASSWORD else b""
         mark = uuid.uuid4().hex
         command = commands.with_environment(argv, self.environment(self, argv) if self.environment else {})
 
@@ -190,7 +191,7 @@ class Machine:
         """Return the error for a command that the login shell or sudo did not start."""
         last = message.splitlines()[-1][:256] if message else f"exit status {rc}"
         if sudo_mode is not Sudo.NONE and "sudo" in last:
-            return self._sudo_error(message)
+            return sudo_error(self.name, self._user, message)
         return HostLacks(
             f"{self.name}: {self._user} can log in, but cannot run commands: {last}",
             remedy=f"log in as another user, or check the login shell on {self.name}: `getent passwd {self._user}`",
@@ -289,7 +290,7 @@ class Machine:
             case "free":  # sudo needs no password
                 return Sudo.PASSWORDLESS
             case "password":
-                self._ask_until_password_works()
+                self._sudo_password.ask_until_accepted()
                 return Sudo.PASSWORD
             case "tty":
                 raise HostAuthFailed(
@@ -301,79 +302,22 @@ class Machine:
             remedy="log in as root, or install sudo and allow it for the user",
         )
 
-    def _ask_until_password_works(self) -> None:
-        """Try the password that all hosts share. If that only works on other hosts, ask for this host's own."""
-        if not self._has_own_password:
-            rejection = self._try_passwords(self._shared_sudo_prompt)
-            if rejection is None:
-                return
-            works_on_another_host = self.secrets.was_accepted(self._shared_sudo_prompt)
-            if not works_on_another_host:
-                raise rejection
-            self.secrets.ask_once(self._host_sudo_prompt)  # ask before the test, which makes other hosts wait
-        if rejection := self._try_passwords(self._host_sudo_prompt):
-            raise rejection
-
-    def _try_passwords(self, prompt: str) -> HostAuthFailed | None:
-        """Test the answers to a prompt until one works. Return sudo's error if the user runs out of attempts."""
+    def _test_sudo_password(self, password: str) -> str | None:
+        """Return sudo's message if it rejects the password; None if it accepts it."""
         # The command is empty: after a wrong password, sudo would read a real command's stdin as further attempts.
         argv = ("sudo", "-k", "-S", "-p", "", "--", "sh", "-c", ":")
-        while True:
-            with self.secrets.checking(prompt), CommandOutput() as output:
-                password = self._password(prompt)
-                stdin = iter([f"{password}\n".encode()])
-                rc = self.transport.execute(argv, stdin=stdin, output=output, deadline_s=SUDO_S, repeatable=True)
-                if rc == 0:
-                    self.secrets.mark_accepted(prompt)
-                    return None
-            can_ask_again = self.secrets.reject(prompt, password)
-            if not can_ask_again:
-                return self._sudo_error(output.stderr.decode(errors="replace"))
+        stdin = iter([f"{password}\n".encode()])
+        with CommandOutput() as output:
+            rc = self.transport.execute(argv, stdin=stdin, output=output, deadline_s=SUDO_S, repeatable=True)
+        return None if rc == 0 else output.stderr.decode(errors="replace")
 
-    def _sudo_error(self, message: str) -> HostAuthFailed:
-        """Return the error for a message of sudo. The login shell may have printed something before."""
-        lines = [line for line in message.splitlines() if line.strip()] or ["no message"]
-        why = next((line for line in reversed(lines) if "sudo" in line), lines[-1])
-        return HostAuthFailed(
-            f"{self.name}: sudo failed for {self._user}: {why[:256]}",
-            remedy=f"check the password, and `sudo -l` on {self.name}",
-        )
+    @property
+    def _sudo_password(self) -> SudoPassword:
+        return SudoPassword(self.name, self._user, self.secrets, self._test_sudo_password)
 
     @property
     def _user(self) -> str:
         return self.transport.user or "this user"
-
-    @property
-    def _shared_sudo_prompt(self) -> str:
-        return f"sudo password for {self._user}"
-
-    @property
-    def _host_sudo_prompt(self) -> str:
-        return f"sudo password for {self._user} on {self.name}"
-
-    @property
-    def _has_own_password(self) -> bool:
-        return self.secrets.was_asked(self._host_sudo_prompt)
-
-    @property
-    def _sudo_prompt(self) -> str:
-        """The password prompt: shared by all hosts, until this host rejects a password that another one accepted."""
-        if self._has_own_password:
-            return self._host_sudo_prompt
-        return self._shared_sudo_prompt
-
-    def _password(self, prompt: str) -> str:
-        if password := self.secrets.ask_once(prompt):
-            return password
-        if self.secrets.can_prompt:
-            raise HostAuthFailed(
-                f"{self.name}: sudo needs a password for {self._user}, but none was entered",
-                remedy=f"try again and enter the password, or give {self._user} passwordless sudo",
-            )
-        raise HostAuthFailed(
-            f"{self.name}: sudo needs a password for {self._user}, and there is no terminal to ask for it",
-            remedy=f"run this command in a terminal, or give {self._user} passwordless sudo",
-        )
 
 
 def _stdin_chunks(stdin_prefix: bytes, stdin: bytes | Path) -> Iterator[bytes]:

@@ -38,7 +38,7 @@ UNACKNOWLEDGED_S = 30.0
 #: How long ProxyCommand may run after its connection is closed.
 PROXY_EXIT_S = 1.0
 _WINDOW_BYTES = 1 << 22
-_CHECK_S = 0.25
+_CHANNEL_RETRY_S = 0.25
 
 #: Only algorithms that OpenSSH still has, the fastest ones first.
 _CIPHERS = ("aes128-gcm@openssh.com", "aes256-gcm@openssh.com", "aes128-ctr", "aes192-ctr", "aes256-ctr")
@@ -63,8 +63,8 @@ class ConnectionPool:
     def __init__(self, keyring: Keyring, clock: Clock | None = None) -> None:
         self._backoff = ConnectBackoff(clock or SystemClock())
         self._keyring = keyring
-        self._jumps: dict[Route, paramiko.Transport] = {}
-        self._locks: dict[Route, threading.Lock] = {}
+        self._jump_connections: dict[Route, paramiko.Transport] = {}
+        self._jump_locks: dict[Route, threading.Lock] = {}
         self._mutex = threading.Lock()
 
     def connect(self, route: Route) -> paramiko.Transport:
@@ -111,9 +111,9 @@ class ConnectionPool:
 
     def close(self) -> None:
         with self._mutex:
-            for transport in self._jumps.values():
+            for transport in self._jump_connections.values():
                 transport.close()
-            self._jumps.clear()
+            self._jump_connections.clear()
 
     def _handshake(self, route: Route, kinds: Sequence[str], *, only_these_kinds: bool = False) -> paramiko.Transport:
         """Connect to a host at the first of its addresses that responds. Its key is not checked yet."""
@@ -177,13 +177,13 @@ class ConnectionPool:
 
     def _open_tunnel(self, jumps: Route, hop: Hop) -> Any:
         with self._mutex:
-            lock = self._locks.setdefault(jumps, threading.Lock())
+            lock = self._jump_locks.setdefault(jumps, threading.Lock())
         with lock:
-            transport = self._jumps.get(jumps)
+            transport = self._jump_connections.get(jumps)
             if transport is None or not transport.is_active():
                 transport = self.connect(jumps)
                 with self._mutex:
-                    self._jumps[jumps] = transport
+                    self._jump_connections[jumps] = transport
         jump = jumps[-1]
         try:
             return transport.open_channel(
@@ -295,7 +295,7 @@ class SshTransport:
                 give_up_at = deadline if self._open_channels else first_channel_deadline
                 if time.monotonic() >= give_up_at:
                     raise _unreachable(self._host, err, "it allows no more sessions: ") from err
-                self._condition.wait(_CHECK_S)
+                self._condition.wait(_CHANNEL_RETRY_S)
 
     def _open_channel(self) -> paramiko.Channel:
         """Open a channel. If the connection is broken, make a new one: nothing was started yet.

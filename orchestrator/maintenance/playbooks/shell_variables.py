@@ -9,11 +9,11 @@ Source: the Bash manual, "Here Documents".
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from orchestrator.cluster.user_commands import FIRST_WORD, MACHINE_VARIABLES, VARIABLE_PREFIX, needs_shell
+from orchestrator.maintenance.playbooks.shell_scanner import HERE_DOCUMENT, HereDocument, ShellScanner
 from orchestrator.yaml_file import near
 
 #: The flags whose value is a shell command.
@@ -30,37 +30,8 @@ _SAFE_PATH = re.compile(r"[\w./+@ -]+")
 #: Characters that are ambiguous in the value of an unquoted variable: the author may mean syntax or text.
 #: An `&` directly before a word, as in a URL's `?a=1&b=2`, counts as text.
 _SHELL_SYNTAX = re.compile(r"""[`$;|<>"'\\\n]|&(?!\w)|(?:^| )~""")
-#: What is special even in double quotes: `${NAME}`, an escaped character, `$(` and `$((`.
-_EXPANSIONS = r"(?P<reference>\$\{\s*\w+\s*\})|\\.|\$\(\(?"
-_EXPANSION_OR_CHARACTER = re.compile(rf"{_EXPANSIONS}|.", re.DOTALL)
-_COMMAND_START = r"(?:^|(?<=[\n;&|(]))[ \t]*"
-_WORD_START = r"(?:^|(?<=[\s;&|(]))"
-_WORD_END = r"(?=[\s;&|)]|\Z)"
-#: `sh -c ` or `/usr/bin/bash -e -xc `.
-_SHELL_DASH_C = r"(?:/usr)?(?:/bin/)?(?:ba|da)?sh(?:[ ]+-\w+)*[ ]+-\w*c[ ]+"
-#: `EOF`, `'EOF'`, `"EOF"` or `\EOF`.
-_DELIMITER = r"""(?:'[^']*'|"[^"\\]*"|\\.|[^\s;&|<>()'"\\])+"""
-_INNER_SHELL = rf"(?P<shell>{_COMMAND_START}{_SHELL_DASH_C})'(?P<script>[^']*)'{_WORD_END}"
-_HERE_DOCUMENT_OPENING = rf"(?P<redirection><<-?)[ \t]*(?P<delimiter>{_DELIMITER})"
-#: The outermost named group, which a match reports as `lastgroup`, is the kind of token.
-_CODE_TOKEN = re.compile(
-    rf"""{_EXPANSIONS}
-    | (?P<inner_shell>{_INNER_SHELL})              # sh -c 'echo hello'
-    | (?P<single_quoted>'[^']*')                   # 'hello'
-    | <<<                                          # a here-string
-    | (?P<here_document>{_HERE_DOCUMENT_OPENING})  # <<EOF
-    | (?P<case>case(?=\s[^\n]{{1,200}}\sin\b))     # the first word of: case $x in
-    | \w+ | .""",
-    re.DOTALL | re.VERBOSE,
-)
-#: `#` only starts a comment at the beginning of a word.
-_COMMENT = re.compile(rf"{_WORD_START}#[^\n]*")
 #: Text in a plain program call, but syntax to a shell.
 _ESCAPED_IN_PLAIN_CALL = frozenset("#&()?*")
-_HERE_DOCUMENT = "<<"
-_ARITHMETIC = "$(("
-#: Each token that opens a nested construct, and the one that closes it.
-_CLOSING = {'"': '"', "`": "`", "(": ")", "$(": ")", _ARITHMETIC: ")", "case": "esac"}
 #: Replaces the quoted delimiter of a here-document, which may not be valid without its quotes.
 _UNQUOTED_DELIMITER = "ORCHESTRATOR_END_OF_DOCUMENT"
 
@@ -116,79 +87,6 @@ def _fill_in_program_path(text: str, variables: Mapping[str, str]) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class _HereDocument:
-    redirection: str  # `<<` or `<<-`
-    opening: str  # such as `<<EOF`
-    body: str
-    closing_line: str  # "" if the script ends without one
-    is_quoted: bool  # as in `<<'EOF'`: the shell expands nothing in the body
-
-
-class _Scanner:
-    """Reads a script token by token, and tracks the open quotes, substitutions and parentheses."""
-
-    def __init__(self, text: str, inside: str) -> None:
-        self._text = text
-        self._position = 0
-        self._nesting = [inside]
-
-    @property
-    def at_end(self) -> bool:
-        return self._position >= len(self._text)
-
-    @property
-    def in_quotes(self) -> bool:
-        return self._nesting[-1] in ('"', _HERE_DOCUMENT)
-
-    @property
-    def in_code(self) -> bool:
-        """Whether `#`, `'` and `<<` are shell syntax here. In quotes they are text; in arithmetic, `<<` is a shift."""
-        innermost_constructs = self._nesting[-3:]  # enough for two levels of parentheses: `$(( ((1 << 2) + 1) * 3 ))`
-        in_arithmetic = _ARITHMETIC in innermost_constructs
-        return not self.in_quotes and not in_arithmetic
-
-    def read_token(self, *, allow_comments: bool) -> re.Match[str]:
-        if not self.in_code:
-            pattern = _EXPANSION_OR_CHARACTER
-        elif allow_comments and _COMMENT.match(self._text, self._position):
-            pattern = _COMMENT
-        else:
-            pattern = _CODE_TOKEN
-        token = pattern.match(self._text, self._position)
-        assert token is not None  # noqa: S101  both token patterns match any character
-        self._position = token.end()
-        return token
-
-    def update_nesting(self, token: re.Match[str]) -> None:
-        word = token.group()
-        opens_substitution = word in ("`", "$(")
-        opens_quote_or_group = word in ('"', "(") and not self.in_quotes
-        if word == _CLOSING.get(self._nesting[-1]):
-            self._nesting.pop()
-        elif word == _ARITHMETIC:
-            self._nesting += ["(", _ARITHMETIC]  # two levels, because `))` is read as two tokens
-        elif opens_substitution or opens_quote_or_group or token.lastgroup == "case":
-            self._nesting.append(word)
-
-    def read_here_document(self, opening: re.Match[str]) -> _HereDocument:
-        """Read the lines that belong to an earlier `<<EOF` token."""
-        delimiter = "".join(shlex.split(opening["delimiter"]))  # without its quotes
-        tabs = "\t*" if opening["redirection"] == "<<-" else ""
-        closing_pattern = re.compile(rf"^{tabs}{re.escape(delimiter)}$\n?|\Z", re.MULTILINE)
-        closing = closing_pattern.search(self._text, self._position)
-        assert closing is not None  # noqa: S101  the end of the text matches
-        body = self._text[self._position : closing.start()]
-        self._position = closing.end()
-        return _HereDocument(
-            redirection=opening["redirection"],
-            opening=opening.group(),
-            body=body,
-            closing_line=closing.group(),
-            is_quoted=delimiter != opening["delimiter"],
-        )
-
-
-@dataclass(frozen=True, slots=True)
 class _Rewriter:
     """Rewrites each `${NAME}` to suit the quoting around it, and appends to `mistakes`."""
 
@@ -201,13 +99,13 @@ class _Rewriter:
 
         `inside` is the construct that encloses the text; "" at the top level.
         """
-        scanner = _Scanner(text, inside)
+        scanner = ShellScanner(text, inside)
         lines = []
         while not scanner.at_end:
             lines.append(self._rewrite_line(scanner, is_plain_call=is_plain_call))
         return "".join(lines)
 
-    def _rewrite_line(self, scanner: _Scanner, *, is_plain_call: bool) -> str:
+    def _rewrite_line(self, scanner: ShellScanner, *, is_plain_call: bool) -> str:
         """Rewrite up to the next unquoted newline, and then the here-documents that this line has opened."""
         pieces: list[str] = []
         openings: dict[int, re.Match[str]] = {}  # each `<<EOF`, by its index in `pieces`
@@ -274,9 +172,9 @@ class _Rewriter:
         prefix = VARIABLE_PREFIX if name in self.variables and name in self.shadowed else ""
         return f"${{{prefix}{name}}}"
 
-    def _rewrite_here_document(self, document: _HereDocument) -> _HereDocument:
+    def _rewrite_here_document(self, document: HereDocument) -> HereDocument:
         if not document.is_quoted:
-            return replace(document, body=self.rewrite(document.body, inside=_HERE_DOCUMENT))
+            return replace(document, body=self.rewrite(document.body, inside=HERE_DOCUMENT))
         if self.variables.keys().isdisjoint(_REFERENCE.findall(document.body)):
             return document
         # Remove the quotes, so that the playbook's variables expand, and escape everything else that would.

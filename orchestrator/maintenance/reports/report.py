@@ -6,7 +6,6 @@ playbook has one for each command, and a rollout one for each cluster.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from itertools import pairwise
@@ -21,32 +20,24 @@ from orchestrator.engine.host import format_command
 from orchestrator.engine.journal import Contents, Record
 from orchestrator.engine.plan import Step
 from orchestrator.maintenance.reports.availability import availability, unwatched_s
+from orchestrator.maintenance.reports.sanitize import printable
 from orchestrator.maintenance.reports.schema import (
     RunCommand,
     RunDetails,
     RunInterruption,
     RunNode,
     RunStep,
-    RunVersion,
     RunWait,
 )
+from orchestrator.maintenance.reports.version_changes import component_versions, package_versions
 from orchestrator.output.bodies import utc
-from orchestrator.text import COLORS, without_passwords
 
 #: How much of a command's output a report keeps, from the end.
 OUTPUT_CHARACTERS = 4000
 #: Shorter waits are left out.
 MIN_WAIT_S = 1.0
-#: Action of an upgrade -> the component that it upgrades.
-COMPONENTS = {
-    "kubeadm.upgrade": "kube-apiserver",
-    "kubelet.upgrade": "kubelet",
-    "packages.downgrade": "kubelet",
-}
 #: Kinds of records that end one attempt of a run. `ended` means success. An attempt begins with `plan` or `resumed`.
 _ENDS = ("ended", "failed", "stopped")
-#: Source: XML 1.0, 2.2, "Char": these characters are not allowed in a document, even if escaped.
-_CONTROLS = re.compile("[^\t\n\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]|[\x7f-\x9f]")
 
 
 def load(run: str) -> RunDetails:
@@ -195,8 +186,10 @@ class _Steps:
         steps = [step for step in self._contents.plan.steps() if step.node == node]
         return RunNode(
             name=node,
-            versions=self._versions(steps),
-            packages=self._packages(steps),
+            versions=component_versions(self._contents, steps, finished_ids=self._finish_records),
+            packages=package_versions(
+                self._contents, steps, started_ids=self._started_at, finished_ids=self._finish_records
+            ),
             steps=[self._step(step) for step in steps],
         )
 
@@ -233,35 +226,6 @@ class _Steps:
         if "result" in finish_record:
             return str(finish_record["result"])
         return _passed_checks(step)
-
-    def _versions(self, steps: Iterable[Step[Any]]) -> list[RunVersion]:
-        """Return the versions before the first upgrade of each component, and after the last that is finished."""
-        versions: dict[str, RunVersion] = {}
-        for step in steps:
-            facts = self._contents.history.get(step.id, {})
-            component = step.params["component"] if step.action == "service.switch" else COMPONENTS.get(step.action, "")
-            # A step records either the one version that was running, or a version for each component.
-            before = facts.get("running") or facts.get("components", {}).get(component)
-            if component and before:
-                version = versions.setdefault(
-                    component, RunVersion(component=component, before=_version(before), after=None)
-                )
-                if step.id in self._finish_records:
-                    version.after = _version(step.params["version"])
-        return list(versions.values())
-
-    def _packages(self, steps: Iterable[Step[Any]]) -> list[RunVersion]:
-        """Return the packages that the run was to install, with the versions before."""
-        packages = {}
-        for step in steps:
-            if step.action == "system.install" and step.id in self._started_at:
-                facts = self._contents.history.get(step.id, {})
-                before = dict(package.split("=", 1) for package in facts.get("versions", ()))
-                for update in step.params["updates"]:
-                    name, version = update.split("=", 1)
-                    after = version if step.id in self._finish_records else None
-                    packages[name] = RunVersion(component=name, before=before.get(name, ""), after=after)
-        return list(packages.values())
 
 
 def _command_line(step: Step[Any]) -> str:
@@ -325,19 +289,6 @@ class _WaitTracker:
             wait.count = blocker["count"]
 
 
-def printable(value: Any) -> Any:
-    """Return a JSON value whose strings have no colors, no control characters and no passwords in URLs.
-
-    Reports are sent to others, and neither terminals nor XML accept control characters.
-    """
-    if isinstance(value, str):
-        text = without_passwords(COLORS.sub("", value)).replace("\r\n", "\n").replace("\r", "\n")
-        return _CONTROLS.sub("\ufffd", text)
-    if isinstance(value, list):
-        return [printable(item) for item in value]
-    return {key: printable(item) for key, item in value.items()} if isinstance(value, dict) else value
-
-
 def _with_output(command: RunCommand, directory: Path) -> RunCommand:
     """Return a command with the end of its output instead of the file's name; "" if the file is gone.
 
@@ -351,10 +302,6 @@ def _with_output(command: RunCommand, directory: Path) -> RunCommand:
     left_out = len(output) - OUTPUT_CHARACTERS
     shown = f"… {left_out} characters …\n{output[left_out:]}" if left_out > 0 else output
     return msgspec.structs.replace(command, output=shown)
-
-
-def _version(text: str) -> str:
-    return f"v{text.removeprefix('v')}"
 
 
 def _timestamp(time: str) -> float:

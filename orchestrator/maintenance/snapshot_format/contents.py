@@ -15,7 +15,8 @@ from pathlib import Path
 
 import msgspec
 
-from orchestrator.maintenance.snapshot_format.mvcc import fields
+from orchestrator.maintenance.snapshot_format.built_in_resources import BUILT_IN_BY_PATH
+from orchestrator.maintenance.snapshot_format.config_map_protobuf import PROTOBUF_MAGIC, config_map_data
 from orchestrator.maintenance.snapshot_format.snapshot import entries, has_record
 from orchestrator.output.schema import Shape
 
@@ -31,78 +32,9 @@ MAX_KINDS = 8192
 MAX_NAMESPACES = 1 << 17
 MAX_CIPHERS = 1024
 LARGEST = 10
-_PROTOBUF_MAGIC = b"k8s\x00"
 _ENCRYPTED = re.compile(rb"k8s:enc:([a-z0-9]{1,32}):(v[0-9]{1,3}):([^:]{1,253}):")
 
 # ---- keys -----------------------------------------------------------------------------------------------------
-
-# API group -> its kinds. `KIND:RESOURCE` gives a resource name that is not the regular plural.
-# Source: Kubernetes 1.37, `pkg/kubeapiserver/default_storage_factory_builder.go` and k8s.io/apiserver
-# `DefaultStorageFactory.ResourcePrefix`: built-in resources are stored by their name alone, whatever their group.
-_BUILT_IN = {
-    # MasterLease and PeerServerLease record the running API servers. No client sees them.
-    "": "ConfigMap Endpoints:endpoints Event LimitRange Namespace Node PersistentVolume PersistentVolumeClaim Pod "
-    "PodTemplate RangeAllocation:ranges ReplicationController ResourceQuota Secret Service ServiceAccount "
-    "MasterLease PeerServerLease",
-    "admissionregistration.k8s.io": "MutatingAdmissionPolicy MutatingAdmissionPolicyBinding "
-    "MutatingWebhookConfiguration ValidatingAdmissionPolicy ValidatingAdmissionPolicyBinding "
-    "ValidatingWebhookConfiguration",
-    "apiextensions.k8s.io": "CustomResourceDefinition",
-    "apiregistration.k8s.io": "APIService",
-    "apps": "ControllerRevision DaemonSet Deployment ReplicaSet StatefulSet",
-    "autoscaling": "HorizontalPodAutoscaler",
-    "batch": "CronJob Job",
-    "certificates.k8s.io": "CertificateSigningRequest ClusterTrustBundle PodCertificateRequest",
-    "coordination.k8s.io": "Lease LeaseCandidate",
-    "discovery.k8s.io": "EndpointSlice",
-    "flowcontrol.apiserver.k8s.io": "FlowSchema PriorityLevelConfiguration",
-    "internal.apiserver.k8s.io": "StorageVersion",
-    "networking.k8s.io": "IPAddress Ingress IngressClass NetworkPolicy ServiceCIDR",
-    "node.k8s.io": "RuntimeClass",
-    "policy": "PodDisruptionBudget PodSecurityPolicy",
-    "rbac.authorization.k8s.io": "ClusterRole ClusterRoleBinding Role RoleBinding",
-    "resource.k8s.io": "DeviceClass DeviceTaintRule PodSchedulingContext ResourceClaim ResourceClaimTemplate "
-    "ResourceSlice",
-    "scheduling.k8s.io": "PriorityClass",
-    "storage.k8s.io": "CSIDriver CSINode CSIStorageCapacity StorageClass VolumeAttachment VolumeAttributesClass",
-    "storagemigration.k8s.io": "StorageVersionMigration",
-}
-#: Path in etcd -> resource, where they differ.
-_IRREGULAR_PATHS = {
-    "controllers": "replicationcontrollers",
-    "ingress": "ingresses",
-    "minions": "nodes",
-    "podsecuritypolicy": "podsecuritypolicies",
-    "services/endpoints": "endpoints",
-    "services/specs": "services",
-}
-#: Groups with a path of their own, like those of custom resources: their servers are built into the API server.
-_GROUPED = frozenset({"apiextensions.k8s.io", "apiregistration.k8s.io"})
-
-
-def _plural(kind: str) -> str:
-    name = kind.lower()
-    if name.endswith("s"):
-        return f"{name}es"
-    if name.endswith("y"):
-        return f"{name[:-1]}ies"
-    return f"{name}s"
-
-
-def _built_in_by_path() -> dict[str, tuple[str, str, str]]:
-    """Return the path below the root of each built-in resource -> its kind, group and resource."""
-    table = {}
-    for group, kinds in _BUILT_IN.items():
-        for entry in kinds.split():
-            kind, _, plural = entry.partition(":")
-            resource = plural or _plural(kind)
-            table[f"{group}/{resource}" if group in _GROUPED else resource] = (kind, group, resource)
-    for path, resource in _IRREGULAR_PATHS.items():
-        table[path] = table.pop(resource)
-    return table
-
-
-_BUILT_IN_BY_PATH = _built_in_by_path()
 
 
 class Key(msgspec.Struct, frozen=True, gc=False):
@@ -156,8 +88,8 @@ def parse_key(key: bytes, root: str = ROOT) -> Key:
     if not text.startswith(root) or not all(parts) or len(names) not in (1, 2):
         return Key(OTHER, group="", resource="", namespace="", name=text)
     path = "/".join(parts[:depth])
-    if path in _BUILT_IN_BY_PATH:
-        kind, group, resource = _BUILT_IN_BY_PATH[path]
+    if path in BUILT_IN_BY_PATH:
+        kind, group, resource = BUILT_IN_BY_PATH[path]
     elif "." in parts[0]:
         kind = f"{parts[1]}.{parts[0]}"
         group = parts[0]
@@ -190,7 +122,7 @@ def parse_cipher(value: bytes) -> Cipher | None:
 def form_of(value: bytes) -> str:
     """Return the format of a value: `protobuf`, `json` (custom resources), `encrypted`, or `other`."""
     # Source: k8s.io/apimachinery `runtime/serializer/protobuf`: objects begin with `k8s` and a zero byte.
-    if value.startswith(_PROTOBUF_MAGIC):
+    if value.startswith(PROTOBUF_MAGIC):
         return "protobuf"
     if value.startswith(b"{"):
         return "json"
@@ -317,15 +249,6 @@ def _objects_by_custom_group(kinds: Iterable[Kind]) -> dict[str, int]:
 
 # ---- ConfigMaps -----------------------------------------------------------------------------------------------
 
-# The tag of a length-delimited field is 0x0A for field 1, and 0x12 for field 2.
-# Source: protobuf's encoding, "Message structure".
-#: Source: k8s.io/apimachinery, `runtime.Unknown`: the object is field 2, after `k8s` and a zero byte.
-_WRAPPED_OBJECT = 0x12
-#: Source: k8s.io/api, core/v1: `data` is field 2 of a ConfigMap.
-_CONFIG_MAP_DATA = 0x12
-_ENTRY_KEY = 0x0A
-_ENTRY_VALUE = 0x12
-
 
 def kubeadm_configuration(path: Path, *, has_checksum: bool = True) -> str:
     """Return kubeadm's ClusterConfiguration out of a snapshot; "" if there is none, or it is encrypted at rest."""
@@ -343,25 +266,6 @@ def config_map(path: Path, name: str, *, has_checksum: bool = True) -> dict[str,
         (entry.value for entry in entries(path, has_checksum=has_checksum, prefix=key) if entry.key == key), b""
     )
     try:
-        return _config_map_data(value) if form_of(value) == "protobuf" else {}
+        return config_map_data(value) if form_of(value) == "protobuf" else {}
     except ValueError:
         return {}
-
-
-def _config_map_data(value: bytes) -> dict[str, str]:
-    """Parse the `data` of a ConfigMap that is stored as protobuf."""
-    strings = {}
-    for tag, start, stop in fields(value, len(_PROTOBUF_MAGIC), len(value)):
-        if tag != _WRAPPED_OBJECT:
-            continue
-        for entry_tag, entry_start, entry_stop in fields(value, start, stop):
-            if entry_tag == _CONFIG_MAP_DATA:
-                key, text = _map_entry(value, entry_start, entry_stop)
-                strings[key] = text
-    return strings
-
-
-def _map_entry(message: bytes, start: int, stop: int) -> tuple[str, str]:
-    """Parse the key and the value of one entry of a protobuf map."""
-    by_tag = {tag: message[begin:end].decode() for tag, begin, end in fields(message, start, stop)}
-    return by_tag.get(_ENTRY_KEY, ""), by_tag.get(_ENTRY_VALUE, "")

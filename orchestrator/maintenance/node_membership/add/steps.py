@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import hashlib
 import json
-import re
 import secrets
 import string
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
@@ -21,7 +20,6 @@ import msgspec
 from orchestrator import suggest
 from orchestrator.addresses import join_host_port
 from orchestrator.cluster.commands import drop_cached_facts, run_command
-from orchestrator.cluster.facts.kubeadm import parse_failed_checks
 from orchestrator.cluster.facts.packages import pattern
 from orchestrator.cluster.nodes import find_node
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
@@ -38,9 +36,8 @@ from orchestrator.engine.plan import (
     StepParams,
     recorded,
 )
-from orchestrator.errors import CommandFailed, CommandTimedOut, CommandVanished, OrchestratorError, Refused
+from orchestrator.errors import CommandTimedOut, CommandVanished, OrchestratorError, Refused
 from orchestrator.kube.model import Pod
-from orchestrator.kube.pem import load_certificates
 from orchestrator.kube.versions import minor
 from orchestrator.maintenance.api_port import api_port
 from orchestrator.maintenance.etcd.member_changes import ETCDCTL
@@ -60,8 +57,17 @@ from orchestrator.maintenance.node_membership.add.facts import (
     parse_flags,
     parse_machine,
 )
+from orchestrator.maintenance.node_membership.add.failures import (
+    installation_hint,
+    raise_if_apt_needs_password,
+    raise_if_join_failed,
+)
+from orchestrator.maintenance.node_membership.add.join_config import (
+    JoiningNode,
+    hash_ca_public_keys,
+    join_configuration,
+)
 from orchestrator.maintenance.node_membership.add.manual_edits import read_manual_edits
-from orchestrator.maintenance.packages.sources import FILES, SOURCES
 from orchestrator.maintenance.packages.steps import host_facts, job_status, run_job, target_version
 from orchestrator.output.text import count
 from orchestrator.shell import invocation, script
@@ -151,9 +157,9 @@ class PrepareMachine(Converge):
             run.guard()
             _claim(writer, step)
             _copy_cluster_settings(writer, step)
-        done = _run_to_end(writer, step, command, run)
-        _raise_if_apt_needs_password(step, done)
-        check_result(writer.host(step.node), done, remedy=_installation_hint(step.node, facts.family, done))
+        done = _rerun_or_await_job(writer, step, command, run)
+        raise_if_apt_needs_password(step.node, done, source_node=step.params.source_node)
+        check_result(writer.host(step.node), done, remedy=installation_hint(step.node, facts.family, done))
 
 
 def _installation_command(step: Step[PrepareMachine.Params]) -> Sequence[str]:
@@ -177,15 +183,7 @@ def _copy_cluster_settings(writer: ClusterWriter, step: Step[PrepareMachine.Para
         traits.append("swap")  # the kubelets tolerate swap
     collect = invocation(SETTINGS, minor=minor(target_version(step)), traits=traits)
     archive = run_command(writer, params.source_node, collect, timeout_s=SHORT_S, private=True).stdout
-    _write(writer, step, f"/var/lib/orchestrator/{params.plan}/added/cluster.tar", archive)
-
-
-def _installation_hint(node: str, package_manager: str, done: Completed) -> str:
-    # Source: docker/docker-install#230: Docker's package has a runc of its own, and podman needs the system's.
-    if re.search(rb"containerd\.io\S* .*(conflicts with|obsoletes) runc", done.stdout + done.stderr):
-        return f"on {node}, run `dnf remove runc`, which also removes podman and buildah; then resume"
-    diagnostic_commands = SOURCES.get(package_manager, FILES).diagnostic_commands
-    return f"check {diagnostic_commands} on {node}, then resume or undo the run"
+    _write_private_file(writer, step, f"/var/lib/orchestrator/{params.plan}/added/cluster.tar", archive)
 
 
 def _read_cluster(reader: ClusterReader, step: Step[Any]) -> ClusterToJoin:
@@ -222,24 +220,6 @@ def _check_machine(reader: ClusterReader, step: Step[PrepareMachine.Params]) -> 
     nodes = [node.name for node in reader.nodes()]
     if problem := machine_problem(read_machine(reader, step.node, params.plan, needs), nodes, cluster, needs):
         raise Refused(f"{step.node}: {problem.text}", remedy=problem.remedy)
-
-
-def _raise_if_apt_needs_password(step: Step[PrepareMachine.Params], done: Completed) -> None:
-    """Raise an error with the apt source that requires a password. Passwords are not copied from other hosts."""
-    # Source: apt_auth.conf(5).
-    output = b"\n".join((done.stdout, done.stderr)).decode(errors="replace")
-    # An earlier 401 does not count if apt went on to install without that source.
-    last_attempt = output.rpartition("Building dependency tree")[2]
-    refused = re.search(r"Failed to fetch (\S+)\s+401\s", last_attempt) if done.rc else None
-    if refused:
-        source = urlsplit(refused[1]).hostname
-        source_node = step.params.source_node
-        raise CommandFailed(
-            f"{step.node}: the apt source {source} requires a password (401 Unauthorized)",
-            remedy=f"on {source_node}, run `grep -r {source} /etc/apt/auth.conf*`; copy that line to "
-            f"/etc/apt/auth.conf.d/kubernetes.conf on {step.node}, then resume",
-            rc=done.rc,
-        )
 
 
 class JoinCluster(Converge):
@@ -301,8 +281,8 @@ class JoinCluster(Converge):
             if not facts.joined:
                 if facts.job_state != "running":  # a running job already has its files
                     self._prepare_join(writer, step, facts)
-                done = _run_to_end(writer, step, invocation(JOIN, plan=step.params.plan), run)
-                _check_kubeadm(writer, step, done)
+                done = _rerun_or_await_job(writer, step, invocation(JOIN, plan=step.params.plan), run)
+                raise_if_join_failed(writer, step.node, done)
         except BaseException:
             with suppress(OrchestratorError):  # the token expires in minutes; `resume` and `undo` also delete it
                 _delete_token(writer, step)
@@ -321,13 +301,23 @@ class JoinCluster(Converge):
         token = _create_token(writer, step, delete_leftover_node=is_retry)
 
         flags = read_kubelet_flags(writer, step.node, params.source_node, cluster)
-        ca_cert_hashes = _ca_cert_hashes(cluster.ca_pem)
+        ca_cert_hashes = hash_ca_public_keys(cluster.ca_pem)
         port = read_api_port(writer, params.source_node)
-        join_config = join_configuration(step, token, cluster.endpoint, ca_cert_hashes, flags, bind_port=port)
+        node = JoiningNode(
+            name=step.node,
+            version=target_version(step),
+            taints=params.taints,
+            ignored_checks=params.accept,
+            kubelet_flags=flags,
+            control_plane=params.control_plane,
+            address=params.address,
+            api_port=port,
+        )
+        join_config = join_configuration(node, token, cluster.endpoint, ca_cert_hashes)
         if params.control_plane:
             _write_control_plane_files(writer, step, join_config)
         else:
-            _write(writer, step, f"{_join_directory(step)}/join.yaml", json.dumps(join_config).encode())
+            _write_private_file(writer, step, f"{_join_directory(step)}/join.yaml", json.dumps(join_config).encode())
 
 
 def _join_directory(step: Step[JoinCluster.Params]) -> str:
@@ -358,13 +348,13 @@ def _write_control_plane_files(
     if patches:
         join_config["patches"] = {"directory": f"{directory}/patches"}
 
-    _write(writer, step, f"{directory}/join.yaml", json.dumps(join_config).encode())
+    _write_private_file(writer, step, f"{directory}/join.yaml", json.dumps(join_config).encode())
     for name, manifest in inherited.pods.items():
-        _write(writer, step, f"{directory}/pods/{name}", manifest.encode())
+        _write_private_file(writer, step, f"{directory}/pods/{name}", manifest.encode())
     for name, patch in patches.items():
-        _write(writer, step, f"{directory}/patches/{name}", patch.encode())
+        _write_private_file(writer, step, f"{directory}/patches/{name}", patch.encode())
     # The cluster's keys come last, so that they do not stay on a host because something else has failed.
-    _write(writer, step, f"{directory}/certificates.tar", certificates)
+    _write_private_file(writer, step, f"{directory}/certificates.tar", certificates)
 
 
 def _etcd_directory_checks_to_ignore(reader: ClusterReader, node: str) -> list[str]:
@@ -399,73 +389,6 @@ def read_kubelet_flags(reader: ClusterReader, host: str, source_node: str, clust
     if "--cloud-provider=external" in host_facts(reader, source_node).kubelet_args:
         return {name: value for name, value in flags.items() if name != "node-ip"} | {"cloud-provider": "external"}
     return flags
-
-
-def _check_kubeadm(writer: ClusterWriter, step: Step[JoinCluster.Params], done: Completed) -> None:
-    """Raise an error with kubeadm's failed checks, or with the end of its output."""
-    output = b"\n".join((done.stdout, done.stderr)).decode(errors="replace")
-    failed = [complaint for complaint in parse_failed_checks(output) if complaint.fatal] if done.rc else []
-    if failed:
-        accept = " ".join(f"--accept {complaint.check}" for complaint in failed)
-        raise CommandFailed(
-            "\n".join(f"{step.node}: kubeadm's check {each.check} failed: {each.text}" for each in failed),
-            remedy=f"fix that on {step.node}, then resume; or undo the run, and add the host again with {accept}",
-            rc=done.rc,
-        )
-    remedy = f"check `journalctl -u kubelet` on {step.node}, then resume; or undo the run, which cleans the host"
-    check_result(writer.host(step.node), done, remedy=remedy)
-
-
-def join_configuration(
-    step: Step[JoinCluster.Params],
-    token: str,
-    endpoint: str,
-    ca_cert_hashes: Sequence[str],
-    flags: Mapping[str, str],
-    *,
-    bind_port: int,
-) -> dict[str, Any]:
-    """Return kubeadm's JoinConfiguration, with flags for the kubelet, and the port for a new API server."""
-    # Source: kubeadm, `v1beta4`, which is there since 1.31 and takes flags as a list, and `v1beta3`.
-    params = step.params
-    is_v1beta4 = target_version(step).major_minor >= (1, 31)
-    taints = list(params.taints)
-    if params.control_plane:
-        taints.insert(0, "node-role.kubernetes.io/control-plane:NoSchedule")
-    configuration: dict[str, Any] = {
-        "apiVersion": f"kubeadm.k8s.io/{'v1beta4' if is_v1beta4 else 'v1beta3'}",
-        "kind": "JoinConfiguration",
-        "discovery": {
-            "bootstrapToken": {"apiServerEndpoint": endpoint, "token": token, "caCertHashes": list(ca_cert_hashes)}
-        },
-        "nodeRegistration": {
-            "name": step.node,
-            "criSocket": "unix:///run/containerd/containerd.sock",
-            "taints": [_taint(text) for text in dict.fromkeys(taints)],
-            "ignorePreflightErrors": list(params.accept),
-            "kubeletExtraArgs": [{"name": n, "value": v} for n, v in flags.items()] if is_v1beta4 else dict(flags),
-        },
-    }
-    if params.control_plane:
-        configuration["controlPlane"] = {
-            "localAPIEndpoint": {"advertiseAddress": params.address, "bindPort": bind_port}
-        }
-    return configuration
-
-
-def _taint(text: str) -> dict[str, str]:
-    front, _, effect = text.rpartition(":")
-    key, _, value = front.partition("=")
-    return {"key": key, "value": value, "effect": effect}
-
-
-def _ca_cert_hashes(ca: str) -> list[str]:
-    """Return the hashes of the public keys. Source: kubeadm, `--discovery-token-ca-cert-hash`: of the key in DER."""
-    from cryptography.hazmat.primitives import serialization  # noqa: PLC0415  slow to import
-
-    form = serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
-    keys = [c.public_key().public_bytes(*form) for c in load_certificates(ca.encode())]
-    return [f"sha256:{hashlib.sha256(key).hexdigest()}" for key in keys]
 
 
 class LabelNode(Converge):
@@ -605,7 +528,7 @@ def _claim(writer: ClusterWriter, step: Step[Any]) -> None:
     run_command(writer, step.node, invocation(CLAIM, plan=step.params.plan), timeout_s=SHORT_S, remedy=remedy)
 
 
-def _run_to_end(writer: ClusterWriter, step: Step[Any], argv: Sequence[str], run: StepContext) -> Completed:
+def _rerun_or_await_job(writer: ClusterWriter, step: Step[Any], argv: Sequence[str], run: StepContext) -> Completed:
     """Run the step's command, which survives a broken connection. If it has already exited, start it again."""
     try:
         return run_job(writer, step, argv, run, restart=True)
@@ -614,7 +537,7 @@ def _run_to_end(writer: ClusterWriter, step: Step[Any], argv: Sequence[str], run
         raise
 
 
-def _write(writer: ClusterWriter, step: Step[Any], path: str, content: bytes) -> None:
+def _write_private_file(writer: ClusterWriter, step: Step[Any], path: str, content: bytes) -> None:
     writer.host(step.node).write(path, content, mode=0o600, owner="root:root", timeout_s=SHORT_S)
 
 

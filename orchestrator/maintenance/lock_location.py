@@ -1,0 +1,31 @@
+"""Choose where a run keeps its lock: in the API, on a node's disk, or both."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from orchestrator.engine.plan import Plan
+
+
+class LockLocation(StrEnum):
+    """The values of a step's `LOCK_LOCATION`."""
+
+    API = "api"  # a Lease
+    HOST = "host"  # a node's disk
+    BOTH = "both"  # a node's disk, and also a Lease while the API server responds
+
+
+def lock_location(plan: Plan) -> LockLocation:
+    """Return the location that suits all steps of the plan."""
+    if explicit_lock_node(plan):  # the API may be up for a part of such a run, as in `cluster stop`
+        return LockLocation.BOTH
+    required = {step.params.LOCK_LOCATION for step in plan.steps()}
+    api_cannot_store_lease = LockLocation.HOST in required or any(step.params.without_api for step in plan.steps())
+    if api_cannot_store_lease:
+        return LockLocation.HOST
+    return LockLocation.BOTH if LockLocation.BOTH in required else LockLocation.API
+
+
+def explicit_lock_node(plan: Plan) -> str:
+    """Return the node that a step has chosen for the run's lock, or ""."""
+    return next((step.params.lock_node for step in plan.steps() if step.params.lock_node), "")
