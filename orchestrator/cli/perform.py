@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
@@ -13,27 +12,23 @@ from orchestrator.cli.context import has_terminal
 from orchestrator.cli.hook_summary import show_hooks
 from orchestrator.cli.options import Output
 from orchestrator.cli.output import say, show, write_stderr
+from orchestrator.cli.result_lines import default_result_text, dry_run_found_work, undo_result_text
+from orchestrator.cli.server_dry_run import check_server_dry_run
 from orchestrator.cluster.connection import DryRun
-from orchestrator.engine import journal, runs
+from orchestrator.engine import runs
 from orchestrator.engine.actions import action_type
 from orchestrator.engine.json_lines import JsonLines
-from orchestrator.engine.plan import Done, Plan, display_title
+from orchestrator.engine.plan import Plan, display_title
 from orchestrator.engine.runner import Preview
-from orchestrator.errors import OrchestratorError, Refused
+from orchestrator.errors import OrchestratorError
 from orchestrator.features import load, run_kind
-from orchestrator.kube.protocols import Denied, EvictionAnswer
 from orchestrator.maintenance.undo import aligned, next_commands
 from orchestrator.operations import App, RunOutcome
 from orchestrator.output import previews as preview_output
-from orchestrator.output.text import count
 from orchestrator.text import elapsed, names
 
-#: Results that read well after "would be", such as `drained` and `rebuilt`, but not `partly restored`.
-_PARTICIPLE = re.compile(r"\w+(ed|built)\b")
 #: A longer list of steps needs -v, so that the confirmation fits on one screen.
 _MAX_STEPS = 12
-_DRAIN = "node.drain"
-_RESTORE_SCHEDULING = "node.restore_scheduling"
 #: The values of `outcome` in the JSON result of an undo. Scripts compare them, so their wording cannot change.
 _OUTCOME_UNDONE = "as it was found"
 _OUTCOME_NOT_UNDONE = "not released"
@@ -141,50 +136,8 @@ def undo_run(app: App, run: str, output: Output, *, abandon: bool = False) -> No
         json_outcome, text = describe_undo(app, outcome)
     else:
         json_outcome = _OUTCOME_UNDONE
-        text = _undo_result_text(app, outcome)
+        text = undo_result_text(outcome, result_suffix(app))
     finish(app, outcome, output, json_outcome, result_text=text)
-
-
-def _undo_result_text(app: App, outcome: RunOutcome) -> str:
-    """Return what an undo did to each node's cordon, and a last line if it did more than that."""
-    plan = outcome.plan
-    dry_run_suffix = result_suffix(app)
-    undone_run = plan.undone_run  # the steps store it, so it is "" for an empty plan
-    if not undone_run:
-        return f"{display_title(plan.title)}: nothing to do{dry_run_suffix}"
-    original = journal.read(runs.directory(undone_run))
-    lines = _cordon_lines(app, outcome.previews, original)
-    only_restores_scheduling = all(preview.step.action == _RESTORE_SCHEDULING for preview in outcome.previews)
-    if lines and only_restores_scheduling:
-        return "\n".join(lines)
-    run = f"run {original.run} ({display_title(original.plan.title)})"
-    if _dry_run_found_work(outcome):
-        lines.append(f"Would undo {run}{dry_run_suffix}")
-    elif outcome.run:
-        lines.append(f"Undid {run} in {elapsed(outcome.took_s)}.")
-    else:
-        lines.append(f"Nothing is left to undo for {run}{dry_run_suffix}.")
-    return "\n".join(lines)
-
-
-def _cordon_lines(app: App, previews: Sequence[Preview], original: journal.Contents) -> list[str]:
-    """Return a line for each node: that the undo uncordons it, or why it does not."""
-    drained = {step.node for step in original.plan.steps() if step.action == _DRAIN and step.id in original.history}
-    lines = []
-    for preview in previews:
-        if preview.step.action != _RESTORE_SCHEDULING:
-            continue
-        node = preview.step.node
-        if isinstance(preview.decision, Done):
-            lines.append(f"node/{node}: {preview.decision.why}{result_suffix(app)}")
-        else:
-            change = "uncordoned; evicted pods are not moved back" if node in drained else "uncordoned"
-            lines.append(f"node/{node} {_describe_change(app, change)}")
-    return lines
-
-
-def _dry_run_found_work(outcome: RunOutcome) -> bool:
-    return outcome.exit_code != 0  # failures are raised, so nothing else sets an exit code
 
 
 def _logs_json(app: App) -> bool:
@@ -258,12 +211,12 @@ def finish(
     `node/node-1 drained`, and the duration follows. `node_verb` is that line's verb if it differs from the JSON.
     """
     if app.settings.dry_run is DryRun.SERVER:
-        _check_server_dry_run(app, outcome.previews)
+        check_server_dry_run(app, outcome.previews)
     is_quiet = app.settings.quiet and output.for_people
-    if is_quiet and not _dry_run_found_work(outcome):
+    if is_quiet and not dry_run_found_work(outcome):
         _say_ignored_problems(outcome)
     else:
-        main_text = result_text or _default_result_text(app, outcome, verb=node_verb or json_outcome)
+        main_text = result_text or default_result_text(outcome, node_verb or json_outcome, result_suffix(app))
         verification_fields, verification_text = verification_result(outcome)
         document = {**_document(app, outcome, json_outcome), **(json_fields or {}), **verification_fields}
         show(output, document, "\n".join(filter(None, (main_text, footer, verification_text))))
@@ -298,70 +251,9 @@ def _say_duration(outcome: RunOutcome) -> None:
         say(f"Finished in {elapsed(outcome.took_s)}. Report: {report_command(outcome)}")
 
 
-def _check_server_dry_run(app: App, previews: tuple[Preview, ...]) -> None:
-    """Let the API server check the changes, and show its answers. Raise Refused if it denies an eviction."""
-    if answers := app.server_dry_run(previews):
-        write_stderr(preview_output.answers_text(answers))
-        _refuse_denied(answers)
-
-
-def _refuse_denied(answers: Sequence[tuple[str, EvictionAnswer]]) -> None:
-    """Raise Refused if the API server would never evict some of the pods."""
-    denied = [(key, answer) for key, answer in answers if isinstance(answer, Denied)]
-    if denied:
-        lines = [f"  {key}: {answer.why}" for key, answer in denied]
-        raise Refused(
-            "\n".join([f"the API server would refuse to evict {count(len(denied), 'pod')}", *lines]),
-            remedy="\n".join(dict.fromkeys(answer.remedy for _, answer in denied)),
-        )
-
-
 def result_suffix(app: App) -> str:
     """Return the suffix that marks the result of a dry run."""
     return {DryRun.NONE: "", DryRun.CLIENT: " (dry run)", DryRun.SERVER: " (server dry run)"}[app.settings.dry_run]
-
-
-def _default_result_text(app: App, outcome: RunOutcome, verb: str) -> str:
-    """Return a line for each node, or one for the plan if its steps are not on nodes."""
-    previews = outcome.previews
-    title = display_title(outcome.plan.title)
-    if previews and not any(p.step.params.ON_NODE for p in previews):
-        if _all_done(previews):
-            return f"{title}: nothing to do{result_suffix(app)}"
-        return f"{title}: {_describe_change(app, verb)}"
-    lines = [_node_result(app, node, previews, verb) for node in outcome.plan.nodes()]
-    return "\n".join(lines) or f"{title}: nothing to do"
-
-
-def _node_result(app: App, node: str, previews: Sequence[Preview], default_verb: str) -> str:
-    """Return a line such as `node/node-1 drained`."""
-    changes = [p for p in previews if p.step.node == node and not p.step.params.ONLY_VERIFIES]
-    if skip_reason := _skip_reason(changes):
-        return f"node/{node}: {skip_reason}{result_suffix(app)}"
-    step_verbs = [p.step.params.RESULT_VERB for p in changes if p.step.params.RESULT_VERB]  # such as `added`
-    verb = step_verbs[-1] if step_verbs else default_verb
-    if _all_done(changes):
-        return f"node/{node} already {verb}{result_suffix(app)}"
-    return f"node/{node} {_describe_change(app, verb)}"
-
-
-def _skip_reason(changes: Sequence[Preview]) -> str:
-    """Return why a step had nothing to do, if it wants that shown instead of a text like `already drained`; else ""."""
-    for change in changes:
-        if change.step.params.SHOWS_DONE_REASON and isinstance(change.decision, Done):
-            return change.decision.why
-    return ""
-
-
-def _all_done(previews: Sequence[Preview]) -> bool:
-    return all(isinstance(preview.decision, Done) for preview in previews)
-
-
-def _describe_change(app: App, change: str) -> str:
-    """Return a change such as `drained`; in a dry run, `would be drained (dry run)`."""
-    if app.settings.dry_run is not DryRun.NONE and _PARTICIPLE.match(change):
-        change = f"would be {change}"
-    return f"{change}{result_suffix(app)}"
 
 
 def _document(app: App, outcome: RunOutcome, json_outcome: str) -> dict[str, Any]:
@@ -370,6 +262,6 @@ def _document(app: App, outcome: RunOutcome, json_outcome: str) -> dict[str, Any
         "run": outcome.run or None,
         "command": outcome.plan.kind,
         "dryRun": app.settings.dry_run.value,
-        "outcome": "needed" if _dry_run_found_work(outcome) else json_outcome,
+        "outcome": "needed" if dry_run_found_work(outcome) else json_outcome,
         "steps": [preview_output.step_body(p) for p in outcome.previews],
     }

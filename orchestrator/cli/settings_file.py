@@ -19,6 +19,7 @@ import yaml
 
 from orchestrator import suggest
 from orchestrator.cli.drain_settings import DRAIN_VARIABLES, parse_risk
+from orchestrator.cli.settings_errors import explain_validation_error, line_number
 from orchestrator.cluster.facts.services import parse_unit
 from orchestrator.cluster.services import check_destination
 from orchestrator.decoding import convert
@@ -35,12 +36,6 @@ from orchestrator.yaml_file import MAX_MISTAKES, Mistake, load, read_text
 
 #: The beginning of `HOST:/path`, or of a URL.
 _REMOTE = re.compile(r"[A-Za-z0-9_.-]+:/|[a-z0-9]+://")
-#: An error of msgspec, such as "Expected `str`, got `int` - at `$.backup.to[0]`".
-_VALIDATION_ERROR = re.compile(r"(?P<what>.*?)(?: - at `\$(?P<path>[^`]*)`)?$", re.DOTALL)
-#: What msgspec calls a type, and what to write.
-_ADVICE_BY_TYPE = {"bool": "write true or false", "array": "write a list, such as [VALUE]", "str": "put it in quotes"}
-#: A key or an index in the path of such an error: `.backup` or `[0]`.
-_PATH_SEGMENT = re.compile(r"\.([A-Za-z0-9_-]+)|\[(\d+)\]")
 #: Replaces a list item of the wrong type, so that the other items keep their indexes. No real value contains NUL.
 _REMOVED = "\0removed"
 #: Key of a list -> the parser that commands use for its items.
@@ -184,13 +179,20 @@ def _convert(root: yaml.Node | None, data: Any) -> tuple[SettingsFile, list[Mist
         try:
             return convert(data, SettingsFile), mistakes
         except msgspec.ValidationError as err:
-            problem, key_path = _explain(str(err))
-            mistakes.append((_line_number(root, key_path), problem))
+            problem, key_path = explain_validation_error(str(err), _known_keys())
+            mistakes.append((line_number(root, key_path), problem))
             if len(mistakes) >= MAX_MISTAKES:
                 return SettingsFile(), mistakes
             was_removed = _remove_value(data, key_path)
             if not was_removed:
                 return SettingsFile(), mistakes
+
+
+def _known_keys() -> set[str]:
+    known_keys = set(custom_checks.KEYS)
+    for section in (SettingsFile, Backup, Services):
+        known_keys.update(section.__struct_encode_fields__)
+    return known_keys
 
 
 def _remove_value(data: Any, key_path: list[str | int]) -> bool:
@@ -221,17 +223,17 @@ def _unusable_values(root: yaml.Node | None, parsed: SettingsFile) -> Iterator[M
     backup = parsed.backup
     for index, destination in _indexed_items(backup.to):
         if not (_REMOTE.match(destination) or destination.startswith("/")):
-            yield _line_number(root, ["backup", "to", index]), f"`{destination}` is not an absolute path or a URL"
+            yield line_number(root, ["backup", "to", index]), f"`{destination}` is not an absolute path or a URL"
     for index, recipient in _indexed_items(backup.recipients):
         if recipient.startswith("@") and not recipient.startswith("@/"):
-            yield _line_number(root, ["backup", "recipients", index]), f"`{recipient}` is not an absolute path"
+            yield line_number(root, ["backup", "recipients", index]), f"`{recipient}` is not an absolute path"
     if backup.metrics_file and not backup.metrics_file.startswith("/"):
-        yield _line_number(root, ["backup", "metrics-file"]), f"`{backup.metrics_file}` is not an absolute path"
+        yield line_number(root, ["backup", "metrics-file"]), f"`{backup.metrics_file}` is not an absolute path"
     try:
         if backup.keep:
             retention.parse(backup.keep)
     except OrchestratorError as err:
-        yield _line_number(root, ["backup", "keep"]), str(err)
+        yield line_number(root, ["backup", "keep"]), str(err)
 
 
 def _parser_mistakes(root: yaml.Node | None, parsed: SettingsFile) -> Iterator[Mistake]:
@@ -241,57 +243,10 @@ def _parser_mistakes(root: yaml.Node | None, parsed: SettingsFile) -> Iterator[M
             try:
                 parse_item(text)
             except BadUsage as err:
-                yield _line_number(root, [*key.split("."), index]), str(err)
+                yield line_number(root, [*key.split("."), index]), str(err)
     for key in _DURATION_KEYS:
         if text := _value_of(parsed, key):
             try:
                 duration(text, key)
             except BadUsage as err:
-                yield _line_number(root, [key]), str(err)
-
-
-def _explain(message: str) -> tuple[str, list[str | int]]:
-    """Return an error of msgspec in plain words, and the path to the value."""
-    if match := _VALIDATION_ERROR.fullmatch(message):
-        problem = match["what"]
-        path = match["path"] or ""
-    else:
-        problem = message
-        path = ""
-    key_path: list[str | int] = [name or int(index) for name, index in _PATH_SEGMENT.findall(path)]
-    if unknown := re.fullmatch(r"Object contains unknown field `(.*)`", problem):
-        key = unknown[1]
-        return _unknown_key_message(key), [*key_path, key]
-    if types := re.fullmatch(r"Expected `(\w+)`, got `(\w+)`", problem):
-        expected, actual = types.groups()
-        advice = "it has no value" if actual == "null" else _ADVICE_BY_TYPE.get(expected, "")
-        problem += f": {advice}" if advice else ""
-    name = ".".join(str(segment) for segment in key_path)
-    explanation = f"{name}: {problem}" if name else problem
-    return explanation, key_path
-
-
-def _unknown_key_message(key: str) -> str:
-    known_keys = set(custom_checks.KEYS)
-    for section in (SettingsFile, Backup, Services):
-        known_keys.update(section.__struct_encode_fields__)
-    normalized = key.strip().lower().replace("_", "-")
-    hint = f": did you mean `{normalized}`?" if normalized in known_keys and normalized != key else ""
-    return f"`{key}` is not a setting{hint}"
-
-
-def _line_number(node: yaml.Node | None, key_path: list[str | int]) -> int:
-    """Return the zero-based line of the value at this path, or of its closest ancestor."""
-    line = 0
-    for segment in key_path:
-        if isinstance(node, yaml.MappingNode):
-            entries = [(key, value) for key, value in node.value if key.value == segment]
-            if not entries:
-                break
-            key_node, node = entries[0]
-            line = key_node.start_mark.line
-        elif isinstance(node, yaml.SequenceNode) and isinstance(segment, int) and segment < len(node.value):
-            item = node.value[segment]
-            line = item.start_mark.line
-            node = item
-    return line
+                yield line_number(root, [key]), str(err)

@@ -5,13 +5,13 @@ from __future__ import annotations
 import contextlib
 import platform
 import threading
-from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from orchestrator.cluster import created as created_machines
+from orchestrator.cluster.answer_cache import AnswerCache, QueryKey
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.sections import DEFINED, Query, remembered_arguments
 from orchestrator.cluster.inventory import NodeListSaver
@@ -67,46 +67,6 @@ def _no_external_host(location: str) -> Host:
     raise BadUsage(f"cannot reach {location} from here", remedy="use a local directory")
 
 
-class _QueryKey(NamedTuple):
-    node: str
-    query: str
-    stdin: Path | None
-    args: tuple[str, ...]
-
-
-class _CachedAnswer(NamedTuple):
-    text: str
-    at: float
-
-
-class _AnswerCache:
-    """The recent answers of hosts. Thread-safe."""
-
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
-        self._answers: dict[_QueryKey, _CachedAnswer] = {}
-        self._invalidations: Counter[str] = Counter()  # by node
-        self._mutex = threading.Lock()
-
-    def get_or_ask(self, key: _QueryKey, ask: Callable[[], str]) -> str:
-        with self._mutex:
-            cached = self._answers.get(key)
-            if cached and cached.text and self._clock.now() - cached.at < FRESH_S:
-                return cached.text
-            invalidations_before = self._invalidations[key.node]
-        text = ask()
-        with self._mutex:
-            host_may_have_changed = self._invalidations[key.node] != invalidations_before
-            if not host_may_have_changed:
-                self._answers[key] = _CachedAnswer(text, self._clock.now())
-        return text
-
-    def invalidate(self, node: str) -> None:
-        with self._mutex:
-            self._invalidations[node] += 1
-            self._answers = {key: answer for key, answer in self._answers.items() if key.node != node}
-
-
 @dataclass(eq=False, repr=False)
 class NodeHosts:
     """The hosts of a cluster's nodes. Each is connected when it is first needed. Thread-safe."""
@@ -119,10 +79,10 @@ class NodeHosts:
 
     def __post_init__(self) -> None:
         self._nodes: dict[str, tuple[Node, Machine]] = {}
-        self._cache = _AnswerCache(self.clock)
-        self._query_locks: dict[_QueryKey, threading.Lock] = {}
+        self._cache = AnswerCache(self.clock, max_age_s=FRESH_S)
+        self._query_locks: dict[QueryKey, threading.Lock] = {}
         # A query that `remembers` prints values which its next call gets as additional arguments.
-        self._arguments_from_last_answer: dict[_QueryKey, tuple[str, ...]] = {}
+        self._arguments_from_last_answer: dict[QueryKey, tuple[str, ...]] = {}
         self._mutex = threading.Lock()
 
     def machine(self, reader: ApiReader, node: str) -> Machine:
@@ -162,13 +122,13 @@ class NodeHosts:
         """Run a query, or reuse a fresh answer. Threads with the same query wait for one answer."""
         if query not in DEFINED:
             raise ValueError(f"{query.name} is not a defined query")
-        key = _QueryKey(node, query.name, stdin, args)
+        key = QueryKey(node, query.name, stdin, args)
         with self._mutex:
             query_lock = self._query_locks.setdefault(key, threading.Lock())
         with query_lock:
             return self._cache.get_or_ask(key, lambda: self._run_query(host, query, key))
 
-    def _run_query(self, host: Host, query: Query, key: _QueryKey) -> str:
+    def _run_query(self, host: Host, query: Query, key: QueryKey) -> str:
         argv = command_line(query.script, (*key.args, *self._arguments_from_last_answer.get(key, ())))
         done = check_result(host, host.run(argv, timeout_s=query.timeout_s, stdin=key.stdin or b"", repeatable=True))
         answer = done.stdout.decode(errors="replace")

@@ -315,21 +315,34 @@ def data_dir_remedy(node: str, mismatch: DataDirMismatch, configuration: str, me
 
 
 def _move_data_instructions(node: str, current_dir: str, new_dir: str) -> str:
-    """Return commands that stop etcd, move its data, and start it again. They keep what is in the way as `.old`."""
+    """Return commands that stop etcd, move its data, and start it again, on the old directory if a command fails."""
+    # The kubelet runs etcd only while etcd.yaml is in manifests/.
+    stop_etcd = "cd /etc/kubernetes && mv manifests/etcd.yaml ."
+    start_etcd = "mv etcd.yaml manifests/"
+    wait_for_db_lock = f"flock {current_dir}/member/snap/db true"
+
     # The new manifest is written first, so that a full disk stops the commands before any data has moved.
-    # The data goes through `.new`, because the current directory may be inside the new one.
-    make_room = f"{{ [ ! -e {new_dir} ] || mv -T {new_dir} {new_dir}.old; }}"
+    write_new_manifest = f"cp -p etcd.yaml etcd.yaml.new && sed -i 's#{current_dir}$#{new_dir}#' etcd.yaml.new"
+    use_new_manifest = "mv -f etcd.yaml.new etcd.yaml"
+
+    # The data moves in two steps, because the current directory may be inside the new one.
+    temp_dir = f"{new_dir}.new"
+    move_data_to_temp_dir = f"mv -T {current_dir} {temp_dir}"
+    set_aside_existing_dir = f"{{ [ ! -e {new_dir} ] || mv -T {new_dir} {new_dir}.old; }}"
+    move_data_into_place = f"mv -T {temp_dir} {new_dir}"
+    move_data_back = f"mv -T {temp_dir} {current_dir}"
+
     return (
         f"other control plane nodes use a different directory, so move the data to {new_dir}. As root on {node}:\n"
-        "cd /etc/kubernetes && mv manifests/etcd.yaml . &&\n"
-        f"  cp -p etcd.yaml etcd.yaml.new && sed -i 's#{current_dir}$#{new_dir}#' etcd.yaml.new &&\n"
-        f"  flock {current_dir}/member/snap/db true &&    # waits until etcd has exited\n"
-        f"  mv -T {current_dir} {new_dir}.new &&\n"
-        f"  if {make_room} && mv -T {new_dir}.new {new_dir}\n"
-        "  then mv -f etcd.yaml.new etcd.yaml\n"
-        f"  else mv -T {new_dir}.new {current_dir}    # rolls back\n"
+        f"{stop_etcd} &&\n"
+        f"  {write_new_manifest} &&\n"
+        f"  {wait_for_db_lock} &&    # waits until etcd has exited\n"
+        f"  {move_data_to_temp_dir} &&\n"
+        f"  if {set_aside_existing_dir} && {move_data_into_place}\n"
+        f"  then {use_new_manifest}\n"
+        f"  else {move_data_back}    # rolls back\n"
         "  fi\n"
-        "mv etcd.yaml manifests/"
+        f"{start_etcd}"
     )
 
 

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Annotated, Any
 
 import typer
 
 from orchestrator import suggest
-from orchestrator.accepting import accepted_names, shown_name
+from orchestrator.accepting import accepted_names
 from orchestrator.cli import perform
 from orchestrator.cli.context import create_app, split_commas
 from orchestrator.cli.declare import command
@@ -18,45 +17,27 @@ from orchestrator.cli.fleet import FleetFlags, refuse_conflicting_options
 from orchestrator.cli.metrics_file import MetricsFile, check_output_file
 from orchestrator.cli.node_selection import NodeSelection, known_nodes
 from orchestrator.cli.options import HOSTS_UNREACHABLE, NODES, READ_ONLY_RETRY_TIMEOUT_S, Common, complete_nodes
-from orchestrator.cli.output import OutputFailed, discard, say, show, warn, write_stderr
+from orchestrator.cli.output import OutputFailed, say, show, warn
+from orchestrator.cli.result_lines import dry_run_found_work
 from orchestrator.cluster.connection import DryRun
-from orchestrator.cluster.inventory import save_nodes
 from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.commands.certificates import hints, hosts, preflight
 from orchestrator.commands.certificates import output as listing
-from orchestrator.commands.certificates.clients import describe_not_restarted
-from orchestrator.commands.certificates.cluster_steps import RestartPods
-from orchestrator.commands.certificates.command import Options, PreparedRun, describe_skipped, read_own_kubeconfig
-from orchestrator.commands.certificates.facts import BACKUP_DIRECTORY, CaKind
+from orchestrator.commands.certificates.command import Options, read_own_kubeconfig
+from orchestrator.commands.certificates.execution import continue_replacement, renew_remaining_nodes, run_prepared
+from orchestrator.commands.certificates.facts import CaKind
 from orchestrator.commands.certificates.fleet import show_fleet
+from orchestrator.commands.certificates.outcomes import finish_renewal, has_run, wrap_up_run
 from orchestrator.commands.certificates.renewal import prepare_renewal
-from orchestrator.commands.certificates.replacement import REPAIR_ONLY_PHASES, ReplacementOptions, prepare_replacement
-from orchestrator.commands.certificates.steps import (
-    BeginPhase,
-    FinishReplacement,
-    RestartComponents,
-    WriteFiles,
-    read_host,
-)
-from orchestrator.engine import journal, runs
-from orchestrator.engine.plan import Plan, recorded
-from orchestrator.engine.runner import Preview
-from orchestrator.errors import BadUsage, OrchestratorError, Refused
+from orchestrator.commands.certificates.replacement import ReplacementOptions, prepare_replacement
+from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.durations import long_duration
 from orchestrator.kube.selectors import parse_selector
-from orchestrator.kube.session import connect
 from orchestrator.operations import App, RunOutcome
-from orchestrator.output import previews
-from orchestrator.output.text import count
 from orchestrator.paths import replace_file
-from orchestrator.text import elapsed
 
-#: In a run's metadata: the workloads and pods that it does not restart, each with the reason.
-_NOT_RESTARTED = "not_restarted"
 #: In a renewal's metadata: the nodes that it knew about, if the API could not list them.
 _KNOWN_NODES = "seen"
-#: A CA replacement that begins without the API may need one more run for the other nodes, and one for the pods.
-_MAX_FOLLOW_UP_RUNS = 2
 #: The `outcome` of `replace-ca` in JSON. Scripts compare it, so it keeps its wording.
 _REPLACED = "switched to the new authorities"
 _PODS = "Pods"  # a heading in the help
@@ -217,13 +198,13 @@ def renew(
     renews_all = not selected
     may_miss_nodes = not survey.has_all_nodes and renews_all
     metadata = {_KNOWN_NODES: sorted(survey.nodes), "accept": accepted} if may_miss_nodes else {}
-    first = _run(app, prepared, accepted, metadata)
+    first = run_prepared(app, prepared, accepted, metadata)
     outcomes = [first]
-    if may_miss_nodes and _has_run(first):
-        second = _renew_remaining_nodes(app, first, list(survey.nodes), accepted)
+    if may_miss_nodes and has_run(first):
+        second = renew_remaining_nodes(app, first, list(survey.nodes), accepted)
         if second:
             outcomes.append(second)
-    perform.finish(app, first, common.output, "renewed", result_text=_finish_renewal(app, outcomes))
+    perform.finish(app, first, common.output, "renewed", result_text=finish_renewal(app, outcomes))
 
 
 def _selected_nodes(survey: hosts.Survey, selection: NodeSelection) -> tuple[str, ...]:
@@ -252,60 +233,13 @@ def _involved_nodes(survey: hosts.Survey, selected: Sequence[str]) -> list[str]:
     return [node for node, host in survey.hosts.items() if node in selected or host.is_control_plane]
 
 
-def _has_run(outcome: RunOutcome) -> bool:
-    """Return whether the plan was executed. A dry run, or a plan with nothing to do, gets no run ID."""
-    return bool(outcome.run)
-
-
-def _is_dry_run_with_changes(outcome: RunOutcome) -> bool:
-    """Failures raise, so only such a dry run returns an exit code other than 0."""
-    return outcome.exit_code != 0
-
-
-def _finish_renewal(app: App, outcomes: Sequence[RunOutcome]) -> str:
-    """Save the node list, and return the result of a renewal, which can take two runs."""
-    nodes = [step.node for outcome in outcomes for step in outcome.plan.steps_of(WriteFiles.Params)]
-    if _is_dry_run_with_changes(outcomes[0]):
-        return "\n".join(f"node/{node} would be renewed{perform.result_suffix(app)}" for node in nodes)
-    if not _has_run(outcomes[0]):
-        return "No certificate needs to be renewed."
-    took = elapsed(sum(outcome.took_s for outcome in outcomes))
-    lines = [f"node/{node} renewed" for node in nodes]
-    lines.append(f"Renewed the certificates on {count(len(nodes), 'node')} in {took}.")
-    next_steps = _wrap_up_run(app, outcomes[0])
-    return "\n".join([*lines, next_steps])
-
-
 def resume_renewal(app: App, run: str, resume_run: Callable[[str], RunOutcome]) -> RunOutcome:
     """Resume a renewal, and then renew the nodes that the run could not know about."""
     outcome = resume_run(run)
     resumed_run = app.origin  # `resume_run` has set this to the run's journal
     if resumed_run and (known := resumed_run.meta.get(_KNOWN_NODES)):
-        _renew_remaining_nodes(app, outcome, known, tuple(resumed_run.meta.get("accept", ())))
+        renew_remaining_nodes(app, outcome, known, tuple(resumed_run.meta.get("accept", ())))
     return outcome
-
-
-def _renew_remaining_nodes(
-    app: App, outcome: RunOutcome, known: list[str], accept: tuple[str, ...]
-) -> RunOutcome | None:
-    """Renew the nodes that only the API knows, now that it is back. The user has already confirmed all nodes."""
-    source = _ca_node_of(outcome.plan)
-    survey = hosts.Survey(has_all_nodes=True)
-    survey.read(app, [node for node in hosts.list_nodes(app, source) if node.name not in known], skip=())
-    if new_nodes := list(survey.hosts):
-        survey.hosts[source] = read_host(app.reader, source)  # only for its CAs: it is not renewed again
-        app.settings = replace(app.settings, yes=True)
-        options = Options(detour=False, kubeconfig=False, accept=accept)
-        return _run(app, prepare_renewal(app, survey, new_nodes, options), accept, metadata={})
-    for warning in describe_skipped(survey):
-        warn(f"warning: {warning}")
-    return None
-
-
-def _ca_node_of(plan: Plan) -> str:
-    """Return the control plane node whose CAs the plan uses. Each of its restarts records that."""
-    first_restart = next(plan.steps_of(RestartComponents.Params))
-    return first_restart.params.source
 
 
 @command(
@@ -375,59 +309,13 @@ def replace_ca(
     app = create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S)
     survey = hosts.survey_hosts(app, flags.via or (), split_commas(flags.skip_nodes), say)
     refuse_unfinished(app.reader, "certificates replace-ca", survey.hosts, survey.nodes.values())
-    outcome = _run(app, prepare_replacement(app, survey, options), options.accept, metadata={})
-    outcome = _run_follow_ups(app, outcome, flags, options)
-    if _is_dry_run_with_changes(outcome):
+    outcome = run_prepared(app, prepare_replacement(app, survey, options), options.accept, metadata={})
+    outcome = continue_replacement(app, outcome, options, via=flags.via or (), skip=split_commas(flags.skip_nodes))
+    if dry_run_found_work(outcome):
         text = f"The CAs would be replaced{perform.result_suffix(app)}."
     else:
-        text = _wrap_up_run(app, outcome)
+        text = wrap_up_run(app, outcome)
     perform.finish(app, outcome, common.output, _REPLACED, result_text=text or "There is nothing to do.")
-
-
-def _run_follow_ups(app: App, outcome: RunOutcome, flags: CertificateFlags, options: ReplacementOptions) -> RunOutcome:
-    """Finish a replacement that began without the API. Return the last outcome, with the total duration.
-
-    If invalid CAs have taken the API down, a replacement takes up to three runs:
-
-    1. Install the new CAs on the known hosts, which brings the API back. `outcome` is that of this run.
-    2. Do the same on any other nodes that the API then lists.
-    3. Restart the pods.
-    """
-    for _ in range(_MAX_FOLLOW_UP_RUNS):
-        if not _has_run(outcome) or not _needs_another_run(outcome):
-            break
-        app.settings = replace(app.settings, yes=True)  # the user has confirmed the whole replacement
-        survey = hosts.survey_hosts(app, flags.via or (), split_commas(flags.skip_nodes), say=discard)
-        later = _run(app, prepare_replacement(app, survey, options), options.accept, metadata={})
-        outcome = replace(later, took_s=outcome.took_s + later.took_s)
-    return outcome
-
-
-def _needs_another_run(outcome: RunOutcome) -> bool:
-    """Return whether the run only installed the new CAs on hosts, so that other nodes or the pods are left."""
-    phases = {step.params.phase for step in outcome.plan.steps_of(BeginPhase.Params)}
-    return phases == set(REPAIR_ONLY_PHASES)
-
-
-def _run(app: App, prepared: PreparedRun, accepted: Sequence[str], metadata: dict[str, Any]) -> RunOutcome:
-    def show_plan(steps: tuple[Preview, ...]) -> None:
-        if steps and (app.settings.verbose or app.settings.dry_run is not DryRun.NONE):
-            write_stderr(previews.text(steps))
-        for warning in prepared.warnings:
-            warn(f"warning: {warning}")
-        if prepared.summary:
-            title = prepared.plan.title
-            lines = list(prepared.summary)
-            if accepted:
-                lines.append(f"Accepted: {', '.join(map(shown_name, accepted))}")
-            say(f"{title[0].upper()}{title[1:]} in cluster {app.cluster_label}")
-            write_stderr("".join(f"  {line}\n" for line in lines))
-
-    return app.perform(
-        perform.with_health_checks(app, prepared.plan),
-        on_preview=show_plan,
-        metadata={**metadata, _NOT_RESTARTED: prepared.not_restarted},
-    )
 
 
 def resumed_result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:  # noqa: ARG001
@@ -435,60 +323,4 @@ def resumed_result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tupl
 
     `shown` is ignored, because the node list has to be saved in any case.
     """
-    return {}, _wrap_up_run(app, outcome), 0
-
-
-def _wrap_up_run(app: App, outcome: RunOutcome) -> str:
-    """Save the node list, and return the last lines of a run, with what is left to do; "" if nothing restarted."""
-    restarts_components = any(outcome.plan.steps_of(RestartComponents.Params))
-    if not _has_run(outcome) or not restarts_components:
-        return ""
-    _refresh_saved_nodes(app, _ca_node_of(outcome.plan))
-    return _describe_result(outcome)
-
-
-def _refresh_saved_nodes(app: App, control_plane: str) -> None:
-    """Save the node list if possible. The run has succeeded either way."""
-    with contextlib.suppress(OrchestratorError):
-        if nodes := hosts.list_nodes(app, control_plane):
-            # Connect again: the saved list is keyed by the kubeconfig's CA, which may be new.
-            session = connect(app.settings.kubeconfig, app.settings.context)
-            save_nodes(session, nodes)
-
-
-def _describe_result(outcome: RunOutcome) -> str:
-    took = elapsed(outcome.took_s)
-    old_files = f"Old files: {BACKUP_DIRECTORY}/certificates-* on each node"
-    is_replacement = any(outcome.plan.steps_of(BeginPhase.Params))
-    finished_replacement = any(outcome.plan.steps_of(FinishReplacement.Params))
-    if finished_replacement:
-        lines = [
-            *_describe_not_restarted(outcome, old_is_trusted=False),
-            f"Replaced the CAs in {took}. The old CAs are no longer trusted.",
-            old_files,
-            f"Earlier backups use the old CAs. To take a new one: {suggest.orchestrator('etcd backup')}",
-        ]
-    elif _needs_another_run(outcome):
-        lines = [old_files, "The API is back. To continue with the other nodes and the pods:", str(hints.replace_ca())]
-    elif is_replacement:  # paused by --keep-old
-        lines = [
-            *_describe_not_restarted(outcome, old_is_trusted=True),
-            f"Switched to the new CAs in {took}. The old CAs are still trusted.",
-            old_files,
-            "Distribute new kubeconfigs, then remove the old CAs with:",
-            str(hints.replace_ca()),
-        ]
-    else:  # a renewal
-        lines = [old_files, f"To see the new expiry dates: {suggest.orchestrator('certificates')}"]
-    return "\n".join(lines)
-
-
-def _describe_not_restarted(outcome: RunOutcome, *, old_is_trusted: bool) -> list[str]:
-    """Return the lines about the pods that a replacement has not restarted, if there are any."""
-    run = journal.read(runs.directory(outcome.run))
-    reasons: dict[str, str] = run.meta.get(_NOT_RESTARTED, {})
-    for step in outcome.plan.steps_of(RestartPods.Params):  # the step has a newer list of pods than the plan
-        facts = recorded(run.history, step.id, RestartPods.Facts)
-        if facts and facts.not_restarted is not None:
-            reasons = {name: reasons.get(name, "started after the run was planned") for name in facts.not_restarted}
-    return [f"warning: {describe_not_restarted(reasons, old_is_trusted=old_is_trusted)}", ""] if reasons else []
+    return {}, wrap_up_run(app, outcome), 0

@@ -22,23 +22,20 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.certificates import hints, queries
 from orchestrator.commands.certificates.facts import CaKind, Phase
 from orchestrator.commands.certificates.pods import StalePods, find_stale_pods, parse_tokens, trusts_new_cas_since
+from orchestrator.commands.certificates.rollout_causes import ThrottledCause
 from orchestrator.commands.certificates.steps import CertificateParams, read_replacement, run_script, superseded
 from orchestrator.engine.actions import Converge, StepContext, Tools, Wait
-from orchestrator.engine.clock import Clock
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts
-from orchestrator.errors import ApiError, GoalNotReached
-from orchestrator.kube.causes import why_short_of_pods
+from orchestrator.errors import GoalNotReached
 from orchestrator.kube.permissions import LEADERS
 from orchestrator.maintenance.poll import poll_until_resolved
 from orchestrator.output.text import count
-from orchestrator.text import elapsed, names, shorten
+from orchestrator.text import elapsed, names
 
 #: Source: client-go `transport/token_source.go`: a token is read from its file again after a minute.
 TOKEN_RELOAD_S = 70.0
 #: The timeout for the rollout of one workload.
 ROLLOUT_S = 900.0
-#: How often to look up why a rollout is slow.
-CAUSE_INTERVAL_S = 20.0
 #: A Secret annotation, also used in list_tokens.sh: the key that signed the Secret's token.
 SIGNING_KEY = "kube-orchestrator.io/signing-key"
 #: The annotation identifies a key by this many characters of its hash.
@@ -290,7 +287,7 @@ class RestartPods(Converge):
         self._wait_for_rollout(writer, step, workload, run)
 
     def _wait_for_rollout(self, reader: ClusterReader, step: Step[Params], workload: str, run: StepContext) -> None:
-        throttled_cause = _ThrottledCause(reader, workload, run.clock)
+        throttled_cause = ThrottledCause(reader, workload, run.clock)
 
         def poll_rollout() -> str:
             """Return what the rollout waits for; "" once it is done."""
@@ -322,36 +319,3 @@ def _phase_age_s(pods_answer: Sections, phase_start: str) -> float:
         return 0.0
     now = datetime.fromisoformat(pods_answer["clock"][0].fields[0])
     return (now - datetime.fromisoformat(phase_start)).total_seconds()
-
-
-class _ThrottledCause:
-    """Why a rollout is slow. It is looked up after each CAUSE_INTERVAL_S, and is empty before the first."""
-
-    def __init__(self, reader: ClusterReader, workload: str, clock: Clock) -> None:
-        self._reader = reader
-        self._workload = workload
-        self._clock = clock
-        self._cause = ""
-        self._read_at = clock.now()
-
-    def read(self) -> str:
-        if self._clock.now() - self._read_at >= CAUSE_INTERVAL_S:
-            self._cause = _why_stuck(self._reader, self._workload)
-            self._read_at = self._clock.now()
-        return self._cause
-
-
-def _why_stuck(reader: ClusterReader, workload_key: str) -> str:
-    """Return what Kubernetes says about the missing pods of `NAMESPACE/KIND/NAME`; "" if nothing can be read."""
-    namespace, kind, name = workload_key.split("/")
-    try:
-        for workload in reader.workloads():
-            # A Deployment's failures are reported on its ReplicaSets. Other workloads create their pods themselves.
-            owner = workload.controller if workload.kind == "ReplicaSet" and workload.controller else workload
-            is_part_of_rollout = (workload.namespace, owner.kind, owner.name) == (namespace, kind, name)
-            creates_pods = workload.kind != "Deployment" and workload.wanted != 0
-            if is_part_of_rollout and creates_pods and (reason := why_short_of_pods(reader, workload)):
-                return shorten(reason, 200)
-    except ApiError:  # this uses the user's own credentials, which may no longer work
-        pass
-    return ""

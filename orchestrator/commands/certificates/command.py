@@ -15,6 +15,7 @@ from orchestrator.cluster.facts import queries as host_queries
 from orchestrator.commands.certificates import hints, preflight
 from orchestrator.commands.certificates import plan as planner
 from orchestrator.commands.certificates.configuration import CertificateSettings, missing_names, parse_settings
+from orchestrator.commands.certificates.downtime import describe_downtime
 from orchestrator.commands.certificates.facts import ADMIN_CONF, HostCertificates, PemCertificate
 from orchestrator.commands.certificates.host_api import read_through
 from orchestrator.commands.certificates.hosts import Survey
@@ -26,10 +27,9 @@ from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiError, FactUnreadable, Refused
 from orchestrator.kube.rancher import K3S, RKE2
-from orchestrator.maintenance.api_address import output as api_address
 from orchestrator.maintenance.api_address.survey import find_address
 from orchestrator.maintenance.etcd.quorum import leader_member_names
-from orchestrator.output.text import count, short_duration
+from orchestrator.output.text import short_duration
 from orchestrator.text import names
 
 #: A host's clock may differ by this much, which the backdating of new certificates safely covers.
@@ -155,7 +155,7 @@ def plan_rollout(
 
     if not api_is_down and len(control_planes) > 1:
         rollout = replace(rollout, api_address=find_address(app.reader, control_planes, app.session.server))
-    notes.summary += _describe_downtime(rollout, stacked_etcd="etcd" in source.static_pod_flags)
+    notes.summary += describe_downtime(rollout, stacked_etcd="etcd" in source.static_pod_flags)
     return rollout
 
 
@@ -204,23 +204,6 @@ def _unready_for_other_reasons(survey: Survey, now: float) -> frozenset[str]:
         if any(file.used_by and not file.is_valid(now) for file in host.leaves):
             unready.discard(name)
     return frozenset(unready)
-
-
-def _describe_downtime(rollout: planner.NodeRollout, *, stacked_etcd: bool) -> list[str]:
-    servers = len(rollout.control_planes)
-    if rollout.api_is_down:
-        return ["API downtime: already down, so all control plane nodes restart at once"]
-    if servers == 1 or (servers == 2 and stacked_etcd):  # with two members, etcd loses its quorum when one restarts
-        return [f"API downtime: during each restart, with only {count(servers, 'control plane node')}"]
-    address = rollout.api_address
-    if not rollout.detour:
-        lines = api_address.describe(address, rollout.control_planes)
-        return lines or ["API downtime: none, but requests to a restarting node fail (--no-detour)"]
-    # Clients are redirected, so the API's address, such as a virtual IP, only matters if it moves to another node.
-    address_moves = address is not None and any(address.can_hand_over(holder) for holder in address.holders)
-    if address_moves and (lines := api_address.describe(address, rollout.control_planes)):
-        return lines
-    return ["API downtime: none; clients of a restarting node are redirected (iptables)"]
 
 
 def can_ask_api(app: Connection, host: HostCertificates) -> bool:

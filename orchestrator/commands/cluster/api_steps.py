@@ -22,10 +22,10 @@ from orchestrator.cluster.facts.services import CONTROLLER_MANAGER
 from orchestrator.cluster.nodes import find_node
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.cluster import order
+from orchestrator.commands.cluster.api_probe import ApiProbe
 from orchestrator.commands.cluster.host_steps import MAX_CAUSE_LENGTH, failing_unit, read_activity
 from orchestrator.commands.cluster.order import SKIPPED_HOST_TAINT, STOPPED, ApplicationState, StagedApplication
 from orchestrator.engine.actions import Converge, RunOnce, StepContext, Tools, Wait
-from orchestrator.engine.clock import Clock
 from orchestrator.engine.parallel import attempt_all, run_all
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import ApiError, GoalNotReached, Refused
@@ -43,8 +43,6 @@ from orchestrator.text import elapsed, names, shorten
 STOP = "cluster-stop"
 START = "cluster-start"
 REQUEST_S = 30.0
-#: An unreachable API server is not tried again for this long. Otherwise a preview would wait for it in each step.
-API_RETRY_S = 1.0
 _LEASES = f"/apis/coordination.k8s.io/v1/namespaces/{permissions.KUBE_SYSTEM}/leases"
 _RUN_LOCK = f"{_LEASES}/{permissions.RUN_LOCK_NAME}"
 #: What a preview shows for a step while the API is down.
@@ -67,26 +65,6 @@ def start_command(skipped_hosts: Sequence[str] = ()) -> suggest.Suggestion:
 
 def _is_tainted(node: Node) -> bool:
     return any(taint.key == STOPPED.key for taint in node.taints)
-
-
-class ApiProbe:
-    """Detects quickly that the API is down. Other requests would wait a minute for it."""
-
-    def __init__(self) -> None:
-        self._failed_at = -math.inf
-        self._error = ""
-
-    def why_down(self, reader: ClusterReader, clock: Clock) -> str:
-        """Ping the API, unless that has just failed. Return the error; "" if it responds."""
-        if clock.now() - self._failed_at < API_RETRY_S:
-            return self._error
-        try:
-            reader.ping_api()
-        except ApiError as err:
-            self._error = str(err)
-            self._failed_at = clock.now()
-            return self._error
-        return ""
 
 
 # ---- the stop -------------------------------------------------------------------------------------------------------

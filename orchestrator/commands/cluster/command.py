@@ -5,7 +5,7 @@ A stop leaves a record of the hosts and applications on each control plane node,
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 
 import msgspec
@@ -14,35 +14,31 @@ from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
-from orchestrator.cluster.facts.services import API_SERVER, ETCD
+from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.commands.cluster import checks, order
-from orchestrator.commands.cluster.api_steps import START, STOP, UntaintNodes, skip_node_flags, start_command
+from orchestrator.commands.cluster.api_steps import START, STOP, UntaintNodes
+from orchestrator.commands.cluster.expiry import certificate_warnings
 from orchestrator.commands.cluster.facts import ClusterHost, StopRecord
 from orchestrator.commands.cluster.host_steps import ForgetRecord, WriteRecord, read_power_facts
+from orchestrator.commands.cluster.node_risks import data_warnings, node_warnings
 from orchestrator.commands.cluster.order import RunningCluster
 from orchestrator.commands.cluster.plan import TIMEOUT_S, StartRequest, StopRequest
+from orchestrator.commands.cluster.start_blockers import check_certificates, check_quorum
 from orchestrator.commands.cluster.survey import MAX_CLOCK_SKEW_S, PowerSurvey, survey_hosts
 from orchestrator.engine import journal, runs
 from orchestrator.engine.journal import Contents
 from orchestrator.engine.parallel import run_all
-from orchestrator.engine.plan import Blocked, Plan
+from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiError, OrchestratorError, Refused
 from orchestrator.kube.infrastructure import find_webhook_services
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.backups import command as backups
 from orchestrator.maintenance.backups.plan import BackupRequest
-from orchestrator.maintenance.etcd.members import quorum
-from orchestrator.maintenance.findings import Severity
 from orchestrator.maintenance.forecast.survey import survey_replacements
-from orchestrator.maintenance.host_updates.readiness import READINESS, host_findings
 from orchestrator.output.bodies import utc
-from orchestrator.output.text import day, short_duration
 from orchestrator.text import names
 from orchestrator.transport.local import is_this_machine
-
-#: A stop warns about certificates that expire within this time.
-EXPIRY_WARNING_S = 30 * 86400.0
 
 Say = Callable[[str], None]
 
@@ -76,9 +72,9 @@ def prepare_stop(app: Connection, options: StopOptions, say: Say, warn: Say) -> 
         running = _read_stoppable_cluster(app, survey, options.skipped_hosts)
         _warn_all(warn, running.forecast.notes)
         record = _new_record(app, plan_name, survey, running, options)
-        _warn_all(warn, _node_warnings(app, survey.nodes, options.skipped_hosts))
+        _warn_all(warn, node_warnings(app, survey.nodes, options.skipped_hosts))
         backup = _prepare_backup(app, options.backup, say) if options.backup else None
-    _warn_all(warn, _certificate_warnings(survey, app.clock.wall()))
+    _warn_all(warn, certificate_warnings(survey, app.clock.wall()))
     local_host = next((host.name for host in survey.hosts if is_this_machine(host.as_node)), "")
     return StopRequest(
         record=record,
@@ -168,45 +164,6 @@ def _read_cluster(app: Connection, nodes: Sequence[Node], skipped_hosts: Sequenc
     )
 
 
-def _node_warnings(app: Connection, nodes: Sequence[Node], skipped_hosts: Sequence[str]) -> Iterator[str]:
-    if app.reader.has_cluster_autoscaler():
-        yield "the Cluster Autoscaler may add nodes for the pending pods; scale it to 0 first"
-    yield from _boot_warnings(app, [node for node in nodes if node.name not in skipped_hosts])
-
-
-def _boot_warnings(app: Connection, nodes: Sequence[Node]) -> Iterator[str]:
-    """Yield what would keep a node from running after a reboot. Only warn: a power cut cannot be postponed."""
-    answers = run_all([node.name for node in nodes], lambda name: app.reader.ask(name, READINESS))
-    for node in nodes:
-        for finding in host_findings(node, answers[node.name], reboots=True):
-            if finding.severity is Severity.ERROR:
-                yield f"{node.name}: {finding.text}\n  hint: {finding.remedy}"
-
-
-@dataclass(frozen=True, slots=True, order=True)
-class _Expiry:
-    at: float
-    certificate: str  # `FILE on HOST`
-
-
-def _first_expiry(survey: PowerSurvey) -> _Expiry | None:
-    """Return when the first certificate expires, and which one that is."""
-    expiries = []
-    for host, facts in survey.facts_by_host.items():
-        expiries += [_Expiry(at, f"{file} on {host}") for file, at in facts.certificates.items()]
-    return min(expiries, default=None)
-
-
-def _certificate_warnings(survey: PowerSurvey, now: float) -> Iterator[str]:
-    expiry = _first_expiry(survey)
-    if expiry and expiry.at < now + EXPIRY_WARNING_S:
-        when = (
-            f"expires on {day(expiry.at)}, in {short_duration(expiry.at - now)}" if expiry.at > now else "has expired"
-        )
-        renew = suggest.orchestrator("certificates renew")
-        yield f"{expiry.certificate} {when}, and the cluster cannot start with it expired. To renew it first: {renew}"
-
-
 @dataclass(frozen=True, slots=True)
 class StartOptions:
     """The flags of `cluster start`. A time of None means no limit."""
@@ -224,13 +181,13 @@ def prepare_start(app: Connection, options: StartOptions, warn: Say) -> StartReq
     survey = survey_hosts(app, options.via, skipped_hosts, options.wait_for_hosts_s)
     record = survey.record
     refuse_unfinished(app.reader, "cluster start", [host.name for host in survey.hosts])
-    _warn_all(warn, _data_warnings(record, skipped_hosts))
+    _warn_all(warn, data_warnings(record, skipped_hosts))
     now = app.clock.wall()
     clocks = _read_clocks(app, survey)
     if skewed := sorted(host for host, clock in clocks.items() if abs(clock - now) > MAX_CLOCK_SKEW_S):
         warn(f"warning: the clock on {names(skewed)} differs from this machine's by more than {MAX_CLOCK_SKEW_S:g}s")
-    quorum_blocker = _check_quorum(survey, skipped_hosts, warn)
-    certificate_blocker = _check_certificates(survey, skipped_hosts, now, warn)
+    quorum_blocker = check_quorum(survey, skipped_hosts, warn)
+    certificate_blocker = check_certificates(survey, skipped_hosts, now, warn)
     return StartRequest(
         name=runs.plan_name(START, now),
         hosts=survey.hosts,
@@ -243,61 +200,9 @@ def prepare_start(app: Connection, options: StartOptions, warn: Say) -> StartReq
     )
 
 
-def _check_quorum(survey: PowerSurvey, skipped_hosts: Sequence[str], warn: Say) -> Blocked | None:
-    """Warn and return a blocker if the API is down, and too few of the recorded etcd members would start."""
-    if survey.api_error is None or survey.record is None:
-        return None
-    blocker = _lack_of_quorum(survey.record.hosts, skipped_hosts)
-    if blocker:
-        warn(f"warning: {blocker.why}")
-    return blocker
-
-
-def _check_certificates(survey: PowerSurvey, skipped_hosts: Sequence[str], now: float, warn: Say) -> Blocked | None:
-    """Warn about an expired certificate. It is a blocker only if the API is down."""
-    expiry = _first_expiry(survey)
-    if expiry is None or expiry.at >= now:
-        return None
-    renew = suggest.orchestrator("certificates renew")
-    warn(f"warning: {expiry.certificate} expired on {day(expiry.at)}. To renew it: {renew}")
-    if survey.api_error is None:
-        return None
-    return Blocked("certificates have expired", f"renew them: {renew}\nthen: {start_command(skipped_hosts)}")
-
-
-def _data_warnings(record: StopRecord | None, skipped_hosts: Sequence[str]) -> Iterator[str]:
-    """Yield a warning for each application that Kubernetes may move away from its data on a skipped node."""
-    # Source: admission plugin DefaultTolerationSeconds: pods tolerate an unreachable node for 300 s.
-    for application in record.applications if record else ():
-        nodes = [node for node in application.data_on if node in skipped_hosts]
-        can_change_node = not application.node_bound
-        is_storage_or_system = application.stay_reason == order.NEEDED_BY_OTHERS
-        if nodes and can_change_node and not is_storage_or_system:
-            yield (
-                f"{application} has local data on {names(nodes)}, and Kubernetes may restart it elsewhere without"
-                " that data after 5 minutes"
-            )
-
-
 def _read_clocks(app: Connection, survey: PowerSurvey) -> dict[str, float]:
     """Read the clocks again, because the first host may have responded long before the last."""
     return run_all(tuple(survey.facts_by_host), lambda name: read_power_facts(app.reader, name).clock)
-
-
-def _lack_of_quorum(hosts: Sequence[ClusterHost], skipped_hosts: Sequence[str]) -> Blocked | None:
-    """Return why etcd cannot work if these hosts stay off; None if it can."""
-    members = [host.name for host in hosts if host.has(ETCD)]
-    skipped_members = [name for name in members if name in skipped_hosts]
-    needed = quorum(len(members))
-    available = len(members) - len(skipped_members)
-    if not members or available >= needed:
-        return None
-    restore = suggest.orchestrator("etcd restore last", *skip_node_flags(skipped_members))
-    return Blocked(
-        f"etcd needs {needed} of its {len(members)} members for a quorum, but has only {available}",
-        f"power on {names(skipped_members)}, then: {start_command()}\n"
-        f"or restore the snapshot: {restore}\nthen: {start_command(skipped_hosts)}",
-    )
 
 
 def check_not_superseded(app: Connection, run: str) -> None:

@@ -27,16 +27,7 @@ from orchestrator.commands.cluster.facts import (
     parse_power_facts,
 )
 from orchestrator.engine.actions import Converge, RunOnce, StepContext, Wait
-from orchestrator.engine.plan import (
-    Blocked,
-    Decision,
-    Done,
-    History,
-    Needed,
-    Step,
-    StepFacts,
-    StepParams,
-)
+from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import GoalNotReached, HostUnreachable
 from orchestrator.maintenance.poll import poll_until_resolved
 from orchestrator.shell import invocation, script
@@ -272,7 +263,7 @@ class Flush(RunOnce):
 
 
 class StartUnits(Converge):
-    """Start units, even if a stop has blocked them. Later steps wait until they are healthy."""
+    """Start units, even if a stop's drop-in holds them. Later steps wait until they are healthy."""
 
     name = "power.wake"
     label = "start"
