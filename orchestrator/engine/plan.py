@@ -160,6 +160,10 @@ class Wave:
 
     lanes: tuple[Lane, ...]
 
+    def steps(self) -> list[Step[Any]]:
+        """Return the steps of all lanes."""
+        return [step for lane in self.lanes for step in lane.steps]
+
 
 def display_title(title: str) -> str:
     """Return a plan's title for the screen. Journals and JSON call an undo `release`."""

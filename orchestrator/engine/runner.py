@@ -27,8 +27,7 @@ The first request to stop is `soft`: running steps finish. The second is `hard`:
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
@@ -58,6 +57,7 @@ from orchestrator.engine.plan import (
     Wave,
     display_title,
 )
+from orchestrator.engine.positions import count_steps, nodes_taken_out, progress_texts, step_positions
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import GoalNotReached, Interrupted, OrchestratorError, Paused, Refused, describe_error
 from orchestrator.text import elapsed
@@ -190,7 +190,7 @@ def execute(  # noqa: PLR0913  the engine knows no cluster, so the caller passes
         check_hold=check_hold,
         why_obsolete=why_obsolete,
         would_undo=would_undo,
-        positions=_positions(plan),
+        positions=step_positions(plan),
     )
     started_at = clock.now()
     got_lock = False
@@ -200,9 +200,9 @@ def execute(  # noqa: PLR0913  the engine knows no cluster, so the caller passes
         nodes=list(plan.nodes()),
         resumed=resumed,
         waves=len(plan.waves),
-        steps=_count_steps(plan, journal.done),
+        steps=count_steps(plan, journal.done),
         cluster=cluster,
-        node_count=len(_nodes_taken_out(plan)),
+        node_count=len(nodes_taken_out(plan)),
         stops_api=any(step.params.LOCK_LOCATION != "api" or step.params.without_api for step in plan.steps()),
     )
     reverts_etcd = any(step.params.reverts_etcd for step in plan.steps())
@@ -229,76 +229,6 @@ def execute(  # noqa: PLR0913  the engine knows no cluster, so the caller passes
         run.record_stop(err, update_journal=got_lock or not resumed)
         raise
     run.emit("run.finished", outcome="finished", took_s=round(clock.now() - started_at, 3))
-
-
-def _steps_in(wave: Wave) -> list[Step[Any]]:
-    return [step for lane in wave.lanes for step in lane.steps]
-
-
-def _count_steps(plan: Plan, done: Collection[str]) -> dict[str, dict[str, int]]:
-    """Return node -> how many steps it has in all, and how many are left."""
-    counts = {node: {"all": 0, "left": 0} for node in plan.nodes()}
-    for step in plan.steps():
-        counts[step.node]["all"] += 1
-        if step.id not in done:
-            counts[step.node]["left"] += 1
-    return counts
-
-
-def _nodes_taken_out(plan: Plan) -> dict[str, int]:
-    """Return the nodes that the plan takes out of service, numbered from 1 in that order."""
-    nodes = dict.fromkeys(step.node for step in plan.steps() if step.params.takes_node_out_of_service)
-    return {node: number for number, node in enumerate(nodes, start=1)}
-
-
-def _progress_texts(plan: Plan) -> dict[int, str]:
-    """Map wave numbers to the progress text that is shown from then on, such as `node 7 of 12`."""
-    node_numbers = _nodes_taken_out(plan)
-    return _progress_by_node_taken_out(plan, node_numbers) if node_numbers else _progress_by_last_wave(plan)
-
-
-def _progress_by_node_taken_out(plan: Plan, node_numbers: Mapping[str, int]) -> dict[int, str]:
-    """Map wave numbers to progress texts. A node counts once the wave that takes it out of service starts."""
-    progress = {}
-    for wave_number, wave in enumerate(plan.waves, start=1):
-        taken_out = [node_numbers[step.node] for step in _steps_in(wave) if step.params.takes_node_out_of_service]
-        if taken_out:
-            progress[wave_number] = f"node {max(taken_out)} of {len(node_numbers)}"
-    return progress
-
-
-def _progress_by_last_wave(plan: Plan) -> dict[int, str]:
-    """Map wave numbers to progress texts. A node counts once its last wave starts."""
-    noun = "node" if all(step.params.ON_NODE for step in plan.steps()) else "step"
-    last_wave_by_node = {}
-    for wave_number, wave in enumerate(plan.waves, start=1):
-        for lane in wave.lanes:
-            last_wave_by_node[lane.node] = wave_number
-
-    finishing_by_wave = Counter(last_wave_by_node.values())
-    progress = {}
-    counted = 0
-    for wave_number in sorted(finishing_by_wave):
-        counted += finishing_by_wave[wave_number]
-        progress[wave_number] = f"{noun} {counted} of {len(last_wave_by_node)}"
-    return progress
-
-
-def _positions(plan: Plan) -> dict[str, dict[str, int]]:
-    """Return step ID -> the event fields that say where the step is in the plan."""
-    totals = Counter(step.node for step in plan.steps())
-    node_numbers = _nodes_taken_out(plan)
-    seen: Counter[str] = Counter()
-    positions = {}
-    for lane in (lane for wave in plan.waves for lane in wave.lanes):
-        out_of_service = False
-        for step in lane.steps:
-            seen[step.node] += 1
-            positions[step.id] = {"step_number": seen[step.node], "step_count": totals[step.node]}
-            out_of_service |= step.params.takes_node_out_of_service
-            if out_of_service and step.node in node_numbers:
-                positions[step.id]["node_number"] = node_numbers[step.node]
-    return positions
 
 
 def _refusal(blocked: Blocked) -> Refused:
@@ -385,11 +315,11 @@ class _Run:
 
     def carry_out(self) -> None:
         """Carry out the waves. Each starts when the one before is finished."""
-        progress = _progress_texts(self.plan)
+        progress = progress_texts(self.plan)
         if self.resumed:
             self._recheck_before_next_wave()
         for wave_number, wave in enumerate(self.plan.waves, start=1):
-            steps = {step.id for step in _steps_in(wave)}
+            steps = {step.id for step in wave.steps()}
             if all(map(self.journal.is_done, steps)):
                 continue
             self.emit("wave.started", wave=wave_number)
@@ -404,11 +334,11 @@ class _Run:
         """Repeat the health checks that precede the next wave, unless it has begun. Their result may be days old."""
         done = self.journal.done
         for wave_number, (wave, next_wave) in enumerate(pairwise(self.plan.waves), start=1):
-            resumes_at_next_wave = any(step.id not in done for step in _steps_in(next_wave))
+            resumes_at_next_wave = any(step.id not in done for step in next_wave.steps())
             if resumes_at_next_wave:
                 has_begun = any(self._is_in_maintenance(lane) for lane in next_wave.lanes)
                 if not has_begun:
-                    self._repeat_checks(wave_number, [step for step in _steps_in(wave) if step.id in done])
+                    self._repeat_checks(wave_number, [step for step in wave.steps() if step.id in done])
                 return
 
     def _repeat_checks(self, wave_number: int, finished_steps: list[Step[Any]]) -> None:

@@ -10,10 +10,9 @@ from __future__ import annotations
 
 import contextlib
 import copy
-import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, Self, TypeVar
 from urllib.parse import quote
 
 import msgspec
@@ -62,7 +61,8 @@ from orchestrator.kube.model import (
 )
 from orchestrator.kube.policy_engines import CILIUM, CILIUM_SOCKET_LB, ISTIO, identity_engine, is_unevaluated_policy
 from orchestrator.kube.protocols import Denied, EvictionAnswer, TryLater
-from orchestrator.kube.recent import NODES, RecentReads
+from orchestrator.kube.read_cache import ReadCache
+from orchestrator.kube.recent import RecentReads
 from orchestrator.kube.requester import REQUEST_TIMEOUT_S, ApiRequester
 from orchestrator.kube.resources import Resource
 from orchestrator.kube.selectors import Selector
@@ -76,10 +76,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-#: Results are reused for this long, unless this process has changed something since.
-FRESH_S = 1.0
-#: The same for PDBs, which this process never changes. Where their numbers matter, they come from a watch.
-FRESH_BUDGETS_S = 5.0
 #: kubectl's `--chunk-size`.
 CHUNK_SIZE = 500
 
@@ -100,73 +96,6 @@ _NODE = decoder(wire.NodeObject)
 _POD = decoder(PodObject)
 
 
-class _CacheEntry(NamedTuple, Generic[T]):
-    read_at: float
-    value: T
-
-
-class _ReadCache:
-    """The results that a reader reuses, and the rules for dropping them when this process changes the cluster."""
-
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
-        self._entries: dict[str, _CacheEntry[Any]] = {}  # single nodes and most lists, for `FRESH_S`
-        self._budgets: _CacheEntry[tuple[Budget, ...]] | None = None  # for `FRESH_BUDGETS_S`, regardless of writes
-        self._recent_reads = RecentReads(clock.now)  # cluster-wide results that callers store and share
-        self._recent_reads_lock = threading.Lock()
-
-    def get(self, key: str, expected_type: type[T]) -> T | None:
-        entry = self._entries.get(key)
-        if entry and isinstance(entry.value, expected_type) and self._clock.now() - entry.read_at < FRESH_S:
-            return entry.value
-        return None
-
-    def put(self, key: str, value: T) -> T:
-        self._entries[key] = _CacheEntry(self._clock.now(), value)
-        return value
-
-    def drop_entries(self) -> None:
-        self._entries.clear()
-
-    def get_budgets(self) -> tuple[Budget, ...] | None:
-        entry = self._budgets
-        return entry.value if entry and self._clock.now() - entry.read_at < FRESH_BUDGETS_S else None
-
-    def put_budgets(self, budgets: tuple[Budget, ...]) -> tuple[Budget, ...]:
-        self._budgets = _CacheEntry(self._clock.now(), budgets)
-        return budgets
-
-    def drop_budgets(self) -> None:
-        self._budgets = None
-
-    def recent_reads(self) -> RecentReads:
-        self.drop_expired_recent_reads()
-        return self._recent_reads
-
-    def drop_expired_recent_reads(self) -> None:
-        with self._recent_reads_lock:
-            if self._recent_reads.expired:
-                self._drop_recent_reads()
-
-    def _drop_recent_reads(self) -> None:
-        self._recent_reads = RecentReads(self._clock.now)
-
-    def on_pod_change(self) -> None:
-        self.drop_entries()
-        self._drop_recent_reads()
-
-    def on_node_change(self, node: Node) -> None:
-        self._entries.pop(f"node/{node.name}", None)
-
-    def on_cordon_change(self, node: Node) -> None:
-        """Drop the results that the cordon or uncordon of `node` changes. Lists of pods stay valid."""
-        self._entries = {key: entry for key, entry in tuple(self._entries.items()) if key.startswith("pods/")}
-        if node.unschedulable:
-            self._recent_reads.forget(NODES)
-        else:  # pending pods may now be scheduled
-            self._drop_recent_reads()
-
-
 class ApiReader(ApiRequester):
     """Reads a cluster. It has no way to change anything.
 
@@ -184,7 +113,7 @@ class ApiReader(ApiRequester):
         chunk_size: int = CHUNK_SIZE,  # objects in a page of a list; 0 for all at once
     ) -> None:
         super().__init__(session, clock, sink, retry_timeout_s=retry_timeout_s, chunk_size=chunk_size)
-        self._cache = _ReadCache(clock)
+        self._cache = ReadCache(clock)
         self._run_view: ClusterView | None = None
         self._largest_list_size = 0
         #: Only set in a copy that `as_of_now` returns: the view's logical time at that call. The copy must see every
@@ -212,7 +141,7 @@ class ApiReader(ApiRequester):
         """Return a reader for one batch of reads. In a large cluster, sync the view once for the whole batch."""
         view = self._view_if_large
         if view is None:
-            self._cache.drop_budgets()  # they may be seconds old, while other lists expire after `FRESH_S`
+            self._cache.drop_budgets()  # they may be seconds old, while other lists expire after `read_cache.FRESH_S`
             return self
         # Return a copy, because later reads through `self` have to sync again. It shares the session and the view.
         batch_reader = copy.copy(self)
@@ -250,7 +179,7 @@ class ApiReader(ApiRequester):
         return tuple(objects), last_version
 
     def _read_all_cached(self, resource: Resource[T]) -> tuple[T, ...]:
-        """Like `_read_all`, but reuse a result for `FRESH_S`."""
+        """Like `_read_all`, but reuse a result for `read_cache.FRESH_S`."""
         if self._as_of_tick is not None:
             return self._read_all(resource)
         fresh = self._cache.get(resource.plural, tuple)

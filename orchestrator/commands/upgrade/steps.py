@@ -16,17 +16,9 @@ import msgspec
 from orchestrator.cluster.facts.emulation import emulated_versions
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, parse_progress
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.commands.upgrade.kubeadm_failure import describe_failure, describe_node_state
 from orchestrator.engine.actions import Converge, StepContext
-from orchestrator.engine.host import Completed
-from orchestrator.engine.plan import (
-    Blocked,
-    Decision,
-    Done,
-    History,
-    Needed,
-    Step,
-    StepParams,
-)
+from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step, StepParams
 from orchestrator.errors import CommandFailed, CommandTimedOut, CommandVanished, HostError, Refused
 from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.components import static_pods
@@ -138,12 +130,13 @@ class UpgradeWithKubeadm(Converge):
         except (CommandTimedOut, CommandVanished) as err:
             if isinstance(err, CommandTimedOut):
                 err.add_note(f"kubeadm timed out after {elapsed(timeout_s)} (--kubeadm-timeout)")
-            err.add_note(_describe_node_state(writer, step.node, "\n".join(lines)))
+            err.add_note(describe_node_state(writer, step.node, "\n".join(lines)))
             err.remedy = static_pods.recovery_commands(step, run.run_id, control_plane=control_plane)
             raise
         if done.rc:
             remedy = static_pods.recovery_commands(step, run.run_id, control_plane=control_plane)
-            raise CommandFailed(_describe_failure(writer, step, done), remedy=remedy, rc=done.rc)
+            message = describe_failure(writer, step.node, kubeadm_command(step), done)
+            raise CommandFailed(message, remedy=remedy, rc=done.rc)
 
 
 def _wait_until_safe(
@@ -229,40 +222,6 @@ def _block_on_emulation(step: Step[UpgradeWithKubeadm.Params], components: Itera
         f"{step.node}: kubeadm has finished, but {', '.join(components)} should have {wanted}",
         f"fix --patches and the manifests in /etc/kubernetes/manifests on {step.node}, then resume",
     )
-
-
-def _describe_failure(reader: ClusterReader, step: Step[UpgradeWithKubeadm.Params], done: Completed) -> str:
-    """Describe why kubeadm failed, and what the node runs now."""
-    stdout = done.stdout.decode(errors="replace")
-    stderr = done.stderr.decode(errors="replace")
-    lines = [line for line in stderr.splitlines() if line.strip()]
-    errors = [line for line in lines if "[ERROR" in line or line.startswith("error:")] or lines[-1:]
-    command = " ".join(kubeadm_command(step)[:3])  # `kubeadm upgrade apply` or `kubeadm upgrade node`
-    reason = " ".join(errors[-3:]).strip()[:600]
-    state = _describe_node_state(reader, step.node, f"{stdout}\n{stderr}")
-    log = f"\nfull output: {done.log}" if done.log else ""
-    return f"{step.node}: `{command}` failed with exit code {done.rc}: {reason}\n{state}{log}"
-
-
-def _describe_node_state(reader: ClusterReader, node: str, output: str) -> str:
-    """Describe what kubeadm changed, according to its output, and what the node runs now."""
-    state = static_pods.describe_static_pods(reader, node)
-    return f"{_describe_changes(output)}\n{state}" if output else state
-
-
-def _describe_changes(kubeadm_output: str) -> str:
-    progress = parse_progress(kubeadm_output)
-    backup_by_manifest = progress.replaced
-    if not backup_by_manifest:
-        return "kubeadm did not replace any manifest"
-    file_names = [PurePosixPath(path).name for path in backup_by_manifest]
-    restored = "and restored them" if progress.recovered else "and did not restore them"
-    # Source: kubeadm 1.36, `rollbackOldManifests`: if a component after etcd fails, the new etcd stays.
-    failed_after_etcd = "etcd.yaml" in file_names and len(file_names) > 1  # kubeadm replaces etcd first
-    if progress.recovered and failed_after_etcd:
-        restored += ", except etcd.yaml"
-    backups = ", ".join(sorted(set(backup_by_manifest.values())))
-    return f"kubeadm replaced {', '.join(file_names)} {restored}; backups: {backups}"
 
 
 def _mirror_pod_problem(reader: ClusterReader, node: str) -> str:

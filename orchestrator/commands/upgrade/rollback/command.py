@@ -1,22 +1,20 @@
 """Prepare the rollback of a control plane node to the version before its last upgrade.
 
 Trials (`upgrade apply --trial`) and systemd services have their own rollbacks, to which `prepare` delegates.
-Otherwise, the node gets the manifests that kubeadm backed up during the upgrade; a `RollbackTarget` lists them. If the
+Otherwise, the node gets the manifests that kubeadm backed up during the upgrade; a `RestorePoint` lists them. If the
 older etcd cannot read the current data, kubeadm's copy of the data is restored too, and later changes are lost.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
 
 from orchestrator import suggest
 from orchestrator.cluster.cached import CachedCluster, load_cached_cluster
 from orchestrator.cluster.connection import Connection, DryRun
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.emulation import configured_trial
-from orchestrator.cluster.facts.host import HostFacts, parse_api
-from orchestrator.cluster.facts.kubeadm import BACKUPS, KubeadmBackup
+from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.commands.upgrade.prepared import PreparedRollback
@@ -24,14 +22,16 @@ from orchestrator.commands.upgrade.rollback import trial as trials
 from orchestrator.commands.upgrade.rollback.checks import (
     MISSING_KUBECTL,
     check_kubectl,
-    check_kubelets,
-    check_old_binaries,
-    read_control_plane,
     warn_about_unhealthy_api_servers,
 )
 from orchestrator.commands.upgrade.rollback.decryption import check_decryption
-from orchestrator.commands.upgrade.rollback.kubeadm_backups import RollbackTarget, latest_version, rollback_target
+from orchestrator.commands.upgrade.rollback.kubeadm_backups import RollbackTarget
 from orchestrator.commands.upgrade.rollback.plan import RollbackRequest, rollback
+from orchestrator.commands.upgrade.rollback.restore_point import (
+    RestorePoint,
+    choose_restore_point,
+    read_host_and_target,
+)
 from orchestrator.commands.upgrade.rollback.settings import (
     UNKNOWN_FLAGS,
     SettingsChoice,
@@ -47,9 +47,7 @@ from orchestrator.kube.versions import Version
 from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.api_address.survey import find_address
 from orchestrator.maintenance.backups.decryption import check as decryption
-from orchestrator.maintenance.components.static_pods import data_dir_mismatch
 from orchestrator.maintenance.drain_rules.params import DrainParams
-from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.etcd.hosts import refuse_foreign_data
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import read_members
@@ -62,24 +60,6 @@ from orchestrator.transport.locate import network_address, provider_of
 ACCEPTABLE = (decryption.ACCEPT, UNKNOWN_FLAGS, MISSING_KUBECTL)
 _COMMAND = "upgrade rollback"
 _DEFAULT_CHOICE = SettingsChoice()
-
-
-@dataclass(frozen=True, slots=True)
-class _RestorePoint:
-    """What a node returns to."""
-
-    version: Version
-    target: RollbackTarget | None  # None if only packages have to be rolled back
-    etcd_data_copy: str = ""  # kubeadm's copy of etcd's data, if it has to replace the current data
-
-    @property
-    def manifest_paths(self) -> list[str]:
-        return sorted(self.target.files.values()) if self.target else []
-
-    @property
-    def etcd_version(self) -> str:
-        """The older version of etcd; "" if etcd stays as it is."""
-        return str(self.target.etcd_version) if self.target and self.target.etcd_version else ""
 
 
 def prepare(
@@ -167,12 +147,12 @@ def _prepare_node(
     if api_down:  # otherwise `prepare` has checked this
         refuse_unfinished(reader, _COMMAND, [node])
 
-    host, target, to = _read_host_and_target(reader, node, nodes, api_down=api_down)
+    host, target, to = read_host_and_target(reader, node, nodes, api_down=api_down)
     etcd = read_members(reader, control_planes)
     if cached:
         _check_only_member(node, etcd, cached)
         _warn_about_unreachable_nodes(cached, to, say)
-    restore_point = _choose_restore_point(reader, host, target, to, etcd, say)
+    restore_point = choose_restore_point(reader, host, target, to, etcd, say)
 
     manifests = read_manifests(reader, node, to, restore_point.manifest_paths)
     check_decryption(app, manifests, choice, say, etcd_data_copy=restore_point.etcd_data_copy)
@@ -215,39 +195,8 @@ def _warn_about_unreachable_nodes(cached: CachedCluster, to: Version, say: Calla
         say(f"warning: cannot reach {unreachable}; make sure that no kubelet there is newer than {to}")
 
 
-def _choose_restore_point(
-    reader: ClusterReader,
-    host: HostFacts,
-    target: RollbackTarget | None,
-    to: Version,
-    etcd: EtcdFacts,
-    say: Callable[[str], None],
-) -> _RestorePoint:
-    """Decide what happens to etcd and its data. Raise Refused if the host cannot return to that state."""
-    target = _keep_etcd_if_possible(host, target, etcd, say) if target else None
-    _check_same_data_directory(reader, host, target)
-    check_old_binaries(host, to)
-    if target and _needs_old_data(host, target, etcd):
-        _check_old_data_restorable(reader, host.node, target, etcd)
-        return _RestorePoint(to, target, etcd_data_copy=target.etcd_data_copy)
-    return _RestorePoint(to, target)
-
-
-def _keep_etcd_if_possible(
-    host: HostFacts, target: RollbackTarget, etcd: EtcdFacts, say: Callable[[str], None]
-) -> RollbackTarget | None:
-    """Leave etcd out if its downgrade would lose data, and the old API server has already run with the new etcd.
-
-    That is the case if one run of kubeadm upgraded etcd, and stopped before it upgraded the API server.
-    """
-    if _needs_old_data(host, target, etcd) and target.etcd_from_separate_run:
-        say(f"etcd on {host.node} keeps its version, because downgrading it would lose data")
-        return target.without_etcd()
-    return target
-
-
 def _plan_with_losses(
-    reader: ClusterReader, node: str, restore_point: _RestorePoint, request: RollbackRequest
+    reader: ClusterReader, node: str, restore_point: RestorePoint, request: RollbackRequest
 ) -> PreparedRollback:
     data_dir = ""
     losses: tuple[str, ...] = ()
@@ -292,88 +241,6 @@ def _check_only_member(node: str, etcd: EtcdFacts, cached: CachedCluster) -> Non
             remedy=f"check etcd's log on {node}; if it is the only member, roll back manually:\n"
             f"{suggest.orchestrator('help rollback')}",
         )
-
-
-def _read_host_and_target(
-    reader: ClusterReader, node: str, nodes: tuple[Node, ...], *, api_down: bool
-) -> tuple[HostFacts, RollbackTarget | None, Version]:
-    """Return the host's facts, the files to restore (None if only packages changed), and the old version."""
-    host, backups = read_control_plane(reader, node, queries.HOST_VERSIONS)
-    # An interrupted rollback may have left the host without an API server manifest.
-    if not host.control_plane and not api_down:
-        raise BadUsage(
-            f"{node} is a worker, and only control plane nodes can be rolled back",
-            remedy="resume the upgrade, or leave the node as it is: a kubelet may be up to three minor versions behind",
-        )
-    target = _choose_target(host, backups)
-    to = target.version if target else host.api_server_version
-    if to is None:
-        raise Refused(f"{node}: cannot determine the previous version", remedy=f"check {BACKUPS} on {node}")
-    check_kubelets([n for n in nodes if n.name != node and not n.control_plane], to, node)
-    return host, target, to
-
-
-def _choose_target(host: HostFacts, backups: tuple[KubeadmBackup, ...]) -> RollbackTarget | None:
-    """Return the manifests from before the last upgrade; None if only packages were upgraded."""
-    current_versions = {
-        name: replace(manifest.version, vendor="") if manifest.version else None
-        for name, manifest in host.manifests.items()
-    }
-    target = rollback_target(backups, current_versions, host.kubeadm)
-    if target:
-        return target
-    newest = latest_version(current_versions)
-    kubeadm_is_ahead = newest and host.kubeadm and host.kubeadm > newest
-    if kubeadm_is_ahead:  # the upgrade installed kubeadm, but left no newer manifest
-        return None
-    raise Refused(
-        f"{host.node}: {BACKUPS} has no complete set of manifests older than {newest}",
-        remedy=f"restore an etcd snapshot, or continue the upgrade: {suggest.orchestrator('upgrade plan')}",
-    )
-
-
-def _check_same_data_directory(reader: ClusterReader, host: HostFacts, target: RollbackTarget | None) -> None:
-    """Raise if etcd's older manifest uses a different data directory, for example after a manual restore."""
-    if target is None or "etcd" not in target.files:
-        return
-    path = target.files["etcd"]
-    old_data_dir = read_etcd_copy(reader, host.node, path).data_dir
-    if other := data_dir_mismatch(reader, host, old_data_dir):
-        raise Refused(
-            f"{host.node}: etcd's data is in {other.current_dir}, but the manifest from before the upgrade "
-            f"would start it on {other.new_dir}, {other.new_dir_description}",
-            remedy=f"to keep the current data, run on {host.node}: "
-            f"`sed -i 's#{other.new_dir}$#{other.current_dir}#' {path}`",
-        )
-
-
-def _needs_old_data(host: HostFacts, target: RollbackTarget, etcd: EtcdFacts) -> bool:
-    """Return whether the older etcd cannot read the current data."""
-    # Source: etcd refuses data whose storage version is newer than itself; with members of several versions, the
-    # storage version is that of the oldest.
-    current_etcd = host.components.get("etcd")
-    if current_etcd is None and "etcd" in host.manifests:  # it is not running
-        current_etcd = host.manifests["etcd"].version
-    if target.etcd_version is None or (current_etcd and target.etcd_version.major_minor == current_etcd.major_minor):
-        return False
-    storage = {s.storage_version for s in etcd.statuses if s.storage_version}
-    if not storage:
-        return True  # no member reports its storage version, so assume the newer one
-    older_minor_prefix = f"{target.etcd_version.major}.{target.etcd_version.minor}."
-    return any(not version.startswith(older_minor_prefix) for version in storage)
-
-
-def _check_old_data_restorable(reader: ClusterReader, node: str, target: RollbackTarget, etcd: EtcdFacts) -> None:
-    """Raise unless kubeadm's copy of etcd's data can replace the current data."""
-    if len(etcd.members) > 1:
-        raise Refused(
-            f"{node}: all etcd members have been upgraded, and etcd {target.etcd_version} cannot read their data",
-            remedy="continue the upgrade, or restore the pre-upgrade snapshot on all members",
-        )
-    if not target.etcd_data_copy:
-        text = f"{node}: kubeadm has no backup of the etcd {target.etcd_version} data"
-        raise Refused(text, remedy="restore a snapshot from before the upgrade")
-    restore_tool.require_for_image(reader, node, read_etcd_copy(reader, node, target.files["etcd"]).image)
 
 
 def _describe_losses(etcd_data_copy: str) -> tuple[str, ...]:

@@ -3,8 +3,7 @@
 `prepare` handles a cluster whose components are all services. A kubeadm cluster may have an external etcd that is a
 service; its upgrade calls `read_services`, and adds the steps and findings of the result to its own.
 
-An `instance` is one service on one host. To switch it is to replace its binary and restart it. The managers are the
-controller manager and the scheduler.
+An `instance` is one service on one host. To switch it is to replace its binary and restart it.
 """
 
 from __future__ import annotations
@@ -17,21 +16,26 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from orchestrator import suggest
-from orchestrator.cluster.facts.services import API_SERVER, COMPONENTS, ETCD, KUBELET, ClusterServices
+from orchestrator.cluster.facts.services import API_SERVER, COMPONENTS, ETCD, ClusterServices
 from orchestrator.cluster.topology import Topology
 from orchestrator.commands.upgrade.plan import upgrade
-from orchestrator.commands.upgrade.preflight import applications, cluster, hosts, settings
 from orchestrator.commands.upgrade.read_membership import survey_membership
 from orchestrator.commands.upgrade.services import checks, facts
+from orchestrator.commands.upgrade.services.binaries import read_binaries
 from orchestrator.commands.upgrade.services.checks import ServiceSituation
-from orchestrator.commands.upgrade.services.facts import HostBinary, HostService, RefusalKind, RefusedSetting
-from orchestrator.commands.upgrade.services.plan import MANAGERS, NODE_COMPONENTS, ServiceLayout, ServicesMethod
-from orchestrator.commands.upgrade.situation import HostSurvey, parse_target, read_clock, read_situation, select_hosts
+from orchestrator.commands.upgrade.services.facts import HostService, RefusalKind, RefusedSetting
+from orchestrator.commands.upgrade.services.plan import MANAGERS, ServiceLayout, ServicesMethod
+from orchestrator.commands.upgrade.services.preflight import check_options, run_checks
+from orchestrator.commands.upgrade.services.versions import (
+    choose_path,
+    older_unselected_hosts,
+    oldest_api_server_version,
+)
+from orchestrator.commands.upgrade.situation import HostSurvey, read_clock, read_situation, select_hosts
 from orchestrator.engine.parallel import attempt_all, run_all
 from orchestrator.engine.plan import Plan, PlanBuilder
-from orchestrator.errors import BadUsage, FactUnreadable, HostError, OrchestratorError, Refused
-from orchestrator.kube.versions import Stage, UpgradePath, Version, minor, target, upgrade_path
+from orchestrator.errors import FactUnreadable, HostError, OrchestratorError, Refused
+from orchestrator.kube.versions import UpgradePath, Version
 from orchestrator.maintenance.backup_store.records import RecordedHost
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import first_responding_member_list
@@ -49,17 +53,6 @@ if TYPE_CHECKING:
 
 #: If a Lease has not been renewed for this long, its component no longer uses leader election.
 _ABANDONED_LEASE_S = 6 * MAX_LEADER_LEASE_AGE_S
-#: The checks for kubeadm clusters that also apply without kubeadm.
-_SHARED_CHECKS = (
-    cluster.nodes,
-    cluster.pods,
-    hosts.clocks,
-    hosts.reboot_and_lock_findings,
-    settings.apis,
-    *applications.CHECKS,
-)
-#: The findings of other checks that need none of kubeadm's files.
-_SHARED_FINDINGS = ("EtcdSize", "Containerd", "CriO")
 #: Host, component and new version -> the settings that the new binary rejects.
 _FlagChecks = dict[tuple[str, str, Version], tuple[RefusedSetting, ...]]
 
@@ -133,7 +126,7 @@ def read_layout(
     components: Collection[str] = COMPONENTS,
 ) -> tuple[ServiceLayout, EtcdFacts]:
     """Read the binaries of the services, and the etcd members."""
-    instances = _read_binaries(reader, discovered, components)
+    instances = read_binaries(reader, discovered, components)
     try:
         responding_host, etcd = first_responding_member_list(reader, discovered.hosts_of(ETCD))
     except (FactUnreadable, HostError):  # a check reports that
@@ -159,32 +152,6 @@ def read_layout(
         ),
     )
     return layout, etcd
-
-
-def _read_binaries(
-    reader: ClusterReader, discovered: ClusterServices, components: Collection[str]
-) -> list[HostService]:
-    """Return the services in use, each with its binary and the client tools that can be replaced along with it."""
-    in_use = list(facts.in_use(discovered, components))
-    paths_by_host: dict[str, list[str]] = {}
-    for host, service in in_use:
-        paths_by_host.setdefault(host, []).extend([service.binary_path, *facts.tool_names(discovered, host, service)])
-
-    def read_host(host: str) -> dict[str, HostBinary]:
-        return facts.parse_binaries(reader.ask(host, facts.READ_BINARIES, *paths_by_host[host]))
-
-    binaries_by_host = run_all(paths_by_host, read_host)
-    instances = []
-    for host, service in in_use:
-        binaries = binaries_by_host[host]
-        service_binary = binaries.get(service.binary_path, HostBinary(service.binary_path))
-        tools = [binaries[name] for name in facts.tool_names(discovered, host, service) if name in binaries]
-        instances.append(HostService(host, service, service_binary, _replaceable_paths_by_name(tools)))
-    return instances
-
-
-def _replaceable_paths_by_name(tools: Sequence[HostBinary]) -> dict[str, str]:
-    return {Path(tool.path).name: tool.path for tool in tools if not tool.package and not tool.readonly}
 
 
 def with_leaders(reader: ClusterReader, layout: ServiceLayout) -> ServiceLayout:
@@ -342,13 +309,13 @@ def prepare(
     say: Callable[[str], None],
 ) -> PreparedServices:
     """Run the preflight checks and make the plan. Nothing is changed."""
-    _check_options(options)
+    check_options(options)
     selected = select_hosts(tuple(dict.fromkeys((*discovered.hosts, *discovered.unreached))), options.nodes)
     say("Reading the new binaries" if options.files else "Reading the services")
     service_upgrade = _read_all_services(app.reader, options, survey, discovered, say)
     layout = service_upgrade.layout
-    current = _current_version(layout)
-    path = _upgrade_path(layout, current, options, service_upgrade.files) if options.files else ()
+    current = oldest_api_server_version(layout)
+    path = choose_path(layout, current, options, service_upgrade.files) if options.files else ()
     plan = upgrade(service_upgrade.make_planner(PlanBuilder(plan=options.name), options), path)
 
     survey_with_all_clocks = replace(survey, clocks={**survey.clocks, **_read_non_node_clocks(app, discovered)})
@@ -366,7 +333,7 @@ def prepare(
         plan=plan,
         findings=_run_preflight(app, options, service_upgrade, plan, situation, say),
         services=layout.services,
-        behind=() if path else _older_unselected_hosts(layout, current),
+        behind=() if path else older_unselected_hosts(layout, current),
     )
 
 
@@ -398,7 +365,7 @@ def _run_preflight(
         api_problems=situation.api_problems,
         ca_hash=app.session.ca_sha256,
     )
-    findings = list(_run_checks(situation, service_situation))
+    findings = list(run_checks(situation, service_situation))
     if not options.files:
         text = "the components are not installed from packages, so the upgrade needs the new binaries"
         findings.append(Finding("NoFiles", Severity.FORBIDDEN, CLUSTER, text, f"pass --files with {FORMS}"))
@@ -409,95 +376,3 @@ def _read_non_node_clocks(app: Connection, discovered: ClusterServices) -> dict[
     non_nodes = [name for name, host in discovered.hosts.items() if not host.is_node]
     outcomes = attempt_all(non_nodes, partial(read_clock, app))
     return {outcome.item: outcome.value for outcome in outcomes if outcome.value is not None}
-
-
-def _older_unselected_hosts(layout: ServiceLayout, current: Version) -> tuple[str, ...]:
-    """Return one label for each host, such as `node-1 (v1.36.3)`."""
-    labels = {}
-    for instance in layout.services:
-        if instance.component != ETCD and instance.host not in layout.selected and instance.behind(current):
-            labels[instance.host] = f"{instance.host} ({instance.service.version})"
-    return tuple(labels.values())
-
-
-def _run_checks(situation: Situation, service_situation: ServiceSituation) -> Iterator[Finding]:
-    for check in _SHARED_CHECKS:
-        yield from check(situation)
-    for service_check in checks.CHECKS:
-        yield from service_check(service_situation)
-    for finding in (*cluster.etcd(situation), *settings.kubelet_requirements(situation)):
-        if finding.check in _SHARED_FINDINGS:
-            yield finding
-
-
-def _check_options(options: UpgradeOptions) -> None:
-    os_upgrade = suggest.orchestrator("os-upgrade --all")
-    for given, flag, remedy in (
-        (options.strategy == "replace", "--strategy replace", "use --strategy rolling: new machines need kubeadm"),
-        (options.host_updates, "--os-packages and --reboot", f"remove them, and run afterwards: {os_upgrade}"),
-        (options.patches, "--patches", "edit the units instead"),
-    ):
-        if given:
-            raise BadUsage(f"{flag} cannot be used when the components are systemd services", remedy=remedy)
-
-
-def _current_version(layout: ServiceLayout) -> Version:
-    versions = {instance.host: instance.service.version for instance in layout.of(API_SERVER)}
-    unknown = [name for name, version in versions.items() if version is None]
-    if unknown or not versions:
-        raise Refused(
-            f"cannot determine the API server's version on {', '.join(unknown) or 'any host'}",
-            remedy="check that its service runs the kube-apiserver binary; one in a container cannot be upgraded",
-        )
-    return min(filter(None, versions.values()))
-
-
-def _upgrade_path(layout: ServiceLayout, current: Version, options: UpgradeOptions, files: ReleaseFiles) -> UpgradePath:
-    """Return the versions to go through; () if no selected service is outdated."""
-    wanted = parse_target(options.to, current)
-    offered = _offered_versions(files, current, wanted, options.to)
-    release = _choose_release(current, wanted, offered, options, files)
-
-    # Like outdated kubelets, outdated managers need a stage even if the API servers already have the version.
-    oldest_client = _oldest_selected(layout, (*NODE_COMPONENTS, *MANAGERS), at_most=current)
-    path = upgrade_path(current, release, offered, workers=options.workers, kubelet=oldest_client)  # refuses downgrades
-    if not layout.behind(release, API_SERVER, *MANAGERS, *NODE_COMPONENTS):
-        return ()
-    return _with_manager_catch_up(path, layout, current)
-
-
-def _offered_versions(files: ReleaseFiles, current: Version, wanted: Version, to: str) -> set[Version]:
-    """Return the current version, and those that `--files` has. `to` is the text of `--to`."""
-    minors = [f"{current.major}.{number}" for number in range(current.minor, wanted.minor + 1)]
-    to_look_for = [*minors, to] if to else minors
-    return {current, *files.versions(API_SERVER, to_look_for), *files.versions(KUBELET, to_look_for)}
-
-
-def _with_manager_catch_up(path: UpgradePath, layout: ServiceLayout, current: Version) -> UpgradePath:
-    """Begin with the managers that an interrupted upgrade left behind, if they would lag by two minor versions."""
-    managers_lag = _oldest_selected(layout, MANAGERS, at_most=current).major_minor < current.major_minor
-    starts_with_next_minor = bool(path) and path[0].to.major_minor > current.major_minor
-    if managers_lag and starts_with_next_minor:
-        return (Stage(current, workers=True), *path)
-    return path
-
-
-def _oldest_selected(layout: ServiceLayout, components: Sequence[str], *, at_most: Version) -> Version:
-    versions = (each.service.version for each in layout.of(*components) if each.host in layout.selected)
-    return min(filter(None, (at_most, *versions)))
-
-
-def _choose_release(
-    current: Version, wanted: Version, offered: set[Version], options: UpgradeOptions, files: ReleaseFiles
-) -> Version:
-    """Return the exact version to install. Without `--to`, that is the next minor version, or else the newest patch."""
-    if wanted.major_minor < current.major_minor:
-        return wanted  # `upgrade_path` refuses the downgrade
-    is_offered = any(version.major_minor == wanted.major_minor for version in offered)
-    default_minor = minor(wanted if is_offered else current)
-    try:
-        return target(options.to or default_minor, offered)
-    except Refused as err:
-        others = ", ".join(map(str, sorted(offered - {current})))
-        remedy = f"it contains {others}" if others else "if no path contains the version, give it in full: --to 1.37.2"
-        raise Refused(f"{files.shown} does not contain Kubernetes {options.to}", remedy=remedy) from err

@@ -8,15 +8,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from typing import NamedTuple
 
 import msgspec
 
 from orchestrator import suggest
-from orchestrator.cluster.facts.sections import Section, Sections, sections
+from orchestrator.cluster.facts.sections import Sections, sections
 from orchestrator.commands.upgrade.schema import ObjectProblem, TriedData
-from orchestrator.decoding import decoder
+from orchestrator.commands.upgrade.try_data.rejections import Rejection, RejectionCause, parse_rejection
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.maintenance.snapshot_format.contents import ROOT, parse_key
 from orchestrator.output.text import count
@@ -55,8 +54,6 @@ _FINDINGS = {
 #: Only 40 lines of a finding's details are printed, and the last one says how many more there are.
 _MAX_LINES = 39
 _MAX_CHARACTERS = 400  # of one message
-#: Errors caused by the copy, not by the object. Source: k8s.io/apiextensions-apiserver 1.36; etcd's and gRPC's clients.
-_CAUSED_BY_COPY = re.compile(r"conversion webhook for |etcdserver: |rpc error: |context (deadline|canceled)|Timeout: ")
 #: Source: k8s.io/apimachinery 1.36, `runtime/error.go`: these two errors quote the whole stored value.
 _STORED_VALUE = re.compile(r"(is missing) in \\?'.*", re.DOTALL)
 _NOISE = re.compile(r'^Internal error occurred: | in scheme "[^"]*"')
@@ -75,59 +72,11 @@ _STAGE_FAILURES = {
 }
 
 
-class RejectionCause(NamedTuple):
-    """One reason why a server did not accept an object."""
-
-    field: str  # "" if the reason concerns the whole object
-    message: str
-
-
 class _Verdict(NamedTuple):
     """How to report a rejected object."""
 
     check: str
     causes: tuple[RejectionCause, ...]  # each becomes one problem
-
-
-class _StatusCause(msgspec.Struct):
-    field: str = ""
-    message: str = ""
-
-
-class _StatusDetails(msgspec.Struct):
-    causes: list[_StatusCause] = []
-
-
-class _FailureStatus(msgspec.Struct):
-    message: str = ""
-    details: _StatusDetails | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class Rejection:
-    """Why an API server did not accept an object."""
-
-    request: str  # `update` or `create`; "" if none was sent
-    status: int  # of HTTP
-    causes: tuple[RejectionCause, ...]
-    is_unserved: bool  # the server does not serve the object's kind, so no request was sent
-
-    @property
-    def failed_validation(self) -> bool:
-        """Whether the server could read the object, but did not accept its contents."""
-        return self.status in (400, 403, 422)
-
-    @property
-    def unreadable(self) -> bool:
-        """Whether the server cannot decrypt or decode the object."""
-        is_server_error = self.request == "update" and self.status == 500
-        caused_by_copy = _CAUSED_BY_COPY.search(self.causes[0].message) is not None
-        return is_server_error and not caused_by_copy
-
-    @property
-    def is_conclusive(self) -> bool:
-        """Whether the response is about the object, and not about the state of the server."""
-        return self.failed_validation or self.unreadable or self.is_unserved
 
 
 def not_tried(version: str, node: str, why: str) -> TriedData:
@@ -144,8 +93,8 @@ def parse_data_check(version: str, node: str, answer: str) -> TriedData:
         return not_tried(version, node, _failure(parts))
     # It prints `unready SERVER` if the server did not register all CRDs and API groups in time.
     servers_with_incomplete_discovery = {section.fields[0] for section in parts.get("unready", ())}
-    new_rejections = dict(map(_parse_rejection, parts.get(_NEW_SERVER, ())))
-    current_rejections = dict(map(_parse_rejection, parts.get(_CURRENT_SERVER, ())))
+    new_rejections = dict(map(parse_rejection, parts.get(_NEW_SERVER, ())))
+    current_rejections = dict(map(parse_rejection, parts.get(_CURRENT_SERVER, ())))
     object_count, etcd_prefix = parts["objects"][0].fields
     problems = []
     for key, rejection in new_rejections.items():
@@ -240,25 +189,6 @@ def _classify_update(new_rejection: Rejection, current_rejection: Rejection | No
 
 def _with_remark(causes: Sequence[RejectionCause], remark: str) -> tuple[RejectionCause, ...]:
     return tuple(RejectionCause(cause.field, f"{cause.message}; {remark}") for cause in causes)
-
-
-def _parse_rejection(section: Section) -> tuple[str, Rejection]:
-    key, _, text = section.text.partition("\n")
-    request, code = section.fields
-    try:
-        status = decoder(_FailureStatus).decode(text.encode())
-    except msgspec.DecodeError:  # none, or cut off
-        status = _FailureStatus()
-    listed = status.details.causes if status.details else []
-    causes = tuple(dict.fromkeys(RejectionCause(cause.field, cause.message) for cause in listed if cause.field))
-    general_cause = RejectionCause("", status.message or f"the server returned HTTP {code}")
-    is_unserved = request == "unserved"
-    return key, Rejection(
-        request="" if is_unserved else request,
-        status=int(code),
-        causes=causes or (general_cause,),
-        is_unserved=is_unserved,
-    )
 
 
 def _safe_line(message: str, kind: str = "") -> str:

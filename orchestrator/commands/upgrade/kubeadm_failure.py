@@ -1,0 +1,44 @@
+"""Describe a failed `kubeadm upgrade`: its error, the manifests that it replaced, and what the node runs now."""
+
+from __future__ import annotations
+
+from pathlib import PurePosixPath
+
+from orchestrator.cluster.facts.kubeadm import parse_progress
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.engine.host import Completed
+from orchestrator.maintenance.components import static_pods
+
+
+def describe_failure(reader: ClusterReader, node: str, argv: list[str], done: Completed) -> str:
+    """Describe why kubeadm failed, and what the node runs now."""
+    stdout = done.stdout.decode(errors="replace")
+    stderr = done.stderr.decode(errors="replace")
+    lines = [line for line in stderr.splitlines() if line.strip()]
+    errors = [line for line in lines if "[ERROR" in line or line.startswith("error:")] or lines[-1:]
+    command = " ".join(argv[:3])  # `kubeadm upgrade apply` or `kubeadm upgrade node`
+    reason = " ".join(errors[-3:]).strip()[:600]
+    state = describe_node_state(reader, node, f"{stdout}\n{stderr}")
+    log = f"\nfull output: {done.log}" if done.log else ""
+    return f"{node}: `{command}` failed with exit code {done.rc}: {reason}\n{state}{log}"
+
+
+def describe_node_state(reader: ClusterReader, node: str, output: str) -> str:
+    """Describe what kubeadm changed, according to its output, and what the node runs now."""
+    state = static_pods.describe_static_pods(reader, node)
+    return f"{_describe_changes(output)}\n{state}" if output else state
+
+
+def _describe_changes(kubeadm_output: str) -> str:
+    progress = parse_progress(kubeadm_output)
+    backup_by_manifest = progress.replaced
+    if not backup_by_manifest:
+        return "kubeadm did not replace any manifest"
+    file_names = [PurePosixPath(path).name for path in backup_by_manifest]
+    restored = "and restored them" if progress.recovered else "and did not restore them"
+    # Source: kubeadm 1.36, `rollbackOldManifests`: if a component after etcd fails, the new etcd stays.
+    failed_after_etcd = "etcd.yaml" in file_names and len(file_names) > 1  # kubeadm replaces etcd first
+    if progress.recovered and failed_after_etcd:
+        restored += ", except etcd.yaml"
+    backups = ", ".join(sorted(set(backup_by_manifest.values())))
+    return f"kubeadm replaced {', '.join(file_names)} {restored}; backups: {backups}"

@@ -1,0 +1,106 @@
+"""Condense a plan into the rows of its outline. Each row has the nodes that go through the same activities."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, NamedTuple
+
+from orchestrator.maintenance.api_address.steps import HandOverAddress
+from orchestrator.maintenance.rolling.durations import restarts_api
+
+if TYPE_CHECKING:
+    from orchestrator.engine.plan import Lane, Plan
+
+#: Action -> its words in the outline. Other actions are left out, or are described by `_activities`.
+_ACTIVITIES = {
+    "packages.key": "renew signing key",
+    HandOverAddress.name: "hand over virtual IP",
+    "node.drain": "drain",
+    "kubelet.upgrade": "upgrade kubelet",
+    "kubeadm.rollback": "roll back control plane",
+    "system.install": "update OS",
+    "system.update": "update OS",
+    "system.reboot": "reboot",
+    "replace.create": "create machine",
+    "machine.join": "join",
+    "remove.node": "remove",
+    "replace.destroy": "destroy machine",
+}
+#: Actions that concern the whole cluster, whichever node runs them.
+_CLUSTER_ACTIVITIES = {"etcd.snapshot": "Back up etcd", "run.pause": "Pause until you resume the run"}
+
+
+@dataclass(slots=True)
+class OutlineRow:
+    """Nodes that go through the same activities."""
+
+    activities: str
+    version: str = ""
+    nodes: list[str] = field(default_factory=list)  # empty if the activity concerns the whole cluster
+    node_count_by_wave: Counter[int] = field(default_factory=Counter)
+
+    def add(self, node: str, wave_index: int) -> None:
+        """Add a node that goes through the activities in this wave."""
+        self.nodes.append(node)
+        self.node_count_by_wave[wave_index] += 1
+
+    @property
+    def parallel(self) -> int:
+        """The largest number of these nodes in one wave."""
+        return max(self.node_count_by_wave.values(), default=1)
+
+
+class _RowKey(NamedTuple):
+    """What the nodes of a row have in common."""
+
+    activities: str
+    version: str
+    is_control_plane: bool
+
+
+def outline_rows(plan: Plan) -> list[OutlineRow]:
+    """Group nodes with the same activities, version and role. A cluster-wide activity ends all groups."""
+    rows: list[OutlineRow] = []
+    open_rows: dict[_RowKey, OutlineRow] = {}  # the rows that further nodes can join
+    control_planes = plan.control_planes
+    for wave_index, wave in enumerate(plan.waves):
+        for lane in wave.lanes:
+            if cluster_rows := _cluster_rows(lane):
+                rows += cluster_rows
+                open_rows.clear()
+            activities = ", ".join(dict.fromkeys(_activities(lane, plan)))
+            if not activities:
+                continue
+            key = _RowKey(activities, _target_version(lane), is_control_plane=lane.node in control_planes)
+            row = open_rows.get(key)
+            if row is None or lane.node in row.nodes:  # a node's second turn gets a new row
+                row = OutlineRow(activities, key.version)
+                rows.append(row)
+                open_rows[key] = row
+            row.add(lane.node, wave_index)
+    return rows
+
+
+def _cluster_rows(lane: Lane) -> list[OutlineRow]:
+    return [OutlineRow(_CLUSTER_ACTIVITIES[step.action]) for step in lane.steps if step.action in _CLUSTER_ACTIVITIES]
+
+
+def _target_version(lane: Lane) -> str:
+    return next((s.params.version for s in lane.steps if s.action in ("kubeadm.upgrade", "kubelet.upgrade")), "")
+
+
+def _activities(lane: Lane, plan: Plan) -> Iterator[str]:
+    for step in lane.steps:
+        activity = _ACTIVITIES.get(step.action, "")
+        if step.action == "kubeadm.upgrade" and restarts_api(step):
+            activity = "upgrade control plane"
+        elif step.action == "packages.downgrade":
+            activity = f"downgrade {step.params.packages[0]}"
+        elif step.action == "service.switch":
+            verb = "upgrade" if plan.kind == "upgrade" else "roll back"
+            _, _, component = step.id.rpartition(":")
+            activity = f"{verb} {component}"
+        if activity:
+            yield f"{activity} if needed" if step.params.only_if else activity

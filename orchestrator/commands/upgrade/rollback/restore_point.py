@@ -1,0 +1,157 @@
+"""Choose what a control plane node rolls back to: the version, the manifests, and etcd's data.
+
+kubeadm backs up the manifests and etcd's data during an upgrade. Restoring that data loses all later changes, so it is
+only chosen if the older etcd cannot read the current data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+
+from orchestrator import suggest
+from orchestrator.cluster.facts import queries
+from orchestrator.cluster.facts.host import HostFacts
+from orchestrator.cluster.facts.kubeadm import BACKUPS, KubeadmBackup
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.commands.upgrade.rollback.checks import check_kubelets, check_old_binaries, read_control_plane
+from orchestrator.commands.upgrade.rollback.kubeadm_backups import RollbackTarget, latest_version, rollback_target
+from orchestrator.commands.upgrade.rollback.settings import read_etcd_copy
+from orchestrator.errors import BadUsage, Refused
+from orchestrator.kube.model import Node
+from orchestrator.kube.versions import Version
+from orchestrator.maintenance.components.static_pods import data_dir_mismatch
+from orchestrator.maintenance.etcd import restore_tool
+from orchestrator.maintenance.etcd.members import EtcdFacts
+
+
+@dataclass(frozen=True, slots=True)
+class RestorePoint:
+    """What a node returns to."""
+
+    version: Version
+    target: RollbackTarget | None  # None if only packages have to be rolled back
+    etcd_data_copy: str = ""  # kubeadm's copy of etcd's data, if it has to replace the current data
+
+    @property
+    def manifest_paths(self) -> list[str]:
+        """The backed-up manifests to restore."""
+        return sorted(self.target.files.values()) if self.target else []
+
+    @property
+    def etcd_version(self) -> str:
+        """The older version of etcd; "" if etcd stays as it is."""
+        return str(self.target.etcd_version) if self.target and self.target.etcd_version else ""
+
+
+def read_host_and_target(
+    reader: ClusterReader, node: str, nodes: tuple[Node, ...], *, api_down: bool
+) -> tuple[HostFacts, RollbackTarget | None, Version]:
+    """Return the host's facts, the files to restore (None if only packages changed), and the old version."""
+    host, backups = read_control_plane(reader, node, queries.HOST_VERSIONS)
+    # An interrupted rollback may have left the host without an API server manifest.
+    if not host.control_plane and not api_down:
+        raise BadUsage(
+            f"{node} is a worker, and only control plane nodes can be rolled back",
+            remedy="resume the upgrade, or leave the node as it is: a kubelet may be up to three minor versions behind",
+        )
+    target = _choose_target(host, backups)
+    to = target.version if target else host.api_server_version
+    if to is None:
+        raise Refused(f"{node}: cannot determine the previous version", remedy=f"check {BACKUPS} on {node}")
+    check_kubelets([n for n in nodes if n.name != node and not n.control_plane], to, node)
+    return host, target, to
+
+
+def _choose_target(host: HostFacts, backups: tuple[KubeadmBackup, ...]) -> RollbackTarget | None:
+    """Return the manifests from before the last upgrade; None if only packages were upgraded."""
+    current_versions = {
+        name: replace(manifest.version, vendor="") if manifest.version else None
+        for name, manifest in host.manifests.items()
+    }
+    target = rollback_target(backups, current_versions, host.kubeadm)
+    if target:
+        return target
+    newest = latest_version(current_versions)
+    kubeadm_is_ahead = newest and host.kubeadm and host.kubeadm > newest
+    if kubeadm_is_ahead:  # the upgrade installed kubeadm, but left no newer manifest
+        return None
+    raise Refused(
+        f"{host.node}: {BACKUPS} has no complete set of manifests older than {newest}",
+        remedy=f"restore an etcd snapshot, or continue the upgrade: {suggest.orchestrator('upgrade plan')}",
+    )
+
+
+def choose_restore_point(
+    reader: ClusterReader,
+    host: HostFacts,
+    target: RollbackTarget | None,
+    to: Version,
+    etcd: EtcdFacts,
+    say: Callable[[str], None],
+) -> RestorePoint:
+    """Decide what happens to etcd and its data. Raise Refused if the host cannot return to that state."""
+    target = _keep_etcd_if_possible(host, target, etcd, say) if target else None
+    _check_same_data_directory(reader, host, target)
+    check_old_binaries(host, to)
+    if target and _needs_old_data(host, target, etcd):
+        _check_old_data_restorable(reader, host.node, target, etcd)
+        return RestorePoint(to, target, etcd_data_copy=target.etcd_data_copy)
+    return RestorePoint(to, target)
+
+
+def _keep_etcd_if_possible(
+    host: HostFacts, target: RollbackTarget, etcd: EtcdFacts, say: Callable[[str], None]
+) -> RollbackTarget | None:
+    """Leave etcd out if its downgrade would lose data, and the old API server has already run with the new etcd.
+
+    That is the case if one run of kubeadm upgraded etcd, and stopped before it upgraded the API server.
+    """
+    if _needs_old_data(host, target, etcd) and target.etcd_from_separate_run:
+        say(f"etcd on {host.node} keeps its version, because downgrading it would lose data")
+        return target.without_etcd()
+    return target
+
+
+def _check_same_data_directory(reader: ClusterReader, host: HostFacts, target: RollbackTarget | None) -> None:
+    """Raise if etcd's older manifest uses a different data directory, for example after a manual restore."""
+    if target is None or "etcd" not in target.files:
+        return
+    path = target.files["etcd"]
+    old_data_dir = read_etcd_copy(reader, host.node, path).data_dir
+    if other := data_dir_mismatch(reader, host, old_data_dir):
+        raise Refused(
+            f"{host.node}: etcd's data is in {other.current_dir}, but the manifest from before the upgrade "
+            f"would start it on {other.new_dir}, {other.new_dir_description}",
+            remedy=f"to keep the current data, run on {host.node}: "
+            f"`sed -i 's#{other.new_dir}$#{other.current_dir}#' {path}`",
+        )
+
+
+def _needs_old_data(host: HostFacts, target: RollbackTarget, etcd: EtcdFacts) -> bool:
+    """Return whether the older etcd cannot read the current data."""
+    # Source: etcd refuses data whose storage version is newer than itself; with members of several versions, the
+    # storage version is that of the oldest.
+    current_etcd = host.components.get("etcd")
+    if current_etcd is None and "etcd" in host.manifests:  # it is not running
+        current_etcd = host.manifests["etcd"].version
+    if target.etcd_version is None or (current_etcd and target.etcd_version.major_minor == current_etcd.major_minor):
+        return False
+    storage = {s.storage_version for s in etcd.statuses if s.storage_version}
+    if not storage:
+        return True  # no member reports its storage version, so assume the newer one
+    older_minor_prefix = f"{target.etcd_version.major}.{target.etcd_version.minor}."
+    return any(not version.startswith(older_minor_prefix) for version in storage)
+
+
+def _check_old_data_restorable(reader: ClusterReader, node: str, target: RollbackTarget, etcd: EtcdFacts) -> None:
+    """Raise unless kubeadm's copy of etcd's data can replace the current data."""
+    if len(etcd.members) > 1:
+        raise Refused(
+            f"{node}: all etcd members have been upgraded, and etcd {target.etcd_version} cannot read their data",
+            remedy="continue the upgrade, or restore the pre-upgrade snapshot on all members",
+        )
+    if not target.etcd_data_copy:
+        text = f"{node}: kubeadm has no backup of the etcd {target.etcd_version} data"
+        raise Refused(text, remedy="restore a snapshot from before the upgrade")
+    restore_tool.require_for_image(reader, node, read_etcd_copy(reader, node, target.files["etcd"]).image)

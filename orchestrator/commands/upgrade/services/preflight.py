@@ -1,0 +1,52 @@
+"""The options and preflight checks that apply to a cluster whose components are all systemd services."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from orchestrator import suggest
+from orchestrator.commands.upgrade.preflight import applications, cluster, hosts, settings
+from orchestrator.commands.upgrade.services import checks
+from orchestrator.commands.upgrade.services.checks import ServiceSituation
+from orchestrator.errors import BadUsage
+from orchestrator.maintenance.findings import Finding
+
+if TYPE_CHECKING:
+    from orchestrator.commands.upgrade.options import UpgradeOptions
+    from orchestrator.commands.upgrade.preflight.facts import Situation
+
+#: The checks for kubeadm clusters that also apply without kubeadm.
+_SHARED_CHECKS = (
+    cluster.nodes,
+    cluster.pods,
+    hosts.clocks,
+    hosts.reboot_and_lock_findings,
+    settings.apis,
+    *applications.CHECKS,
+)
+#: The findings of other checks that need none of kubeadm's files.
+_SHARED_FINDINGS = ("EtcdSize", "Containerd", "CriO")
+
+
+def check_options(options: UpgradeOptions) -> None:
+    """Raise BadUsage for an option that only works with kubeadm."""
+    os_upgrade = suggest.orchestrator("os-upgrade --all")
+    for given, flag, remedy in (
+        (options.strategy == "replace", "--strategy replace", "use --strategy rolling: new machines need kubeadm"),
+        (options.host_updates, "--os-packages and --reboot", f"remove them, and run afterwards: {os_upgrade}"),
+        (options.patches, "--patches", "edit the units instead"),
+    ):
+        if given:
+            raise BadUsage(f"{flag} cannot be used when the components are systemd services", remedy=remedy)
+
+
+def run_checks(situation: Situation, service_situation: ServiceSituation) -> Iterator[Finding]:
+    """Run the checks for services, and those for kubeadm clusters that do not depend on kubeadm."""
+    for check in _SHARED_CHECKS:
+        yield from check(situation)
+    for service_check in checks.CHECKS:
+        yield from service_check(service_situation)
+    for finding in (*cluster.etcd(situation), *settings.kubelet_requirements(situation)):
+        if finding.check in _SHARED_FINDINGS:
+            yield finding
