@@ -36,7 +36,7 @@ class PowerSurvey:
     """The hosts of a cluster. All of them are reachable."""
 
     nodes: tuple[Node, ...]  # from the API; empty if it is down
-    api_error: ApiError | None  # why the API is unreachable
+    api_error: ApiError | None  # why the API is down; None if it is up
     hosts: tuple[ClusterHost, ...]  # without the skipped ones
     facts_by_host: Mapping[str, HostPowerFacts]  # its copy of the record, its clock and its certificates
     record: StopRecord | None
@@ -45,37 +45,55 @@ class PowerSurvey:
 def survey_hosts(app: Connection, via: str, skipped: Sequence[str], wait_s: float | None) -> PowerSurvey:
     """Query all hosts except `skipped`, and wait up to `wait_s` for those that are off."""
     topology = _discover_topology(app, via)
-    api_error = topology.api_error
-    nodes = topology.nodes if topology.api_answers else ()
-    facts_by_host = _wait_for_hosts(app, _hosts_to_ask(topology, skipped), skipped, wait_s, api_is_down=bool(api_error))
-    record = _newest_record(app, facts_by_host)
-    if api_error and record:
+    poll = _HostPoll(app, _hosts_to_ask(topology, skipped), skipped, wait_s)
+    poll.ask_remaining_hosts()
+    if topology.api_error:
+        return _survey_without_api(app, topology, poll, via, skipped)
+    poll.wait_for_all_hosts()
+    return _survey_services(app, topology, poll.facts_by_host, skipped, nodes_from_api=topology.nodes)
+
+
+def _survey_without_api(
+    app: Connection, topology: Topology, poll: _HostPoll, via: str, skipped: Sequence[str]
+) -> PowerSurvey:
+    """Take the list of hosts from the record of the stop, if a host has one."""
+    poll.wait_for_record_or_all_hosts()
+    if poll.record:
+        poll.switch_to_hosts_of(poll.record)
+        poll.ask_remaining_hosts()
+        poll.wait_for_all_hosts()
+
+    if record := poll.record:  # the added hosts may have a newer one
         hosts = tuple(host for host in record.hosts if host.name not in skipped)
         _require_api_server(hosts)
-        return PowerSurvey(nodes, api_error, hosts, facts_by_host, record)
-    if api_error and via:
+        return PowerSurvey(
+            nodes=(), api_error=topology.api_error, hosts=hosts, facts_by_host=poll.facts_by_host, record=record
+        )
+    if via:
         raise Refused(
-            f"{via} has no record of a stop, and the API is unreachable: {api_error}",
+            f"{via} has no record of a stop, and the API is unreachable: {topology.api_error}",
             remedy="pass a control plane node of this cluster with --via; after a power outage, wait for the API",
         )
-    return _survey_services(app, topology, nodes, facts_by_host, skipped)
+    # No host has a record, as after a power outage. Rely on the hosts that this machine has saved.
+    return _survey_services(app, topology, poll.facts_by_host, skipped, nodes_from_api=())
 
 
 def _survey_services(
     app: Connection,
     topology: Topology,
-    nodes: tuple[Node, ...],
     known_facts: Mapping[str, HostPowerFacts],
     skipped: Sequence[str],
+    *,
+    nodes_from_api: tuple[Node, ...],
 ) -> PowerSurvey:
-    """Ask the hosts what they run, starting from the nodes that the API lists or that this machine has saved."""
+    """Build the list of hosts by asking those in `topology` what they run."""
     hosts = _read_host_services(topology, skipped)
     facts_by_host = dict(known_facts)
     for host in hosts:
         if host.name not in facts_by_host:  # a newly found host that is not a node; it may have a record too
             facts_by_host[host.name] = read_power_facts(app.reader, host.name)
     _require_api_server(hosts)
-    return PowerSurvey(nodes, topology.api_error, hosts, facts_by_host, _newest_record(app, facts_by_host))
+    return PowerSurvey(nodes_from_api, topology.api_error, hosts, facts_by_host, _newest_record(app, facts_by_host))
 
 
 def _require_api_server(hosts: Sequence[ClusterHost]) -> None:
@@ -98,23 +116,6 @@ def _hosts_to_ask(topology: Topology, skipped: Sequence[str]) -> Mapping[str, No
         raise api_error
     _check_skipped_hosts(skipped, [*discovered])
     return discovered
-
-
-def _wait_for_hosts(
-    app: Connection, hosts: Mapping[str, Node], skipped: Sequence[str], wait_s: float | None, *, api_is_down: bool
-) -> dict[str, HostPowerFacts]:
-    """Return the facts of all hosts. If the API is down, switch to the hosts in the first record that is found."""
-    poll = _HostPoll(app, hosts, skipped, wait_s)
-    poll.ask_remaining_hosts()
-    if api_is_down:
-        while poll.problems and not poll.record:
-            poll.wait_and_ask_again()
-        if poll.record:
-            poll.switch_to_hosts_of(poll.record)
-            poll.ask_remaining_hosts()
-    while poll.problems:
-        poll.wait_and_ask_again()
-    return poll.facts_by_host
 
 
 class _HostPoll:
@@ -152,7 +153,15 @@ class _HostPoll:
         self._hosts = recorded
         self.facts_by_host = {name: self.facts_by_host[name] for name in recorded if name in self.facts_by_host}
 
-    def wait_and_ask_again(self) -> None:
+    def wait_for_all_hosts(self) -> None:
+        while self.problems:
+            self._wait_and_ask_again()
+
+    def wait_for_record_or_all_hosts(self) -> None:
+        while self.problems and not self.record:
+            self._wait_and_ask_again()
+
+    def _wait_and_ask_again(self) -> None:
         """Pause, and ask the hosts with problems again. Raise HostUnreachable if the time is up."""
         problems = self.problems
         # Only hosts without facts are asked, so forget the facts of those with problems.

@@ -231,12 +231,11 @@ def _rebuild(app: App, prepared: restores.PreparedPlan, output: Output) -> None:
         for line in rebuilds.describe_progress(app, prepared.plan):
             err.add_note(line)
 
-    clear = partial(staging.clear, prepared.name)
     outcome = perform.run_plan_or_clean_up(
         app,
         prepared.plan,
         summary=prepared.summary_for(app.cluster_label),
-        on_not_started=clear,
+        on_not_started=partial(staging.clear, prepared.name),
         on_failure=add_progress,
     )
     lines = [
