@@ -68,7 +68,7 @@ def _adoption_selector(workload: Workload) -> Selector | None:
     return None if workload.kind == "Deployment" else workload.selector
 
 
-def _application_if_active(pod: Pod) -> ApplicationKey | None:
+def _workload_if_active(pod: Pod) -> ApplicationKey | None:
     return workload_key_of(pod) if _is_active(pod) else None
 
 
@@ -370,7 +370,7 @@ class Lookup:
 
     def pods_of(self, identity: ApplicationKey) -> Collection[Pod]:
         """Return the pods of a workload."""
-        return self._pods_where(_application_if_active, equals=identity)
+        return self._pods_where(_workload_if_active, equals=identity)
 
     @cached_property
     def webhooks(self) -> Mapping[ApplicationKey, list[Webhook]]:

@@ -82,7 +82,7 @@ class _Candidates(NamedTuple):
 
 class _SearchResult(NamedTuple):
     feasible: list[str]
-    refused: dict[str, str]  # node -> why it cannot run the pod
+    why_unfit_by_node: dict[str, str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -206,7 +206,7 @@ class Scheduler:
         if search.feasible:
             return search.feasible
 
-        unfit = self._explain_failure(pod, search.refused, candidates.why_not_others)
+        unfit = self._explain_failure(pod, search.why_unfit_by_node, candidates.why_not_others)
         if is_cacheable:
             self._unfit_cache[cache_key] = unfit
         else:
@@ -228,26 +228,26 @@ class Scheduler:
     ) -> _SearchResult:
         """Check each node at most once, from where the last search stopped, until enough are feasible."""
         feasible = []
-        refused = {}
+        why_unfit_by_node = {}
         for _ in range(len(nodes)):
             self._search_position += 1
             node = nodes[self._search_position % len(nodes)]
             if node in self._absent:
                 continue
             if why := self._why_unfit(pod, node, inter_pod_filters):
-                refused[node] = why
+                why_unfit_by_node[node] = why
                 continue
             feasible.append(node)
             if len(feasible) == _MAX_FEASIBLE_NODES:
                 break
-        return _SearchResult(feasible, refused)
+        return _SearchResult(feasible, why_unfit_by_node)
 
-    def _explain_failure(self, pod: Pod, refused: Mapping[str, str], why_not_others: str) -> Unfit:
-        reasons = Counter(refused.values())
-        other_node_count = len(self._lookup.nodes) - len(self._absent) - len(refused)
+    def _explain_failure(self, pod: Pod, why_unfit_by_node: Mapping[str, str], why_not_others: str) -> Unfit:
+        reasons = Counter(why_unfit_by_node.values())
+        other_node_count = len(self._lookup.nodes) - len(self._absent) - len(why_unfit_by_node)
         if other_node_count > 0:
             reasons[why_not_others] += other_node_count
-        return Unfit(reasons, preempts=self._fits_by_preemption(pod, refused))
+        return Unfit(reasons, preempts=self._fits_by_preemption(pod, why_unfit_by_node))
 
     # ---- filters that look at one node -------------------------------------------------------------------------------
 
@@ -277,12 +277,12 @@ class Scheduler:
                 return False
         return True
 
-    def _fits_by_preemption(self, pod: Pod, refused: Mapping[str, str]) -> bool:
+    def _fits_by_preemption(self, pod: Pod, why_unfit_by_node: Mapping[str, str]) -> bool:
         """Return whether the pod would have room on a node without the pods of a lower priority."""
         priority = pod.scheduling.priority
         if not pod.scheduling.preempts or priority <= self._lookup.lowest_priority:
             return False
-        for node in (name for name, why in refused.items() if _is_lack_of_room(why)):
+        for node in (name for name, why in why_unfit_by_node.items() if _is_lack_of_room(why)):
             free = dict(self._free_on(node))
             for other in self._pods_on(node).values():
                 if other.scheduling.priority < priority:
@@ -362,11 +362,11 @@ class Scheduler:
         occupied_domains = [(group.topology_key, self._track_pods(group).counts) for group in repelling]
         labels = self._lookup.node_labels
 
-        def refusal(node: str) -> str:
+        def why_unfit(node: str) -> str:
             is_occupied = any(labels[node].get(key) in domains for key, domains in occupied_domains)
             return ANTI_AFFINITY if is_occupied else ""
 
-        return refusal
+        return why_unfit
 
     def _affinity_filter(self, pod: Pod) -> _Filter:
         terms = pod.scheduling.affinity
@@ -378,14 +378,14 @@ class Scheduler:
         }
         is_first_pod = not any(domains_by_key.values()) and all(lookup.term_selects(term, pod, pod) for term in terms)
 
-        def refusal(node: str) -> str:
+        def why_unfit(node: str) -> str:
             labels = lookup.node_labels[node]
             is_satisfied = all(
                 key in labels and (is_first_pod or labels[key] in domains) for key, domains in domains_by_key.items()
             )
             return "" if is_satisfied else AFFINITY
 
-        return refusal
+        return why_unfit
 
     def _spread_filter(self, pod: Pod, constraint: Spread) -> _Filter:
         """Allow the domains in which: matching pods + the new pod - the global minimum <= maxSkew."""
@@ -400,12 +400,12 @@ class Scheduler:
         minimum = _global_minimum(pod_tally, self._node_tallies[eligibility_key], constraint.min_domains)
         self_match = 1 if selector is not None and selector.holds(pod.labels) else 0
 
-        def refusal(node: str) -> str:
+        def why_unfit(node: str) -> str:
             domain = self._lookup.node_labels[node].get(key)
             fits = domain is not None and pod_tally.counts[domain] + self_match - minimum <= constraint.max_skew
             return "" if fits else SPREAD
 
-        return refusal
+        return why_unfit
 
     def _spread_group(self, pod: Pod, topology_key: str, selector: Selector | None) -> PodGroup:
         """Return the pods that a spread constraint counts. An empty selector counts none, like a missing one."""

@@ -10,7 +10,6 @@ One `Pod` object stands for both an old pod and its replacement, so `Scheduler.m
 from __future__ import annotations
 
 import math
-import zlib
 from collections import Counter, defaultdict
 from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -23,6 +22,8 @@ from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
 from orchestrator.maintenance.forecast.facts import ClusterFacts, NodeStage
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.scheduler import PODS, OldPod, Scheduler, Unfit
+from orchestrator.maintenance.forecast.simulated_pdbs import SimulatedPdbs
+from orchestrator.maintenance.forecast.variants import SimulationVariant
 
 #: About this many evictions are simulated in total, so large drains get fewer simulations.
 _TOTAL_EVICTIONS = 2000
@@ -106,7 +107,7 @@ def simulate(
 ) -> Iterator[list[Departure]]:
     """Yield the departures of each simulation. `removals` is by pod key."""
     for number in range(_simulation_count(lookup, stages, removals)):
-        yield _Simulation(lookup, stages, removals, _Variant(number), respects_pdbs=respects_pdbs).run()
+        yield _Simulation(lookup, stages, removals, SimulationVariant(number), respects_pdbs=respects_pdbs).run()
 
 
 def _simulation_count(lookup: Lookup, stages: Sequence[NodeStage], removals: Mapping[str, Removal]) -> int:
@@ -153,32 +154,6 @@ def _total_requests(pods: Sequence[Pod]) -> dict[str, float]:
     return total
 
 
-class _Variant:
-    """The choices in which simulations differ, derived from the number of the simulation."""
-
-    def __init__(self, number: int) -> None:
-        self._seed = number
-        self.evicts_largest_first = number == 0
-        self.evicts_smallest_first = number == 1  # all later simulations evict in random order
-        self.schedules_between_evictions = number % 2 == 0
-        self.overlaps_moves = number % 2 == 1  # the next move begins before the last old pod has terminated
-        self.ignores_free_capacity = number % 3 == 2  # in reality, the preferences of a pod can outweigh it
-
-    def eviction_order(self, pod: Pod) -> tuple[float, str]:
-        """Return the pod's sort key."""
-        size = pod.requests.get("cpu", 0.0) + pod.requests.get("memory", 0.0) / 2**32  # 4 GiB count as one CPU
-        if self.evicts_largest_first:
-            return -size, pod.key
-        if self.evicts_smallest_first:
-            return size, pod.key
-        return self.pseudo_random(pod.key), pod.key
-
-    def pseudo_random(self, text: str) -> int:
-        """Return a number that looks random, and is the same in each forecast."""
-        # CRCs of similar texts are correlated. Cubing modulo a prime scrambles them.
-        return pow(zlib.crc32(f"{self._seed}{text}".encode()), 3, 2**31 - 1)
-
-
 class _Simulation:
     """One possible course of a command."""
 
@@ -187,7 +162,7 @@ class _Simulation:
         lookup: Lookup,
         stages: Sequence[NodeStage],
         removals: Mapping[str, Removal],
-        variant: _Variant,
+        variant: SimulationVariant,
         *,
         respects_pdbs: bool,
     ) -> None:
@@ -198,7 +173,7 @@ class _Simulation:
         self._respects_pdbs = respects_pdbs
         yet_to_join = [name + _NEW for stage in stages for name in stage.replaced]
         self._scheduler = Scheduler(lookup, absent=yet_to_join)
-        self._unreplaced_by_pdb: Counter[str] = Counter()  # ready pods that have left, and have no new ones
+        self._pdbs = SimulatedPdbs()
         self._pending: list[Departure] = []
         # The pods that have moved first and are still running, oldest first.
         self._old_pods: dict[ApplicationKey, list[OldPod]] = defaultdict(list)
@@ -242,12 +217,12 @@ class _Simulation:
             if departure.eventually_scheduled:
                 departure.scheduling_failure = None
         # A pod whose PDB blocks its eviction waits for another pod's replacement, so report why that one is Pending.
-        unfit_by_pdb = {
+        failure_by_pdb = {
             each.budget.key: each.scheduling_failure for each in self._pending if each.budget and each.pod.ready
         }
         for departure in blocked:
             if departure.budget:
-                departure.scheduling_failure = unfit_by_pdb.get(departure.budget.key, departure.scheduling_failure)
+                departure.scheduling_failure = failure_by_pdb.get(departure.budget.key, departure.scheduling_failure)
 
     def _departures(self, nodes: Sequence[str]) -> list[Departure]:
         """Return the pods that have to leave these nodes, in the order of this simulation."""
@@ -287,7 +262,7 @@ class _Simulation:
 
     def _needs_move(self, departure: Departure, only_on_cordoned: Container[ApplicationKey]) -> bool:
         risks_outage = workload_key_of(departure.pod) in only_on_cordoned
-        pdb_blocks = departure.budget is not None and not self._has_spare_pod(departure.budget)
+        pdb_blocks = departure.budget is not None and not self._pdbs.has_spare_pod(departure.budget)
         has_begun_move = departure.pod.move_record is not None
         return risks_outage or pdb_blocks or has_begun_move or _second_round_may_hang(departure)
 
@@ -301,7 +276,7 @@ class _Simulation:
         ready_by_pdb = Counter(each.budget.key for each in departures if each.budget and each.pod.ready)
         for each in departures:
             if each.budget:
-                each.rounds = math.ceil(ready_by_pdb[each.budget.key] / self._evictions_per_round(each.budget))
+                each.rounds = math.ceil(ready_by_pdb[each.budget.key] / self._pdbs.evictions_per_round(each.budget))
 
     def _try_to_leave(self, departure: Departure) -> None:
         """Take the pod off its node, if its PDB allows that. Record the result in `departure`."""
@@ -317,12 +292,12 @@ class _Simulation:
 
     def _pdb_allows_move(self, departure: Departure) -> bool:
         # A move adds a Ready pod first, so the PDB only has to be satisfied, and needs no pod to spare.
-        return departure.budget is None or self._is_satisfied(departure.budget)
+        return departure.budget is None or self._pdbs.is_satisfied(departure.budget)
 
     def _pdb_blocks(self, departure: Departure) -> bool:
         if departure.budget is None or departure.removal in (Removal.FINISHES, Removal.EVICTION_REQUESTED):
             return False
-        return not self._allows_eviction(departure.budget, departure.pod)
+        return not self._pdbs.allows_eviction(departure.budget, departure.pod)
 
     def _evict(self, departure: Departure) -> None:
         departure.has_left_node = True
@@ -330,7 +305,7 @@ class _Simulation:
             return
         self._scheduler.move(departure.pod, to=_NO_NODE)
         if departure.budget and departure.pod.ready:
-            self._unreplaced_by_pdb[departure.budget.key] += 1
+            self._pdbs.count_eviction(departure.budget)
         if departure.removal in (Removal.NOT_RECREATED, Removal.FINISHES):
             return
         is_replaced = self._variant.schedules_between_evictions and self._try_to_replace(departure)
@@ -346,10 +321,10 @@ class _Simulation:
         pod = departure.pod
         scheduled = self._try_to_schedule(departure)
         if scheduled and pod.scheduling.spread:
-            self._track_surge_pod(pod, departure.node)
+            self._track_old_pod(pod, departure.node)
         return scheduled
 
-    def _track_surge_pod(self, pod: Pod, node: str) -> None:
+    def _track_old_pod(self, pod: Pod, node: str) -> None:
         """Let topology spread count the old pods of all moves in progress: as many as `maxSurge` allows."""
         workload = workload_key_of(pod)
         deployment = self._lookup.deployment(pod)
@@ -367,25 +342,6 @@ class _Simulation:
             self._terminate_old_pods(workload)
         self._old_pods.clear()
 
-    def _ready_count(self, budget: Budget) -> int:
-        return budget.healthy - self._unreplaced_by_pdb[budget.key]
-
-    def _is_satisfied(self, budget: Budget) -> bool:
-        return _has_valid_status(budget) and self._ready_count(budget) >= budget.needed
-
-    def _has_spare_pod(self, budget: Budget) -> bool:
-        return _has_valid_status(budget) and self._ready_count(budget) > budget.needed
-
-    def _evictions_per_round(self, budget: Budget) -> int:
-        return self._ready_count(budget) - budget.needed if self._has_spare_pod(budget) else 1
-
-    def _allows_eviction(self, budget: Budget, pod: Pod) -> bool:
-        if pod.ready:
-            return self._has_spare_pod(budget)
-        # Source: `pkg/registry/core/pod/storage/eviction.go`: a pod that is not ready may go while enough others are.
-        enough_others_are_ready = budget.needed > 0 and self._is_satisfied(budget)
-        return budget.always_allow_unhealthy or enough_others_are_ready or self._has_spare_pod(budget)
-
     def _schedule_pending(self) -> bool:
         """Find nodes for the new pods that have none. Return whether one has found a node."""
         still_pending = []
@@ -401,7 +357,7 @@ class _Simulation:
         """Schedule the new pod of an evicted one, and count it for its PDB. Return whether it has found a node."""
         scheduled = self._try_to_schedule(departure)
         if scheduled and departure.budget and departure.pod.ready:
-            self._unreplaced_by_pdb[departure.budget.key] -= 1
+            self._pdbs.count_replacement(departure.budget)
         return scheduled
 
     def _try_to_schedule(self, departure: Departure) -> bool:
@@ -418,10 +374,6 @@ class _Simulation:
         """Return a sort key that prefers the emptiest node, as kube-scheduler does by default."""
         room = 0.0 if self._variant.ignores_free_capacity else self._scheduler.free_fraction(node)
         return -room, self._variant.pseudo_random(pod.key + node)
-
-
-def _has_valid_status(budget: Budget) -> bool:
-    return budget.observed and budget.expected != 0 and not budget.failed
 
 
 def _second_round_may_hang(departure: Departure) -> bool:

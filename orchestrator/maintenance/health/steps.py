@@ -6,20 +6,18 @@ A kubelet that starts for the first time with a new minor version restarts all s
 
 from __future__ import annotations
 
-import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
 import msgspec
 
-from orchestrator.cluster.facts import pod_logs, queries
+from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_endpoint
-from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.decoding import convert
 from orchestrator.engine.actions import StepContext, Tools, Wait
-from orchestrator.engine.parallel import attempt_all, run_all
+from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams, recorded
 from orchestrator.errors import GoalNotReached, OrchestratorError
 from orchestrator.maintenance.components.static_pods import (
@@ -39,7 +37,10 @@ from orchestrator.maintenance.health.conditions import (
     api_server_problems,
     conditions,
 )
+from orchestrator.maintenance.health.current_problems import find_problems, run_check
 from orchestrator.maintenance.health.excuses import accepted_in, changed_workloads, rollout_fingerprints
+from orchestrator.maintenance.health.recurrence import recurring_problems
+from orchestrator.maintenance.health.stopwatches import Stopwatches
 from orchestrator.maintenance.packages.steps import optional_target_version
 from orchestrator.text import elapsed
 
@@ -51,31 +52,6 @@ EXCUSE_AFTER_S = 120.0
 MAX_PROBLEMS = 5
 #: The comparisons that are skipped for a worker that the user has accepted as unhealthy.
 _NODE_CONDITIONS = ("daemons", "kubelet", "pods")
-
-
-class _Stopwatches:
-    """One stopwatch for each step ID. Thread-safe."""
-
-    def __init__(self) -> None:
-        self._started_at: dict[str, float] = {}
-        self._mutex = threading.Lock()
-
-    def start(self, step_id: str, at: float) -> None:
-        with self._mutex:
-            self._started_at[step_id] = at
-
-    def clear(self, step_id: str) -> None:
-        with self._mutex:
-            self._started_at.pop(step_id, None)
-
-    def is_running(self, step_id: str) -> bool:
-        with self._mutex:
-            return step_id in self._started_at
-
-    def elapsed_s(self, step_id: str, now: float) -> float:
-        """Return 0 if the stopwatch is not running."""
-        with self._mutex:
-            return now - self._started_at.get(step_id, now)
 
 
 class HealthGate(Wait):
@@ -125,8 +101,8 @@ class HealthGate(Wait):
         super().__init__(tools)
         self._conditions = conditions(self.tools)
         self._custom_checks = self.tools.shared(CheckWatch, self.clock)
-        self._healthy_time = _Stopwatches()  # since the API servers have responded without interruption
-        self._waiting_time = _Stopwatches()  # since the first call of `watch`
+        self._healthy_time = Stopwatches()  # since the API servers have responded without interruption
+        self._waiting_time = Stopwatches()  # since the first call of `watch`
 
     def describe(self, step: Step[Any]) -> str:
         lasting = f", for {elapsed(step.params.api_stable_s)}" if step.params.api_stable_s else ""
@@ -137,7 +113,7 @@ class HealthGate(Wait):
         """Read the problems, what `decide` compares with the baseline, and for how long the cluster was healthy."""
         chosen = self._choose_conditions(reader, step)
         scope = _scope(step)
-        problems = _find_problems(reader, step, scope, chosen)
+        problems = find_problems(reader, scope, chosen)
         observed = {}
         fingerprints = {}
         try:
@@ -170,7 +146,7 @@ class HealthGate(Wait):
         if step.node in accepted_in(history) and step.node not in step.params.control_planes:
             facts = _without_problems_of(step.node, facts)
         problems = facts.problems + self._regressions(facts, baseline, step.node)
-        problems += _recurring_problems(facts.old_problems, history)
+        problems += recurring_problems(facts.old_problems, history)
         if problems:
             must_watch_again = api_stable_s > 0
             return Needed("; ".join(problems[:MAX_PROBLEMS]), again=must_watch_again)
@@ -250,7 +226,7 @@ class HealthGate(Wait):
         def ask_from_here() -> list[str]:
             end = self.clock.now() + api_stable_s
             while self.clock.now() < end:
-                reader.ping_api()  # raises on failure, which `_run_check` turns into a problem
+                reader.ping_api()  # raises on failure, which `run_check` turns into a problem
                 self.clock.sleep(PAUSE_S)
             return []
 
@@ -260,7 +236,7 @@ class HealthGate(Wait):
 
         servers = (partial(api_server_problems, reader, api_stable_s, name) for name in step.params.control_planes)
         checks: list[Callable[[], list[str]]] = [*servers, ask_from_node, ask_from_here]
-        return [text for problems in run_all(checks, _run_check).values() for text in problems]
+        return [text for problems in run_all(checks, run_check).values() for text in problems]
 
 
 def _scope(step: Step[HealthGate.Params]) -> Scope:
@@ -290,20 +266,6 @@ def _without_problems_of(node: str, facts: HealthGate.Facts) -> HealthGate.Facts
     return msgspec.structs.replace(facts, observed=observed, problems=problems)
 
 
-def _recurring_problems(old_problems: OldProblems, history: History) -> list[str]:
-    """Return the pre-existing problems that cleared during the run, and have come back."""
-    if not old_problems.remaining:
-        return []
-    once_resolved = _resolved_at_earlier_gates(history)
-    return [text for key, text in old_problems.remaining.items() if key in once_resolved]
-
-
-def _resolved_at_earlier_gates(history: History) -> set[str]:
-    """Return the keys of the pre-existing problems that were gone at some point of the run."""
-    stored = (facts["old_problems"] for facts in history.values() if "old_problems" in facts)
-    return {key for old_problems in stored for key in convert(old_problems, OldProblems).resolved}
-
-
 def _describe_health(facts: HealthGate.Facts, params: HealthGate.Params, baseline: Baseline) -> str:
     """Return the message of a check that has passed."""
     message = f"healthy for {elapsed(facts.healthy_s)}" if params.api_stable_s else "healthy"
@@ -315,41 +277,3 @@ def _describe_health(facts: HealthGate.Facts, params: HealthGate.Params, baselin
     if preexisting:
         message += f", except for what was already failing: {', '.join(preexisting)}"
     return message
-
-
-def _find_problems(
-    reader: ClusterReader, step: Step[HealthGate.Params], scope: Scope, chosen: Mapping[str, HealthCondition]
-) -> list[str]:
-    """Run the checks that need no baseline, in parallel. Crashes of static pods are listed first."""
-    checks = {name: partial(each.problems, reader, scope) for name, each in chosen.items() if each.problems}
-    problems_by_check = run_all(checks, lambda name: _run_check(checks[name]))
-    problems = [text for texts in problems_by_check.values() for text in texts]
-    return _crashes(reader, step, problems_by_check) + problems
-
-
-def _run_check(check: Callable[[], list[str]]) -> list[str]:
-    """Return what a check found, or its error if waiting may help."""
-    try:
-        return check()
-    except OrchestratorError as err:
-        return problems_if_temporary(err)
-
-
-def _crashes(
-    reader: ClusterReader, step: Step[HealthGate.Params], problems_by_check: Mapping[str, list[str]]
-) -> list[str]:
-    """Quote the static pods that have exited, on the hosts that the failed checks are about."""
-    if problems_by_check.get("leaders"):
-        hosts = step.params.control_planes
-    elif problems_by_check.get("components") or problems_by_check.get("etcd"):
-        hosts = (step.node,)
-    else:
-        hosts = ()
-    outcomes = attempt_all(hosts, lambda host: pod_logs.crashes(sections(reader.ask(host, pod_logs.CRASHES))))
-    already_quoted = "\n".join(problems_by_check.get("api", ()))
-    quotes = []
-    for outcome in outcomes:
-        host = outcome.item
-        crashes = outcome.value or ()  # none if the host could not be read
-        quotes += [f"{host}: {crash}" for crash in crashes if crash not in already_quoted]
-    return quotes

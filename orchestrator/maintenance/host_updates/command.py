@@ -10,16 +10,11 @@ from typing import TypeVar
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection, DryRun
-from orchestrator.cluster.facts.queries import CLOCK, REBOOT
-from orchestrator.cluster.facts.reboot import parse_reboot
-from orchestrator.cluster.facts.units import UNITS, parse_units
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.engine.parallel import attempt_all, merge_errors, run_all
 from orchestrator.engine.plan import Plan
-from orchestrator.errors import HostUnreachable, Refused
 from orchestrator.kube import rancher
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version
@@ -31,19 +26,24 @@ from orchestrator.maintenance.findings import Finding
 from orchestrator.maintenance.health.baseline_steps import NoteBaseline
 from orchestrator.maintenance.host_updates import plan as planner
 from orchestrator.maintenance.host_updates.command_steps import RunHostCommand
-from orchestrator.maintenance.host_updates.containers import find_unbootable
+from orchestrator.maintenance.host_updates.control_planes import find_control_planes
 from orchestrator.maintenance.host_updates.facts import HostUpdates, UpdateSelection
 from orchestrator.maintenance.host_updates.host_command import (
     HostCommand,
     api_findings,
     etcd_findings,
-    has_version,
     is_minor_upgrade,
     skew_findings,
 )
+from orchestrator.maintenance.host_updates.host_needs import (
+    decide_reboot,
+    find_reboot_refusals,
+    pending_command,
+    read_host_updates,
+)
 from orchestrator.maintenance.host_updates.options import HostOptions, RebootPolicy, SystemOptions
-from orchestrator.maintenance.host_updates.package_steps import InstallUpdates, read_updates
-from orchestrator.maintenance.host_updates.plan import REBOOT_IF_REQUIRED, HostTask, NewWorkers, RebootDecision
+from orchestrator.maintenance.host_updates.package_steps import InstallUpdates
+from orchestrator.maintenance.host_updates.plan import REBOOT_IF_REQUIRED, HostTask, NewWorkers
 from orchestrator.maintenance.host_updates.readiness import (
     BUSY_WAIT_S,
     READINESS,
@@ -53,6 +53,7 @@ from orchestrator.maintenance.host_updates.readiness import (
     host_findings,
 )
 from orchestrator.maintenance.host_updates.servers import indispensable_servers, quorum_findings
+from orchestrator.maintenance.host_updates.unreachable_hosts import refuse_unreachable
 from orchestrator.maintenance.node_membership.add.command import joinable_version
 from orchestrator.maintenance.node_membership.add.plan import AddRequest
 from orchestrator.maintenance.node_membership.add.steps import PrepareMachine
@@ -69,8 +70,6 @@ Options = TypeVar("Options", bound=MaintenanceOptions)
 
 #: How often busy hosts are checked again.
 POLL_S = 5.0
-#: For a host whose packages are not read, because the run installs none.
-_NO_UPDATES = HostUpdates(system="")
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,7 +120,7 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
     selected = [nodes[name] for name in options.nodes]
     app.machines.add_nodes(selected)
     say(f"Checking {names(options.nodes)}")
-    _refuse_unreachable(reader, selected)
+    refuse_unreachable(reader, selected)
     refuse_unfinished(
         reader, "node run" if options.host_options.command else options.kind, options.nodes, nodes.values()
     )
@@ -161,7 +160,7 @@ def _read_selected_work(
         replaces_workers=replaces_workers,
     )
     if rancher.distribution(selected) and len(cluster.control_planes) > 1:
-        return _with_rancher_outages(work, cluster.nodes, cluster.etcd)
+        return _with_rancher_api_downtime(work, cluster.nodes, cluster.etcd)
     return work
 
 
@@ -183,11 +182,11 @@ def _with_safeguards(
     return replace(options, safeguards=safeguards, api_address=address)
 
 
-def _with_rancher_outages(work: HostWork, nodes: Mapping[str, Node], etcd: EtcdFacts) -> HostWork:
+def _with_rancher_api_downtime(work: HostWork, nodes: Mapping[str, Node], etcd: EtcdFacts) -> HostWork:
     """Recompute the API downtime for k3s or RKE2, whose servers may run only etcd or only the API server."""
     needed = indispensable_servers(nodes.values(), etcd)
-    outages = tuple(task.name for task in work.tasks if task.name in needed and task.may_reboot)
-    return replace(work, api_downtime_nodes=outages, outage_reason="no other server can take over")
+    downtime_nodes = tuple(task.name for task in work.tasks if task.name in needed and task.may_reboot)
+    return replace(work, api_downtime_nodes=downtime_nodes, outage_reason="no other server can take over")
 
 
 def _run_checks(
@@ -249,60 +248,6 @@ def work_of(plan: Plan) -> HostWork:
     old = [step.node for step in plan.steps_of(DeleteNode.Params)]
     new = [step.node for step in plan.steps_of(PrepareMachine.Params)]
     return HostWork(tasks=tasks, replaced=dict(zip(old, new, strict=True)))
-
-
-def _refuse_unreachable(reader: ClusterReader, selected: Sequence[Node]) -> None:
-    """Fail early if hosts are off, so that the later queries do not each time out."""
-
-    def raise_if_unreachable(node: Node) -> None:
-        answer = reader.ask_whether_up(node.name)
-        if answer.alive:
-            return
-        if not node.ready:
-            remedy = f"power it on, or check the connection: {suggest.orchestrator('hosts check', node.name)}"
-            raise HostUnreachable(answer.text, remedy=remedy)
-        _connect_with_retries(reader, node.name)  # the node is Ready, so its host is probably up
-
-    failed = {
-        outcome.item.name: outcome.error for outcome in attempt_all(selected, raise_if_unreachable) if outcome.error
-    }
-    if not failed:
-        return
-    error = merge_errors(list(failed.values()))
-    if len(failed) < len(selected):
-        error.remedy += f"\nor continue without {names(list(failed))}"
-        error.with_flags = tuple(f"--skip-node {name}" for name in failed)
-    raise error
-
-
-def _connect_with_retries(reader: ClusterReader, node: str) -> None:
-    """Raise if the host stays unreachable. Any query will do, because all of them are retried."""
-    reader.ask(node, CLOCK)
-
-
-def find_control_planes(reader: ClusterReader, nodes: Mapping[str, Node], selected: Sequence[str]) -> tuple[str, ...]:
-    """Return the nodes that run etcd or an API server, and so must be taken out of service one at a time.
-
-    A selected host may turn out to run these services without having the role label. Only then are the unselected
-    hosts checked for them, too.
-    """
-    labeled = {name for name, node in nodes.items() if node.control_plane or rancher.ETCD_ROLE in node.roles}
-    control_planes = labeled | _find_unlabeled_control_planes(reader, nodes, selected, labeled)
-    return tuple(name for name in nodes if name in control_planes)
-
-
-def _find_unlabeled_control_planes(
-    reader: ClusterReader, nodes: Iterable[str], selected: Sequence[str], labeled: Collection[str]
-) -> set[str]:
-    def is_unlabeled_control_plane(name: str) -> bool:
-        return name not in labeled and parse_units(reader.ask(name, UNITS)).control_plane
-
-    among_selected = {name for name, found in run_all(selected, is_unlabeled_control_plane).items() if found}
-    if not among_selected:
-        return set()
-    others = [name for name in nodes if name not in selected]
-    among_others = {outcome.item for outcome in attempt_all(others, is_unlabeled_control_plane) if outcome.value}
-    return among_selected | among_others
 
 
 def resolve_strategy(options: Options, nodes: Iterable[Node], workers: int) -> tuple[Options, str]:
@@ -373,7 +318,7 @@ def _new_workers(
     may_reboot = False
     if options.host_options.policy is not RebootPolicy.NEVER:
         # The new machines may not exist yet, so ask the old ones, and assume that they are alike.
-        may_reboot = not _reboot_refusals(app.reader, old, options.host_options)
+        may_reboot = not find_reboot_refusals(app.reader, old, options.host_options)
     return NewWorkers(
         replacements=replacements,
         machines=options.machines,
@@ -395,16 +340,18 @@ def read_work(
     """Read what the hosts of `nodes` need. Refuse a reboot that cannot work. Replaced workers are not rebooted."""
     updated_in_place = [node for node in nodes if node.name in control_planes or not replaces_workers]
     reboot_refusals = (
-        _reboot_refusals(reader, updated_in_place, options) if options.policy is not RebootPolicy.NEVER else {}
+        find_reboot_refusals(reader, updated_in_place, options) if options.policy is not RebootPolicy.NEVER else {}
     )
-    updates_by_host = run_all([node.name for node in nodes], partial(_read_host, reader, options, reboot_refusals))
+    updates_by_host = run_all(
+        [node.name for node in nodes], partial(read_host_updates, reader, options, reboot_refusals)
+    )
     tasks = []
     versions = {node.name: node.kubelet_version for node in nodes}
     for name, host in updates_by_host.items():
-        command = _pending_command(options.command, versions[name])
+        command = pending_command(options.command, versions[name])
         task = HostTask(
             name,
-            reboot=_decide_reboot(host, options, reboot_refusals.get(name), runs_command=command is not None),
+            reboot=decide_reboot(host, options, reboot_refusals.get(name), runs_command=command is not None),
             updates=tuple(f"{update.name}={update.new}" for update in host.updates),
             restarts_node_services=bool(host.disruptive_packages) or command is not None,
             control_plane=name in control_planes,
@@ -414,33 +361,9 @@ def read_work(
         tasks.append(task)
     work = HostWork(updates_by_host=updates_by_host, tasks=tuple(tasks))
     if reason := _why_reboot_stops_api(control_planes, etcd_leaders):
-        outages = tuple(task.name for task in tasks if task.control_plane and task.may_reboot)
-        return replace(work, api_downtime_nodes=outages, outage_reason=reason)
+        downtime_nodes = tuple(task.name for task in tasks if task.control_plane and task.may_reboot)
+        return replace(work, api_downtime_nodes=downtime_nodes, outage_reason=reason)
     return work
-
-
-def _pending_command(command: HostCommand | None, kubelet_version: str) -> HostCommand | None:
-    """Return the user's command, unless the node already has the version that it installs."""
-    if command and command.kubelet_version and has_version(kubelet_version, command.kubelet_version):
-        return None
-    return command
-
-
-def _decide_reboot(
-    host: HostUpdates, options: HostOptions, refusal: Refused | None, *, runs_command: bool
-) -> RebootDecision:
-    """Decide whether a host reboots. One that cannot has a `refusal`: raise it if a reboot is definitely needed."""
-    reboot = planner.needs_reboot(host, options.policy)
-    if refusal is not None:
-        if reboot is True:
-            raise refusal
-        return False
-    is_already_upgraded = options.command is not None and not runs_command
-    if is_already_upgraded:
-        return False
-    if runs_command and options.policy is RebootPolicy.IF_REQUIRED:
-        return REBOOT_IF_REQUIRED  # only known once the command has run
-    return reboot
 
 
 def _why_reboot_stops_api(control_planes: Sequence[str], etcd_leaders: Collection[str]) -> str:
@@ -450,42 +373,3 @@ def _why_reboot_stops_api(control_planes: Sequence[str], etcd_leaders: Collectio
     if len(control_planes) == 2 and has_stacked_etcd:
         return "etcd needs both of its members"
     return ""
-
-
-def _read_host(
-    reader: ClusterReader, options: HostOptions, reboot_refusals: Mapping[str, Refused], name: str
-) -> HostUpdates:
-    """Return the host's pending updates, and whether it already needs a reboot."""
-    if options.selection:
-        return read_updates(reader, name, options.selection)
-    if options.policy is not RebootPolicy.IF_REQUIRED or options.command:
-        return _NO_UPDATES  # the policy decides about the reboot, or a check after the command does
-    answer = parse_reboot(reader.ask(name, REBOOT))
-    if answer.required is None:
-        if name in reboot_refusals:  # "reboot it anyway" would be the wrong hint
-            raise reboot_refusals[name]
-        raise Refused(
-            f"{name}: cannot determine whether it needs a reboot: {answer.unknown}",
-            remedy=f"fix that on {name}, or reboot it anyway: {suggest.orchestrator('reboot', name)}",
-        )
-    return replace(_NO_UPDATES, reboot_pending=answer.required, packages_requiring_reboot=answer.packages)
-
-
-def _reboot_refusals(reader: ClusterReader, nodes: Sequence[Node], options: HostOptions) -> dict[str, Refused]:
-    """Return the error for each of these nodes whose host must not be rebooted."""
-    no_reboot_flags = ("--reboot", "never") if options.selection or options.command else ()
-    containers = find_unbootable(reader, [node.name for node in nodes])
-    reboot_refusals = {}
-    for node in nodes:
-        if node.name in containers:
-            problem = f"{node.name} cannot reboot: it is a container that shares its host's kernel"
-            remedy = f"exclude it with --skip-node {node.name}"
-        elif options.is_local(node):
-            problem = f"{node.name} cannot reboot while this command is running on it"
-            remedy = f"run the command on another machine, or exclude the node with --skip-node {node.name}"
-        else:
-            continue
-        if no_reboot_flags:
-            remedy += "; or update it without a reboot"
-        reboot_refusals[node.name] = Refused(problem, remedy=remedy, with_flags=no_reboot_flags)
-    return reboot_refusals

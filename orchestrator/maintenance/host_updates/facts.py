@@ -3,68 +3,30 @@
 from __future__ import annotations
 
 import re
-from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
 import msgspec
 
-from orchestrator.cluster.facts.packages import DEPENDENCIES, KUBERNETES_BINARIES, parse_installed
+from orchestrator.cluster.facts.packages import parse_installed
 from orchestrator.cluster.facts.reboot import parse_reboot
 from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.engine.plan import StepFacts
 from orchestrator.errors import BadUsage, CommandFailed, FactUnreadable, Refused
+from orchestrator.maintenance.host_updates.disk_space import check_space
+from orchestrator.maintenance.host_updates.dnf_table import dnf_rows, download_sizes
+from orchestrator.maintenance.host_updates.package_kinds import KEPT_BACK, is_disruptive, requires_reboot
 from orchestrator.shell import script
-from orchestrator.text import size
 
 #: All updates, or only security updates. Any other value is a package name.
 ALL = "all"
 SECURITY = "security"
 
-#: Container runtimes and their helpers.
-RUNTIME = (
-    *("containerd", "containerd.io", "runc", "crun", "cri-o", "cri-o-runc", "conmon", "cri-dockerd"),
-    *("docker.io", "docker-ce", "docker-ce-cli", "docker-engine", "moby-engine", "moby-containerd", "moby-runc"),
-)
-#: The packages of k3s and RKE2. Source: their `install.sh`: the repositories stay enabled, and exclude nothing.
-RANCHER = ("rke2-server", "rke2-agent", "rke2-common", "rke2-selinux", "k3s-selinux")
-#: Packages that are only updated if `--packages` lists them.
-KEPT_BACK = (*KUBERNETES_BINARIES, *DEPENDENCIES, *RUNTIME, *RANCHER)
-#: The runtime packages without a daemon that an update would restart.
-_RUNTIME_HELPERS = frozenset({"runc", "crun", "cri-o-runc", "conmon", "docker-ce-cli", "moby-runc"})
-_RUNTIME_DAEMONS = frozenset(RUNTIME) - _RUNTIME_HELPERS
-#: Packages whose update restarts the kubelet or the container runtime.
-_SERVICES = frozenset({"kubelet", *_RUNTIME_DAEMONS, *RANCHER})
-
-#: Packages whose update may briefly interrupt the network of the host and its pods.
-_NETWORK = frozenset(
-    {
-        *("netplan.io", "ifupdown", "ifupdown2", "network-manager", "NetworkManager", "systemd-networkd"),
-        *("iptables", "iptables-nft", "iptables-services", "iptables-persistent", "nftables", "firewalld", "ufw"),
-    }
-)
-
-#: Packages whose update only takes effect after a reboot. Others request a reboot in their maintainer scripts.
-#: Source: `/etc/kernel/postinst.d/unattended-upgrades` for kernels; `NEED_REBOOT` in `needs_restarting.py` of
-#: dnf-plugins-core 4.3, plus Debian's names for them; needrestart 3.6, which compares the microcode.
-_NEEDS_REBOOT = re.compile(
-    r"linux-image-.*|kernel(-rt)?(-core)?|libc6|glibc|systemd|dbus(-broker|-daemon)?|linux-firmware"
-    r"|intel-microcode|amd64-microcode|microcode_ctl"
-)
 
 #: A package's name, or a pattern with `*` and `?`. Source: Debian Policy 5.6.1; rpm allows capitals and `_`, too.
 _PACKAGE_NAME = re.compile(r"[A-Za-z0-9*?][A-Za-z0-9+._*?-]*")
 
-#: Source: Debian and RHEL: the packages that contain a kernel and generate its initrd.
-_KERNEL = re.compile(r"linux-image-.*|kernel(-rt)?(-core)?")
-
-_KIB = 1024
-_BYTES_PER_UNIT = {"": 1.0, "k": 1e3, "M": 1e6, "G": 1e9, "Ki": 2.0**10, "Mi": 2.0**20, "Gi": 2.0**30}
-#: Source: apt 2.6, `private-install.cc`.
-_APT_DISK_GROWTH = re.compile(
-    r"^After this operation, (?P<number>[\d.,]+) (?P<unit>[kMG]?)B of additional", re.MULTILINE
-)
 
 #: The output of a maintainer script that failed.
 _DPKG_FAILED_SCRIPT = re.compile(
@@ -156,13 +118,9 @@ def query_arguments(selection: UpdateSelection) -> tuple[str, ...]:
     return (mode, excluded, kept_back, *package_names)
 
 
-def _requires_reboot(package: str) -> bool:
-    return _NEEDS_REBOOT.fullmatch(package) is not None
-
-
 def those_requiring_reboot(names: Iterable[str]) -> tuple[str, ...]:
     """Return the packages whose update only takes effect after a reboot."""
-    return tuple(name for name in names if _requires_reboot(name))
+    return tuple(name for name in names if requires_reboot(name))
 
 
 def parse_updates(node: str, output: str) -> HostUpdates:
@@ -188,18 +146,18 @@ def parse_updates(node: str, output: str) -> HostUpdates:
             with_flags=("--packages all",),
         )
     updates, kept = _parse_apt(node, parts) if package_manager == "apt" else _parse_dnf(node, parts)
-    _check_space(node, parts, updates)
+    names = [update.name for update in updates]
+    check_space(node, parts, names, download_bytes=sum(update.size for update in updates))
     requesting_reboot = parts.text("reboots").split()
     restarting = parts.text("restarts").split()
-    names = [update.name for update in updates]
     return HostUpdates(
         system,
         updates,
         kept,
         release=parts.text("release"),
         reboot_pending=parse_reboot(output).required,
-        packages_requiring_reboot=tuple(name for name in names if name in requesting_reboot or _requires_reboot(name)),
-        disruptive_packages=tuple(name for name in names if name in restarting or name in _SERVICES | _NETWORK),
+        packages_requiring_reboot=tuple(name for name in names if name in requesting_reboot or requires_reboot(name)),
+        disruptive_packages=tuple(name for name in names if name in restarting or is_disruptive(name)),
     )
 
 
@@ -208,44 +166,6 @@ def _refuse_unknown_packages(node: str, absent: list[str]) -> None:
         raise BadUsage(
             f"{node}: unknown package {', '.join(absent)}", remedy="check the names in --packages and --exclude"
         )
-
-
-def _apt_growth_bytes(parts: Sections) -> int:
-    """Return how much more space the packages take once they are installed; 0 if apt reports none."""
-    match = _APT_DISK_GROWTH.search(parts.text("download"))
-    return int(float(match["number"].replace(",", "")) * _BYTES_PER_UNIT[match["unit"]]) if match else 0
-
-
-def _new_kernel_bytes(parts: Sections, updates: Iterable[Update]) -> int:
-    """Estimate the space for a new kernel and its initrd, which are installed next to the old ones."""
-    has_kernel = any(_KERNEL.fullmatch(update.name) for update in updates)
-    return int(parts.text("kernel") or 0) * _KIB if has_kernel else 0
-
-
-def _check_space(node: str, parts: Sections, updates: Sequence[Update]) -> None:
-    """Refuse updates that do not fit."""
-    _header, cache_row, usr_row, boot_row = parts.text("free").splitlines()  # from `df`
-    demands = (
-        (cache_row, sum(update.size for update in updates)),
-        (usr_row, _apt_growth_bytes(parts)),
-        (boot_row, _new_kernel_bytes(parts, updates)),
-    )
-    needed: Counter[str] = Counter()  # bytes by mount point: the three directories may share a file system
-    free: dict[str, int] = {}
-    for row, size_bytes in demands:
-        *_device_size_and_used, available_kib, _use_percent, mount = row.split()
-        needed[mount] += size_bytes
-        free[mount] = int(available_kib) * _KIB
-    for mount, free_bytes in free.items():
-        if needed[mount] > free_bytes:
-            if mount == "/boot":
-                remedy = "remove old kernels with `apt-get autoremove --purge` or `dnf remove --oldinstallonly`"
-            else:
-                remedy = f"free up space on {node}, for example with `apt-get clean` or `dnf clean packages`"
-            raise Refused(
-                f"{node}: the updates need {size(needed[mount])} in {mount}, which has {size(free_bytes)} free",
-                remedy=remedy,
-            )
 
 
 class UpdateFacts(StepFacts, frozen=True, kw_only=True):
@@ -360,13 +280,6 @@ def _parse_apt(node: str, parts: Sections) -> _SimulatedUpgrade:
 
 # ---- dnf ------------------------------------------------------------------------------------------------------------
 
-# Source of the format: dnf 4.14 and 5.4, seen. In dnf 4, a long name has a line of its own. dnf 5 prints an epoch
-# of 0, and the sizes of installed packages; for the download it prints only the total.
-#: A heading of the transaction table, and its indented rows.
-_DNF_TABLE = re.compile(r"^(Installing|Upgrading)[\w ]*:\n((?: .*\n)*)", re.MULTILINE)
-#: ` NAME ARCH VERSION REPOSITORY SIZE UNIT`, as in ` curl  x86_64  7.76.1-31.el9  baseos  294 k`.
-_DNF_ROW = re.compile(r"^ (\S+)\s+(\w+)\s+(?:0:)?(\S+)\s+\S+\s+([\d.]+) *([kKMG]?i?)B?$", re.MULTILINE)
-_DNF_DOWNLOAD_TOTAL = re.compile(r"Need to download (?P<number>[\d.]+) (?P<unit>[KMG]i|)B")
 #: An error and its indented details. Having nothing to upgrade is not an error.
 _DNF_ERROR = re.compile(
     r"^(?:Error:(?! *No packages marked)|Failed to resolve the transaction:\n)(.*(?:\n .*)*)", re.MULTILINE
@@ -385,7 +298,7 @@ def _parse_dnf(node: str, parts: Sections) -> _SimulatedUpgrade:
         )
     installed = dict(line.split() for line in parts.text("installed").splitlines())
     security_updates = set(parts.text("security").split())
-    rows = list(_dnf_rows(output))
+    rows = list(dnf_rows(output))
     updates = tuple(
         Update(
             name=row.name,
@@ -394,33 +307,7 @@ def _parse_dnf(node: str, parts: Sections) -> _SimulatedUpgrade:
             size=int(size_bytes),
             security=f"{row.name}-{row.version}.{row.arch}" in security_updates,
         )
-        for row, size_bytes in zip(rows, _download_sizes(rows, output), strict=True)
+        for row, size_bytes in zip(rows, download_sizes(rows, output), strict=True)
     )
     kept_back = set(parts.text("newer").split()) - {update.name for update in updates}
     return _SimulatedUpgrade(updates, tuple(sorted(kept_back)))
-
-
-class _DnfRow(NamedTuple):
-    """A package in dnf's transaction table."""
-
-    name: str
-    arch: str
-    version: str
-    size_bytes: float
-    is_upgrade: bool
-
-
-def _dnf_rows(output: str) -> Iterator[_DnfRow]:
-    for heading, table in _DNF_TABLE.findall(output):
-        for name, arch, version, number, unit in _DNF_ROW.findall(table):
-            yield _DnfRow(name, arch, version, float(number) * _BYTES_PER_UNIT[unit], is_upgrade=heading == "Upgrading")
-
-
-def _download_sizes(rows: Sequence[_DnfRow], output: str) -> list[float]:
-    """Return the download size of each row. dnf 5 only prints the total, which is split by installed size."""
-    total = _DNF_DOWNLOAD_TOTAL.search(output)
-    if not total:
-        return [row.size_bytes for row in rows]
-    total_bytes = float(total["number"]) * _BYTES_PER_UNIT[total["unit"]]
-    weights = [row.size_bytes + 1 for row in rows]  # packages can be empty, and the sum must not be zero
-    return [total_bytes * weight / sum(weights) for weight in weights]

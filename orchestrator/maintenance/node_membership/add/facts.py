@@ -16,6 +16,7 @@ from orchestrator.errors import FactUnreadable
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import CGROUP_V1_FAILS, Version
 from orchestrator.maintenance.api_port import DEFAULT_API_PORT
+from orchestrator.maintenance.node_membership.add.firewalld import blocked_ports
 from orchestrator.shell import script
 from orchestrator.text import size
 
@@ -43,12 +44,6 @@ _RENAME_HINT = "give it a unique name: hostnamectl set-hostname NAME"
 _NODE_NAME = re.compile(r"(?=.{1,253}$)[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 
 _CONTAINERD_BEFORE_1_6 = re.compile(r"v?1\.[0-5]\D")
-
-#: Source: Kubernetes, "Ports and Protocols".
-_KUBELET_PORT = 10250
-_ETCD_PORT_BY_SERVICE = {"etcd-client": 2379, "etcd-server": 2380}
-#: A firewalld zone that accepts everything, allows a Kubernetes service, or has a rich rule that accepts something.
-_MAY_ALLOW_KUBERNETES = re.compile(r"target: ACCEPT|^\s*services:.*(kube|k8s)|^\s*rule .*accept", re.MULTILINE)
 
 
 class HostProblem(NamedTuple):
@@ -171,8 +166,8 @@ def machine_problem(
         *_unmet_requirements(machine, control_plane=role.control_plane),
         *_cgroup_problems(machine, cluster, role),
         *_containerd_problems(machine, cluster),
-        *_without_package_manager(machine, role),
-        *_behind_firewall(machine, cluster, role),
+        *_installation_problems(machine, role),
+        *_firewall_problems(machine, cluster, role),
     )
     return next(iter(problems), None)
 
@@ -256,7 +251,7 @@ def _containerd_problems(machine: HostState, cluster: ClusterToJoin) -> Iterator
         )
 
 
-def _without_package_manager(machine: HostState, role: NodeRequirements) -> Iterator[HostProblem]:
+def _installation_problems(machine: HostState, role: NodeRequirements) -> Iterator[HostProblem]:
     """Yield what cannot be installed on a host without apt or dnf."""
     if not machine.package_manager and not role.installs_binaries:
         yield HostProblem(
@@ -267,22 +262,13 @@ def _without_package_manager(machine: HostState, role: NodeRequirements) -> Iter
         yield HostProblem(f"it runs {machine.system_name}, and has no containerd", "install containerd there")
 
 
-def _behind_firewall(machine: HostState, cluster: ClusterToJoin, role: NodeRequirements) -> Iterator[HostProblem]:
-    """Yield the ports that firewalld blocks. Rules that are not understood are left to the later health check."""
-    # Source: Kubernetes, "Ports and Protocols". firewalld 1.1 has services such as kube-worker and etcd-server.
-    zones = machine.firewalld_zones
-    if not zones or _MAY_ALLOW_KUBERNETES.search(zones):
+def _firewall_problems(machine: HostState, cluster: ClusterToJoin, role: NodeRequirements) -> Iterator[HostProblem]:
+    blocked = blocked_ports(machine.firewalld_zones, control_plane=role.control_plane, api_port=role.api_port)
+    if not blocked:
         return
-    open_ranges = _open_tcp_ranges(zones)
-    needed = [_KUBELET_PORT]
-    if role.control_plane:
-        needed = [role.api_port, _KUBELET_PORT, *_etcd_ports_without_service(zones)]
-    closed = [f"{port}/tcp" for port in needed if not any(port in ports for ports in open_ranges)]
-    if not closed:
-        return
-    text = f"firewalld blocks {', '.join(closed)}"
+    text = f"firewalld blocks {', '.join(blocked)}"
     if cluster.runs_firewalld:
-        flags = " ".join(f"--add-port={port}" for port in closed)
+        flags = " ".join(f"--add-port={port}" for port in blocked)
         yield HostProblem(
             text,
             f"on that host: firewall-cmd --permanent {flags} && firewall-cmd --reload\n"
@@ -290,19 +276,6 @@ def _behind_firewall(machine: HostState, cluster: ClusterToJoin, role: NodeRequi
         )
     else:
         yield HostProblem(f"{text}; it is off on the control plane", "on that host: systemctl disable --now firewalld")
-
-
-def _etcd_ports_without_service(zones: str) -> list[int]:
-    allowed_services = re.findall(r"etcd-[\w-]+", zones)
-    if any(service not in _ETCD_PORT_BY_SERVICE for service in allowed_services):
-        return []  # a custom service may open both ports
-    return [port for service, port in _ETCD_PORT_BY_SERVICE.items() if service not in allowed_services]
-
-
-def _open_tcp_ranges(zones: str) -> list[range]:
-    """Parse lines such as `ports: 10250/tcp 2379-2380/tcp`."""
-    bounds = re.findall(r"(\d+)(?:-(\d+))?/tcp", zones)
-    return [range(int(first), int(last or first) + 1) for first, last in bounds]
 
 
 def parse_cluster(node: str, output: str) -> ClusterToJoin:
