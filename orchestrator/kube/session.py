@@ -1,6 +1,6 @@
 """Send requests to one API server.
 
-`Session.send` repeats a request only after rejected credentials were refreshed. `with_retries` retries failures.
+`Session.send` repeats a request only with refreshed credentials or a reloaded CA. `with_retries` retries failures.
 """
 
 from __future__ import annotations
@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import os
-import re
 import sys
 import threading
 import time
@@ -16,18 +15,19 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import TypeVar
-from urllib.parse import quote, urlencode, urlsplit
+from urllib.parse import quote, urlencode
 
 import msgspec
 import urllib3
-from kubernetes.client import ApiClient, ApiException
+from kubernetes.client import ApiClient
 from kubernetes.client.rest import RESTResponse
 
-from orchestrator import suggest
 from orchestrator.engine import retry
 from orchestrator.engine.clock import Clock, SystemClock
-from orchestrator.errors import ApiError, ApiUnauthorized, ApiUnreachable, BadUsage, OrchestratorError
+from orchestrator.errors import ApiError, ApiUnauthorized, ApiUnreachable, OrchestratorError
 from orchestrator.kube import expiry, failures, kubeconfig, proxies, transport
+from orchestrator.kube.connection_errors import CLOSED_BY_SERVER, root_cause
+from orchestrator.kube.context_validation import validate_context
 from orchestrator.kube.identity import Identities, UserIdentity
 from orchestrator.kube.wire import read_status
 
@@ -38,28 +38,12 @@ CONNECT_TIMEOUT_S = 5.0
 #: someone is waiting. A server that has responded may just be restarting, and gets the caller's full retry period.
 FIRST_CONTACT_S = 10.0
 #: One request gets this share of that time, so that another API server can be tried, but at least the minimum.
-_ATTEMPT_SHARE, _MIN_ATTEMPT_S = 0.8, 2.0
+_ATTEMPT_SHARE = 0.8
+_MIN_ATTEMPT_S = 2.0
 #: What a load balancer responds if no API server is behind it.
 _GATEWAY_ERRORS = (502, 503, 504)
 #: Characters that are valid in the name of a header. Source: client-go `headerKeyEscape`, which also escapes `%`.
 _HEADER_NAME_SAFE = "!#$&'*+-.^_`|~"
-#: What to strip from error texts: urllib3's object and preamble, error numbers, OpenSSL's code and its line in Python.
-_NOISE = re.compile(
-    r"^(SOCKS)?HTTPS?Connection\([^)]*\): |Failed to establish a new connection: "
-    r"|\[Errno -?\d+\] |\[SSL[^]]*\] | \(_ssl\.c:\d+\)"
-)
-_CLOSED = "the API server closed the connection"
-#: Patterns in the errors of OpenSSL, http.client, urllib3 and the operating system, and what they mean.
-_PLAIN_MESSAGES = {
-    r"^wrong version number$": "the server does not use TLS",
-    r"^PEM lib$": "one of them is not in PEM format",
-    r"^Connection refused$": "connection refused",
-    r"^No route to host$": "no route to host",
-    r"^Network is unreachable$": "network is unreachable",
-    r"Connection to \S+ timed out": "connection timed out",
-    r"EOF occurred|connection has been closed|Remote end closed|Connection reset by peer|Broken pipe": _CLOSED,
-    r"^IncompleteRead|Response ended prematurely|InvalidChunkLength": _CLOSED,
-}
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,9 +72,7 @@ class WatchStream:
                 *complete_lines, rest = (rest + chunk).split(b"\n")
                 yield from complete_lines
         except (urllib3.exceptions.HTTPError, OSError, ValueError) as err:
-            raise ApiUnreachable(
-                f"the watch was interrupted: {_root_cause(err)}", remedy="it will be reopened"
-            ) from err
+            raise ApiUnreachable(f"the watch was interrupted: {root_cause(err)}", remedy="it will be reopened") from err
 
     def close(self) -> None:
         """End the stream, from any thread."""
@@ -108,7 +90,7 @@ class _FirstContact:
         self._deadline: float | None = None
 
     @property
-    def applies(self) -> bool:
+    def limits_wait(self) -> bool:
         """Whether the wait is still limited."""
         return not (self.has_response or self.expects_api)
 
@@ -119,14 +101,14 @@ class _FirstContact:
 
     def cap(self, timeout_s: float) -> float:
         """Shorten the timeout of a request to its share of the remaining time."""
-        if not self.applies or self._deadline is None:
+        if not self.limits_wait or self._deadline is None:
             return timeout_s
         share_s = _ATTEMPT_SHARE * (self._deadline - self._clock.now())
         return min(timeout_s, max(share_s, _MIN_ATTEMPT_S))
 
     def allows_retry_after(self, pause_s: float) -> bool:
         """Return whether any time is left after this pause."""
-        if not self.applies or self._deadline is None:
+        if not self.limits_wait or self._deadline is None:
             return True
         return pause_s < self._deadline - self._clock.now()
 
@@ -345,7 +327,7 @@ class Session:
                     if self._client:  # the files are being rewritten; the old ones remain valid for a while
                         return self._client
                     raise ApiUnauthorized(
-                        f"context {self.choice.context}: cannot load the certificates or the key: {_root_cause(err)}",
+                        f"context {self.choice.context}: cannot load the certificates or the key: {root_cause(err)}",
                         remedy="fix certificate-authority, client-certificate and client-key in the kubeconfig, or get"
                         " a new kubeconfig",
                     ) from err
@@ -356,7 +338,7 @@ class Session:
             return self._client
 
     def _connection_error(self, err: Exception, method: str, path: str, timeout_s: float) -> ApiError:
-        text = _root_cause(err)
+        text = root_cause(err)
         if "certificate verify failed" in text:
             why = text.partition("certificate verify failed: ")[2] or text
             return ApiUnauthorized(
@@ -365,12 +347,14 @@ class Session:
         if isinstance(err, urllib3.exceptions.ReadTimeoutError):
             text = "no response"
             # Only mention the timeout if it was not shortened for the first contact.
-            if not self._first_contact.applies:
+            if not self._first_contact.limits_wait:
                 text += f" to {method} {path} within {round(timeout_s, 1):g}s"
         context = self.choice.context or "in-cluster"
         hints = [f"check that {context} is the right context, and your network or VPN", failures.outage_remedy()]
         if self.proxy:
-            text = f"through the proxy {proxies.shown(self.proxy)}: {text.replace(_CLOSED, 'connection closed')}"
+            text = (
+                f"through the proxy {proxies.shown(self.proxy)}: {text.replace(CLOSED_BY_SERVER, 'connection closed')}"
+            )
             hints.insert(0, "check the proxy: proxy-url in the kubeconfig, or HTTPS_PROXY and NO_PROXY")
         return ApiUnreachable(f"cannot reach the API at {self.server}: {text}", remedy="\n".join(hints))
 
@@ -378,35 +362,12 @@ class Session:
 def connect(path: str | None, context: str | None, clock: Clock | None = None) -> Session:
     """Return a session for the context. Run its credential plugin, but send no request."""
     choice = kubeconfig.choose(path, context)
-    _validate_context(choice)
+    validate_context(choice)
     session = Session(choice, clock)
     _ = session.identities.ca_pem, session.identities.current()  # fail fast if they are unusable
     if choice.cluster_entry and choice.cluster_entry.insecure_skip_tls_verify:
         sys.stderr.write(f"warning: the certificate of {session.server} is not verified: insecure-skip-tls-verify\n")
     return session
-
-
-def _validate_context(choice: kubeconfig.Choice) -> None:
-    """Raise BadUsage if the cluster or user entry is invalid. Source: client-go `tools/clientcmd/validation.go`."""
-
-    def invalid(problem: str, remedy: str = "") -> BadUsage:
-        default_remedy = f"fix {', '.join(str(p) for p in choice.files)}, or get a new kubeconfig"
-        return BadUsage(f"context {choice.context}: {problem}", remedy=remedy or default_remedy)
-
-    cluster, user = choice.cluster_entry, choice.user_entry
-    if not cluster:
-        raise invalid(f"cluster {choice.cluster} is not defined" if choice.cluster else "no cluster is set")
-    if not proxies.is_url(cluster.server) or urlsplit(cluster.server).scheme not in ("http", "https"):
-        fix = str(suggest.kubectl("config set-cluster", choice.cluster, "--server=https://HOST:6443"))
-        raise invalid(f"cluster {choice.cluster} has an invalid server URL ({cluster.server or 'none'})", fix)
-    if cluster.proxy_url and not proxies.is_url(cluster.proxy_url):
-        raise invalid("proxy-url must start with http://, https:// or socks5://")
-    if cluster.insecure_skip_tls_verify and (cluster.certificate_authority or cluster.certificate_authority_data):
-        raise invalid("certificate-authority and insecure-skip-tls-verify cannot both be set")
-    if choice.user and not user:
-        raise invalid(f"user {choice.user} is not defined, or its `user` entry is empty")
-    if user and not user.as_user and (user.as_uid or user.as_groups or user.as_user_extra):
-        raise invalid(f"user {choice.user} sets as-uid, as-groups or as-user-extra without `as`")
 
 
 def unconnected(path: str | None, context: str | None, why: OrchestratorError, clock: Clock | None = None) -> Session:
@@ -421,24 +382,3 @@ def unconnected(path: str | None, context: str | None, why: OrchestratorError, c
         why = err
     session.offline_error = why
     return session
-
-
-def _root_cause(err: BaseException) -> str:
-    """Return the innermost cause of a connection error, in one line."""
-    if isinstance(err, ApiException) and err.__context__:  # Source: ApiException wraps urllib3's SSLError.
-        err = err.__context__
-    cause = _innermost_error(err)
-    one_line = " ".join(str(cause).split())
-    text = _NOISE.sub("", one_line)[:256]
-    for pattern, meaning in _PLAIN_MESSAGES.items():
-        if re.search(pattern, text):
-            return meaning
-    return text or type(cause).__name__
-
-
-def _innermost_error(err: BaseException) -> BaseException:
-    # Source: urllib3 puts a cause into `reason`, or into `args` after a text.
-    for wrapped in (getattr(err, "reason", None), *err.args):
-        if isinstance(wrapped, BaseException):
-            return _innermost_error(wrapped)
-    return err

@@ -140,6 +140,15 @@ class Violation:
         return f"{self.part}: {self.rule}; allowed: {self.allowed}"
 
 
+@dataclass(frozen=True, slots=True)
+class _AllowedMinors:
+    """An inclusive range of `Version.major_minor`, and the rule that sets it."""
+
+    low: tuple[int, int]
+    high: tuple[int, int]
+    rule: str
+
+
 def violations(parts: Iterable[Component]) -> tuple[Violation, ...]:
     """Return the violations of the policy in one cluster, in the order of `parts`.
 
@@ -158,26 +167,28 @@ def violations(parts: Iterable[Component]) -> tuple[Violation, ...]:
 
 
 def _api_server_skew(part: Component, oldest: Version, newest: Version) -> Violation | None:
-    low, high, rule = _limits(part, oldest, newest)
-    if low <= part.version.major_minor <= high:
+    allowed = _allowed_minors(part, oldest, newest)
+    if allowed.low <= part.version.major_minor <= allowed.high:
         return None
-    return Violation(part, rule, _format_range(low, high))
+    return Violation(part, allowed.rule, _format_range(allowed.low, allowed.high))
 
 
-def _limits(part: Component, oldest: Version, newest: Version) -> tuple[tuple[int, int], tuple[int, int], str]:
-    """Return the oldest and the newest allowed minor of a part, and the rule."""
+def _allowed_minors(part: Component, oldest: Version, newest: Version) -> _AllowedMinors:
+    """Return the minor versions that a component may have, given the oldest and the newest API server."""
     match part.name:
         case "kube-apiserver":
-            return _older(newest, 1), newest.major_minor, "API servers must be within one minor version of each other"
+            rule = "API servers must be within one minor version of each other"
+            return _AllowedMinors(low=_older(newest, 1), high=newest.major_minor, rule=rule)
         case "kubectl":
-            return _older(newest, 1), _newer(oldest, 1), "kubectl must be within one minor version of the API server"
+            rule = "kubectl must be within one minor version of the API server"
+            return _AllowedMinors(low=_older(newest, 1), high=_newer(oldest, 1), rule=rule)
         case "kubelet" | "kube-proxy":
             lag = _allowed_lag(part.version)
             rule = f"{part.name} must not be newer than any API server, or more than {lag} minor versions older"
-            return _older(newest, lag), oldest.major_minor, rule
+            return _AllowedMinors(low=_older(newest, lag), high=oldest.major_minor, rule=rule)
         case _:  # kube-controller-manager and kube-scheduler
             rule = f"{part.name} must not be newer than any API server, or more than one minor version older"
-            return _older(newest, MANAGER_MAY_LAG), oldest.major_minor, rule
+            return _AllowedMinors(low=_older(newest, MANAGER_MAY_LAG), high=oldest.major_minor, rule=rule)
 
 
 def _proxy_kubelet_skew(proxy: Component, parts: Iterable[Component]) -> Violation | None:

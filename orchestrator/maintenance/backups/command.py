@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
@@ -11,45 +10,31 @@ from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.stores import Store
-from orchestrator.cluster.topology import go_offline_and_identify_cluster
 from orchestrator.engine import runs
-from orchestrator.engine.parallel import attempt_all
 from orchestrator.engine.plan import Plan
-from orchestrator.errors import (
-    ApiError,
-    ApiForbidden,
-    ApiUnauthorized,
-    BackupError,
-    HostUnreachable,
-    Locked,
-    Refused,
-)
+from orchestrator.errors import BackupError, HostUnreachable, Refused
 from orchestrator.maintenance.backup_store import catalogue, keys, retention
 from orchestrator.maintenance.backup_store.catalogue import Catalogue, StoredSnapshot
-from orchestrator.maintenance.backup_store.destinations.url import (
-    match_node_path,
-    parse_destination,
-    validate_destination,
-)
+from orchestrator.maintenance.backup_store.destinations.url import validate_destination
 from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups import earlier_runs, free_space
 from orchestrator.maintenance.backups import plan as planner
-from orchestrator.maintenance.backups.offline_etcd import read_status_offline
+from orchestrator.maintenance.backups.backup_warnings import (
+    api_servers_are_services,
+    restore_tool_warnings,
+    snapshot_warnings,
+)
+from orchestrator.maintenance.backups.consistency import check_hashes, corrupt_nodes, refuse_lone_member
+from orchestrator.maintenance.backups.locking import check_no_other_run, choose_lock_node
 from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.backups.repository import Repository, default_directory
 from orchestrator.maintenance.backups.snapshot_steps import recorded_hosts
-from orchestrator.maintenance.etcd import restore_tool
-from orchestrator.maintenance.etcd import status as etcd_status
+from orchestrator.maintenance.backups.survey import survey_etcd
 from orchestrator.maintenance.etcd.hosts import Etcd
-from orchestrator.maintenance.etcd.members import CORRUPT, STRAY_MESSAGE, keys_differ, serves_reads_despite
+from orchestrator.maintenance.etcd.members import serves_reads_despite
 
 #: Partial files older than this were left by killed runs.
 _LEFTOVER_S = 86400.0
-
-
-class _EtcdSurvey(NamedTuple):
-    etcd: Etcd
-    api_is_up: bool
 
 
 # ---- take a snapshot --------------------------------------------------------------------------------------------
@@ -58,7 +43,7 @@ class _EtcdSurvey(NamedTuple):
 def prepare(app: Connection, request: BackupRequest, log: Callable[[str], None]) -> Plan:
     """Plan a backup, after checking everything that could make it fail."""
     request = _resolve_request(request)
-    etcd, api_is_up = _read_etcd(app, request, log)
+    etcd, api_is_up = survey_etcd(app, request, log)
     for name, why in etcd.unreached.items():
         log(f"{name} is unreachable: {why.removeprefix(f'{name}: ')}")
     if request.node in etcd.unreached:
@@ -71,15 +56,15 @@ def prepare(app: Connection, request: BackupRequest, log: Callable[[str], None])
     superseded_plans = earlier_runs.plans_with_local_files(earlier_scheduled_runs)
     free_space.check_local(etcd, node, superseded_plans)
     free_space.check_destinations(app.reader, request, etcd.hosts[node], log)
-    for text in (*_warnings(etcd, node, request), *_restore_tool_warnings(app.reader, etcd)):
+    for text in (*snapshot_warnings(etcd, node, request), *restore_tool_warnings(app.reader, etcd)):
         log(text)
 
     api_server_hosts = _separate_api_server_hosts(etcd, node)
-    lock_node = _choose_lock_node(etcd, api_is_up=api_is_up)
+    lock_node = choose_lock_node(etcd, api_is_up=api_is_up)
     if lock_node:  # a lock on a node's disk does not keep out runs that use the usual lock, a Lease
-        _check_no_other_run(app, api_is_up=api_is_up)
+        check_no_other_run(app, api_is_up=api_is_up)
     # A recovery set contains the cluster's keys and certificates, so it is only stored if it can be encrypted.
-    stores_recovery_set = request.with_recovery_set and bool(request.recipients) and not _api_servers_are_services(etcd)
+    stores_recovery_set = request.with_recovery_set and bool(request.recipients) and not api_servers_are_services(etcd)
     request = replace(
         request,
         name=runs.plan_name(planner.KIND, app.clock.wall()),
@@ -118,14 +103,14 @@ def _resolve_request(request: BackupRequest) -> BackupRequest:
 def _choose_consistent_node(reader: ClusterReader, etcd: Etcd, requested_node: str, log: Callable[[str], None]) -> str:
     """Choose the node of the snapshot. If it is unclear which member has the right data, the user must choose."""
     if not requested_node:
-        _refuse_lone_member(etcd)
-    corrupt = _corrupt_nodes(etcd)
+        refuse_lone_member(etcd)
+    corrupt = corrupt_nodes(etcd)
     if _is_etcd_on_other_hosts(etcd):
         node = _choose_client_node(etcd, requested_node, corrupt)
     else:
         node = _choose_member_node(etcd, requested_node, corrupt)
     try:
-        _check_hashes(reader, etcd, corrupt)
+        check_hashes(reader, etcd, corrupt)
     except Refused as err:
         if not requested_node:
             raise
@@ -136,129 +121,6 @@ def _choose_consistent_node(reader: ClusterReader, etcd: Etcd, requested_node: s
 def destinations(urls: Sequence[str]) -> tuple[str, ...]:
     """Return the URLs without duplicates; this user's directory if there are none."""
     return tuple(dict.fromkeys(urls)) or (str(default_directory()),)
-
-
-def _read_etcd(app: Connection, request: BackupRequest, log: Callable[[str], None]) -> _EtcdSurvey:
-    """Read the etcd members. A backup also works without the API."""
-    try:
-        return _EtcdSurvey(etcd_status.survey(app), api_is_up=True)
-    except ApiError as err:
-        if not _may_continue_offline(app, request, err):
-            raise
-        return _EtcdSurvey(_read_etcd_offline(app, request, log, err), api_is_up=False)
-
-
-def _may_continue_offline(app: Connection, request: BackupRequest, err: ApiError) -> bool:
-    if isinstance(err, ApiForbidden):
-        return False  # the API is up
-    if isinstance(err, ApiUnauthorized) and request.reason == "scheduled":
-        return False  # otherwise the expired credentials go unnoticed, and all later runs ignore the cluster's lock
-    return go_offline_and_identify_cluster(app, err)  # the kubeconfig must at least say which cluster is meant
-
-
-def _read_etcd_offline(app: Connection, request: BackupRequest, log: Callable[[str], None], err: ApiError) -> Etcd:
-    requested_hosts = (request.node,) if request.node else ()
-    # Without the API, the records of earlier snapshots say which hosts exist. Skip a FILE.db, which has no record, and
-    # a NODE:/DIR, which is itself on one of those hosts.
-    urls = [url for url in request.destinations if not parse_destination(url).file and not match_node_path(url)]
-    repository = Repository(app, [*urls, str(default_directory())])
-    etcd = read_status_offline(app, repository, log, err, command="backup", via_hosts=requested_hosts)
-    if not etcd.hosts:
-        raise HostUnreachable(
-            f"cannot reach any control plane node: {'; '.join(etcd.unreached.values())}",
-            remedy=f"try another host with --via HOST, or check the connection: {suggest.orchestrator('hosts check')}",
-        )
-    return etcd
-
-
-def _choose_lock_node(etcd: Etcd, *, api_is_up: bool) -> str:
-    """Return the node whose disk holds the run's lock; "" to use a Lease."""
-    # A Lease cannot be written during an alarm or without the API. A stray member has lost its data and started a new
-    # etcd cluster, so its API server would not see the Lease.
-    if etcd.facts.alarms or etcd_status.stray_nodes(etcd) or not api_is_up:
-        return min(etcd.hosts)  # every run with an on-disk lock uses the first reachable control plane node
-    return ""
-
-
-def _check_no_other_run(app: Connection, *, api_is_up: bool) -> None:
-    """Refuse if a run on this machine is active (it may have stopped the API servers), or if one holds the Lease."""
-    if busy := runs.active_run(app.session.server):
-        raise Locked(
-            f"{busy} is active on this cluster", remedy=f"wait for it to finish: {suggest.orchestrator('runs')}"
-        )
-    if api_is_up:
-        with contextlib.suppress(ApiError):  # an API that rejects writes also stops other runs
-            app.check_not_locked()
-
-
-def _warnings(etcd: Etcd, node: str, request: BackupRequest) -> Iterator[str]:
-    for name in etcd_status.stray_nodes(etcd):
-        yield f"warning: {etcd_status.describe_stray(etcd, name)}"
-    for alarm in etcd.facts.alarms:
-        yield _alarm_warning(etcd, alarm)
-    problems_other_than_alarms = "; ".join(problem for problem in etcd.problems if not serves_reads_despite(problem))
-    if problems_other_than_alarms:
-        status = suggest.orchestrator("etcd status")
-        yield (
-            f"warning: etcd is not healthy: {problems_other_than_alarms}; "
-            f"taking the snapshot from {node}; see `{status}`"
-        )
-    for url in request.destinations:
-        if request.recipients and parse_destination(url).file:
-            yield f"warning: {url} will not be encrypted: --recipient does not apply to a FILE.db destination"
-    if request.with_recovery_set and (note := _recovery_set_note(etcd, request)):
-        yield note
-
-
-def _recovery_set_note(etcd: Etcd, request: BackupRequest) -> str:
-    """Return why the requested recovery set will not be stored; "" if it will."""
-    if _api_servers_are_services(etcd):
-        return "warning: no recovery set, because this is not a kubeadm cluster: back up its keys yourself"
-    if request.destinations and all(parse_destination(url).file for url in request.destinations):
-        return "note: a FILE.db does not contain the cluster's keys and certificates"
-    if not request.recipients:
-        return "note: without --recipient, the cluster's keys and certificates are not backed up"
-    return ""
-
-
-def _restore_tool_warnings(reader: ClusterReader, etcd: Etcd) -> Iterator[str]:
-    """Warn about members that could not restore this snapshot, while there is still time to install the tool."""
-    members = [host for _, host in etcd.running if host.is_static_pod_or_service]  # static pods and systemd services
-    for outcome in attempt_all(members, lambda host: restore_tool.require_for_member(reader, host)):
-        if isinstance(outcome.error, Refused):
-            yield f"warning: {outcome.error}\nhint: {outcome.error.remedy}"
-
-
-def _api_servers_are_services(etcd: Etcd) -> bool:
-    """Whether an API server is a systemd unit or a bare process. A recovery set only covers kubeadm's files."""
-    return any("kube-apiserver" in (*host.units, *host.unmanaged_components) for host in etcd.hosts.values())
-
-
-def _alarm_member_id(alarm: str) -> str:
-    """Return the hex ID at the end of an alarm such as `CORRUPT on member 8e9e05c52164694d`."""
-    return alarm.rpartition(" ")[2]
-
-
-def _corrupt_nodes(etcd: Etcd) -> tuple[str, ...]:
-    """Return the nodes of members with a CORRUPT alarm; "" for a member on an unknown node."""
-    ids = {_alarm_member_id(alarm) for alarm in etcd.facts.alarms if alarm.startswith(CORRUPT)}
-    return tuple(etcd.node_of(member) for member in etcd.facts.members if f"{member.id:x}" in ids)
-
-
-def _alarm_warning(etcd: Etcd, alarm: str) -> str:
-    """Return what an alarm means for a backup, and how to fix it."""
-    raised = f"warning: etcd raised the alarm {alarm}"
-    if not alarm.startswith(CORRUPT):
-        return f"{raised}; the snapshot will contain it too\nto clear it: {suggest.orchestrator('etcd disarm')}"
-    member = next((m for m in etcd.facts.members if f"{m.id:x}" == _alarm_member_id(alarm)), None)
-    if member is None:  # Source: etcd, `corrupt.go`: if no majority has the same hash, the alarm is for member 0
-        return (
-            f"{raised}: the members' data differs, and none is known to be right; "
-            "replace the wrong ones or restore a snapshot"
-        )
-    node = etcd.node_of(member)
-    replace_member = suggest.orchestrator("etcd replace-member", node or "NODE")
-    return f"{raised}, whose data differs, so the snapshot will not come from {node}\nto replace it: {replace_member}"
 
 
 def readable_nodes(etcd: Etcd, tolerates_problem: Callable[[str], bool]) -> tuple[str, ...]:
@@ -324,43 +186,6 @@ def _choose_member_node(etcd: Etcd, requested_node: str, corrupt: Sequence[str])
             "as a last resort, copy member/snap/db, and read it with --skip-hash-check",
         )
     return requested_node or nodes[0]
-
-
-def _refuse_lone_member(etcd: Etcd) -> None:
-    """Refuse a member that lists only itself, while other members exist that cannot be asked: it may be a stray."""
-    if len(etcd.facts.members) != 1:
-        return
-    node = etcd.node_of(etcd.facts.members[0])
-    unresponsive = [name for name, host in etcd.hosts.items() if host.stacked and not host.status]
-    others = [*unresponsive, *etcd.unreached]
-    if node and etcd.hosts[node].stacked and others:
-        raise Refused(
-            f"etcd on {node} does not list {', '.join(others)} as members: it may have lost its data, and started a "
-            "new cluster",
-            remedy=f"check the members: {suggest.orchestrator('etcd status')}\nif {node} has the cluster's data, run:",
-            with_flags=[f"--via {node}"],
-        )
-
-
-def _check_hashes(reader: ClusterReader, etcd: Etcd, corrupt: Sequence[str]) -> None:
-    """Refuse if members have different keys at one revision, because no snapshot would represent the cluster."""
-    revisions = [s.revision for s in etcd.facts.statuses if not s.learner]
-    in_other_cluster = {name for name, host in etcd.hosts.items() if host.problem == STRAY_MESSAGE}
-    known_to_differ = {*in_other_cluster, *corrupt}
-    comparable_nodes = [name for name, host in etcd.hosts.items() if host.is_running and name not in known_to_differ]
-    if len(comparable_nodes) < 2 or not revisions:
-        return
-    revision = min(revisions)
-    hashes = {
-        name: response for name, response in etcd_status.hashes(reader, comparable_nodes, revision).items() if response
-    }
-    if keys_differ(hashes.values()):
-        listed = ", ".join(f"{name} {response.hash:x}" for name, response in sorted(hashes.items()))
-        raise Refused(
-            f"the etcd members have different data at revision {revision}: {listed}",
-            remedy="one of them is corrupt: compare them with `etcdctl endpoint hashkv --cluster`, "
-            "then choose a good one with --via HOST",
-        )
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,33 +6,26 @@ next to snapshots.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from enum import Enum, auto
 from functools import cache
 from typing import TYPE_CHECKING
-from urllib.parse import urlsplit
 
 from orchestrator import suggest
 from orchestrator.cluster import topology
 from orchestrator.cluster.connection import Connection
-from orchestrator.cluster.inventory import CONTROL_PLANE, node_at, runs_on
+from orchestrator.cluster.inventory import runs_on
 from orchestrator.cluster.topology import RecordedHosts, Topology
 from orchestrator.errors import ApiError, ApiNotFound, ApiUnauthorized, ApiUnreachable, Refused
-from orchestrator.kube.model import Node
 from orchestrator.maintenance.backup_store.catalogue import all_copies
 from orchestrator.maintenance.backup_store.records import Record
+from orchestrator.maintenance.backups.recorded_nodes import recorded_nodes
 from orchestrator.maintenance.etcd import status as etcd_status
 from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost
-from orchestrator.maintenance.snapshot_format.snapshot import Peer
-from orchestrator.transport.locate import destination_of
 
 if TYPE_CHECKING:
     from orchestrator.maintenance.backups.repository import Repository
-
-#: Addresses that refer to the local machine.
-_LOOPBACK = re.compile(r"127\.|localhost$|::1$|0\.0\.0\.0$|::$")
 
 
 def read_status(app: Connection, repository: Repository, via_hosts: Sequence[str], say: Callable[[str], None]) -> Etcd:
@@ -256,48 +249,11 @@ def _refuse_other_cluster(cluster: Topology, node: str, known_cas: Collection[st
 def hosts_of_record(app: Connection, record: Record) -> RecordedHosts:
     """Return the hosts of API servers and members at the time of a snapshot."""
     # Other sources may know more about a host, such as its boot ID, or that it is a kind container.
-    return RecordedHosts(f"snapshot {record.name}", _recorded_nodes(record, topology.known_hosts(app)))
-
-
-def _recorded_nodes(record: Record, known: Mapping[str, Node]) -> tuple[Node, ...]:
-    """Return the hosts that a record lists. If it lists none, derive them from the peer URLs of its members."""
-    if record.hosts:
-        recorded = (node_at(host.name, host.address, host.provider, control_plane=True) for host in record.hosts)
-        return tuple(_prefer_known(node, known.get(node.name)) for node in recorded)
-    nodes = []
-    for member in record.members:
-        if not member.name:  # it has never started
-            continue
-        address = urlsplit(member.peer_urls[0]).hostname or ""
-        if _LOOPBACK.match(address):  # the address would refer to this machine
-            continue
-        node = _node_of_member(member, address, record, known)
-        nodes.append(replace(node, roles=(CONTROL_PLANE,)))
-    return tuple(nodes)
-
-
-def _node_of_member(member: Peer, address: str, record: Record, known: Mapping[str, Node]) -> Node:
-    """Return the known node on which a member ran, or else a new one with the member's name and address."""
-    node = known.get(member.name)
-    if node and node.internal_ip == address:
-        return node
-    new_node = Node.at(member.name, address)
-    members_have_node_names = any(peer.name == record.node for peer in record.members)  # as with kubeadm
-    if members_have_node_names:
-        return new_node  # a differently named node at this address is another machine that reuses the IP
-    by_address = {host.internal_ip or destination_of(host): host for host in known.values()}
-    return by_address.get(address, new_node)
-
-
-def _prefer_known(recorded: Node, known: Node | None) -> Node:
-    """Return the known host if it is still at the recorded address, or else the recorded host."""
-    if known and known.internal_ip == recorded.internal_ip and known.provider_id == recorded.provider_id:
-        return replace(known, roles=recorded.roles)
-    return recorded
+    return RecordedHosts(f"snapshot {record.name}", recorded_nodes(record, topology.known_hosts(app)))
 
 
 def _newest_record(app: Connection, repository: Repository, say: Callable[[str], None]) -> Record | None:
-    """Return the record of this cluster's newest snapshot that has members."""
+    """Return the record of this cluster's newest snapshot that lists any hosts."""
     catalogues, failed = repository.catalogues()
     for url, err in failed:
         say(f"cannot read {url}: {err}")
@@ -306,7 +262,7 @@ def _newest_record(app: Connection, repository: Repository, say: Callable[[str],
 
 
 def _lists_hosts(record: Record) -> bool:
-    return bool(_recorded_nodes(record, known={}))
+    return bool(recorded_nodes(record, known={}))
 
 
 def records_of_this_cluster(app: Connection, records: Iterable[Record]) -> list[Record]:

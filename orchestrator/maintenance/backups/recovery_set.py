@@ -6,6 +6,8 @@ A recovery set is an archive of one control plane node's files. `etcd backup` st
 The CAs, the service account key, the API server's own files and the structure of the manifests are the same on every
 control plane node, so they are copied. Certificates, kubeconfigs, names and addresses differ, so they are created or
 replaced.
+
+`text_by_path` has the contents of the set's configuration files. `paths_in_set` also lists its keys and binaries.
 """
 
 from __future__ import annotations
@@ -157,10 +159,7 @@ def _configured_pki(text_by_path: Mapping[str, str]) -> str:
 
 
 def parse_set(text_by_path: Mapping[str, str], paths_in_set: Collection[str]) -> RecoverySetInfo:
-    """Parse a set for a rebuild. Raise Refused if it is incomplete, or its node cannot be rebuilt.
-
-    `text_by_path` has only the set's configuration files; `paths_in_set` also lists its keys and binaries.
-    """
+    """Parse a set for a rebuild. Raise Refused if it is incomplete, or its node cannot be rebuilt."""
     manifests = _manifests(text_by_path)
     if missing := missing_files(text_by_path, paths_in_set):
         raise Refused(

@@ -115,15 +115,15 @@ class Repository:
     def catalogues(self, cluster: str = "") -> tuple[tuple[Catalogue, ...], tuple[DestinationFailure, ...]]:
         """Read the snapshots of a cluster, or of all for "". Return what was read, and what could not be."""
         catalogues = []
-        failed = []
+        unreadable = []
         for url in self.urls:
             try:
                 listing = catalogue.read(self.store(url))
                 snapshots = tuple(s for s in listing.snapshots if not cluster or s.record.cluster == cluster)
                 catalogues.append(replace(listing, snapshots=snapshots))
             except DESTINATION_ERRORS as err:
-                failed.append(DestinationFailure(url, err))
-        return tuple(catalogues), tuple(failed)
+                unreadable.append(DestinationFailure(url, err))
+        return tuple(catalogues), tuple(unreadable)
 
     def find(self, name: str) -> StoredSnapshot:
         """Find a snapshot by its name, a prefix of its name, or `last` for the newest complete one."""
@@ -131,13 +131,13 @@ class Repository:
 
     def copies(self, name: str) -> FoundCopies:
         """Find all copies of a snapshot, the destinations without one, and those that could not be read."""
-        catalogues, failed = self.catalogues()
-        copies = _copies_of(catalogues, self._choose(name, catalogues, failed).record)
+        catalogues, unreadable = self.catalogues()
+        copies = _copies_of(catalogues, self._choose(name, catalogues, unreadable).record)
         urls_with_copy = {s.url for s in copies}
-        return FoundCopies(copies, tuple(c.url for c in catalogues if c.url not in urls_with_copy), failed)
+        return FoundCopies(copies, tuple(c.url for c in catalogues if c.url not in urls_with_copy), unreadable)
 
     def _choose(
-        self, name: str, catalogues: Sequence[Catalogue], failed: Sequence[DestinationFailure]
+        self, name: str, catalogues: Sequence[Catalogue], unreadable: Sequence[DestinationFailure]
     ) -> StoredSnapshot:
         if not name:
             raise BadUsage("the snapshot name is empty", remedy=suggest.orchestrator("etcd list"))
@@ -145,21 +145,23 @@ class Repository:
         copies = _newest_usable(newest_first, self.now()) if name == "last" else _matching_name(newest_first, name)
         names = sorted({copy.record.name for copy in copies})
         if not names:
-            raise self._not_found(name, catalogues, failed)
+            raise self._not_found(name, catalogues, unreadable)
         if len(names) > 1:
             raise BadUsage(f"several snapshots begin with {name!r}", remedy=f"use one of: {', '.join(names[:5])}")
         return next((copy for copy in copies if copy.is_complete), copies[0])
 
-    def _not_found(self, name: str, catalogues: Sequence[Catalogue], failed: Sequence[DestinationFailure]) -> BadUsage:
+    def _not_found(
+        self, name: str, catalogues: Sequence[Catalogue], unreadable: Sequence[DestinationFailure]
+    ) -> BadUsage:
         known = [copy.record.name for copy in catalogue.all_copies(catalogues)]
         for listing in catalogues:
             known += [file.name for file in listing.foreign_snapshots]
         hint = "pass the destination that has it with --from"
         if known:
             hint = f"did you mean {closest(name, known, min_similarity=0.3) or known[0]}?"
-        unread = "".join(f"; cannot read {url}: {err}" for url, err in failed)
+        read_errors = "".join(f"; cannot read {url}: {err}" for url, err in unreadable)
         return BadUsage(
-            f"snapshot {name!r} not found in {', '.join(self.urls)}{unread}",
+            f"snapshot {name!r} not found in {', '.join(self.urls)}{read_errors}",
             remedy=f"{hint}\nto list the snapshots: {suggest.orchestrator('etcd list')}",
         )
 
@@ -178,9 +180,9 @@ class Repository:
 
     def rewrite(self, record: Record, **changes: object) -> tuple[tuple[str, ...], tuple[DestinationFailure, ...]]:
         """Change the record of a snapshot everywhere. Return where it is changed, and where that failed."""
-        catalogues, unread = self.catalogues()
+        catalogues, unreadable = self.catalogues()
         updated = []
-        failed = list(unread)
+        failed = list(unreadable)
         for copy in _copies_of(catalogues, record):
             try:
                 self.rewrite_copy(copy, **changes)

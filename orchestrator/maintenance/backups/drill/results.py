@@ -6,9 +6,7 @@ came from: the snapshot's record stores that member's hash of the keys. `DrillRe
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 
 from msgspec.structs import replace
 
@@ -18,8 +16,13 @@ from orchestrator.errors import BackupError, BadUsage
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups.drill.schema import ApiServerShape, DrillResult
-from orchestrator.maintenance.etcd import members as etcd
-from orchestrator.maintenance.etcd.hosts import parse_etcd_version
+from orchestrator.maintenance.backups.drill.script_output import (
+    RestoredEtcd,
+    end_of_output,
+    parse_api_server,
+    parse_etcd,
+    seconds_between,
+)
 from orchestrator.maintenance.snapshot_format.contents import OTHER, Kind
 from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 from orchestrator.output.bodies import build
@@ -34,7 +37,6 @@ ENCRYPTION_HINT = "pass the keys with --encryption-config FILE; a KMS plugin mus
 _WEBHOOK = "conversion webhook"
 #: Source: k8s.io/apiserver 1.36, `storage/etcd3/store.go`: the error if a value cannot be decrypted.
 _CANNOT_DECRYPT = "unable to transform key"
-_GIT_VERSION = re.compile(r'"gitVersion": *"([^"]+)"')
 _ENCRYPTION_STAGE = "keys"
 #: The STAGE in a `failed STAGE` heading -> its name in messages.
 _STAGES = {
@@ -45,26 +47,12 @@ _STAGES = {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class _RestoredEtcd:
-    """What the temporary etcd reported."""
-
-    version: str
-    key_hash: etcd.MemberHash | None
-    revision: int
-    key_counts: dict[str, int]  # a key prefix, or `all` -> the number of keys
-
-    @property
-    def hash_value(self) -> int:
-        return self.key_hash.hash if self.key_hash else 0
-
-
 def compare(name: str, node: str, output: str, expected: Snapshot, record: Record | None) -> DrillResult:
     """Compare the keys of the temporary etcd with those of the snapshot."""
     parts = sections(output)
     where = node or "this machine"
     require_binaries(parts, where)
-    restored = _parse_etcd(parts)
+    restored = parse_etcd(parts)
     if failure := _script_failure(parts):
         problems = [failure]
     else:
@@ -76,26 +64,14 @@ def compare(name: str, node: str, output: str, expected: Snapshot, record: Recor
         etcd_version=restored.version,
         ok=not problems,
         wrong=problems,
-        restore_s=_seconds_between(parts, "began", "restored"),
-        start_s=_seconds_between(parts, "restored", "started"),
+        restore_s=seconds_between(parts, "began", "restored"),
+        start_s=seconds_between(parts, "restored", "started"),
         revision=restored.revision,
         hash=restored.hash_value,
         counts=restored.key_counts,
         member_hash=record.key_hash.value if record and record.key_hash else None,
         incomparable=_why_incomparable(restored, expected.revision, record),
         api_server=None,
-    )
-
-
-def _parse_etcd(parts: Sections) -> _RestoredEtcd:
-    status = parts.text("status")
-    hashes = parts.text("hash")
-    counted = [section for section in parts.get("count", ()) if section.text.strip().isdigit()]
-    return _RestoredEtcd(
-        version=parse_etcd_version(parts.text("version")),
-        key_hash=etcd.parse_hashes(hashes)[0] if hashes else None,  # the temporary etcd has one member
-        revision=etcd.parse_status(status)[0].revision if status else 0,
-        key_counts={section.fields[0]: int(section.text) for section in counted},
     )
 
 
@@ -106,7 +82,7 @@ def _script_failure(parts: Sections) -> str:
     return "" if "ended" in parts else "the script did not finish"
 
 
-def _hash_mismatch(restored: _RestoredEtcd, revision: int, record: Record | None) -> list[str]:
+def _hash_mismatch(restored: RestoredEtcd, revision: int, record: Record | None) -> list[str]:
     if record is None or record.key_hash is None or _why_incomparable(restored, revision, record):
         return []
     mismatch = (
@@ -116,12 +92,7 @@ def _hash_mismatch(restored: _RestoredEtcd, revision: int, record: Record | None
     return [] if restored.hash_value == record.key_hash.value else [mismatch]
 
 
-def _seconds_between(parts: Sections, start: str, end: str) -> float:
-    """Return the time between two sections that contain timestamps; 0 if the script did not reach `end`."""
-    return max(0.0, float(parts.text(end) or 0.0) - float(parts.text(start) or 0.0))
-
-
-def _why_incomparable(restored: _RestoredEtcd, revision: int, record: Record | None) -> str:
+def _why_incomparable(restored: RestoredEtcd, revision: int, record: Record | None) -> str:
     """Say why the hash of the keys cannot be compared with the one that the source member reported; "" if it can."""
     if record is None or record.key_hash is None:
         return "the member's hash is unknown"
@@ -138,7 +109,7 @@ def _why_incomparable(restored: _RestoredEtcd, revision: int, record: Record | N
     return ""
 
 
-def _differences(restored: _RestoredEtcd, expected: Snapshot) -> list[str]:
+def _differences(restored: RestoredEtcd, expected: Snapshot) -> list[str]:
     problems = []
     if restored.revision < expected.revision:
         problems.append(f"etcd has revision {restored.revision}, but the snapshot has {expected.revision}")
@@ -175,11 +146,7 @@ def check_decryption(parts: Mapping[str, list[Section]], where: str) -> None:
 
 def describe_failure(section: Section) -> str:
     """Return the stage that failed, and the end of its output."""
-    return f"{_STAGES[section.fields[0]]} failed: {_end_of_output(section)}"
-
-
-def _end_of_output(section: Section) -> str:
-    return " ".join(section.text.split())[-300:]
+    return f"{_STAGES[section.fields[0]]} failed: {end_of_output(section)}"
 
 
 # ---- the API server --------------------------------------------------------------------------------------------------
@@ -194,46 +161,11 @@ def _resource(kind: Kind) -> str:
     return f"{kind.resource}.{kind.group}" if kind.group else kind.resource
 
 
-@dataclass(frozen=True, slots=True)
-class _ApiServerReads:
-    """What the temporary API server reported."""
-
-    version: str
-    start_s: float
-    read_s: float
-    served_resources: set[str]
-    counts: dict[str, int]  # resource -> the number of objects that were read
-    errors: dict[str, str]  # resource -> why it could not be read
-
-
-def _parse_api_server(parts: Sections) -> _ApiServerReads | None:
-    """Parse these sections. Return None if the script did not finish.
-
-    server-began, ready    the times before and after the server's start
-    kubernetes             its version, as JSON
-    served                 the output of `kubectl api-resources`
-    read RESOURCE COUNT    a resource that was read completely
-    unread RESOURCE        the error of one that was not
-    listed                 the time after the last read
-    """
-    if "listed" not in parts:
-        return None
-    version = _GIT_VERSION.search(parts.text("kubernetes"))
-    return _ApiServerReads(
-        version=version[1] if version else "",
-        start_s=_seconds_between(parts, "server-began", "ready"),
-        read_s=_seconds_between(parts, "ready", "listed"),
-        served_resources={_served_resource(line) for line in parts.text("served").splitlines()},
-        counts={section.fields[0]: int(section.fields[1]) for section in parts.get("read", ())},
-        errors={section.fields[0]: _end_of_output(section) for section in parts.get("unread", ())},
-    )
-
-
 def add_api_server(result: DrillResult, output: str, kinds: Sequence[Kind]) -> DrillResult:
     """Compare the objects that the API server read with the kinds in the snapshot, and add them to the result."""
     if result.wrong:
         return result
-    reads = _parse_api_server(sections(output))
+    reads = parse_api_server(sections(output))
     if reads is None:
         return replace(result, wrong=["the API server did not finish"], ok=False)
     expected = objects_by_resource(kinds)
@@ -272,14 +204,6 @@ def _missing_objects(counts: Mapping[str, int], kinds: Sequence[Kind]) -> list[s
 def only_decryption_failed(result: DrillResult) -> bool:
     """Whether the only problem is that the API server could not decrypt objects."""
     return bool(result.wrong) and all(_CANNOT_DECRYPT in text for text in result.wrong)
-
-
-def _served_resource(line: str) -> str:
-    """Parse a line of `kubectl api-resources`: name, short names if any, version, namespaced, kind."""
-    name, *rest = line.split()
-    api_version = rest[-3]
-    group, slash, _ = api_version.partition("/")
-    return f"{name}.{group}" if slash else name
 
 
 def summary(result: DrillResult) -> str:

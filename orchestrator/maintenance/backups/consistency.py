@@ -1,0 +1,63 @@
+"""Detect etcd members whose data may not be the cluster's, so that no snapshot is taken from them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from orchestrator import suggest
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.errors import Refused
+from orchestrator.maintenance.etcd import status as etcd_status
+from orchestrator.maintenance.etcd.hosts import Etcd
+from orchestrator.maintenance.etcd.members import CORRUPT, STRAY_MESSAGE, keys_differ
+
+
+def refuse_lone_member(etcd: Etcd) -> None:
+    """Refuse a member that lists only itself, while other members exist that cannot be asked.
+
+    It may have lost its data, and started a new etcd cluster.
+    """
+    if len(etcd.facts.members) != 1:
+        return
+    node = etcd.node_of(etcd.facts.members[0])
+    unresponsive = [name for name, host in etcd.hosts.items() if host.stacked and not host.status]
+    others = [*unresponsive, *etcd.unreached]
+    if node and etcd.hosts[node].stacked and others:
+        raise Refused(
+            f"etcd on {node} does not list {', '.join(others)} as members: it may have lost its data, and started a "
+            "new cluster",
+            remedy=f"check the members: {suggest.orchestrator('etcd status')}\nif {node} has the cluster's data, run:",
+            with_flags=[f"--via {node}"],
+        )
+
+
+def check_hashes(reader: ClusterReader, etcd: Etcd, corrupt: Sequence[str]) -> None:
+    """Refuse if members have different keys at one revision, because no snapshot would represent the cluster."""
+    revisions = [s.revision for s in etcd.facts.statuses if not s.learner]
+    in_other_cluster = {name for name, host in etcd.hosts.items() if host.problem == STRAY_MESSAGE}
+    known_to_differ = {*in_other_cluster, *corrupt}
+    comparable_nodes = [name for name, host in etcd.hosts.items() if host.is_running and name not in known_to_differ]
+    if len(comparable_nodes) < 2 or not revisions:
+        return
+    revision = min(revisions)
+    hashes = {
+        name: response for name, response in etcd_status.hashes(reader, comparable_nodes, revision).items() if response
+    }
+    if keys_differ(hashes.values()):
+        listed = ", ".join(f"{name} {response.hash:x}" for name, response in sorted(hashes.items()))
+        raise Refused(
+            f"the etcd members have different data at revision {revision}: {listed}",
+            remedy="one of them is corrupt: compare them with `etcdctl endpoint hashkv --cluster`, "
+            "then choose a good one with --via HOST",
+        )
+
+
+def corrupt_nodes(etcd: Etcd) -> tuple[str, ...]:
+    """Return the nodes of members with a CORRUPT alarm; "" for a member on an unknown node."""
+    ids = {alarm_member_id(alarm) for alarm in etcd.facts.alarms if alarm.startswith(CORRUPT)}
+    return tuple(etcd.node_of(member) for member in etcd.facts.members if f"{member.id:x}" in ids)
+
+
+def alarm_member_id(alarm: str) -> str:
+    """Return the hex ID at the end of an alarm such as `CORRUPT on member 8e9e05c52164694d`."""
+    return alarm.rpartition(" ")[2]
