@@ -5,34 +5,31 @@ The record is a JSON file next to the snapshot that describes it. Recipients are
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any
 
 import msgspec
 
-from orchestrator import __version__
 from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.connection import Connection
-from orchestrator.cluster.facts.host import HostFacts
-from orchestrator.cluster.facts.kubeadm import DEFAULT_CLUSTER_NAME, cluster_name
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.cluster.topology import saved_hosts
 from orchestrator.engine.actions import Converge, StepContext, Tools
 from orchestrator.engine.host import STATE
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
-from orchestrator.errors import ApiError, FactUnreadable, HostError, OrchestratorError, Refused
+from orchestrator.errors import FactUnreadable, OrchestratorError, Refused
 from orchestrator.maintenance.backup_store import records
 from orchestrator.maintenance.backup_store.destinations.directory import DirectoryStore
 from orchestrator.maintenance.backup_store.encryption import pack
 from orchestrator.maintenance.backup_store.keys import resolve_recipients
-from orchestrator.maintenance.backup_store.records import KeyHash, Part, Record, RecordedHost
-from orchestrator.maintenance.etcd.hosts import EtcdHost, parse_hash, parse_host
-from orchestrator.maintenance.etcd.queries import ETCD_HASH, ETCD_HOST
-from orchestrator.maintenance.etcd.quorum import read_external_members, read_members
+from orchestrator.maintenance.backup_store.records import Record, RecordedHost
+from orchestrator.maintenance.backups.snapshot_keys import check_keys, find_api_server_host
+from orchestrator.maintenance.backups.snapshot_record import build_record
+from orchestrator.maintenance.etcd.hosts import EtcdHost, parse_host
+from orchestrator.maintenance.etcd.queries import ETCD_HOST
+from orchestrator.maintenance.etcd.quorum import read_external_members
 from orchestrator.maintenance.packages.steps import host_facts
-from orchestrator.maintenance.snapshot_format.snapshot import Peer, Snapshot, examine, is_intact
+from orchestrator.maintenance.snapshot_format.snapshot import examine, is_intact
 from orchestrator.shell import invocation, script
 from orchestrator.text import names
 from orchestrator.transport.locate import destination_of
@@ -174,14 +171,14 @@ class TakeSnapshot(Converge):
         )
         try:
             snapshot = examine(local_path)
-            api_server_host = _api_server_host(writer, etcd_host, step.params.control_planes)
-            _check_keys(snapshot, step.node, api_server_host, host_facts(writer, step.node))
+            api_server_host = find_api_server_host(writer, etcd_host, step.params.control_planes)
+            check_keys(snapshot, step.node, api_server_host, host_facts(writer, step.node))
         except OrchestratorError:
             local_path.unlink(missing_ok=True)
             raise
         self._verified[local_path] = _file_version(local_path)
 
-        record = _build_record(writer, step, etcd_host, api_server_host, snapshot, taken_at, run.run_id)
+        record = build_record(writer, step, etcd_host, api_server_host, snapshot, taken_at, run.run_id)
         write_record(local_path, record)
         ssh.run(["rm", "-f", "--", remote_path], timeout_s=30.0, repeatable=True)
         run.emit(
@@ -231,118 +228,6 @@ def _file_version(path: Path) -> tuple[int, ...]:
     """Return numbers that change when a file is written or replaced."""
     status = path.stat()
     return status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
-
-
-def _has_api_server(host: EtcdHost) -> bool:
-    return bool(host.api_server_etcd_urls)
-
-
-def _api_server_host(reader: ClusterReader, etcd_host: EtcdHost, control_planes: Sequence[str]) -> EtcdHost:
-    """Return the member's host if it has an API server, else the first control plane node that responds."""
-    if _has_api_server(etcd_host):
-        return etcd_host
-    for name in control_planes:
-        with contextlib.suppress(HostError):
-            host = parse_host(name, reader.ask(name, ETCD_HOST))
-            if _has_api_server(host):
-                return host
-    return etcd_host
-
-
-def _etcd_prefix(node_facts: HostFacts, api_server_host: EtcdHost) -> str:
-    """Return the prefix of the API server's keys, such as `/registry/`. Source: kube-apiserver, `--etcd-prefix`."""
-    # The snapshot's node has no such manifest if the API server is a systemd service, or runs on another host.
-    manifest = node_facts.manifests.get("kube-apiserver")
-    configured = manifest.flag("etcd-prefix") if manifest else api_server_host.etcd_prefix
-    return f"/{(configured or 'registry').strip('/')}/"
-
-
-def _check_keys(snapshot: Snapshot, node: str, api_server_host: EtcdHost, node_facts: HostFacts) -> None:
-    """Check that a snapshot has the keys of the API server."""
-    root = _etcd_prefix(node_facts, api_server_host)
-    if not any(_overlaps(f"{prefix}/", root) for prefix in snapshot.prefixes):
-        raise FactUnreadable(
-            f"the snapshot from {node} is not a backup of this cluster: "
-            f"none of its {snapshot.keys} keys is under {root}",
-            remedy=f"check which etcd the API server uses: --etcd-servers in "
-            f"{api_server_host.units.get('kube-apiserver', 'kube-apiserver.yaml')} on {api_server_host.node}",
-        )
-
-
-def _overlaps(prefix: str, root: str) -> bool:
-    """Compare both ways: a snapshot's prefixes have two or three segments, and the root may have more or fewer."""
-    return prefix.startswith(root) or root.startswith(prefix)
-
-
-def _read_cluster_name(reader: ClusterReader, node_facts: HostFacts, *, without_api: bool) -> str:
-    try:
-        if without_api:
-            reader.ping_api()  # fails fast, whereas the next request would wait for the API
-        return cluster_name(reader.kubeadm_configuration())
-    except ApiError:  # during a restore the API is down
-        # Source: kubeadm writes `clusterName` of its ClusterConfiguration into this manifest, as `--cluster-name`.
-        manager = node_facts.manifests.get("kube-controller-manager")
-        name = manager.flag("cluster-name") if manager else ""
-        return name or DEFAULT_CLUSTER_NAME
-
-
-def _build_record(
-    reader: ClusterReader,
-    step: Step[Any],
-    etcd_host: EtcdHost,
-    api_server_host: EtcdHost,
-    snapshot: Snapshot,
-    at: float,
-    run: str,
-) -> Record:
-    """Describe a snapshot from `etcd_host`. `api_server_host` is the same host, unless that has no API server."""
-    node_facts = host_facts(reader, step.node)
-    cluster = _read_cluster_name(reader, node_facts, without_api=step.params.without_api)
-    membership = (
-        read_external_members(reader, step.node) if etcd_host.uses_external_etcd else read_members(reader, (step.node,))
-    )
-    cluster_id = next((s.cluster for s in membership.statuses), 0)
-    api_server_version = node_facts.api_server_version or api_server_host.api_server_version
-    return Record(
-        name=records.snapshot_name(cluster, at, snapshot.revision),
-        at=at,
-        reason=step.params.reason,
-        run=run,
-        cluster=cluster,
-        cluster_id=f"{cluster_id:x}",
-        ca_sha256=api_server_host.ca_sha256,
-        node=step.node,
-        etcd=etcd_host.version or next((s.version for s in membership.statuses), ""),
-        storage=snapshot.storage,
-        kubernetes=str(api_server_version or ""),
-        revision=snapshot.revision,
-        compact_revision=snapshot.compact_revision,
-        raft_index=snapshot.consistent_index,
-        raft_term=snapshot.term,
-        keys=snapshot.keys,
-        prefixes=dict(snapshot.prefixes),
-        alarms=snapshot.alarms,
-        size_bytes=snapshot.size_bytes,
-        sha256=snapshot.sha256,
-        data=Part(file=step.params.file.rpartition("/")[2], size_bytes=snapshot.size_bytes, sha256=snapshot.sha256),
-        members=tuple(
-            Peer(id=f"{m.id:x}", name=m.name, peer_urls=m.peer_urls, client_urls=m.client_urls)
-            for m in membership.members
-        ),
-        hosts=step.params.hosts,
-        tool=__version__,
-        key_hash=_key_hash(reader, step.node, snapshot.revision),
-    )
-
-
-def _key_hash(reader: ClusterReader, node: str, revision: int) -> KeyHash | None:
-    """Ask the member for the hash of its keys at a revision; None if it is unavailable, as after a compaction."""
-    # Source: seen on etcd 3.6.6: after a compaction the member may answer with the stored hash of a later revision, and
-    # reports that revision. etcd 3.5 does not report the revision.
-    response = parse_hash(reader.ask(node, ETCD_HASH, str(revision)))
-    if response is None or response.revision != revision:
-        return None
-    return KeyHash(value=response.hash, compact_revision=response.compact_revision)
 
 
 def recorded_hosts(

@@ -9,8 +9,7 @@ from __future__ import annotations
 import io
 import json
 import re
-import shlex
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -21,14 +20,20 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.cluster.stores import Store
 from orchestrator.engine.actions import Converge, StepContext, Tools
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams, read_facts, recorded
-from orchestrator.errors import ApiError, BackupError, FactUnreadable, OrchestratorError, Refused, StoreError
+from orchestrator.errors import ApiError, BackupError, FactUnreadable, OrchestratorError, Refused
 from orchestrator.maintenance.backup_store import catalogue, records, retention
-from orchestrator.maintenance.backup_store.destinations.url import missing_directory, open_store, parse_destination
-from orchestrator.maintenance.backup_store.encryption import measure, memory_file, pack
+from orchestrator.maintenance.backup_store.destinations.url import open_store, parse_destination
+from orchestrator.maintenance.backup_store.encryption import memory_file, pack
 from orchestrator.maintenance.backup_store.records import Part, Record
 from orchestrator.maintenance.backups import recovery_archive as recovery
 from orchestrator.maintenance.backups.recovery_set import kubelet_files, referenced_files
 from orchestrator.maintenance.backups.snapshot_steps import STAGING, read_record, staged_snapshot
+from orchestrator.maintenance.backups.uploads import (
+    has_complete_copy,
+    pack_snapshot,
+    refuse_if_still_missing,
+    upload_recovery_set,
+)
 from orchestrator.maintenance.packages.steps import host_facts
 from orchestrator.maintenance.snapshot_format.contents import kubeadm_configuration
 from orchestrator.shell import invocation, script
@@ -232,7 +237,7 @@ class StoreSnapshot(Converge):
             except OrchestratorError as err:
                 stored[url] = str(err)
             else:
-                stored[url] = _has_complete_copy(snapshots, record, destination.file)
+                stored[url] = has_complete_copy(snapshots, record, destination.file)
         return self.Facts(stored=stored)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -266,7 +271,7 @@ class StoreSnapshot(Converge):
         destination = parse_destination(url)
         store = writer.store(destination.url, step.node, open_store)
         if url in step.params.vanished_directories:
-            _refuse_if_still_missing(url)
+            refuse_if_still_missing(url)
         if destination.file:
             data = self._put_plain_file(store, step, path, record, destination.file)
         else:
@@ -285,7 +290,7 @@ class StoreSnapshot(Converge):
     def _put_packed(self, reader: ClusterReader, store: Store, step: Step[Params], path: Path, record: Record) -> Part:
         """Upload the recovery set, the packed snapshot and its record."""
         packed_path, data = self._pack(step, path, record)
-        recovery_part = _upload_recovery_set(reader, store, step.params.recovery, record.name)
+        recovery_part = upload_recovery_set(reader, store, step.params.recovery, record.name)
         stored_record = msgspec.structs.replace(
             record, data=data, pin=step.params.pin, recovery=recovery_part, recipients=step.params.recipients
         )
@@ -296,49 +301,8 @@ class StoreSnapshot(Converge):
     def _pack(self, step: Step[Params], path: Path, record: Record) -> tuple[Path, Part]:
         """Compress and encrypt the snapshot, once per process. An earlier process may have left half a file."""
         if step.id not in self._packed:
-            self._packed[step.id] = _pack_snapshot(path, record, step.params.level, step.params.recipients)
+            self._packed[step.id] = pack_snapshot(path, record, step.params.level, step.params.recipients)
         return self._packed[step.id]
-
-
-def _pack_snapshot(path: Path, record: Record, level: int | None, recipients: tuple[str, ...]) -> tuple[Path, Part]:
-    stored_name = record.name + records.DATA_SUFFIX
-    if level is None and not recipients:
-        return path, msgspec.structs.replace(record.data, file=stored_name)
-    suffix = "" if level is None else ".zst"
-    if recipients:
-        suffix += ".age"
-    packed_path = path.with_name(path.name + suffix)
-    packed_path.unlink(missing_ok=True)
-    part = pack(path, packed_path, level=level, recipients=recipients, sha256=record.sha256)
-    return packed_path, msgspec.structs.replace(part, file=stored_name + suffix)
-
-
-def _refuse_if_still_missing(url: str) -> None:
-    """Refuse to create a vanished directory again: it may be on a share that is not mounted."""
-    if directory := missing_directory(url):
-        mkdir = f"mkdir {shlex.quote(str(directory))}"
-        raise StoreError(
-            f"{url} had snapshots at the last backup, but no longer exists",
-            remedy=f"mount its disk or share and try again; if it was deleted on purpose: {mkdir}",
-        )
-
-
-def _upload_recovery_set(reader: ClusterReader, store: Store, staged_file: str, snapshot_name: str) -> Part | None:
-    """Upload the recovery set, and return its entry in the record; None if no set is staged."""
-    path = reader.local_file(staged_file) if staged_file else None
-    if path is None:
-        return None
-    part = msgspec.structs.replace(measure(path), file=f"{snapshot_name}{records.RECOVERY_SUFFIX}.zst.age")
-    store.put(path, part.file, part.sha256)
-    return part
-
-
-def _has_complete_copy(snapshots: Iterable[catalogue.StoredSnapshot], record: Record, file_name: str) -> bool:
-    """Return whether one of the snapshots is a complete copy. With an empty `file_name`, its file may have any name."""
-    copies = [copy for copy in snapshots if copy.is_copy_of(record) and copy.is_complete]
-    if file_name:
-        return any(copy.record.data.file == file_name for copy in copies)
-    return bool(copies)
 
 
 # ---- retention --------------------------------------------------------------------------------------------------

@@ -2,23 +2,28 @@
 
 from __future__ import annotations
 
-import re
 import unicodedata
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
-from urllib.parse import urlsplit
 
 import yaml
 
 from orchestrator.errors import BadUsage
-from orchestrator.kube import jsonpath, proxies, wait_for
+from orchestrator.kube import jsonpath
 from orchestrator.kube.durations import duration
 from orchestrator.kube.selectors import parse_selector
-from orchestrator.maintenance.custom_checks import alerts, matchers
+from orchestrator.maintenance.custom_checks import matchers
 from orchestrator.maintenance.custom_checks.contradictions import contradictions
 from orchestrator.maintenance.custom_checks.model import HealthCheck
+from orchestrator.maintenance.custom_checks.validators import (
+    matching,
+    validate_address,
+    validate_condition,
+    validate_name,
+    validate_requirement,
+)
 from orchestrator.yaml_file import BOOLEANS, Mistake, near
 
 #: A check has exactly one of these keys.
@@ -27,52 +32,6 @@ _ANY_KIND = ""
 #: A longer list is surely a mistake.
 MAX_CHECKS = 100
 MAX_ITEMS = 500
-MAX_NAME_LENGTH = 63
-
-
-def _matching(pattern: str, form: str) -> Callable[[str], object]:
-    def validate(text: str) -> None:
-        if not re.fullmatch(pattern, text):
-            raise ValueError(f"`{text}` must be {form}")
-
-    return validate
-
-
-def _validate_requirement(text: str) -> None:
-    if text.lower() not in (wait_for.CREATE, wait_for.DELETE):
-        _validate_condition(text)
-
-
-def _validate_condition(text: str) -> None:
-    """Also reject what kubectl would read as part of a name or a value, and then wait for in vain."""
-    condition = wait_for.parse(text)
-    if re.search(f"=\\s*[{matchers.TYPOGRAPHIC_QUOTES}]", text):
-        raise ValueError(f"`{text}` has typographic quotes: remove them")
-    if isinstance(condition, wait_for.StatusCondition):
-        has_operator_or_quote = re.search(r"""[!<>=,|&'"]""", condition.name + condition.status)
-        if not condition.name or not condition.status or has_operator_or_quote:
-            raise ValueError(f"`{text}` must be one condition, such as `condition=Ready` or `condition=Ready=False`")
-    elif condition.path.text.endswith(("!", "<", ">")):
-        raise ValueError(f"`{text}` can only compare with `=`")
-
-
-def _validate_name(text: str) -> None:
-    if len(text) > MAX_NAME_LENGTH:
-        raise ValueError(f"it has {len(text)} characters, but the limit is {MAX_NAME_LENGTH}")
-    for character in re.findall(r"[^\w .-]", text):
-        if not unicodedata.category(character).startswith("M"):  # accents, and the vowels of many scripts
-            raise ValueError(f"`{text}` contains {character!r}: use letters, digits, spaces, `.`, `_` and `-`")
-    if not re.match(r"\w", text):
-        raise ValueError(f"`{text}` must start with a letter or a digit")
-
-
-def _validate_address(text: str) -> None:
-    if alerts.proxied_service(text):
-        return
-    if "@" in text:
-        raise ValueError("the URL contains credentials, which runs would store: put them in ~/.netrc")
-    if not proxies.is_url(text) or urlsplit(text).scheme not in ("http", "https") or re.search("[?#]", text):
-        raise ValueError(f"`{text}` must be a URL such as https://alerts.example.com, or NAMESPACE/SERVICE:PORT")
 
 
 class CheckKey(NamedTuple):
@@ -92,7 +51,7 @@ KEYS: Mapping[str, CheckKey] = {
         type="text",
         kind=_ANY_KIND,
         about="A name for messages.",
-        validate=_validate_name,
+        validate=validate_name,
         normalize=lambda text: unicodedata.normalize("NFC", text),
     ),
     "objects": CheckKey(
@@ -100,14 +59,14 @@ KEYS: Mapping[str, CheckKey] = {
         type="text",
         kind="objects",
         about="TYPE or TYPE/NAME.",
-        validate=_matching(r"[A-Za-z][\w.-]*(/[\w.:-]+)?", "TYPE or TYPE/NAME, such as deployment/web"),
+        validate=matching(r"[A-Za-z][\w.-]*(/[\w.:-]+)?", "TYPE or TYPE/NAME, such as deployment/web"),
     ),
     "namespace": CheckKey(
         field="namespace",
         type="text",
         kind="objects",
         about="Default: all.",
-        validate=_matching(r"[a-z0-9-]+", "one namespace"),
+        validate=matching(r"[a-z0-9-]+", "one namespace"),
     ),
     "selector": CheckKey(
         field="selector",
@@ -121,14 +80,14 @@ KEYS: Mapping[str, CheckKey] = {
         type="list",
         kind="objects",
         about="A condition or a JSONPath. All must hold.",
-        validate=_validate_requirement,
+        validate=validate_requirement,
     ),
     "unless": CheckKey(
         field="unless",
         type="list",
         kind="objects",
         about="Ignore objects for which all of these hold.",
-        validate=_validate_condition,
+        validate=validate_condition,
     ),
     "reasons": CheckKey(
         field="reasons",
@@ -152,7 +111,7 @@ KEYS: Mapping[str, CheckKey] = {
         type="text",
         kind="alertmanager",
         about="A URL, or NAMESPACE/SERVICE:PORT.",
-        validate=_validate_address,
+        validate=validate_address,
     ),
     "matchers": CheckKey(
         field="matchers",

@@ -3,9 +3,14 @@
 `EvictionQueue` decides which pods are next, and only this loop changes it. The other parts read it, and report
 `drain.events`. API calls run in threads, and the loop handles their results one by one.
 
-A move takes a pod out of its ReplicaSet by changing a label, so that its replacement starts before the eviction. If the
-replacement fails, the pod is "kept" on the node. A "disconnected" pod has left its Services, also by a label change.
-The requester evicts through EvictionRequest objects instead of the eviction API.
+A pod takes these steps; the first and the third only apply to some pods:
+
+1. It is held back during a move: a label change takes it out of its ReplicaSet, so that its replacement starts first.
+   A pod whose eviction causes downtime is held back for the moves of others. The event `Released` ends this step.
+   If a replacement fails, `Kept` leaves the pod on the node instead.
+2. It is queued until its PDB or its workload can spare it.
+3. It is disconnected from its Services, also by a label change.
+4. It is evicted, through the eviction API or by the `Requester`, which creates an EvictionRequest.
 """
 
 from __future__ import annotations
@@ -82,7 +87,7 @@ class NodeDrain:
         if now >= self._deadline():
             raise self._reporter.report_timeout()
         if not run.is_stop_requested():
-            self._release_pods(now)
+            self._queue_held_back_pods(now)
             self._start_evictions(now)
         self._evict_disconnected(now)
         self._update_watches()
@@ -112,9 +117,9 @@ class NodeDrain:
         if deadline is None:
             return math.inf
         if self._queue.only_terminating:
-            # Restart the timeout at the last eviction that the drain delayed: kubectl would have sent it at the start.
-            delay_s = self._queue.last_delayed_at - self._drain.started_at
-            return deadline + delay_s
+            # kubectl does not wait for replacements before it evicts, so the time spent on that does not count.
+            replacement_wait_s = self._queue.last_delayed_at - self._drain.started_at
+            return deadline + replacement_wait_s
         return deadline
 
     def _idle_s(self, now: float) -> float:
@@ -126,8 +131,8 @@ class NodeDrain:
 
     # ---- evictions ---------------------------------------------------------------------------------------------------
 
-    def _release_pods(self, now: float) -> None:
-        """Advance the moves, and queue the pods that have waited for them."""
+    def _queue_held_back_pods(self, now: float) -> None:
+        """Advance the moves, and queue the pods that no longer have to be held back for them."""
         self._mover.advance(now)
         deferral.announce_moves(self._drain, self._queue)
         for event in deferral.resolve_deferred(self._drain, self._queue, now):
@@ -139,10 +144,7 @@ class NodeDrain:
             self._requester.poll(now)
         for namespace in self._queue.pop_due_namespaces(now):
             self._watches.read_namespace(namespace)
-        with drain.shared.lock:
-            due = tuple(self._queue.pop_due(now))
-            drain.shared.evicted.update(pod.uid for pod in due)
-        for pod in due:
+        for pod in self._claim_due_pods(now):
             if self._disconnector.needs_disconnect(pod):
                 drain.run.guard()
                 self._disconnector.disconnect(pod, self._api_timeout_s())
@@ -152,6 +154,17 @@ class NodeDrain:
                 self._evict(pod)
         for workload in self._queue.pop_unreplaced():
             self._reporter.warn_unreplaced(workload)
+
+    def _claim_due_pods(self, now: float) -> tuple[Pod, ...]:
+        """Return the pods to evict now, and tell the concurrent drains of other nodes not to count on them.
+
+        Without the lock, two drains could each evict one of a workload's last two ready pods.
+        """
+        shared = self._drain.shared
+        with shared.lock:
+            due = tuple(self._queue.pop_due(now))
+            shared.evicted.update(pod.uid for pod in due)
+        return due
 
     def _must_wait_for_kube_proxy(self, pod: Pod) -> bool:
         may_exit_immediately = self._drain.strategy(pod).exits_immediately
@@ -244,7 +257,7 @@ class NodeDrain:
 
     def _on_answer(self, pod: Pod, answer: EvictionAnswer, now: float) -> None:
         if not isinstance(answer, Evicted | Gone):
-            self._drain.shared.evicted.discard(pod.uid)
+            self._drain.shared.evicted.discard(pod.uid)  # the drains of other nodes can count on it again
         self._queue.answered(pod.uid, answer, now)
         self._mover.answered(pod, answer, now)
         if self._queue.wants_budgets:
@@ -267,15 +280,23 @@ class NodeDrain:
     def _clean_up(self) -> None:
         """Withdraw eviction requests, and return pods to their ReplicaSets. Evictions that were sent finish first."""
         drain = self._drain
-        if self._requester:
-            self._requester.disable()
         try:
-            self._await_in_flight_calls()
             if self._requester:
-                withdraw(drain.writer, drain.node, drain.run)
+                self._requester.disable()
+                self._await_calls_and_withdraw_requests()
+            else:
+                self._await_in_flight_calls()
         finally:
             if self._mover.has_relabeled:
                 finish_or_revert_moves(drain.writer, drain.node, drain.strategies, drain.run)
+
+    def _await_calls_and_withdraw_requests(self) -> None:
+        drain = self._drain
+        try:
+            self._await_in_flight_calls()
+        finally:  # even if one of those calls fails: a request that remains would evict its pod after the drain
+            drain.run.guard()
+            withdraw(drain.writer, drain.node, drain.run)
 
     def _await_in_flight_calls(self) -> None:
         """Wait for the answers to label changes and evictions, and evict the pods that have left their Services."""

@@ -57,14 +57,19 @@ QueueKey = tuple[str, ...]
 class State(StrEnum):
     """The progress of one pod."""
 
+    # Held back, until `EvictionQueue.release`:
     MOVING = "moving"  # is detached from its ReplicaSet, and serves until its replacement is ready
     AWAITING_SURGE = "awaiting-surge"  # waits until maxSurge lets it leave its Services
-    AWAITING_MOVES = "awaiting-moves"  # deferred: its workload will be down, and the moves' new pods may need it
+    AWAITING_MOVES = "awaiting-moves"  # its workload will be down, and the moves' new pods may need it
+
+    # On its way off the node:
     QUEUED = "queued"  # waits for its allowances, for a free slot or for a retry
     EVICTING = "evicting"  # its eviction is being prepared or sent
     REQUESTED = "requested"  # has an EvictionRequest, and waits for its responders
     DISCONNECTED = "disconnected"  # out of its Services, until its last requests are answered
     TERMINATING = "terminating"
+
+    # Finished:
     GONE = "gone"
     DENIED = "denied"
     KEPT = "kept"  # not evicted, because a replacement fails
@@ -162,7 +167,7 @@ class QueueView(Protocol):
         """Return the pods in this state."""
 
     def releasable_deferred_pods(self) -> list[Pod]:
-        """Return the deferred pods, once the moves are over."""
+        """Return the pods in `AWAITING_MOVES`, once the moves are over."""
 
     def progress(self) -> Progress:
         """Return the progress."""
@@ -243,12 +248,12 @@ class EvictionQueue:
             self._enqueue(item)
 
     def keep(self, uid: str) -> None:
-        """Do not evict a pod that was moving or deferred."""
+        """Do not evict a pod that was held back for its own move, or for those of others."""
         if self._items[uid].state in (State.MOVING, State.AWAITING_MOVES):
             self._set_state(self._items[uid], State.KEPT)
 
     def releasable_deferred_pods(self) -> list[Pod]:
-        """Return the deferred pods, once no pod waits for its replacement. Each needs `release` or `keep`."""
+        """Return the pods in `AWAITING_MOVES`, once the moves are over. Each needs `release` or `keep`."""
         return [] if self._count[State.MOVING] else self.pods_in(State.AWAITING_MOVES)
 
     def pods_in(self, state: State) -> list[Pod]:
@@ -490,7 +495,7 @@ class EvictionQueue:
         self._queues.setdefault(item.queue_key, deque()).append(item)
 
     def _requeue(self, item: _Item) -> None:
-        """Move an item to the right queue after a change. Delayed items are queued when their time comes."""
+        """Move an item to the right queue after a change. One that awaits a retry is queued when that is due."""
         queue = self._queues.get(item.queue_key, deque())
         if item.required_allowances() != item.queue_key and item in queue:
             queue.remove(item)

@@ -9,20 +9,17 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any, TypeVar
 
 import msgspec
 
 from orchestrator.cluster.facts.sections import sections
-from orchestrator.decoding import decoder
-from orchestrator.errors import FactUnreadable
 from orchestrator.kube.versions import Version
+from orchestrator.maintenance.etcd.etcdctl_json import decode_endpoints, decode_output, unreadable_output
 
 #: From this version on, etcd repairs a stale member list, which would break 3.6.
 #: Source: https://etcd.io/blog/2025/zombie_members_upgrade
 REPAIRS_MEMBER_LIST_SINCE = Version(3, 5, 26)
 
-T = TypeVar("T")
 
 #: How many Raft entries a healthy follower may lag behind. A busy cluster writes a few hundred per second, and the
 #: members are queried one after another.
@@ -39,8 +36,6 @@ CORRUPT = "CORRUPT"
 #: Source: seen on etcd 3.5 and 3.6. A member that lost its data starts a new cluster, unless it has
 #: `--initial-cluster-state=existing`. etcdctl reports it as healthy, and it may even have the ID of the lost member.
 STRAY_MESSAGE = "it serves a different etcd cluster"
-#: etcdctl's output if no endpoint responds. Seen on 3.6, on a member whose cluster was restored without it.
-_NO_ENDPOINTS = "null"
 #: Why Go rejects a certificate, in a line of etcdctl's log.
 _X509 = re.compile(r'x509: [^"\\]+')
 
@@ -172,32 +167,32 @@ class _Alarms(msgspec.Struct):
 
 def parse_members(stdout: str) -> tuple[Member, ...]:
     """Parse `etcdctl member list`. The result is ordered by name and id: etcd's order changes after a restore."""
-    members = _decode(_Members, stdout, "etcdctl member list").members
+    members = decode_output(_Members, stdout, "etcdctl member list").members
     if not members:
-        raise _unreadable("etcdctl member list", "it lists no member")
+        raise unreadable_output("etcdctl member list", "it lists no member")
     return tuple(sorted(members, key=lambda m: (m.name, m.id)))
 
 
 def parse_status(stdout: str) -> tuple[MemberStatus, ...]:
     """Parse `etcdctl endpoint status`, which omits members that do not respond."""
-    return _decode_endpoints(MemberStatus, stdout, "Status", "etcdctl endpoint status")
+    return decode_endpoints(MemberStatus, stdout, "Status", "etcdctl endpoint status")
 
 
 def parse_health(stdout: str) -> Mapping[str, str]:
     """Parse `etcdctl endpoint health`. Return endpoint -> "" if it is healthy, else the reason."""
-    endpoints = _decode(list[_Health], stdout, "etcdctl endpoint health")
+    endpoints = decode_output(list[_Health], stdout, "etcdctl endpoint health")
     return {e.endpoint: "" if e.health else (e.error or "no reason given") for e in endpoints}
 
 
 def parse_hashes(stdout: str) -> tuple[MemberHash, ...]:
-    return _decode_endpoints(MemberHash, stdout, "HashKV", "etcdctl endpoint hashkv")
+    return decode_endpoints(MemberHash, stdout, "HashKV", "etcdctl endpoint hashkv")
 
 
 def parse_alarms(stdout: str) -> tuple[str, ...]:
     """Parse `etcdctl alarm list`. Return texts such as `NOSPACE on member 8e9e05c52164694d`."""
     # Source: etcdserverpb `AlarmType`: 1 is NOSPACE, 2 is CORRUPT.
     names = {1: NOSPACE, 2: CORRUPT}
-    alarms = _decode(_Alarms, stdout, "etcdctl alarm list").alarms
+    alarms = decode_output(_Alarms, stdout, "etcdctl alarm list").alarms
     return tuple(f"{names.get(a.alarm, a.alarm)} on member {a.member:x}" for a in alarms)
 
 
@@ -214,7 +209,7 @@ def parse_etcd(output: str) -> EtcdFacts:
         alarms=parse_alarms(texts.get("alarms", "")),
         stacked=stacked,
     )
-    cluster_id = _decode(_Members, texts["members"], "etcdctl member list").header.cluster_id
+    cluster_id = decode_output(_Members, texts["members"], "etcdctl member list").header.cluster_id
     facts = _with_tls_errors(facts, texts.get("tls", ""))
     facts = _under_advertised_url(facts)
     return _with_strays_marked(facts, cluster_id)
@@ -380,32 +375,3 @@ def why_stopping_one_loses_quorum(members: Iterable[Member], healthy: Iterable[i
     return (
         f"{healthy_count} of {len(voters)} etcd members healthy; stopping one more would lose quorum (needs {needed})"
     )
-
-
-def _decode(kind: type[T], stdout: str, command: str) -> T:
-    try:
-        return decoder(kind).decode(stdout.encode())
-    except msgspec.MsgspecError as err:
-        raise _unreadable(command, str(err)) from err
-
-
-def _decode_endpoints(kind: type[T], stdout: str, part: str, command: str) -> tuple[T, ...]:
-    """Decode a list of `{"Endpoint": …, PART: {"header": {…}, …}}`, flattening each item into one `kind`."""
-    if stdout.strip() == _NO_ENDPOINTS:
-        return ()
-    try:
-        rows = [_flatten(row, part) for row in _decode(list[Any], stdout, command)]
-    except (LookupError, TypeError, AttributeError) as err:
-        raise _unreadable(command, f"an endpoint has no {part}") from err
-    flat_json = msgspec.json.encode(rows).decode()  # `_decode` validates the types, and only accepts text
-    return _decode(tuple[kind, ...], flat_json, command)  # type: ignore[valid-type]
-
-
-def _flatten(row: Mapping[str, Any], part: str) -> dict[str, Any]:
-    response = row[part]
-    header = response.get("header", {})
-    return {**header, **response, **row}
-
-
-def _unreadable(command: str, why: str) -> FactUnreadable:
-    return FactUnreadable(f"cannot parse the output of `{command}`: {why}", remedy=f"run `{command} -w json` by hand")

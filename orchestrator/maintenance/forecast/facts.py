@@ -1,4 +1,11 @@
-"""What a forecast is made from, and what it says. Pure."""
+"""What a forecast is made from, and what it says. Pure.
+
+A forecast simulates the drains several times, because the order of the pods and the scheduler's choices are not known
+in advance. Each pod gets a `PodImpact`. These are grouped by workload (`ApplicationForecast`) in a `NodeForecast`.
+
+A command refuses to start for either of two reasons: a risk that the user has not accepted with `--accept`, or a pod
+that kubectl's drain rules refuse. A `Verdict` alone, even BLOCKED, only describes what would happen to the pod.
+"""
 
 from __future__ import annotations
 
@@ -115,9 +122,9 @@ class PodImpact:
     remedy: str = ""
     is_expected: bool = False  # the workload is designed for this, so a summary can leave it out
 
-    # What stops the command:
-    #: None unless the impact blocks the command. Then the user must accept this verdict, or the workload. If
-    #: simulations disagree, `verdict` becomes UNKNOWN, while this keeps the worst case.
+    # The two reasons why the command may refuse to start:
+    #: The risk that the user has to accept; None without one. If the simulations disagree, `verdict` becomes UNKNOWN,
+    #: while this keeps the worst case.
     verdict_to_accept: Verdict | None = None
     refusals: tuple[Reason, ...] = ()  # why a drain refuses the pod by kubectl's rules
 
@@ -147,7 +154,7 @@ class PodImpact:
 
     @property
     def needs_acceptance(self) -> bool:
-        """Whether the impact blocks the command until the user accepts it."""
+        """Whether the impact is a risk that the user has to accept."""
         return self.verdict_to_accept is not None
 
     @property
@@ -172,13 +179,13 @@ F = TypeVar("F", bound=PodImpact)
 
 
 def worst(impacts: Iterable[F]) -> F:
-    """Return the most important impact."""
-    return min(impacts, key=_worst_first)
+    """Return the most important impact, which need not have the worst verdict."""
+    return min(impacts, key=_most_important_first)
 
 
-def _worst_first(impact: PodImpact) -> tuple[int, ...]:
+def _most_important_first(impact: PodImpact) -> tuple[int, ...]:
     return (
-        0 if impact.needs_acceptance else 1,  # what stops the command comes first
+        0 if impact.needs_acceptance else 1,  # a risk to accept comes first
         0 if not impact.has_mild_verdict else 1,  # then what does harm
         impact.verdict.rank,
         0 if impact.pending else 1,  # within a verdict: a pod without a node,
@@ -193,7 +200,7 @@ class ApplicationForecast:
 
     identity: ApplicationKey
     impacts: tuple[PodImpact, ...]  # of its pods on the nodes
-    accepted: bool = False  # the user has accepted everything that would block a command
+    accepted: bool = False  # the user has accepted all of its risks
 
     @property
     def name(self) -> str:
@@ -207,7 +214,7 @@ class ApplicationForecast:
 
     @property
     def blocks_command(self) -> bool:
-        """Whether it blocks a command until the user accepts the risk."""
+        """Whether it has a risk that the user has not accepted yet."""
         return not self.accepted and any(impact.needs_acceptance for impact in self.impacts)
 
     @property
@@ -251,7 +258,7 @@ class ApplicationForecast:
 
     @property
     def label(self) -> str:
-        """Its word on screens. Losing emptyDir data outweighs any verdict that does not block the command."""
+        """Its word on screens. Losing emptyDir data outweighs any verdict that needs no acceptance."""
         return (
             Verdict.DATA_LOSS.shown
             if self.data_paths and not self.worst_impact.needs_acceptance
@@ -280,7 +287,7 @@ class ApplicationForecast:
 
 @dataclass(frozen=True, slots=True)
 class NodeForecast:
-    """What happens to all workloads that have pods or volumes on the nodes, the worst first."""
+    """What happens to all workloads that have pods or volumes on the nodes."""
 
     nodes: tuple[str, ...]
     applications: tuple[ApplicationForecast, ...]
@@ -292,11 +299,11 @@ class NodeForecast:
     def of(
         cls, nodes: Iterable[str], applications: Iterable[ApplicationForecast], notes: Iterable[str] = ()
     ) -> NodeForecast:
-        """Return the forecast, with its workloads in order."""
-        worst_first = sorted(applications, key=lambda each: (each.worst_impact.verdict.rank, each.identity))
-        return cls(tuple(nodes), tuple(worst_first), tuple(notes))
+        """Return the forecast, with its workloads sorted by verdict."""
+        by_verdict = sorted(applications, key=lambda each: (each.worst_impact.verdict.rank, each.identity))
+        return cls(tuple(nodes), tuple(by_verdict), tuple(notes))
 
     @property
     def refused(self) -> bool:
-        """Whether the command would stop before it changes anything."""
+        """Whether the command refuses to start, because of an unaccepted risk or kubectl's drain rules."""
         return any(application.blocks_command or application.refusals for application in self.applications)

@@ -11,25 +11,23 @@ from dataclasses import replace
 from functools import cached_property
 
 from orchestrator.kube.admission import RefusedBy
-from orchestrator.kube.model import Budget, EmptyDirContent, Pod, Webhook, Workload
+from orchestrator.kube.model import EmptyDirContent, Pod, Workload
 from orchestrator.kube.scheduling import DEFAULT_SCHEDULER
-from orchestrator.kube.selectors import Selector
 from orchestrator.kube.workloads import ApplicationKey, replicated_application
-from orchestrator.maintenance.drain_rules.budgets import ALLOW_UNHEALTHY, why_closed
 from orchestrator.maintenance.drain_rules.classification import runs_job
-from orchestrator.maintenance.drain_rules.interrupts import serves_volumes, workload_name
 from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.drain_rules.placement import tolerates_cordon
 from orchestrator.maintenance.forecast import scheduler
 from orchestrator.maintenance.forecast.autoscaler import has_autoscaler, may_add_node
-from orchestrator.maintenance.forecast.eviction_strategies import obstacle_to_moving_first
 from orchestrator.maintenance.forecast.facts import PodImpact, Verdict
-from orchestrator.maintenance.forecast.lookup import NAMESPACE_NAME, Lookup
+from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.moves import MAX_MESSAGE_LENGTH, MoveRules
-from orchestrator.maintenance.forecast.on_demand import opening_condition, opens_on_demand, operator_of
+from orchestrator.maintenance.forecast.pdb_impacts import PdbImpactRules, describe_pdb
 from orchestrator.maintenance.forecast.scheduler import Unfit
 from orchestrator.maintenance.forecast.simulations import Departure, Removal
+from orchestrator.maintenance.forecast.verdicts import as_blocked, as_delayed, as_downtime, obstacle_suffix
+from orchestrator.maintenance.forecast.webhook_impacts import needs_unread_labels, with_webhooks
 from orchestrator.output.text import count, short_duration
 from orchestrator.text import names, shorten
 
@@ -50,7 +48,6 @@ _REMEDIES = {
 }
 _MOVES_FIRST = "its replacement starts first"
 _LET_FINISH = "to let it finish first, use --wait-for-jobs 2h"
-_ADD_CONTROLLER_HINT = "run these pods under a controller, or relax the PDB so that all of them can be evicted"
 
 
 def explain_unschedulable(unfit: Unfit) -> tuple[str, str]:
@@ -77,17 +74,11 @@ def why_unpredictable(lookup: Lookup, pod: Pod, unfit: Unfit | None) -> str:
         return "it claims devices, and the forecast cannot tell which nodes have them"
     if seems_to_fit and pod.claims and "volumes" in lookup.facts.unread:
         return "its volumes could not be read, and may bind it to a node"
-    if any(_needs_unread_labels(lookup, term.namespace_selector) for term in (*rules.affinity, *rules.anti_affinity)):
+    if any(needs_unread_labels(lookup, term.namespace_selector) for term in (*rules.affinity, *rules.anti_affinity)):
         return "its affinity rules depend on namespace labels, which could not be read"
     if unfit and unfit.preempts:
         return "it fits only if the scheduler preempts lower-priority pods"
     return ""
-
-
-def _needs_unread_labels(lookup: Lookup, selector: Selector | None) -> bool:
-    """Return whether a selector of namespaces asks for labels that could not be read."""
-    keys = selector.keys if selector else set()
-    return "namespaces" in lookup.facts.unread and bool(keys - {NAMESPACE_NAME})
 
 
 def why_job_fails(lookup: Lookup, pod: Pod, lost_pods: int, *, evicted: bool) -> str:
@@ -137,14 +128,6 @@ def _describe_gap(seconds: float | None) -> str:
     return "until its new pod is Ready" if seconds is None else f"for about {short_duration(max(1.0, seconds))}"
 
 
-def _describe_pdb(budget: Budget) -> str:
-    return f"PDB {budget.name} ({budget.rule})"
-
-
-def _interrupt_hint(pod: Pod) -> str:
-    return f"accept its downtime with `--interrupt {workload_name(pod)}`"
-
-
 def _base_impact(departure: Departure) -> PodImpact:
     """Return what every rule starts from: the pod is rescheduled. The rule adds `why`, and may change the verdict."""
     impact = PodImpact(departure.pod.key, departure.node, Verdict.RESCHEDULED, why="")
@@ -164,41 +147,8 @@ def _tolerates_missing_pod(unfit: Unfit) -> bool:
     return bool(specific_reasons) and specific_reasons <= _ONE_POD_PER_NODE
 
 
-def _missing_pod_count(workload: Workload | None, existing_count: int) -> int:
-    """Return how many replicas the workload has yet to create."""
-    wanted_count = workload.wanted if workload and not workload.job else None
-    return max(0, wanted_count - existing_count) if wanted_count else 0
-
-
-def _may_intercept(lookup: Lookup, webhook: Webhook, pod: Pod) -> bool:
-    """Return whether the webhook's selectors match the pod. Namespace labels that could not be read might."""
-    namespace_matches = webhook.namespaces.holds(lookup.namespace_labels(pod.namespace))
-    return webhook.pods.holds(pod.labels) and (namespace_matches or _needs_unread_labels(lookup, webhook.namespaces))
-
-
-def _as_blocked(impact: PodImpact, why: str, remedy: str) -> PodImpact:
-    """Return the impact with the verdict "blocked", which the user must accept before the command starts."""
-    return replace(impact, verdict=Verdict.BLOCKED, why=why, remedy=remedy, verdict_to_accept=Verdict.BLOCKED)
-
-
-def _as_delayed(impact: PodImpact, why: str) -> PodImpact:
-    return replace(impact, verdict=Verdict.DELAYED, why=why)
-
-
-def _as_downtime(impact: PodImpact, why: str, remedy: str = "", *, others_serve: bool) -> PodImpact:
-    suffix = "; its other pods keep serving" if others_serve else ""
-    return replace(impact, verdict=Verdict.DOWNTIME, why=why + suffix, remedy=remedy, others_serve=others_serve)
-
-
 def _is_among_last_ready(departure: Departure) -> bool:
     return departure.all_ready_pods_leave and departure.pod.ready
-
-
-def _move_unblocks_pdb(departure: Departure, budget: Budget) -> bool:
-    """If the replacement starts first, even a PDB that needs all pods has one to spare. Return whether that applies."""
-    is_satisfied_by_all_pods = 0 < budget.needed <= budget.expected
-    has_valid_status = not budget.failed
-    return departure.tries_move and is_satisfied_by_all_pods and has_valid_status
 
 
 class ImpactRules:
@@ -210,7 +160,7 @@ class ImpactRules:
         self._flags = flags
         self._move_rules = rules
         self._has_autoscaler = has_autoscaler(lookup.facts)
-        self._cordon_unblocks_cache: dict[str, bool] = {}  # by the key of the PDB
+        self._pdb_rules = PdbImpactRules(lookup, rules)
 
     def impacts_of(self, identity: ApplicationKey, departures: Sequence[Departure]) -> list[PodImpact]:
         """Return the impact of each departure of a workload."""
@@ -257,7 +207,7 @@ class ImpactRules:
         else:
             impact = self._impact_if_schedulable(impact, departure, startup_time_s)
         if self._causes_outage(departure):
-            return self._with_webhooks(impact, departure)
+            return with_webhooks(self._lookup, impact, departure.pod)
         return self._with_failed_requests(impact, departure)
 
     def _with_failed_requests(self, impact: PodImpact, departure: Departure) -> PodImpact:
@@ -283,7 +233,7 @@ class ImpactRules:
         if refusal.by is RefusedBy.KUBERNETES:
             why = f"its new pod would be rejected: {message}"
             remedy = "fix its pod template or its namespace"
-            return replace(_as_blocked(impact, why, remedy), gap_s=None)
+            return replace(as_blocked(impact, why, remedy), gap_s=None)
         # Unlike built-in admission, a webhook or policy may answer differently when the controller creates the pod.
         return replace(
             impact, verdict=Verdict.UNKNOWN, why=f"a dry run of its new pod was rejected: {message}", gap_s=None
@@ -309,11 +259,6 @@ class ImpactRules:
             why = f"{_MOVES_FIRST}, but {_describe_failed_requests(why_in_service)}"
         return replace(impact, why=why, gap_s=0.0, is_expected=True, drops_requests=bool(why_in_service))
 
-    def _obstacle_suffix(self, departure: Departure) -> str:
-        """Return the end of a reason that says why the pod does not move first; "" if nobody expects it to."""
-        obstacle = obstacle_to_moving_first(self._move_rules, departure)
-        return f"; its replacement cannot start first: {obstacle.why}" if obstacle else ""
-
     # ---- pods that leave ---------------------------------------------------------------------------------------------
 
     def _job_impact(self, impact: PodImpact, departure: Departure, pod_count: int) -> PodImpact | None:
@@ -323,7 +268,7 @@ class ImpactRules:
         if departure.removal is Removal.FINISHES:
             limit = short_duration(self._flags.wait_for_jobs_s)
             why = f"the drain waits up to {limit} for the {kind}, which has run for {age}"
-            return _as_delayed(impact, why)
+            return as_delayed(impact, why)
         if kind != "Job":  # only the retry rules of Jobs are known
             why = f"it is interrupted after running for {age}, and its {kind} may not restart it"
             return replace(impact, verdict=Verdict.UNKNOWN, why=why, remedy=_LET_FINISH)
@@ -364,7 +309,7 @@ class ImpactRules:
     ) -> PodImpact:
         pod = departure.pod
         if departure.removal is Removal.EVICTION_REQUESTED:
-            return _as_delayed(impact, f"the drain waits for its responders: {names(pod.responders)}")
+            return as_delayed(impact, f"the drain waits for its responders: {names(pod.responders)}")
         if departure.moved_first:
             return self._impact_if_moved_first(impact, pod)
         if workload_key_of(pod).kind == "Job":
@@ -374,6 +319,7 @@ class ImpactRules:
         if not pod.ready:
             return replace(impact, why="no impact: it is already not Ready", gap_s=0.0)
         impact = replace(impact, gap_s=startup_time_s, eviction_rounds=departure.rounds)
+        obstacle = obstacle_suffix(self._move_rules, departure)
         if self._causes_outage(departure):
             how = "deleted (--interrupt)" if departure.removal is Removal.INTERRUPTED else "evicted"
             which = (
@@ -382,12 +328,12 @@ class ImpactRules:
             return replace(
                 impact,
                 verdict=Verdict.DOWNTIME,
-                why=f"{which}, so it is down {_describe_gap(startup_time_s)}{self._obstacle_suffix(departure)}",
+                why=f"{which}, so it is down {_describe_gap(startup_time_s)}{obstacle}",
             )
         rounds = f"; its PDB requires {departure.rounds} rounds" if departure.rounds > 1 else ""
         return replace(
             impact,
-            why=f"one pod fewer {_describe_gap(startup_time_s)}{rounds}{self._obstacle_suffix(departure)}",
+            why=f"one pod fewer {_describe_gap(startup_time_s)}{rounds}{obstacle}",
             is_expected=True,
         )
 
@@ -398,7 +344,7 @@ class ImpactRules:
         is_among_last = departure.all_ready_pods_leave and not self._has_peers(pod)
         others_serve = pod.ready and not is_among_last
         if why_bound := self._why_bound_to_node(pod, node):
-            return _as_downtime(impact, why_bound, others_serve=others_serve)
+            return as_downtime(impact, why_bound, others_serve=others_serve)
 
         why, remedy = explain_unschedulable(unfit)
         if self._may_get_new_node(unfit):
@@ -407,10 +353,10 @@ class ImpactRules:
         may_stay_pending = self._pending_is_acceptable(departure, unfit, others_serve=others_serve)
         node_returns = node not in self._removed_nodes
         if departure.eventually_scheduled or (may_stay_pending and node_returns):
-            return _as_downtime(impact, f"until {node} is back, {why}", remedy, others_serve=others_serve)
+            return as_downtime(impact, f"until {node} is back, {why}", remedy, others_serve=others_serve)
         if not pod.ready and node_returns:
-            return _as_downtime(impact, f"it is already not Ready, and {why}", remedy, others_serve=others_serve)
-        return _as_blocked(impact, why, remedy)
+            return as_downtime(impact, f"it is already not Ready, and {why}", remedy, others_serve=others_serve)
+        return as_blocked(impact, why, remedy)
 
     def _impact_with_autoscaler(
         self, impact: PodImpact, departure: Departure, why_pending: str, *, others_serve: bool
@@ -418,9 +364,9 @@ class ImpactRules:
         """Return a delay if the drain keeps an old pod running until the new node is there; otherwise, downtime."""
         keeps_old_pod = departure.tries_move or (_is_among_last_ready(departure) and self._spares_last_pod(departure))
         return (
-            _as_delayed(impact, f"the drain waits for the autoscaler to add a node; {why_pending}")
+            as_delayed(impact, f"the drain waits for the autoscaler to add a node; {why_pending}")
             if keeps_old_pod
-            else _as_downtime(impact, f"until the autoscaler adds a node, {why_pending}", others_serve=others_serve)
+            else as_downtime(impact, f"until the autoscaler adds a node, {why_pending}", others_serve=others_serve)
         )
 
     def _pending_is_acceptable(self, departure: Departure, unfit: Unfit, *, others_serve: bool) -> bool:
@@ -463,29 +409,6 @@ class ImpactRules:
         workers = [n.name for n in nodes if not any("node-role.kubernetes.io/" in taint.key for taint in n.taints)]
         return workers[0] if len(workers) == 1 else ""
 
-    # ---- webhooks ----------------------------------------------------------------------------------------------------
-
-    def _with_webhooks(self, impact: PodImpact, departure: Departure) -> PodImpact:
-        """Add the effect of the outage if the workload serves an admission webhook."""
-        pod = departure.pod
-        lookup = self._lookup
-        fail_closed = [each for each in lookup.webhooks.get(workload_key_of(pod), ()) if each.fails_closed]
-        if not fail_closed:
-            return impact
-        remedy = "run its pods on several nodes, and give it a PDB"
-        # A webhook that has to admit its own backend's new pod is a deadlock.
-        may_match = [webhook for webhook in fail_closed if _may_intercept(lookup, webhook, pod)]
-        known_to_match = [webhook for webhook in may_match if not _needs_unread_labels(lookup, webhook.namespaces)]
-        for webhook in known_to_match:
-            if not webhook.conditional:  # the forecast cannot evaluate matchConditions
-                why = f"it is the only backend of webhook {webhook.name}, which has to admit its new pod"
-                return _as_blocked(impact, why, remedy)
-        if may_match and not impact.needs_acceptance:
-            likeliest = known_to_match[0] if known_to_match else may_match[0]
-            why = f"it is the only backend of webhook {likeliest.name}, which may have to admit its new pod"
-            return replace(impact, verdict=Verdict.UNKNOWN, why=why, remedy=remedy)
-        return replace(impact, why=f"{impact.why}; webhook {fail_closed[0].name} rejects new pods during that time")
-
     # ---- pods that cannot leave --------------------------------------------------------------------------------------
 
     def _impact_if_not_evicted(self, impact: PodImpact, departure: Departure) -> PodImpact:
@@ -493,65 +416,15 @@ class ImpactRules:
         pod = departure.pod
         budget = departure.budget
         unfit = departure.scheduling_failure
-        if budget and (on_purpose := self._impact_if_blocked_on_purpose(impact, pod, budget)):
+        if budget and (on_purpose := self._pdb_rules.impact_if_blocked_on_purpose(impact, pod, budget)):
             return on_purpose
         if unfit is None:
             assert budget is not None  # noqa: S101  nothing else keeps a pod
-            return self._impact_if_blocked_by_pdb(impact, departure, budget)
+            return self._pdb_rules.impact_if_exhausted(impact, departure, budget)
         why, remedy = explain_unschedulable(unfit)
         if unknown := why_unpredictable(self._lookup, pod, unfit):
             return replace(impact, verdict=Verdict.UNKNOWN, why=unknown)
         if self._may_get_new_node(unfit):
-            return _as_delayed(impact, f"the drain waits for the autoscaler to add a node; {why}")
-        blocker = _describe_pdb(budget) if budget else "--move-first always"
-        return _as_blocked(impact, f"{blocker} blocks the eviction, and {why}", remedy)
-
-    def _impact_if_blocked_on_purpose(self, impact: PodImpact, pod: Pod, budget: Budget) -> PodImpact | None:
-        """Return the impact on a pod whose PDB blocks on purpose, for a while or permanently; else None."""
-        pdb = _describe_pdb(budget)
-        # Longhorn keeps the PDB of a node's instance manager while the node has the last replica of a volume.
-        if serves_volumes(pod) and (volumes := self._lookup.facts.last_longhorn_replicas.get(pod.node)):
-            why = f"{pdb} never allows the eviction: {pod.node} has the last healthy replica of {names(volumes, 3)}"
-            remedy = "add a replica on another node, or change Longhorn's setting node-drain-policy"
-            return _as_blocked(impact, why, remedy)
-        if condition := opening_condition(self._lookup, pod, budget):
-            delayed = _as_delayed(impact, f"{pdb} blocks until {condition}")
-            return replace(delayed, is_expected=self._cordon_unblocks(budget))
-        if operator := operator_of(self._lookup, pod, budget):
-            why = f"{pdb} never allows the eviction, because {operator} has no other instance that could take over"
-            remedy = f"run a second instance, or {_interrupt_hint(pod)}"
-            return _as_blocked(impact, why, remedy)
-        return None
-
-    def _cordon_unblocks(self, budget: Budget) -> bool:
-        if budget.key not in self._cordon_unblocks_cache:
-            self._cordon_unblocks_cache[budget.key] = opens_on_demand(self._lookup, budget)
-        return self._cordon_unblocks_cache[budget.key]
-
-    def _impact_if_blocked_by_pdb(self, impact: PodImpact, departure: Departure, budget: Budget) -> PodImpact:
-        """Return the impact on a pod whose PDB has no pod to spare."""
-        pod = departure.pod
-        pdb = _describe_pdb(budget)
-        blockage = why_closed(budget)
-        covered = self._lookup.selected_pods(budget.selector, budget.namespace)
-        missing_pods = _missing_pod_count(self._lookup.workload(pod), len(covered))
-        may_allow_later = missing_pods > 0 or _move_unblocks_pdb(departure, budget)
-        if blockage and blockage.is_permanent and not may_allow_later:
-            why = f"{pdb}: {blockage.why}{self._obstacle_suffix(departure)}"
-            is_only_pod = pod.controller is not None and len(covered) == 1
-            remedy = f"{blockage.remedy}; or {_interrupt_hint(pod)}" if is_only_pod else blockage.remedy
-            return _as_blocked(impact, why, remedy)
-        if unready := [other for other in covered if not other.ready]:
-            unready_names = names(
-                [f"{p.name} ({p.waiting_reason})" if p.waiting_reason else p.name for p in unready], 2
-            )
-            remedy = "fix the unready pods" if pod.ready else f"fix the unready pods, or {ALLOW_UNHEALTHY}"
-            why = f"{pdb} blocks until more pods are Ready; not Ready: {unready_names}"
-            return replace(_as_delayed(impact, why), remedy=remedy)
-        if missing_pods:
-            return _as_delayed(impact, f"{pdb} blocks until its {count(missing_pods, 'missing pod')} can be created")
-        # The PDB allows evictions now, but the simulation has used them up.
-        if budget.allowed > 0:
-            why = f"{pdb} blocks the last evictions, because evicted pods are not replaced"
-            return _as_blocked(impact, why, _ADD_CONTROLLER_HINT)
-        return _as_delayed(impact, f"{pdb} blocks until its status is up to date")
+            return as_delayed(impact, f"the drain waits for the autoscaler to add a node; {why}")
+        blocker = describe_pdb(budget) if budget else "--move-first always"
+        return as_blocked(impact, f"{blocker} blocks the eviction, and {why}", remedy)

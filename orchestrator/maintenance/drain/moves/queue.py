@@ -13,11 +13,11 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from dataclasses import dataclass, field
-from enum import StrEnum
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from orchestrator.maintenance.drain.moves.delays import FAILURES, NOT_CREATED, DelayReason, delay_of, max_delay_s
+from orchestrator.maintenance.drain.moves.delays import FAILURES, NOT_CREATED, DelayReason
+from orchestrator.maintenance.drain.moves.deployment_moves import IN_PROGRESS, DeploymentMoves, MoveState, MovingPod
 from orchestrator.maintenance.drain_rules.moved_pods import deployment_of, replica_set_of
 
 if TYPE_CHECKING:
@@ -33,145 +33,6 @@ PROPAGATION_S = 1.0
 _LONG_AGO = -math.inf
 
 WorkloadKey = tuple[str, str]  # the namespace and the name of a Deployment
-
-
-class MoveState(StrEnum):
-    """The progress of one pod."""
-
-    WAITING = "waiting"  # in its ReplicaSet
-    DETACHING = "detaching"  # the request to leave its ReplicaSet is in progress
-    REPLACING = "replacing"  # serves until a new pod does
-    EVICTABLE = "evictable"  # may leave its Services, and be evicted
-    DONE = "done"  # terminating, or left to an ordinary eviction
-
-
-_IN_PROGRESS = (MoveState.DETACHING, MoveState.REPLACING, MoveState.EVICTABLE)
-
-
-@dataclass(slots=True, eq=False)
-class _Move:
-    pod: Pod
-    strategy: EvictionStrategy
-    state: MoveState
-
-
-@dataclass(slots=True, eq=False)
-class _Workload:
-    """The pods of one Deployment."""
-
-    deployment: Deployment
-    moves: dict[str, _Move] = field(default_factory=dict)  # by UID
-    pods: dict[str, Pod] = field(default_factory=dict)  # the pods of its ReplicaSets, by UID
-    ready_at: dict[str, float] = field(default_factory=dict)  # UID -> when one of these was first seen ready
-    unready_before: frozenset[str] = frozenset()  # these are not replacements
-    serving_before: int = 0  # how many pods served when the moves began
-    progress_at: float = -math.inf  # when a move last began, or a replacement became ready
-    refusal: Refusal | None = None  # why its ReplicaSet cannot create pods
-    delay: DelayReason = DelayReason.STARTING
-    delayed_since: float = -math.inf
-
-    @property
-    def key(self) -> WorkloadKey:
-        return self.deployment.namespace, self.deployment.name
-
-    @property
-    def surge_limit(self) -> int:
-        """How many pods may be out of their ReplicaSets. Pods beyond `replicas` belong to a rollout, and count."""
-        rollout_pods = max(0, self.deployment.pods - self.deployment.replicas)
-        return max(1, self.deployment.max_surge - rollout_pods)  # one may go even if a rollout uses all of maxSurge
-
-    @property
-    def min_ready_s(self) -> float:
-        """How long a new pod has to be ready before it counts."""
-        return max(PROPAGATION_S, self.deployment.min_ready_s)
-
-    @property
-    def unready_replacements(self) -> tuple[Pod, ...]:
-        """The replacements that are not ready."""
-        return tuple(pod for uid, pod in self.pods.items() if not pod.ready and uid not in self.unready_before)
-
-    @property
-    def awaiting_replacement_count(self) -> int:
-        """How many of its pods wait for a replacement."""
-        return len(self.moves_in(MoveState.DETACHING, MoveState.REPLACING))
-
-    def moves_in(self, *states: MoveState) -> list[_Move]:
-        return [move for move in self.moves.values() if move.state in states]
-
-    def surplus_serving(self, now: float) -> int:
-        """Return how many more pods serve now than before the moves. That many old pods may be evicted.
-
-        With 3 pods before, and now 2 detached ones and 2 in the ReplicaSet, the surplus is 1.
-        """
-        settled = sum(now - at >= self.min_ready_s for at in self.ready_at.values())
-        serving_now = settled + self.awaiting_replacement_count  # detached pods still serve
-        return max(0, serving_now - self.serving_before)
-
-    @property
-    def has_ready_replacement(self) -> bool:
-        """Whether a new pod is ready, even if not yet for `min_ready_s`."""
-        return len(self.ready_at) + self.awaiting_replacement_count > self.serving_before
-
-    @property
-    def ready_siblings(self) -> tuple[Pod, ...]:
-        """Its ready pods that stay."""
-        return tuple(self.pods[uid] for uid in self.ready_at if uid not in self.moves)
-
-    def replaced_moves(self, now: float) -> list[_Move]:
-        """Return the moves whose old pods are no longer needed."""
-        return self.moves_in(MoveState.REPLACING)[: self.surplus_serving(now)]
-
-    def add_move(self, pod: Pod, strategy: EvictionStrategy) -> None:
-        """Add a pod that has to leave the node. If it is already detached, continue from the baseline in its record."""
-        state = MoveState.WAITING
-        if record := pod.move_record:
-            state = MoveState.REPLACING
-            self.serving_before = max(self.serving_before, record.serving)
-        self.moves[pod.uid] = _Move(pod, strategy, state)
-
-    def begin_round(self) -> None:
-        """Record the baseline against which the replacements of the next moves are counted."""
-        self.serving_before = len(self.ready_at)
-        self.unready_before = frozenset(uid for uid, pod in self.pods.items() if not pod.ready)
-
-    def restart_timers(self, now: float) -> None:
-        """Begin a new wait for replacements."""
-        self.progress_at = self.delayed_since = now
-        self.update_delay(now)
-
-    def forget_pod(self, pod: Pod) -> None:
-        """Stop counting a pod as one of its ReplicaSets."""
-        self.pods.pop(pod.uid, None)
-        self.ready_at.pop(pod.uid, None)
-
-    def record_pod(self, pod: Pod, now: float, *, gone: bool = False) -> None:
-        """Record the state of one of its pods."""
-        move = self.moves.get(pod.uid)
-        is_detached = pod.move_record is not None or (move is not None and move.state in _IN_PROGRESS)
-        if gone or is_detached or pod.finished or pod.deleting_since is not None:
-            self.forget_pod(pod)
-            return
-        self.pods[pod.uid] = pod
-        if not pod.ready:
-            self.ready_at.pop(pod.uid, None)
-        elif pod.uid not in self.ready_at:
-            self.ready_at[pod.uid] = now
-            self.progress_at = max(now, self.progress_at)
-
-    def delay_deadline(self, strategy: EvictionStrategy) -> float:
-        """Return when the current delay will have lasted too long."""
-        rollout_may_stop_all = self.deployment.max_unavailable >= self.serving_before
-        return self.delayed_since + max_delay_s(self.delay, strategy, rollout_may_stop_all=rollout_may_stop_all)
-
-    def update_delay(self, now: float) -> None:
-        """Find out why the replacements are late, and since when."""
-        if self.has_ready_replacement:
-            delay = DelayReason.STARTING
-        else:
-            delay = delay_of(self.unready_replacements, self.refusal)
-        if delay is not self.delay:
-            self.delay = delay
-            self.delayed_since = now
 
 
 @dataclass(frozen=True, slots=True)
@@ -251,12 +112,12 @@ class MoveQueue:
                 workload.forget_pod(move.pod)
                 yield move.pod
 
-    def _reserve_surge(self, workload: _Workload, waiting: list[_Move]) -> list[_Move]:
+    def _reserve_surge(self, workload: DeploymentMoves, waiting: list[MovingPod]) -> list[MovingPod]:
         """Lock the Deployment, and return the moves that fit into `maxSurge`; none if another drain has the lock.
 
         If no other move of the Deployment is in progress, these begin a new round.
         """
-        in_progress = workload.moves_in(*_IN_PROGRESS)
+        in_progress = workload.moves_in(*IN_PROGRESS)
         free_surge = max(0, workload.surge_limit - len(in_progress))
         due = waiting[:free_surge]
         if not due or not self._try_lock(workload):
@@ -299,7 +160,7 @@ class MoveQueue:
                 times.append(self._waits_end_at)
         return min((at for at in times if at < math.inf), default=None)
 
-    def _gives_up_at(self, workload: _Workload) -> float:
+    def _gives_up_at(self, workload: DeploymentMoves) -> float:
         """Return when a Deployment stops waiting for its next replacement.
 
         With `--move-first always`, only a lasting failure of the replacement ends the wait. Otherwise, it ends when
@@ -381,21 +242,21 @@ class MoveQueue:
     def close(self) -> None:
         """Let the drains of other nodes work on all Deployments of this one."""
         for workload in self._workloads.values():
-            self._end_moves(workload, *_IN_PROGRESS)
+            self._end_moves(workload, *IN_PROGRESS)
 
-    def _end_moves(self, workload: _Workload, *states: MoveState) -> tuple[Pod, ...]:
+    def _end_moves(self, workload: DeploymentMoves, *states: MoveState) -> tuple[Pod, ...]:
         ended = workload.moves_in(*states)
         for move in ended:
             move.state = MoveState.DONE
         self._unlock_if_idle(workload)
         return tuple(move.pod for move in ended)
 
-    def _try_lock(self, workload: _Workload) -> bool:
+    def _try_lock(self, workload: DeploymentMoves) -> bool:
         """Reserve the Deployment for this queue. Return False if another queue has it."""
         return self._deployment_locks.setdefault(workload.key, self) is self
 
-    def _unlock_if_idle(self, workload: _Workload) -> None:
-        if not workload.moves_in(*_IN_PROGRESS) and self._deployment_locks.get(workload.key) is self:
+    def _unlock_if_idle(self, workload: DeploymentMoves) -> None:
+        if not workload.moves_in(*IN_PROGRESS) and self._deployment_locks.get(workload.key) is self:
             del self._deployment_locks[workload.key]
 
     # ---- questions ---------------------------------------------------------------------------------------------------
@@ -442,11 +303,11 @@ def replaced_pods(
 
 def _group_by_deployment(
     pods: Iterable[tuple[Pod, EvictionStrategy]], namespace_pods: Iterable[Pod]
-) -> dict[WorkloadKey, _Workload]:
-    workloads: dict[WorkloadKey, _Workload] = {}
+) -> dict[WorkloadKey, DeploymentMoves]:
+    workloads: dict[WorkloadKey, DeploymentMoves] = {}
     for pod, strategy in sorted(pods, key=_startup_s, reverse=True):  # the slowest get the first slots
         assert strategy.deployment is not None  # noqa: S101  no other pod has its labels changed
-        workload = workloads.setdefault(workload_key(pod), _Workload(strategy.deployment))
+        workload = workloads.setdefault(workload_key(pod), DeploymentMoves(strategy.deployment, PROPAGATION_S))
         workload.add_move(pod, strategy)
 
     members = defaultdict(list)

@@ -1,0 +1,54 @@
+"""Check that a new snapshot comes from the etcd that the cluster's API server uses."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+
+from orchestrator.cluster.facts.host import HostFacts
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.errors import FactUnreadable, HostError
+from orchestrator.maintenance.etcd.hosts import EtcdHost, parse_host
+from orchestrator.maintenance.etcd.queries import ETCD_HOST
+from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
+
+
+def find_api_server_host(reader: ClusterReader, etcd_host: EtcdHost, control_planes: Sequence[str]) -> EtcdHost:
+    """Return the member's host if it has an API server, else the first control plane node that responds."""
+    if _has_api_server(etcd_host):
+        return etcd_host
+    for name in control_planes:
+        with contextlib.suppress(HostError):
+            host = parse_host(name, reader.ask(name, ETCD_HOST))
+            if _has_api_server(host):
+                return host
+    return etcd_host
+
+
+def _has_api_server(host: EtcdHost) -> bool:
+    return bool(host.api_server_etcd_urls)
+
+
+def check_keys(snapshot: Snapshot, node: str, api_server_host: EtcdHost, node_facts: HostFacts) -> None:
+    """Check that a snapshot has the keys of the API server."""
+    root = _etcd_prefix(node_facts, api_server_host)
+    if not any(_overlaps(f"{prefix}/", root) for prefix in snapshot.prefixes):
+        raise FactUnreadable(
+            f"the snapshot from {node} is not a backup of this cluster: "
+            f"none of its {snapshot.keys} keys is under {root}",
+            remedy=f"check which etcd the API server uses: --etcd-servers in "
+            f"{api_server_host.units.get('kube-apiserver', 'kube-apiserver.yaml')} on {api_server_host.node}",
+        )
+
+
+def _etcd_prefix(node_facts: HostFacts, api_server_host: EtcdHost) -> str:
+    """Return the prefix of the API server's keys, such as `/registry/`. Source: kube-apiserver, `--etcd-prefix`."""
+    # The snapshot's node has no such manifest if the API server is a systemd service, or runs on another host.
+    manifest = node_facts.manifests.get("kube-apiserver")
+    configured = manifest.flag("etcd-prefix") if manifest else api_server_host.etcd_prefix
+    return f"/{(configured or 'registry').strip('/')}/"
+
+
+def _overlaps(prefix: str, root: str) -> bool:
+    """Compare both ways: a snapshot's prefixes have two or three segments, and the root may have more or fewer."""
+    return prefix.startswith(root) or root.startswith(prefix)
