@@ -206,11 +206,11 @@ class ResetHost(Converge):
         drain_step_id: str = msgspec.field(name="drained")
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        left: list[str]  # the files and processes of Kubernetes on the host
-        api_problem: str = msgspec.field(name="last_api")  # why no API server would be left
-        job_state: str = msgspec.field(name="trace")  # the `JobStatus.state` of the reset
-        rc: int
-        unschedulable: bool
+        left: list[str] = []  # the files and processes of Kubernetes on the host
+        api_problem: str = msgspec.field(default="", name="last_api")  # why no API server would be left
+        job_state: str = msgspec.field(default="absent", name="trace")  # the `JobStatus.state` of the reset
+        rc: int = 0
+        unschedulable: bool = False
         socket: str = ""  # of the kubelet's container runtime
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:

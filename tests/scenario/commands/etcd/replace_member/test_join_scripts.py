@@ -56,7 +56,10 @@ def test_member_with_a_config_file_joins_with_an_edited_copy(tmp_path, write):
     host.write("/etc/etcd.yaml", write(settings), 0o640)
     host.write(f"{DROP_INS}/orchestrator-hold-replace-1.conf")
     before = host.tree()
-    step = SimpleNamespace(node="a", timeout_s=0, params=SimpleNamespace(**PLACES | {"units": [PLACES["units"]]}))
+    params = SimpleNamespace(
+        plan=PLACES["plan"], data_dir=PLACES["data"], new_data_dir=PLACES["target"], units=[PLACES["units"]]
+    )
+    step = SimpleNamespace(node="a", timeout_s=0, params=params)
     facts = SimpleNamespace(member_list=SimpleNamespace(initial_cluster=CLUSTER))
 
     JoinByUnit().apply(SimpleNamespace(host=host.machine), step, facts, SimpleNamespace(guard=lambda: None))

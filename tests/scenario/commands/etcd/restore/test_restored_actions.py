@@ -123,7 +123,7 @@ def test_the_old_state_is_compared_with_the_restored_one_once(site, trailer):
         ("lost", "ConfigMap", ("a",)),
         ("back", "ConfigMap", ("c",)),
     ]
-    assert (reported.backup_name, reported.before_revision, reported.unknown) == (OLD, 70, "")
+    assert (reported.before, reported.before_revision, reported.unknown) == (OLD, 70, "")
 
 
 @pytest.mark.parametrize(
