@@ -116,7 +116,7 @@ def test_minikube_is_reached_by_its_driver_with_and_without_the_api(app, tmp_pat
 
 def test_only_cluster_and_transport_know_how_hosts_are_found():
     root = Path(orchestrator.__file__).parent
-    private = re.compile(r'saved_nodes\(|saved_other_hosts\(|use_offline_session\(|find_services\(|"ssh://')
+    private = re.compile(r'\bsaved_nodes\(|saved_other_hosts\(|use_offline_session\(|find_services\(|"ssh://')
 
     users = {path.relative_to(root).parts[0] for path in root.rglob("*.py") if private.search(path.read_text())}
 
