@@ -22,6 +22,7 @@ _ARG0 = "sh"
 _SOURCE = re.compile(r"^\. \./(\S+)\n", re.MULTILINE)
 _PARAMETERS = re.compile(r"^# Parameters: (.+)$", re.MULTILINE)
 _WRAPPERS = re.compile(r"^# Runs after: (.+)$", re.MULTILINE)
+#: Does not match the two declarations above, which are read from the loaded script later.
 _COMMENT_OR_BLANK = re.compile(r"^ *(#(?! Parameters: | Runs after: ).*)?\n", re.MULTILINE)
 
 
@@ -58,9 +59,9 @@ def invocation(text: str, /, **values: str | Iterable[str]) -> list[str]:
     """
     argv: list[str] = []
     unknown = set(values)
-    for each in chain(text):
-        argv += ["sh", "-c", each, _ARG0]
-        for parameter in parameters(each):
+    for script_text in chain(text):
+        argv += ["sh", "-c", script_text, _ARG0]
+        for parameter in parameters(script_text):
             is_optional = parameter.endswith(("?", "..."))
             name = parameter.removesuffix("?").removesuffix("...")
             unknown.discard(name)

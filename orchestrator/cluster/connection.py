@@ -112,7 +112,7 @@ class Connection:
     @property
     def connected(self) -> bool:
         """Whether there is a `session` already."""
-        return "session" in vars(self)
+        return "session" in vars(self)  # where `cached_property` stores it
 
     def use_offline_session(self, why: ApiError) -> None:
         """Continue without the API if there is no session. Every request raises `why` then."""
@@ -123,7 +123,7 @@ class Connection:
 
     @cached_property
     def read_client(self) -> ClusterReader:
-        """Reads the cluster and its hosts."""
+        """A client that can only read the cluster and its hosts. For planning, use `reader`."""
         from orchestrator.cluster.client import ReadClient  # noqa: PLC0415
 
         return ReadClient(
@@ -219,19 +219,20 @@ class Connection:
 
     def location_of(self, node: Node) -> locate.Location:
         """Return how the node's host is reached: directly, if this process runs there and may work there."""
-        ssh = self.settings.ssh
-        attended = self._ask_secret is not None
-        if is_this_machine(node) and can_run_locally(
-            is_root=os.geteuid() == 0,
-            prefers_ssh=ssh,
-            can_prompt=attended,
-            has_sudo=lambda: self.local_host().has_sudo(),
-        ):
+        if is_this_machine(node) and self._can_run_locally():
             return locate.LocalLocation(node.name, node.boot_id)
-        if ssh:
+        if self.settings.ssh:
             return locate.locate_by_ssh(node)
         profile = locate.minikube_profile(node)
         return locate.locate(node, minikube.read_driver(profile) if profile else "")
+
+    def _can_run_locally(self) -> bool:
+        return can_run_locally(
+            is_root=os.geteuid() == 0,
+            prefers_ssh=self.settings.ssh,
+            can_prompt=self._ask_secret is not None,
+            has_sudo=lambda: self.local_host().has_sudo(),
+        )
 
     def local_host(self) -> Machine:
         """Return this machine. This needs no cluster."""
@@ -253,11 +254,13 @@ class Connection:
     def check_not_locked(self) -> None:
         """Fail fast if another run holds the lock. The enclosing playbook does not count. Does not take the lock."""
         lease = self.read_lease()
-        playbook, _ = runs.playbook_step()
-        if lease and lease.is_held(self.clock.wall()):
-            is_ours = bool(playbook) and lease.run == playbook
-            if not is_ours and not runs.owner_process_dead(lease.run):
-                raise locked(lease, self.owner)
+        if not lease or not lease.is_held(self.clock.wall()):
+            return
+        playbook_run_id, _step = runs.playbook_step()
+        if playbook_run_id and lease.run == playbook_run_id:
+            return
+        if not runs.owner_process_dead(lease.run):
+            raise locked(lease, self.owner)
 
     def read_lease(self) -> LeaseRecord | None:
         """Return the cluster's lock, even if it has expired."""
@@ -293,10 +296,11 @@ class Connection:
 
     def _register_hosts(self, run: Contents, steps: Sequence[Step[StepParams]], *, without_api: bool) -> None:
         """Make the run's hosts reachable at the addresses that it recorded."""
+        self.machines.add_nodes(saved_other_hosts(self.session))
+
         addresses = {step.node: (step.params.address, step.params.provider) for step in steps if step.params.address}
         if without_api:  # the addresses of the other nodes cannot be looked up, so use those that the run recorded
             addresses = {**run.meta.get(runs.HOSTS, {}), **addresses}
-        self.machines.add_nodes(saved_other_hosts(self.session))
         boot_ids = {node.name: node.boot_id for node in saved_nodes(self.session)}
         nodes = [Node.at(name, address, provider) for name, (address, provider) in addresses.items()]
         self.machines.add_nodes([replace(node, boot_id=boot_ids.get(node.name, "")) for node in nodes])
@@ -318,7 +322,7 @@ class Connection:
     def _open_session(self, *, without_api: bool, needs_server_url: bool) -> None:
         """Open the session. Fall back to an offline session if the run needs no API."""
         try:
-            _ = self.session
+            _ = self.session  # the first access connects
         except ApiError as err:
             if not without_api:
                 raise

@@ -68,7 +68,8 @@ def step_positions(plan: Plan) -> dict[str, dict[str, int]]:
         for step in lane.steps:
             seen[step.node] += 1
             positions[step.id] = {"step_number": seen[step.node], "step_count": totals[step.node]}
-            out_of_service |= step.params.takes_node_out_of_service
+            if step.params.takes_node_out_of_service:
+                out_of_service = True  # for the rest of the lane
             if out_of_service and step.node in node_numbers:
                 positions[step.id]["node_number"] = node_numbers[step.node]
     return positions

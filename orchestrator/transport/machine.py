@@ -182,9 +182,9 @@ class Machine:
         try:
             self._without_retries().run(["true"], timeout_s=UP_S, sudo=False, repeatable=True)
         except HostError as err:
-            refused = isinstance(err.__cause__, ConnectionError | EOFError) or NO_GREETING in str(err)
+            port_responded = isinstance(err.__cause__, ConnectionError | EOFError) or NO_GREETING in str(err)
             reached_sshd = not isinstance(err, HostUnreachable)  # as with a failed login
-            return Answer(alive=refused or reached_sshd, text=str(err))
+            return Answer(alive=port_responded or reached_sshd, text=str(err))
         return Answer(alive=True, text=f"{self.name} is up and runs commands")
 
     def _not_started_error(self, message: str, rc: int, sudo_mode: Sudo) -> HostError:
@@ -231,10 +231,11 @@ class Machine:
             for _ in range(MAX_COPY_ATTEMPTS):
                 sha256 = self._copy(path, part, timeout_s, with_hash=verify_checksum)
                 with part.open("rb") as copy:
-                    if not verify_checksum or hashlib.file_digest(copy, "sha256").hexdigest() == sha256:
-                        fsync_file(copy.fileno())
-                        part.replace(local)
-                        return sha256
+                    if verify_checksum and hashlib.file_digest(copy, "sha256").hexdigest() != sha256:
+                        continue  # the file changed during the copy
+                    fsync_file(copy.fileno())
+                part.replace(local)
+                return sha256
         finally:
             part.unlink(missing_ok=True)
         raise HostError(

@@ -162,13 +162,15 @@ def _decode_config_files(files: Mapping[str, ArchivedFile]) -> dict[str, str]:
         return {path: files[path].content.decode(errors="replace") for path in paths if path in files}
 
     texts = decode([LAYOUT, CONFIGMAPS, *(path for path in files if path.startswith(MANIFESTS))])
-    return texts | decode(recovery_set.kubelet_files(recovery_set.layout_of(texts)))
+    layout = recovery_set.layout_of(texts)  # says where the kubelet's files are
+    return texts | decode(recovery_set.kubelet_files(layout))
 
 
 def _path_in_set(name: str) -> str:
     """Return the key in `RecoverySet.files`. The host packs its files without the leading slash."""
     name = name.removeprefix("./")
-    return name if name == CONFIGMAPS or name.startswith("tools/") else f"/{name}"
+    is_added_by_backup = name == CONFIGMAPS or name.startswith("tools/")
+    return name if is_added_by_backup else f"/{name}"
 
 
 def pack_for_node(

@@ -1,7 +1,7 @@
 """The step that drains a node: decide about each pod, then evict. `drain.eviction_loop` has the loop.
 
 To *move* a pod is to start its replacement before the eviction. `Drain.Facts` inherits a summary of the drain's
-forecast from `Expectations`.
+forecast from `Expectations`. A *degradation* is something that the drain has to do without, such as EvictionRequests.
 """
 
 from __future__ import annotations
@@ -129,7 +129,7 @@ class Drain(Converge):
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
         self._shared = self.tools.shared(SharedState)
-        self._warned: set[str] = set()  # the refusals of moves that have been reported
+        self._reported_move_denials: set[str] = set()
         self._conditions = DrainConditions()
 
     def probe(self, reader: KubeReader, step: Step[DrainParams]) -> Facts:
@@ -282,20 +282,20 @@ class Drain(Converge):
         pods: tuple[Pod, ...],
     ) -> None:
         """Move or evict `pods`, wait until they are gone, and report what that has done to their workloads."""
-        surveyed = survey_node(writer, step.node, step.params, run.clock.wall())
-        strategies = surveyed.strategies_on(step.node)
+        survey = survey_node(writer, step.node, step.params, run.clock.wall())
+        strategies = survey.strategies_on(step.node)
         # Warn once about each permission or admission policy that prevents moves.
         obstacles = (strategies.get(pod.key, PLAIN_EVICTION).obstacle for pod in pods)
         move_denials = {obstacle.why for obstacle in obstacles if obstacle and obstacle.access_denied}
-        for why in sorted(move_denials - self._warned):
-            self._warned.add(why)
+        for why in sorted(move_denials - self._reported_move_denials):
+            self._reported_move_denials.add(why)
             run.emit("drain.degraded", level="warning", what=MOVES_DESCRIPTION, why=why)
         try:
             self._run_eviction_loops(writer, step, run, classified, pods, strategies)
         except (GoalNotReached, Refused):  # some pods may still have been evicted
-            report_outcome(writer, surveyed.facts, pods, run)
+            report_outcome(writer, survey.facts, pods, run)
             raise
-        report_outcome(writer, surveyed.facts, pods, run)
+        report_outcome(writer, survey.facts, pods, run)
 
     def _run_eviction_loops(
         self,
@@ -306,9 +306,10 @@ class Drain(Converge):
         pods: tuple[Pod, ...],
         strategies: Mapping[str, EvictionStrategy],
     ) -> None:
-        """Evict the backends of admission webhooks first. Continue after a failed move, then fail if pods stay.
+        """Evict `pods`, the backends of admission webhooks first. A failed move raises only after all phases.
 
-        Repeat that for the pods that were kept because of a failed move that has since recovered.
+        After a failed move on any node, the eviction loop keeps the pods that no other node can run. If that move
+        has recovered by the end, the kept pods are evicted in another pass.
         """
         while pods:
             for phase in webhooks_first(pods, strategies):

@@ -250,20 +250,15 @@ class ApplicationForecast:
     @property
     def has_side_effects(self) -> bool:
         """Whether its new pods need a manual step, or differ from the old ones in their data or template."""
-        return (
-            bool(self.data_paths or self.manual_step)
-            or self.changes_revision
-            or self.worst_impact.leaves_host_path_data
-        )
+        loses_data = bool(self.data_paths) or self.worst_impact.leaves_host_path_data
+        return loses_data or self.changes_revision or bool(self.manual_step)
 
     @property
     def label(self) -> str:
         """Its word on screens. Losing emptyDir data outweighs any verdict that needs no acceptance."""
-        return (
-            Verdict.DATA_LOSS.shown
-            if self.data_paths and not self.worst_impact.needs_acceptance
-            else self.worst_impact.label
-        )
+        impact = self.worst_impact
+        shows_data_loss = bool(self.data_paths) and not impact.needs_acceptance
+        return Verdict.DATA_LOSS.shown if shows_data_loss else impact.label
 
     @property
     def why(self) -> str:

@@ -4,7 +4,8 @@ The filters say where a pod may run. Which of these nodes the real scheduler tak
 the caller chooses. A new pod is like the pod that it replaces, and has its key.
 
 A "domain" is one value of a topology key, such as a zone. A `Tally` counts pods or nodes in each domain. Its
-`counts` have no entry for an empty domain, so their keys are exactly the occupied domains.
+`counts` have no entry for an empty domain, so their keys are exactly the occupied domains. A node is "eligible" for a
+topology spread constraint if it counts toward the skew, by `nodeAffinityPolicy` and `nodeTaintsPolicy`.
 
 Source: kube-scheduler 1.36, `pkg/scheduler/framework/plugins`: nodeunschedulable, nodeaffinity, volumebinding,
 volumezone, tainttoleration, nodeports, noderesources, podtopologyspread and interpodaffinity.
@@ -49,9 +50,9 @@ _ROUNDING = 1e-9
 
 #: Node name -> why the node cannot run the pod; "" if it can.
 _Filter = Callable[[str], str]
-#: Equal for pods that need the same of a node.
+#: A cache key: equal for pods with the same scheduling requirements.
 _NeedsKey = tuple[object, ...]
-#: Equal for spread constraints for which the same nodes count.
+#: A cache key: equal for spread constraints with the same eligible nodes.
 _EligibilityKey = tuple[object, ...]
 
 
@@ -144,8 +145,8 @@ class Scheduler:
 
     def _adjust_tallies(self, node: str, delta: int) -> None:
         if node not in self._absent:
-            of_pods = (tally for key in self._pods_on(node) for tally in self._tallies_by_pod.get(key, ()))
-            for tally in (*self._node_tallies.values(), *of_pods):
+            pod_tallies = (tally for key in self._pods_on(node) for tally in self._tallies_by_pod.get(key, ()))
+            for tally in (*self._node_tallies.values(), *pod_tallies):
                 tally.add(node, delta)
 
     def move(self, pod: Pod, to: str) -> None:
@@ -337,6 +338,12 @@ class Scheduler:
         nodes = self._lookup.nodes
         return lambda node: nodes[node].labels.get(key) if is_eligible(node) else None
 
+    def _track_nodes(self, pod: Pod, constraint: Spread, eligibility_key: _EligibilityKey) -> Tally:
+        """Return a tally of the constraint's eligible nodes. From now on, every change updates it."""
+        if eligibility_key not in self._node_tallies:
+            self._node_tallies[eligibility_key] = self._count_nodes(pod, constraint)
+        return self._node_tallies[eligibility_key]
+
     def _count_nodes(self, pod: Pod, constraint: Spread) -> Tally:
         """Return the number of eligible nodes in each domain. For speed, only changed nodes are counted again."""
         lookup = self._lookup
@@ -392,12 +399,11 @@ class Scheduler:
         key = constraint.topology_key
         selector = _spread_selector(pod, constraint)
         eligibility_key = _eligibility_key(pod, constraint)
-        if eligibility_key not in self._node_tallies:
-            self._node_tallies[eligibility_key] = self._count_nodes(pod, constraint)
+        node_tally = self._track_nodes(pod, constraint, eligibility_key)
         is_eligible = _spread_eligibility(self._lookup, self._cordoned, pod, constraint)
         pod_tally = self._track_pods(self._spread_group(pod, key, selector), eligibility_key, is_eligible)
 
-        minimum = _global_minimum(pod_tally, self._node_tallies[eligibility_key], constraint.min_domains)
+        minimum = _global_minimum(pod_tally, node_tally, constraint.min_domains)
         self_match = 1 if selector is not None and selector.holds(pod.labels) else 0
 
         def why_unfit(node: str) -> str:
@@ -475,7 +481,8 @@ def _spread_eligibility(
 def _eligibility_key(pod: Pod, constraint: Spread) -> _EligibilityKey:
     keys = tuple(each.topology_key for each in pod.scheduling.spread)
     selection = (repr(pod.scheduling.node_terms), *pod.node_selector.items()) if constraint.honors_affinity else None
-    return constraint.topology_key, keys, selection, pod.tolerations if constraint.honors_taints else None
+    tolerations = pod.tolerations if constraint.honors_taints else None
+    return constraint.topology_key, keys, selection, tolerations
 
 
 def _reserve(free: dict[str, float], pod: Pod) -> None:

@@ -3,9 +3,13 @@
 The commands `hold`, `continue` and `abandon` each store a decision (`OperatorDecision`) about a run, a rollout or the
 cluster.
 
-Each kind of run has a policy, `Holding`. `NEVER` ignores holds. `BY_NAME` pauses if it is the run that was held.
-`WITH_CLUSTER` also pauses if it starts while the cluster is held. So do the runs of a rollout, and playbooks that
-contain node maintenance, unless their policy is `NEVER`.
+A hold is always stored for the cluster or a rollout. To hold a run, `hold` names it in the hold on the cluster.
+Each kind of run has a policy, `Holding`:
+
+- `NEVER` ignores all holds.
+- `WITH_CLUSTER` pauses whenever the cluster is held.
+- `BY_NAME` pauses only if the cluster's hold names the run or its playbook. As an exception, the runs of a rollout and
+  playbooks with node maintenance pause whenever the cluster is held.
 """
 
 from __future__ import annotations
@@ -65,7 +69,6 @@ class HoldGate:
         if decision is None:
             return
         if decision.state is HoldState.HELD:
-            # A hold's subject is the cluster or a rollout, never a run.
             what = "maintenance of this cluster" if decision.subject == CLUSTER else f"rollout {decision.subject}"
             raise Paused(f"{what} was {decision!s}", remedy=f"to lift the hold: {decision.continue_command}")
         undo = suggest.orchestrator("undo", self._run, "--abandon")

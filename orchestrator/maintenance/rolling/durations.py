@@ -8,7 +8,7 @@ from typing import Any
 from orchestrator.engine.plan import Plan, Step
 from orchestrator.text import elapsed
 
-#: (step, node) -> seconds; and (step, node role) -> seconds, as a fallback for nodes that have not run the step.
+#: Seconds by (`step_name`, node). For nodes that have not run the step, also by (`step_name`, `node_kind`).
 Durations = dict[tuple[str, str], float]
 #: Rough durations of the slow steps, for a cluster that has not been upgraded from this machine before. Those of
 #: kubeadm and the kubelet are rounded up from docs/reference/measurements.md. The others are guesses.
@@ -47,11 +47,12 @@ def durations(runs: Iterable[tuple[Plan, Mapping[str, float]]]) -> Durations:
     `runs` has each run's plan and its seconds by step ID, oldest run first.
     """
     seconds: Durations = {}
-    for plan, took in runs:
+    for plan, seconds_by_step_id in runs:
         for step in plan.steps():
-            if step.id in took:
+            if step.id in seconds_by_step_id:
                 name = step_name(step)
-                seconds[name, step.node] = seconds[name, node_kind(step, plan)] = took[step.id]
+                seconds[name, step.node] = seconds_by_step_id[step.id]
+                seconds[name, node_kind(step, plan)] = seconds_by_step_id[step.id]
     return seconds
 
 
@@ -87,4 +88,5 @@ def estimated_duration(plan: Plan, took: Durations) -> str:
     for wave in plan.waves:
         lane_durations = [sum(map(step_s, lane.steps)) for lane in wave.lanes]
         total_s += max(lane_durations, default=0.0)  # the lanes of a wave run in parallel
-    return f"about {elapsed(60 * max(1, round(total_s / 60)))}"
+    whole_minutes = max(1, round(total_s / 60))
+    return f"about {elapsed(60 * whole_minutes)}"

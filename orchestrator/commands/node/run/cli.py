@@ -80,10 +80,14 @@ def run(
     """
     # If this is a step of a playbook, its commands can use the playbook's variables.
     playbook_variables = used_variables(f"{text} {prepare or ''}")
-    main = _read(text, playbook_variables, if_empty="put it at the end, after --, as in: -- ./install.sh")
+    main = _parse_command(
+        text, playbook_variables, remedy_if_empty="put it at the end, after --, as in: -- ./install.sh"
+    )
     preparation = CommandArguments()
     if prepare is not None:
-        preparation = _read(prepare, playbook_variables, if_empty="pass one to --prepare, or omit that flag")
+        preparation = _parse_command(
+            prepare, playbook_variables, remedy_if_empty="pass one to --prepare, or omit that flag"
+        )
     local_files = files_of([main.local_argv, preparation.local_argv], files or ())
     timeout_s = duration(timeout, "--timeout")
     if timeout_s < 1:
@@ -92,7 +96,7 @@ def run(
         main.host_argv,
         timeout_s,
         files=local_files,
-        kubelet_version=_version(kubelet_version),
+        kubelet_version=_parse_kubelet_version(kubelet_version),
         prepare=preparation.host_argv,
         variables=playbook_variables,
         program=on_host(main.local_argv)[0],  # `host_argv` may start with a shell instead
@@ -103,20 +107,22 @@ def run(
     )
 
 
-def _read(text: str, variables: Variables, *, if_empty: str) -> CommandArguments:
+def _parse_command(text: str, variables: Variables, *, remedy_if_empty: str) -> CommandArguments:
     """Parse a command. Raise BadUsage if it is invalid or empty."""
     try:
         parsed = read_command(text, variables)
     except ValueError as err:
         raise BadUsage(f"invalid command: {err}", remedy="quote it as you would in a shell") from err
     if not parsed.local_argv or not parsed.local_argv[0]:
-        raise BadUsage("no command is given", remedy=if_empty)
+        raise BadUsage("no command is given", remedy=remedy_if_empty)
     return parsed
 
 
-def _version(text: str) -> versions.Version | None:
+def _parse_kubelet_version(text: str) -> versions.Version | None:
+    if not text:
+        return None
     version = versions.parse(text)
     lacks_patch = text.count(".") < 2
-    if text and (version is None or lacks_patch):
+    if version is None or lacks_patch:
         raise BadUsage(f'invalid --kubelet-version "{text}"', remedy="pass a full version, such as v1.37.2+k3s1")
     return version

@@ -118,7 +118,8 @@ def _check_can_begin(trial: Trial | None, control_planes: Sequence[HostFacts], o
 
 def remaining_path(path: UpgradePath, control_planes: Sequence[HostFacts], configuration: str) -> UpgradePath:
     """Return the path of `upgrade apply --trial`; () if all control plane nodes already run the trial's version."""
-    if len(path) > 1:  # a trial covers one minor version, so earlier hops are for kubelets that lag behind
+    # A path has one hop for each minor version. A trial is one hop, so any earlier ones are for outdated kubelets.
+    if len(path) > 1:
         raise Refused(
             f"some kubelets are too old for {path[-1].to}",
             remedy=f"upgrade them first: {suggest.orchestrator('upgrade apply --to', path[0].to)}",
@@ -184,9 +185,9 @@ def rollback_target(host: HostFacts, backups: Sequence[KubeadmBackup], emulated:
     backup_by_component = _latest_backups(backups, emulated, to_roll_back)
     without_backup = tuple(name for name in to_roll_back if name not in backup_by_component)
 
-    old_versions = {*still_old.values(), *(backup.version for backup in backup_by_component.values())}
-    old_version = _version_before_trial(host, old_versions, emulated)
-    # Without a backup, the current manifest gets the older image.
+    old_manifest_versions = {*still_old.values(), *(backup.version for backup in backup_by_component.values())}
+    old_version = _version_before_trial(host, old_manifest_versions, emulated)
+    # A component without a backup is rolled back by putting the old image into its current manifest.
     can_generate_missing_manifests = all(name in current_versions for name in without_backup)
     if old_version is None or not can_generate_missing_manifests:
         raise Refused(
@@ -210,11 +211,11 @@ def _manifest_versions(host: HostFacts) -> dict[str, Version]:
     return {name: version for name, version in versions.items() if version}
 
 
-def _version_before_trial(host: HostFacts, old_versions: set[Version], emulated: Version) -> Version | None:
+def _version_before_trial(host: HostFacts, old_manifest_versions: set[Version], emulated: Version) -> Version | None:
     """Return the version that the old manifests agree on; None if it is ambiguous or unknown."""
-    if not old_versions and host.kubelet and host.kubelet.major_minor == emulated.major_minor:
+    if not old_manifest_versions and host.kubelet and host.kubelet.major_minor == emulated.major_minor:
         return host.kubelet  # a trial does not upgrade the kubelet
-    return next(iter(old_versions)) if len(old_versions) == 1 else None
+    return next(iter(old_manifest_versions)) if len(old_manifest_versions) == 1 else None
 
 
 def _has_images(host: HostFacts, version: Version) -> bool:
