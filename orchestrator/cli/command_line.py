@@ -142,7 +142,7 @@ class SuggestionRenderer:
 
     def _undo_and_start_again(self, run: str, flags: Sequence[str]) -> str:
         """Return the command that started a run with these flags added, after `undo RUN &&` if the run has an undo."""
-        from orchestrator.engine import runs  # noqa: PLC0415  not for help
+        from orchestrator.engine import runs  # noqa: PLC0415  keeps --help fast
 
         kind = run_kind(runs.kind_of(run))
         # If an undo cannot revert what the run installed, the run has to be given up.
@@ -215,13 +215,12 @@ class SuggestionRenderer:
         """Return the supported options that lead to the cluster, the hosts and the backups of this command line."""
         typed = self._line.typed.arguments if self._line.typed else ()
         arguments = [a for a in typed if a.option in CONNECTION_OPTIONS]
-        # Other commands read a backup's --to with --from. Unlike an upgrade's `--to VERSION`, it is repeatable.
-        arguments += [
-            Argument("--from", a.value, repeatable=True) for a in typed if a.option == "--to" and a.repeatable
-        ]
+        # What `etcd backup --to DIR` writes, other commands read with `--from DIR`.
+        arguments += [Argument("--from", a.value, repeatable=True) for a in typed if _is_backup_destination(a)]
         # SSH may come from $ORCHESTRATOR_SSH or an earlier run. A pasted command can only rely on the settings file.
         ssh_is_in_settings_file = self._line.settings.get("ORCHESTRATOR_SSH")
-        if self._line.app and self._line.app.settings.ssh and not ssh_is_in_settings_file:
+        uses_ssh = self._line.app is not None and self._line.app.settings.ssh
+        if uses_ssh and not ssh_is_in_settings_file:
             arguments.append(Argument("--ssh", value=True))
         if choice := self._kubeconfig_in_use():
             arguments += self._implicit_cluster_options(choice)
@@ -231,7 +230,8 @@ class SuggestionRenderer:
     def _implicit_cluster_options(self, choice: Choice) -> list[Argument]:
         """Return `--kubeconfig` and `--context` if they were not typed, but another shell could choose differently."""
         arguments = []
-        if not self._typed_value("--kubeconfig") and len(choice.files) == 1 and _overrides_default_kubeconfig(choice):
+        uses_one_other_file = len(choice.files) == 1 and _overrides_default_kubeconfig(choice)
+        if uses_one_other_file and not self._typed_value("--kubeconfig"):
             arguments.append(Argument("--kubeconfig", str(choice.files[0])))
         if not self._typed_value("--context") and choice.files and self._has_several_contexts:
             arguments.append(Argument("--context", choice.context))
@@ -270,6 +270,11 @@ class SuggestionRenderer:
         with contextlib.suppress(*_UNREADABLE):
             return len(kubeconfig.contexts(self._typed_value("--kubeconfig") or None)) > 1
         return False
+
+
+def _is_backup_destination(argument: Argument) -> bool:
+    """Whether this is a backup's `--to`, which is repeatable, and not an upgrade's `--to VERSION`."""
+    return argument.option == "--to" and argument.repeatable
 
 
 def _is_already_given(argument: Argument, command: ParsedCommand, words: Sequence[str]) -> bool:

@@ -49,16 +49,17 @@ def when_unlocked(app: App, wait_s: float | None, start: Callable[[], T], *, nee
 def wait_for_others(app: App, deadline: float) -> None:
     """Wait while another run holds the lock, such as another schedule at the same hour. Raise Locked at `deadline`.
 
-    That run may restart the only API server, or reboot its host. Without another run, an unreachable API is an error.
+    Once that run has been seen, API downtime is waited out too, because it may restart the only API server or its host.
+    Before that, an unreachable API is an error.
     """
     pause_s = _FIRST_PAUSE_S
-    was_locked = False
+    saw_other_run = False
     while True:
         try:
             return app.check_not_locked()
         except (Locked, ApiUnreachable) as err:
-            was_locked = was_locked or isinstance(err, Locked)
-            if not was_locked or app.clock.now() >= deadline:
+            saw_other_run = saw_other_run or isinstance(err, Locked)
+            if not saw_other_run or app.clock.now() >= deadline:
                 raise
             _pause(app, err, pause_s, deadline)
         pause_s = min(_MAX_READ_PAUSE_S, 2 * pause_s)

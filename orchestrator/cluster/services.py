@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 
 def check_destination(text: str) -> str:
-    """Return a host of the settings, or raise BadUsage."""
+    """Return an entry of `services.hosts` as `[USER@]HOST[:PORT]`, or raise BadUsage."""
     if parse_destination(text) is None or len(text.split()) != 1:
         remedy = f"fix services.hosts; see: {suggest.orchestrator('help settings')}"
         raise BadUsage(f'invalid host "{text}": must be [USER@]HOST[:PORT]', remedy=remedy)
@@ -84,16 +84,16 @@ def _search_with_api(
     search.ask_saved(saved, ignore_errors=True)
     search.ask_addresses(api_addresses)
     reached = _follow_etcd_urls(search)
-    return _cluster_hosts(reached, api_addresses, search.app.session.ca_sha256, known_member_names=())
+    return _cluster_hosts(reached, api_addresses, search.app.session.ca_sha256, assumed_in_cluster=())
 
 
 def _search_without_api(search: _HostSearch, saved: Sequence[Node]) -> dict[str, HostServices]:
     """Finish the search at the saved hosts. With no addresses to check them against, all are assumed to belong."""
     search.ask_saved(saved, ignore_errors=False)
     reached = _follow_etcd_urls(search)
-    known_member_names = [host.name for host in saved]
+    assumed_in_cluster = [host.name for host in saved]
     return _cluster_hosts(
-        reached, api_addresses=(), ca_sha256=search.app.session.ca_sha256, known_member_names=known_member_names
+        reached, api_addresses=(), ca_sha256=search.app.session.ca_sha256, assumed_in_cluster=assumed_in_cluster
     )
 
 
@@ -125,11 +125,12 @@ def _api_server_addresses(app: Connection) -> tuple[str, ...]:
 
 
 def _cluster_hosts(
-    hosts: dict[str, HostServices], api_addresses: Sequence[str], ca_sha256: str, known_member_names: Sequence[str]
+    hosts: dict[str, HostServices], api_addresses: Sequence[str], ca_sha256: str, assumed_in_cluster: Sequence[str]
 ) -> dict[str, HostServices]:
     """Return the hosts that belong to the cluster: nodes, its API servers, their etcd, and the peers of that etcd.
 
     Other hosts can answer too: the settings file does not say which cluster it is for, and a saved host may have moved.
+    The hosts in `assumed_in_cluster` count without that check.
     """
 
     def is_api_server(host: HostServices) -> bool:
@@ -137,7 +138,7 @@ def _cluster_hosts(
         return any(_owns_address(host, address) for address in api_addresses) or has_cluster_ca
 
     nodes_and_api_servers = {
-        name for name, host in hosts.items() if host.is_node or name in known_member_names or is_api_server(host)
+        name for name, host in hosts.items() if host.is_node or name in assumed_in_cluster or is_api_server(host)
     }
     with_etcd = nodes_and_api_servers | _etcd_hosts_used_by(nodes_and_api_servers, hosts)
     with_etcd_peers = with_etcd | _etcd_hosts_used_by(with_etcd, hosts)
@@ -257,9 +258,10 @@ class _HostSearch:
         if any(known.machine_id == host.machine_id for known in self.hosts.values()):
             return
         name = host.hostname.lower()
-        if node := next((n for n in self.nodes if n.name == name and host.has_address(n.internal_ip)), None):
-            self.ask_nodes([node])
-            return
+        for node in self.nodes:
+            if node.name == name and host.has_address(node.internal_ip):
+                self.ask_nodes([node])
+                return
         is_taken = name in self.hosts or any(node.name == name for node in self.nodes)
         if is_taken or name in ("", "localhost"):
             name = destination

@@ -28,6 +28,9 @@ class _SavedWait(NamedTuple):
     at: float
     reasons: list[tuple[str, object]]  # the subject and the causes of each thing that a step waits for
 
+    def is_repeated_by(self, reasons: list[tuple[str, object]], now: float) -> bool:
+        return self.reasons == reasons and now - self.at < REPEAT_S
+
 
 class EventLog:
     """A sink that saves a run's events, and passes them on. A file that cannot be written must not stop the run.
@@ -61,7 +64,7 @@ class EventLog:
         key = (event.name, event.fields.get("step"))
         reasons = [(wait["subject"], wait.get("causes")) for wait in parse_waits(event.name, event.fields)]
         last = self._last_saved.get(key)
-        if last is not None and last.reasons == reasons and now - last.at < REPEAT_S:
+        if last is not None and last.is_repeated_by(reasons, now):
             return
         self._last_saved[key] = _SavedWait(now, reasons)
         lines.emit(event)
@@ -112,7 +115,8 @@ def parse_waits(name: str, fields: Mapping[str, Any]) -> list[dict[str, Any]]:
     if name == "drain.progress":
         return [_drain_wait(group) for group in fields["waiting"]]
     why = fields["why"]
-    return [{"why": why, "subject": _NUMBER.sub("#", why), "budget": "", "pods": [], "count": 0, "for_s": 0}]
+    subject = _NUMBER.sub("#", why)  # "2 of 3 ready" -> "# of # ready"
+    return [{"why": why, "subject": subject, "budget": "", "pods": [], "count": 0, "for_s": 0}]
 
 
 def _drain_wait(group: Mapping[str, Any]) -> dict[str, Any]:

@@ -13,7 +13,7 @@ from pathlib import Path
 from orchestrator.kube.model import Node
 from orchestrator.transport.process import ProcessTransport
 
-#: Variables that a login has, too. Proxies are added.
+#: The environment variables that an SSH login would have too.
 _LOGIN_VARIABLES = frozenset({"HOME", "USER", "LOGNAME", "SHELL", "LANG", "TZ"})
 #: Source: login.defs(5), ENV_SUPATH.
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -32,7 +32,9 @@ class LocalTransport(ProcessTransport):
 
 def login_transport() -> LocalTransport:
     """Return a transport with the environment of a login, without this process's KUBECONFIG and credentials."""
-    variables = {k: v for k, v in os.environ.items() if k in _LOGIN_VARIABLES or k.lower().endswith("_proxy")}
+    variables = {
+        name: value for name, value in os.environ.items() if name in _LOGIN_VARIABLES or name.lower().endswith("_proxy")
+    }
     return LocalTransport({**variables, "PATH": _PATH})
 
 
@@ -44,7 +46,7 @@ def is_this_machine(node: Node, *, root: Path = Path("/")) -> bool:
     has_local_address = any(_is_local(address.address) for address in node.addresses)
     if not has_local_address:
         return False
-    # The name is enough, because after a reboot, the Node keeps the old boot ID until its kubelet reports.
+    # Do not require both: after a reboot, the Node keeps the old boot ID until its kubelet reports.
     return node.name == platform.node().lower() or shares_kernel(node, root=root)
 
 
@@ -64,7 +66,7 @@ def can_run_locally(*, is_root: bool, prefers_ssh: bool, can_prompt: bool, has_s
 
 
 def _is_local(address: str) -> bool:
-    """Return whether packets to an address would be sent from the same address. Sends nothing."""
+    """Return whether this machine has the address: if so, packets to it also come from it. Sends nothing."""
     # Source: connect(2) on datagram sockets; ip(7). Binding to the address would prove nothing where
     # net.ipv4.ip_nonlocal_bind is set, as for keepalived.
     try:

@@ -24,12 +24,12 @@ from orchestrator.text import names
 
 STATES = define("unfinished-states", script(__file__, "describe_states.sh"), 30.0)
 
-#: All stops share this plan name in the drop-ins that keep units down.
+#: Every `cluster stop` uses this plan name in the drop-ins that keep units down.
 _STOP_PLAN = "cluster-stop"
 #: A systemd drop-in that keeps a unit stopped. Captures the plan that wrote it.
-_HOLD = re.compile(r"/orchestrator-hold-([^/\s]+)\.conf$", re.MULTILINE)
+_HOLD_DROP_IN = re.compile(r"/orchestrator-hold-([^/\s]+)\.conf$", re.MULTILINE)
 #: A manifest that was moved aside to stop its static pod. Captures the plan and the component.
-_MOVED = re.compile(r"/orchestrator-([^/\s]+)/([^/\s]+)\.yaml$", re.MULTILINE)
+_MOVED_MANIFEST = re.compile(r"/orchestrator-([^/\s]+)/([^/\s]+)\.yaml$", re.MULTILINE)
 
 
 class UnfinishedState(StrEnum):
@@ -110,11 +110,11 @@ def states_of_host(node: str, answer: str) -> tuple[UnfinishedWork, ...]:
     """Parse a host's answer to `STATES`."""
     parts = sections(answer)
     manifests = parse_manifests(parts.get("manifest", ())).values()
-    active_manifests = {manifest.name for manifest in manifests}
-    plans = _plans_keeping_components_down(parts, active_manifests)
+    components_with_manifest = {manifest.name for manifest in manifests}
+    plans = _plans_keeping_components_down(parts, components_with_manifest)
     # Hosts only know a run by its plan's name. `check.read_unfinished_work` looks up the run's ID.
     states = [stopped() if plan == _STOP_PLAN else restoring(plan) for plan in sorted(plans)]
-    states += _stray_manifests(node, parts, active_manifests)
+    states += _stray_manifests(node, parts, components_with_manifest)
     if "next-authorities" in parts:  # the directory in which new CAs are staged
         states.append(replacing_ca())
     if trial := trial_in_manifests(manifests):
@@ -122,20 +122,21 @@ def states_of_host(node: str, answer: str) -> tuple[UnfinishedWork, ...]:
     return tuple(replace(each, nodes=(node,)) for each in states)
 
 
-def _plans_keeping_components_down(parts: Sections, active_manifests: set[str]) -> set[str]:
-    stopping_units = set(_HOLD.findall(parts.text("holds")))
+def _plans_keeping_components_down(parts: Sections, components_with_manifest: set[str]) -> set[str]:
+    plans_holding_units = set(_HOLD_DROP_IN.findall(parts.text("holds")))
     # Someone may have copied a manifest back manually. The run's copy then stops nothing.
-    moved_manifests = _MOVED.findall(parts.text("moved"))
-    stopping_pods = {plan for plan, component in moved_manifests if component not in active_manifests}
-    return stopping_units | stopping_pods
+    moved_manifests = _MOVED_MANIFEST.findall(parts.text("moved"))
+    plans_holding_pods = {plan for plan, component in moved_manifests if component not in components_with_manifest}
+    return plans_holding_units | plans_holding_pods
 
 
-def _stray_manifests(node: str, parts: Sections, active_manifests: set[str]) -> Iterator[UnfinishedWork]:
+def _stray_manifests(node: str, parts: Sections, components_with_manifest: set[str]) -> Iterator[UnfinishedWork]:
     for section in parts.get("stray", ()):
         component = section.fields[0]
         for index, path in enumerate(section.text.splitlines()):
             # Without a regular manifest, the first stray file takes its place, and the others are duplicates.
-            yield stray_manifest(node, component, path, only_manifest=index == 0 and component not in active_manifests)
+            only_manifest = index == 0 and component not in components_with_manifest
+            yield stray_manifest(node, component, path, only_manifest=only_manifest)
 
 
 def states_of_nodes(nodes: Iterable[Node]) -> tuple[UnfinishedWork, ...]:

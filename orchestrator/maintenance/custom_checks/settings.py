@@ -19,7 +19,8 @@ BUILTIN = Path(__file__).with_name("builtin.yaml")
 #: A playbook passes its settings to its commands in this variable, as JSON. It is not meant for users.
 FROM_PLAYBOOK = "ORCHESTRATOR_PLAYBOOK_SETTINGS"
 CHECKS = "health-checks"
-#: These are parsed like the keys of a check, but belong to no `kind` of check. `field` is in `RollSettings`.
+#: The top-level keys with a single value, each of which sets a `field` of `RollSettings`. They only borrow the parser
+#: of health checks, so their `kind` of check is empty.
 _SCALARS = {
     "health-timeout": CheckKey(
         field="timeout_s", type="duration", kind="", about="How long to wait for the health checks; 0 means no limit."
@@ -55,7 +56,8 @@ class RollSettings(msgspec.Struct, frozen=True, omit_defaults=True):
     def overridden_by(self, other: RollSettings) -> RollSettings:
         """Return the settings of both. A check of `other` replaces the one with the same name."""
         values = {name: value for name, value in msgspec.structs.asdict(other).items() if value is not None}
-        values["checks"] = tuple({check.name: check for check in (*self.checks, *other.checks)}.values())
+        checks_by_name = {check.name: check for check in (*self.checks, *other.checks)}
+        values["checks"] = tuple(checks_by_name.values())
         return msgspec.structs.replace(self, **values)
 
     @property

@@ -45,7 +45,7 @@ SAVED_PATCH_DIR = "/etc/kubernetes/upgrade-patches"
 _SUFFIX = "~edits"
 #: Source: kubeadm 1.31 to 1.37, `util/patches`. It knows `kubeproxydaemonset` since 1.37.
 _PATCH_TARGETS = {KUBELET: "kubeletconfiguration", COREDNS: "corednsdeployment", KUBE_PROXY: "kubeproxydaemonset"}
-#: The name of a patch file for the kubelet. The group is the type of the patch.
+#: A patch file for the kubelet, such as `kubeletconfiguration0+merge.yaml`. Captures the patch type, if there is one.
 _KUBELET_FILE = re.compile(r"kubeletconfiguration[^.+]*(?:\+(json|merge|strategic))?.*\.(?:yaml|json)")
 _FEATURE_GATES = "--feature-gates"
 _HEADER = f"# Repeats manual edits. To use it: kubeadm upgrade ... --patches {SAVED_PATCH_DIR}\n"
@@ -122,7 +122,8 @@ def _set_flag(edit: Edit, pod: Document) -> Iterator[Operation]:
     container = _Location(f"/spec/containers/{index}", pod["spec"]["containers"][index])
     old_args = _existing_arguments(container, edit.flag)
     new_args = [f"{edit.flag}={value}" for value in edit.value or ()]
-    if len(old_args) == 1 and len(new_args) == 1 and not _other_feature_gates(old_args[0].value, edit.flag):
+    replaces_single_value = len(old_args) == 1 and len(new_args) == 1
+    if replaces_single_value and not _other_feature_gates(old_args[0].value, edit.flag):
         old = old_args[0]
         yield {"op": "test", "path": old.pointer, "value": old.value}
         yield {"op": "replace", "path": old.pointer, "value": new_args[0]}
@@ -145,7 +146,8 @@ def _existing_arguments(container: _Location, flag: str) -> list[_Location]:
     for key in ("command", "args"):
         for position, arg in enumerate(container.value.get(key) or ()):
             name, _, values = arg.partition("=")
-            if name == flag or any(_is_etcd_3_6_form(f"{name}={value}", flag) for value in values.split(",")):
+            has_new_name = any(_is_etcd_3_6_form(f"{name}={value}", flag) for value in values.split(","))
+            if name == flag or has_new_name:
                 found.append(_Location(f"{container.pointer}/{key}/{position}", arg))
     return found
 
@@ -163,6 +165,7 @@ def _other_feature_gates(arg: str, flag: str) -> list[str]:
 
 
 def _is_etcd_3_6_form(arg: str, flag: str) -> bool:
+    """Return whether `arg` sets the flag or feature gate that replaces etcd 3.5's `flag` in 3.6."""
     return any(in_3_5 == f"{flag}=" and arg.startswith(in_3_6) for in_3_6, in_3_5 in ETCD_3_5_FLAGS.items())
 
 
@@ -260,6 +263,7 @@ def apply_json_patch(document: Document, operations: Iterable[Operation]) -> dic
 
 
 def _parent_and_position(document: Document, pointer: str) -> tuple[Any, Any]:
+    """Resolve a JSON pointer to a mapping and a key, or to a list and an index."""
     escaped_keys = pointer.split("/")[1:]
     *parent_keys, last_key = (key.replace("~1", "/").replace("~0", "~") for key in escaped_keys)
     parent: Any = document

@@ -24,7 +24,7 @@ _EVENTS = {
     "lost": ("losing", "loss"),
 }
 #: Verdicts whose usual word does not read well after a number.
-_COUNTED = {"data loss": "with data loss", "downtime": "with downtime", "stays": "left in place"}
+_LABELS_AFTER_COUNT = {"data loss": "with data loss", "downtime": "with downtime", "stays": "left in place"}
 #: With more workloads than this, those that are fine are only counted.
 _MAX_ROWS = 8
 
@@ -50,9 +50,13 @@ def _summary_of_fine(fine: Sequence[ApplicationForecast], width: int | None) -> 
     return lines
 
 
+def _blocking_workloads(forecast: NodeForecast) -> list[ApplicationForecast]:
+    return [each for each in forecast.applications if each.blocks_command]
+
+
 def blocked(forecast: NodeForecast) -> Blocked:
     """Return the refusal of a command that would hang, leave a workload down, or lose data."""
-    blocking = [each for each in forecast.applications if each.blocks_command]
+    blocking = _blocking_workloads(forecast)
     verdicts = {impact.verdict_to_accept for each in blocking for impact in each.impacts}
     at_risk = f"{count(len(blocking), 'workload')} {'is' if len(blocking) == 1 else 'are'} at risk"
     lines = [f"cannot drain {names(forecast.nodes, 3)}: {at_risk}"]
@@ -68,8 +72,11 @@ def blocked(forecast: NodeForecast) -> Blocked:
 
 
 def refusal(forecast: NodeForecast) -> tuple[str, str]:
-    """Return the message and the hint of `blocked` for a finding, which has no command line to add flags to."""
-    blocking = [each for each in forecast.applications if each.blocks_command]
+    """Return the same refusal as `blocked`, as a message and a hint for a preflight finding.
+
+    The hint spells out the `--accept` flags, because a finding cannot add them to the user's command line.
+    """
+    blocking = _blocking_workloads(forecast)
     hints = [*remedies(blocking), f"to continue anyway, add `{' '.join(accept_flags(blocking))}`"]
     return blocked(forecast).why, "\n".join(hints)
 
@@ -79,15 +86,15 @@ def text(
 ) -> str:
     """Return a summary, a line for each workload, and what to do. With a `width` of None, no line is wrapped.
 
-    `event` is `drain`, `reboot`, `remove` or `lost`. With `show_pods`, each pod gets a line too. `command` would carry
-    out what was forecast.
+    `event` is `drain`, `reboot`, `remove` or `lost`. With `show_pods`, each pod gets a line too. `command` is the real
+    drain, reboot or removal, which is suggested at the end.
     """
     ordered = sorted(forecast.applications, key=_most_harmful_first)
     brief = not show_pods and len(ordered) > _MAX_ROWS
     listed = [each for each in ordered if not _is_fine(each)] if brief else ordered
     only_counted = [each for each in ordered if _is_fine(each)] if brief else []
     counts = Counter(each.label for each in ordered)
-    summary = ", ".join(f"{number} {_COUNTED.get(label, label)}" for label, number in counts.items())
+    summary = ", ".join(f"{number} {_LABELS_AFTER_COUNT.get(label, label)}" for label, number in counts.items())
     verb, noun = _EVENTS[event]
     headline = f"Impact of {verb} {names(forecast.nodes, 3)}: {summary or 'no workloads are affected'}"
     parts = [
@@ -121,9 +128,9 @@ def _conclusion(forecast: NodeForecast, noun: str, command: Suggestion | None) -
     has_refusal_without_flag = "" in kubectl_flags
     if has_refusal_without_flag:
         return [f"The {noun} would be refused, and no flag overrides that."]
-    flags = [*kubectl_flags, *accept_flags([each for each in forecast.applications if each.blocks_command])]
+    flags = [*kubectl_flags, *accept_flags(_blocking_workloads(forecast))]
     if command:
-        flag_words = " ".join(flags).split()
+        flag_words = " ".join(flags).split()  # `--accept NAME` is one flag, but two words
         accepting = replace(command, args=(*command.args, *flag_words))
         return [f"The {noun} would be refused. To accept these risks, run:", f"  {accepting}"]
     return [f"The {noun} would be refused. To accept these risks, it needs:", f"  {' '.join(flags)}"]

@@ -92,7 +92,8 @@ def forecast(facts: ClusterFacts, *, rollout: bool) -> ReplacementForecast:
 
 def _owner_risks(facts: ClusterFacts, owners: Owners, pod: Pod) -> Iterator[Risk]:
     owner = pod.controller
-    if owner is None or ("workloads" not in facts.unread and owners.is_missing(owner)):
+    workloads_known = "workloads" not in facts.unread
+    if owner is None or (workloads_known and owners.is_missing(owner)):
         yield Risk(pod, RiskKind.NO_OWNER, "no controller", "no controller would recreate it")
     elif not _has_controller_that_recreates(pod):
         why = f"{owner.kind} {owner.name} may not recreate it"
@@ -106,7 +107,8 @@ def _has_controller_that_recreates(pod: Pod) -> bool:
 def _data_risks(lookup: Lookup, pod: Pod) -> Iterator[Risk]:
     paths = lookup.describe_host_paths(pod)
     volumes_unknown = bool(pod.claims) and "volumes" in lookup.facts.unread
-    if (paths or volumes_unknown) and not _is_node_bound(lookup, pod):
+    may_have_data_on_node = bool(paths) or volumes_unknown
+    if may_have_data_on_node and not _is_node_bound(lookup, pod):
         for path in paths:
             why = f"its new pod may start on another node, and the data in {path} stays on {pod.node}"
             yield Risk(pod, RiskKind.HOST_PATH, "hostPath data", why)
@@ -158,13 +160,17 @@ def _admission_risks(lookup: Lookup, pod: Pod, *, rollout: bool) -> Iterator[Ris
     refusal = lookup.facts.refused_pods.get(workload_key_of(pod))
     if refusal is None:
         return
-    deployment = lookup.deployment(pod)
-    needs_extra_pod = (
-        rollout and deployment is not None and deployment.strategy == "RollingUpdate" and not deployment.max_unavailable
-    )
-    if refusal.outlasts_old_pod or (refusal.by is RefusedBy.QUOTA and needs_extra_pod):
+    needs_extra_pod = rollout and _surges_before_deleting(lookup, pod)
+    extra_pod_exceeds_quota = needs_extra_pod and refusal.by is RefusedBy.QUOTA
+    if refusal.outlasts_old_pod or extra_pod_exceeds_quota:
         why = f"a dry run of its new pod was rejected: {shorten(refusal.message, MAX_MESSAGE_LENGTH)}"
         yield Risk(pod, RiskKind.NOT_ADMITTED, "new pod refused", why)
+
+
+def _surges_before_deleting(lookup: Lookup, pod: Pod) -> bool:
+    """Return whether a rollout of the pod's Deployment has to create a new pod before it may delete an old one."""
+    deployment = lookup.deployment(pod)
+    return deployment is not None and deployment.strategy == "RollingUpdate" and not deployment.max_unavailable
 
 
 def _start_order_risks(lookup: Lookup, pod: Pod) -> Iterator[Risk]:

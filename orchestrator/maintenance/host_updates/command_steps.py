@@ -35,7 +35,7 @@ READ_PENDING_SHUTDOWN = define("shutdown", script(__file__, "shutdown_pending.sh
 RUN_USER_COMMAND = script(__file__, "run_user_command.sh")
 #: The state of a job that the host has no trace of.
 _NOT_STARTED = "absent"
-#: The program for `READ_WORKING_DIRECTORY` to look up if only the files matter.
+#: `READ_WORKING_DIRECTORY` always looks up a program too. Pass this one if only the files matter.
 _ANY_PROGRAM = "true"
 #: Timeouts in seconds.
 SEND_S = 1800.0
@@ -45,13 +45,18 @@ _MAX_LINES = 8
 _MAX_CHARACTERS = 200
 
 
-def _directory(step: Step[Any]) -> str:
-    """Return the command's working directory on the host. `params.plan` is the name of the plan."""
-    return f"{STATE}/{step.params.plan}/files"
+def _plan_directory(step: Step[Any]) -> str:
+    """Return the directory on the host that is named after the step's plan."""
+    return f"{STATE}/{step.params.plan}"
 
 
-def _create_directory(writer: ClusterWriter, step: Step[Any]) -> None:
-    argv = ["install", "-d", "-m", "700", f"{STATE}/{step.params.plan}", _directory(step)]
+def _working_directory(step: Step[Any]) -> str:
+    """Return the directory on the host that receives the user's files, and in which the command runs."""
+    return f"{_plan_directory(step)}/files"
+
+
+def _create_working_directory(writer: ClusterWriter, step: Step[Any]) -> None:
+    argv = ["install", "-d", "-m", "700", _plan_directory(step), _working_directory(step)]
     run_command(writer, step.node, argv, timeout_s=_QUICK_S)
 
 
@@ -73,7 +78,7 @@ class CopyCommandFiles(Converge):
         has_program: bool = False
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        parts = sections(reader.ask(step.node, READ_WORKING_DIRECTORY, _directory(step), step.params.program))
+        parts = sections(reader.ask(step.node, READ_WORKING_DIRECTORY, _working_directory(step), step.params.program))
         checksum_lines = parts.text("files").splitlines()
         missing = [file for file in step.params.files if _sha256sum_line(file, step) not in checksum_lines]
         program_is_copied_file = any(step.params.program == f"./{file.name}" for file in step.params.files)
@@ -96,8 +101,8 @@ class CopyCommandFiles(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
-        directory = _directory(step)
-        _create_directory(writer, step)
+        directory = _working_directory(step)
+        _create_working_directory(writer, step)
         for file in step.params.files:
             if file.name in facts.missing:
                 run.guard()
@@ -106,7 +111,7 @@ class CopyCommandFiles(Converge):
 
 
 def _sha256sum_line(file: LocalFile, step: Step[Any]) -> str:
-    return f"{file.sha256}  {_directory(step)}/{file.name}"
+    return f"{file.sha256}  {_working_directory(step)}/{file.name}"
 
 
 def _is_unchanged(file: LocalFile) -> bool:
@@ -216,12 +221,14 @@ def _run_once(writer: ClusterWriter, step: Step[Any], run: StepContext, what: st
     run.guard()
     command = step.params.argv
     if step.params.variables:
-        file = f"{_directory(step)}/.orchestrator-variables"  # removed with the command's other files
-        _create_directory(writer, step)
+        file = f"{_working_directory(step)}/.orchestrator-variables"  # removed with the command's other files
+        _create_working_directory(writer, step)
         content = exports(step.params.variables)
         writer.host(step.node).write(file, content, mode=0o600, owner="root:root", timeout_s=_QUICK_S)
         command = with_variables(command, file)
-    argv = invocation(RUN_USER_COMMAND, directory=_directory(step), node=step.node, run=run.run_id, command=command)
+    argv = invocation(
+        RUN_USER_COMMAND, directory=_working_directory(step), node=step.node, run=run.run_id, command=command
+    )
     try:
         done = run_job(writer, step, argv, run, timeout_s=step.params.run_timeout_s, report_earlier_failure=True)
     except (CommandTimedOut, CommandVanished) as err:
@@ -294,19 +301,20 @@ class RemoveCommandFiles(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         try:
             job = reader.job_status(step.node, JobId(step.params.plan, step.params.step))
-            parts = sections(reader.ask(step.node, READ_WORKING_DIRECTORY, _directory(step), _ANY_PROGRAM))
+            parts = sections(reader.ask(step.node, READ_WORKING_DIRECTORY, _working_directory(step), _ANY_PROGRAM))
         except HostError as err:
             return self.Facts(connection_error=str(err))
-        return self.Facts(running=job.state == "running", has_files=job.state != _NOT_STARTED or "files" in parts)
+        has_job_files = job.state != _NOT_STARTED
+        return self.Facts(running=job.state == "running", has_files=has_job_files or "files" in parts)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if facts.running:
             stop = f"systemctl stop {Unit(step.params.plan, step.params.step).name}"
             return Blocked(f"the command is still running on {step.node}", f"wait for it, or stop it there: {stop}")
         if facts.connection_error:
-            return Done(f"{STATE}/{step.params.plan} stays on the host: {facts.connection_error}")
+            return Done(f"{_plan_directory(step)} stays on the host: {facts.connection_error}")
         return Needed("files to remove") if facts.has_files else Done("no files are left")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
-        run_command(writer, step.node, invocation(CLEAR, directory=f"{STATE}/{step.params.plan}"), timeout_s=_QUICK_S)
+        run_command(writer, step.node, invocation(CLEAR, directory=_plan_directory(step)), timeout_s=_QUICK_S)

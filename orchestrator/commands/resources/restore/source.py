@@ -79,6 +79,7 @@ class ExportScanner:
                 self.cluster.add_kinds(exported.manifest, self.export.index, will_be_restored=will_be_restored)
 
     def _register_secret_file(self, path: str, ref: ObjectPath) -> None:
+        """Record an encrypted or omitted Secret by its file name, and report it if it cannot be restored."""
         resource = self.cluster.kinds["", "Secret"]
         self.export_namespaces.add(ref.namespace)
         self.export_kinds[resource.full_name] = resource
@@ -93,6 +94,7 @@ class ExportScanner:
             raise BadUsage(f"{path} is encrypted", remedy="add --identity FILE, or skip Secrets with --exclude secrets")
 
     def _is_restored(self, resource: ResourceType, namespace: str) -> bool:
+        """Return whether such objects are selected, and not in a category that needs an opt-in, like kube-system."""
         selection = self.options.selection
         return is_selected(selection, resource, namespace) and not opt_in_category(selection, resource, namespace)
 

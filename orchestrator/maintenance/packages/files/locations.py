@@ -18,7 +18,7 @@ from orchestrator.maintenance.packages.files.node_image import read_node_image
 
 FORMS = "a directory, an archive, a URL, or image:NODE-IMAGE"
 _UNKNOWN_ARCHITECTURE = ""
-_MANIFEST_BYTES = 1 << 20
+_MAX_MANIFEST_BYTES = 1 << 20
 
 
 class ReleaseFiles:
@@ -40,22 +40,22 @@ class ReleaseFiles:
         self._download = functools.cache(mirror.Mirror.file)
         self._image_names = functools.cache(_image_names)
         for location in locations:
-            self._add(location, say)
+            self._add(location)
 
-    def _add(self, location: str, say: Callable[[str], None]) -> None:
+    def _add(self, location: str) -> None:
         path = Path(location).expanduser().absolute()
         if location.startswith("image:"):
             image = location.removeprefix("image:")
-            files = read_node_image(image, say)
+            files = read_node_image(image, self._say)
             self._files += files
             self._node_images[image] = {file.architecture for file in files}
         elif location.lower().startswith(("http://", "https://")):
             server, _, name = location.rpartition("/")
             if name.endswith(ARCHIVES):
-                self._files += mirror.Mirror(server, say).archive(name)
+                self._files += mirror.Mirror(server, self._say).archive(name)
             else:
-                self._mirrors.append(mirror.Mirror(location, say))
-        elif location and path.is_dir():
+                self._mirrors.append(mirror.Mirror(location, self._say))
+        elif location and path.is_dir():  # "" must not mean the current directory
             self._files += read_directory(path)
         elif path.is_file():
             self._files += read_archive(path, path.parent)
@@ -63,10 +63,11 @@ class ReleaseFiles:
             raise BadUsage(f'invalid --files "{location}": no such file or directory', remedy=f"use {FORMS}")
 
     def versions(self, name: str, wanted: Iterable[str] = ()) -> frozenset[Version]:
-        """Return the versions of a binary. `wanted` lists the minor or exact versions of interest.
+        """Return the available versions of a binary.
 
-        A mirror can only be queried for these. An unversioned file counts as any requested exact version; the host
-        verifies that before it uses the binary.
+        `wanted` has minor or exact versions, such as `1.36` or `1.36.2`, for the sources that cannot list their own:
+        - A mirror is asked for each of them.
+        - An unversioned file is assumed to be each exact one. The host verifies that before it uses the binary.
         """
         asked = list(wanted)
         versions = [file.version for file in self._files if file.binary_name == name]
@@ -82,8 +83,9 @@ class ReleaseFiles:
         """Return a verified binary."""
         self._add_node_image_files(architecture)
         binaries = [file for file in self._files if file.binary_name == name and file.architecture == architecture]
-        candidates = [file for file in binaries if file.version == version]
-        candidates += [file for file in binaries if file.version is None]
+        exact = [file for file in binaries if file.version == version]
+        unversioned = [file for file in binaries if file.version is None]
+        candidates = exact or unversioned
         file = candidates[0] if candidates else self._download_from_mirrors(name, version, architecture)
         if file:
             return BinaryFile(name, str(version), str(file.path), self._verified_sha256(file))
@@ -112,7 +114,7 @@ class ReleaseFiles:
     def _add_node_image_files(self, architecture: str) -> None:
         """Add the files of node images, such as `kindest/node`, for an architecture that no location has yet.
 
-        At first, each image was read only for its default architecture.
+        The constructor reads each image only for its default architecture.
         """
         with self._mutex:
             if any(file.binary_name == "kubelet" and file.architecture == architecture for file in self._files):
@@ -134,13 +136,13 @@ def _has_patch_number(version: str) -> bool:
 
 
 def _image_names(path: Path) -> tuple[str, ...]:
-    """Return the names of the images in an archive, as containerd will have them; none if it is another archive."""
+    """Return the names of the images in an archive, as containerd will have them; () without a manifest.json."""
     # Source: Docker image specification 1.3, `manifest.json`: `docker save` and `ctr images export` write it.
     try:
         with tarfile.open(path) as tar:
             member = next((m for m in tar if m.name.removeprefix("./") == "manifest.json"), None)
             manifest = tar.extractfile(member) if member else None
-            entries = json.loads(manifest.read(_MANIFEST_BYTES)) if manifest else []
+            entries = json.loads(manifest.read(_MAX_MANIFEST_BYTES)) if manifest else []
             names = [str(name) for entry in entries for name in entry["RepoTags"] or ()]
     except (OSError, tarfile.TarError, EOFError, ValueError, KeyError, TypeError) as err:
         raise BadUsage(f"{path} is not an image archive: {err}", remedy="create it again with `docker save`") from err
