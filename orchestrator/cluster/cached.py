@@ -131,7 +131,9 @@ def _is_upgrading(app: Connection, run: Contents, node: str) -> bool:
     """Whether a recent run started to change that control plane node, and has not finished."""
     kubeadm_steps = (step for step in run.plan.steps() if step.node == node and step.action.startswith("kubeadm."))
     has_started = any(step.id in run.history for step in kubeadm_steps)
-    return has_started and not run.ended and app.clock.wall() - run.started < MAX_TRUSTED_RUN_AGE_S
+    if not has_started or run.ended:
+        return False
+    return app.clock.wall() - run.started < MAX_TRUSTED_RUN_AGE_S
 
 
 def _why_not_only_control_plane(node: str, nodes: Collection[str], control_planes: Collection[str]) -> str:

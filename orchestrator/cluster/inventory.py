@@ -1,7 +1,7 @@
 """What this machine remembers about a cluster's hosts, for when the API server is down. See `topology`.
 
-Each command that reads the node list saves it in `clusters/ID.json` of the state directory. Runs record their hosts
-in their journals.
+Each command that reads the node list saves it in `clusters/ID.json` of the state directory. Hosts that are not nodes,
+such as those of an external etcd, are saved in `clusters/ID.hosts`. Runs also record their hosts in their journals.
 """
 
 from __future__ import annotations
@@ -147,9 +147,8 @@ def is_of_cluster(run: Contents, session: Session) -> bool:
 
 def runs_on(session: Session) -> Iterator[Contents]:
     """Yield the runs on this cluster that recorded its hosts, the newest first."""
-    return (
-        run for run in runs.journals() if session.server and run.meta.get(runs.HOSTS) and is_of_cluster(run, session)
-    )
+    with_hosts = (run for run in runs.journals() if run.meta.get(runs.HOSTS))
+    return (run for run in with_hosts if session.server and is_of_cluster(run, session))
 
 
 def nodes_of_run(run: Contents) -> tuple[Node, ...]:

@@ -57,7 +57,7 @@ def _split_paths(path_list: str) -> tuple[Path, ...]:
 
 def contexts(kubeconfig: str | None) -> tuple[str, ...]:
     """Return the names of all contexts, sorted; empty without a kubeconfig."""
-    return tuple(sorted(_contexts(_read(files(kubeconfig)).values())))
+    return tuple(sorted(_merge_contexts(_read(files(kubeconfig)).values())))
 
 
 def choose(kubeconfig: str | None, context: str | None) -> Choice:
@@ -78,7 +78,7 @@ def choose(kubeconfig: str | None, context: str | None) -> Choice:
                 remedy="pass --kubeconfig, or omit --context to use the cluster of this pod",
             )
         return in_cluster
-    contexts_by_name = _contexts(files_by_path.values())
+    contexts_by_name = _merge_contexts(files_by_path.values())
     name = context or next((file.current_context for file in files_by_path.values() if file.current_context), "")
     if not name:
         raise BadUsage(
@@ -100,7 +100,7 @@ def choose(kubeconfig: str | None, context: str | None) -> Choice:
 def reload(choice: Choice) -> Choice:
     """Read the context from its files again: the user may have logged in since."""
     files_by_path = _read(choice.files)
-    context = _contexts(files_by_path.values()).get(choice.context)
+    context = _merge_contexts(files_by_path.values()).get(choice.context)
     return choice if context is None else _resolve_context(files_by_path, choice.context, context)
 
 
@@ -138,7 +138,10 @@ def _has_entries(file: KubeconfigFile) -> bool:
 
 
 def _without_context_override(files_by_path: dict[Path, KubeconfigFile]) -> dict[Path, KubeconfigFile]:
-    """Drop `CONTEXT_FILE`, unless a script has added entries to it: journals, schedules and hints outlive the file."""
+    """Drop the temporary `CONTEXT_FILE`, so that journals, schedules and hints do not refer to it after it is deleted.
+
+    Keep it if a script has added entries to it, which the context may need.
+    """
     return {path: file for path, file in files_by_path.items() if path.name != CONTEXT_FILE or _has_entries(file)}
 
 
@@ -164,14 +167,17 @@ def _refuse_shadowed_cluster(files_by_path: dict[Path, KubeconfigFile], choice: 
     """Raise BadUsage if an earlier file shadows the context's cluster with a different cluster of the same name."""
     # Source: kubeadm, `kubeconfig.go`: each cluster is called `kubernetes`, each context `kubernetes-admin@kubernetes`.
     # kubectl silently uses the first file's cluster for all of them.
-    defining_files = [path for path, file in files_by_path.items() if choice.context in _contexts([file])]
+    effective = choice.cluster_entry
+    if effective is None:
+        return
+    defining_files = [path for path, file in files_by_path.items() if choice.context in _merge_contexts([file])]
     for path in defining_files:
         intended = _cluster_of_context(files_by_path[path], choice.context)
-        if intended and choice.cluster_entry and not _same_cluster(intended, choice.cluster_entry):
+        if intended and not _same_cluster(intended, effective):
             first = _first_file_with_cluster(files_by_path, choice.cluster)
             raise BadUsage(
                 f"context {choice.context} is ambiguous: its cluster is {intended.server} in {path}, but {first} comes "
-                f"first in KUBECONFIG and defines cluster {choice.cluster} as {choice.cluster_entry.server}",
+                f"first in KUBECONFIG and defines cluster {choice.cluster} as {effective.server}",
                 remedy="use one file: "
                 + " or ".join(f"--kubeconfig {p} --context {choice.context}" for p in defining_files),
             )
@@ -179,7 +185,7 @@ def _refuse_shadowed_cluster(files_by_path: dict[Path, KubeconfigFile], choice: 
 
 def _cluster_of_context(file: KubeconfigFile, context_name: str) -> Cluster | None:
     """Return the cluster that the context would have if this were the only file."""
-    return _find_cluster(file, _contexts([file])[context_name].cluster)
+    return _find_cluster(file, _merge_contexts([file])[context_name].cluster)
 
 
 def _first_file_with_cluster(files_by_path: dict[Path, KubeconfigFile], name: str) -> Path:
@@ -244,8 +250,9 @@ def _read(paths: Iterable[Path]) -> dict[Path, KubeconfigFile]:
     return {path: file for path in paths if (file := kubeconfig_file.read(path))}
 
 
-def _contexts(parsed_files: Iterable[KubeconfigFile]) -> dict[str, Context]:
+def _merge_contexts(parsed_files: Iterable[KubeconfigFile]) -> dict[str, Context]:
     contexts_by_name: dict[str, Context] = {}
-    for entry in (entry for file in parsed_files for entry in file.contexts):
-        contexts_by_name.setdefault(entry.name, entry.context)
+    for file in parsed_files:
+        for entry in file.contexts:
+            contexts_by_name.setdefault(entry.name, entry.context)
     return contexts_by_name

@@ -37,12 +37,16 @@ class ReadCache:
     def get(self, key: str, expected_type: type[T]) -> T | None:
         """Return the entry, unless it is missing or has expired."""
         entry = self._entries.get(key)
-        if entry and isinstance(entry.value, expected_type) and self._clock.now() - entry.read_at < FRESH_S:
-            return entry.value
-        return None
+        if entry is None or not isinstance(entry.value, expected_type):
+            return None
+        is_fresh = self._clock.now() - entry.read_at < FRESH_S
+        return entry.value if is_fresh else None
 
     def put(self, key: str, value: T) -> T:
-        """Store an entry, and return its value."""
+        """Store an entry, and return its value.
+
+        Invalidation relies on the keys: a node's is `node/NAME`, and that of a node's pods starts with `pods/`.
+        """
         self._entries[key] = _CacheEntry(self._clock.now(), value)
         return value
 

@@ -15,7 +15,7 @@ MIN_GAP_S = 5.0
 MIN_GAP_SHARE = 0.2
 #: The time until an unchanged line is repeated. It doubles each time.
 FIRST_REPEAT_S = 60.0
-#: A pod only waits a moment for these: "waiting for its turn", "waiting for the server's answer".
+#: Things that a pod only waits a moment for, so they are not worth a line.
 TRANSIENT_REASONS = frozenset({"its turn", "the server's answer"})
 _STEP_CHANGES = frozenset({"step.started", "step.finished", "step.skipped", "step.failed"})
 _NUMBER = re.compile(r"\d+")
@@ -79,8 +79,9 @@ class Pace:
         lasting_waits = [wait for wait in all_waits if not _is_transient(wait)]
         has_transient_waits = len(lasting_waits) < len(all_waits)
         last = self._last_lines.get(key)
-        if has_transient_waits and last and last.pods_left == pods_left:
-            return None  # no progress to show; wait for an event in which every pod has a lasting reason
+        has_progressed = last is None or last.pods_left != pods_left
+        if has_transient_waits and not has_progressed:
+            return None  # wait for an event in which every pod has a lasting reason
         if pods_left:  # the last line of a drain, with no pods left, is always shown
             fingerprint = _drain_fingerprint(pods_left, lasting_waits)
             now = self._clock.now()
@@ -104,17 +105,20 @@ class Pace:
 
     def _record_shown(self, key: _WaitKey, fingerprint: object, now: float, pods_left: int = 0) -> None:
         last = self._last_lines.get(key)
+        repeat_after_s = FIRST_REPEAT_S
+        if last and fingerprint == last.fingerprint:
+            repeat_after_s = 2 * last.repeat_after_s
         self._last_lines[key] = _Line(
             fingerprint,
             since=last.since if last else now,
             shown_at=now,
-            repeat_after_s=2 * last.repeat_after_s if last and fingerprint == last.fingerprint else FIRST_REPEAT_S,
+            repeat_after_s=repeat_after_s,
             pods_left=pods_left,
         )
 
     def _explain_once(self, wait: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return the wait with all its details the first time, and later only up to the first semicolon."""
-        reason = _reason(wait)
+        reason = _drain_wait_reason(wait)
         if reason not in self._explained_reasons:
             self._explained_reasons.add(reason)
             return wait
@@ -131,7 +135,7 @@ def _retry_reason(fields: Mapping[str, Any]) -> str:
 
 
 def _drain_fingerprint(pods_left: int, waits: Sequence[Mapping[str, Any]]) -> object:
-    reasons = sorted(_reason(wait) for wait in waits)
+    reasons = sorted(_drain_wait_reason(wait) for wait in waits)
     causes = sorted(_NUMBER.sub("", cause["says"]) for wait in waits for cause in wait.get("causes", ()))
     return (pods_left, *reasons, *causes)
 
@@ -142,6 +146,6 @@ def _is_transient(wait: Mapping[str, Any]) -> bool:
     return wait["why"] in TRANSIENT_REASONS
 
 
-def _reason(wait: Mapping[str, Any]) -> str:
+def _drain_wait_reason(wait: Mapping[str, Any]) -> str:
     """Return what identifies a wait: the PDB that blocks it, or else its message without durations."""
     return str(wait["budget"] or _DURATION.sub("", str(wait["why"])))

@@ -1,6 +1,7 @@
 """Find the hosts of a cluster and the record of its stop, with or without the API.
 
-Each control plane node keeps a copy of the record. It lists all hosts, so it replaces the API while that is down.
+`cluster stop` leaves a `StopRecord` on each control plane node. The record lists all hosts, so they can be found while
+the API is down.
 """
 
 from __future__ import annotations
@@ -63,7 +64,8 @@ def _survey_without_api(
         poll.ask_remaining_hosts()
         poll.wait_for_all_hosts()
 
-    if record := poll.record:  # the added hosts may have a newer one
+    # Read `poll.record` again: the hosts that were just asked may have a newer record.
+    if record := poll.record:
         hosts = tuple(host for host in record.hosts if host.name not in skipped)
         _require_api_server(hosts)
         return PowerSurvey(
@@ -229,7 +231,7 @@ def _newest_record(app: Connection, facts_by_host: Mapping[str, HostPowerFacts])
 
 
 def _check_skipped_hosts(skipped: Sequence[str], known: Sequence[str]) -> None:
-    """Refuse unknown hosts. A host that is not a node may be known only by its address or DNS name."""
+    """Refuse unknown names. Allow any address or DNS name, which may belong to a host that is not a node."""
     if unknown := [name for name in skipped if name not in known and not _looks_like_address(name)]:
         raise BadUsage(
             f"invalid --skip-node: host {names(unknown)} not found", remedy=f"the hosts are {names(known, 20)}"

@@ -45,11 +45,12 @@ from orchestrator.kube.model import (
 from orchestrator.kube.recent import RecentReads
 from orchestrator.kube.wirepods import PodObject
 
-_CORE_GROUP = ""
 __all__ = ["ClusterFiles", "read_files"]
 
-T = TypeVar("T")
-F = TypeVar("F")
+_CORE_GROUP = ""
+
+DecodedT = TypeVar("DecodedT")
+FactT = TypeVar("FactT")
 
 
 def read_files(sources: Iterable[Path]) -> ClusterFiles:
@@ -79,11 +80,11 @@ class ClusterFiles:
             gaps += saved_gaps.find_in_volumes(self._saved, self.pods(), self._volumes())
         return (*self._saved.problems, *gaps)
 
-    def _require(self, kind: str, group: str) -> None:
+    def _require_saved(self, kind: str, group: str) -> None:
         if not self._saved.has(SavedKind(kind, group)):
             raise ApiForbidden(f"the files contain no {kind}", remedy=save_hint())
 
-    def _read(self, kind: str, group: str, shape: type[T], convert: Callable[[T], F]) -> list[F]:
+    def _read(self, kind: str, group: str, shape: type[DecodedT], convert: Callable[[DecodedT], FactT]) -> list[FactT]:
         """Decode and convert the objects of a kind."""
         objects = []
         for path, manifest in self._saved.with_paths(SavedKind(kind, group)):
@@ -98,14 +99,16 @@ class ClusterFiles:
         return objects
 
     def nodes(self) -> tuple[Node, ...]:
-        return tuple(sorted(self._read("Node", _CORE_GROUP, wire.NodeObject, _node), key=lambda node: node.name))
+        return tuple(
+            sorted(self._read("Node", _CORE_GROUP, wire.NodeObject, _validated_node), key=lambda node: node.name)
+        )
 
     def pods(self) -> tuple[Pod, ...]:
         return self._pods
 
     @cached_property
     def _pods(self) -> tuple[Pod, ...]:
-        return tuple(self._read("Pod", _CORE_GROUP, PodObject, _pod))
+        return tuple(self._read("Pod", _CORE_GROUP, PodObject, _validated_pod))
 
     def budgets(self) -> tuple[Budget, ...]:
         return tuple(self._read("PodDisruptionBudget", "policy", wire.BudgetObject, wire.BudgetObject.fact))
@@ -120,11 +123,11 @@ class ClusterFiles:
 
     def deployments(self, namespace: str) -> tuple[Deployment, ...]:
         if any(owner.kind == DEPLOYMENT for owner in self._saved.pods_by_owner):
-            self._require("Deployment", "apps")
+            self._require_saved("Deployment", "apps")
         return tuple(self._read("Deployment", "apps", wire.DeploymentObject, wire.DeploymentObject.fact))
 
     def services(self, namespace: str) -> tuple[Service, ...]:
-        self._require("Service", _CORE_GROUP)  # every cluster has default/kubernetes
+        self._require_saved("Service", _CORE_GROUP)  # every cluster has default/kubernetes
         return self._services()
 
     def _services(self) -> tuple[Service, ...]:
@@ -133,7 +136,7 @@ class ClusterFiles:
 
     def volumes(self) -> tuple[PersistentVolume, ...]:
         if any(pod.claims for pod in self.pods()):
-            self._require("PersistentVolume", _CORE_GROUP)
+            self._require_saved("PersistentVolume", _CORE_GROUP)
         self._volumes_were_queried = True
         return self._volumes()
 
@@ -154,7 +157,7 @@ class ClusterFiles:
         return tuple(webhooks)
 
     def namespaces(self) -> Mapping[str, Mapping[str, str]]:
-        self._require("Namespace", _CORE_GROUP)
+        self._require_saved("Namespace", _CORE_GROUP)
         objects = self._read("Namespace", _CORE_GROUP, wirescheduling.NamedObject, lambda namespace: namespace.metadata)
         return {metadata.name: metadata.labels or {} for metadata in objects}
 
@@ -197,12 +200,12 @@ def _require_with_status(saved: SavedObjects, kind: SavedKind) -> None:
         raise BadUsage(f"the files contain no {plural} with a status{causes}", remedy=save_hint())
 
 
-def _node(decoded: wire.NodeObject) -> Node:
+def _validated_node(decoded: wire.NodeObject) -> Node:
     _check_quantities(decoded.status.allocatable)
     return decoded.fact()
 
 
-def _pod(decoded: PodObject) -> Pod:
+def _validated_pod(decoded: PodObject) -> Pod:
     spec = decoded.spec
     containers = (*(spec.containers or ()), *(spec.init_containers or ()))
     for resources in (spec.resources, *(container.resources for container in containers)):

@@ -53,14 +53,14 @@ def prepare_kubeadm(inputs: UpgradeInputs, requested: UpgradeOptions, selected: 
     _check_host_names(inputs, cluster, requested)
     running_trial = trials.find_trial(cluster.configuration, cluster.control_plane_hosts)
     if running_trial and requested.trial_phase is TrialPhase.NONE:
-        return _held_by_trial(cluster, running_trial, requested)
-    options, strategy_why = _complete_options(inputs, requested, cluster, running_trial)
+        return _blocked_by_trial(cluster, running_trial, requested)
+    options, strategy_reason = _complete_options(inputs, requested, cluster, running_trial)
     scope = find_scope(inputs, options, cluster)
 
     inputs.log("Running kubeadm's preflight checks")
     edits = _read_manual_edits(app, options, scope)
-    work = _read_host_updates(app, options, scope.cluster)
-    plan = _build_plan(app, options, scope, edits, work, running_trial)
+    host_updates = _read_host_updates(app, options, scope.cluster)
+    plan = _build_plan(app, options, scope, edits, host_updates, running_trial)
     situation = _read_situation(inputs, options, scope, plan, edits)
     findings = _run_preflight(inputs, options, scope, plan, situation)
     has_new_version = bool(scope.path or scope.etcd_service.etcd_path)
@@ -71,10 +71,10 @@ def prepare_kubeadm(inputs: UpgradeInputs, requested: UpgradeOptions, selected: 
         blocking_findings=all_checks.blocking(findings, options.accept, has_new_version=has_new_version),
         accepted=all_checks.accepted_with_findings(findings, options.accept),
         strategy=options.strategy,
-        strategy_reason=strategy_why,
+        strategy_reason=strategy_reason,
         plan=plan,
         behind=() if scope.path else kubeadm_cluster.older_nodes(scope.cluster),
-        host_updates=work,
+        host_updates=host_updates,
         services=scope.etcd_service.layout.services,
         etcd=scope.etcd_service.etcd_path,
         trial=running_trial,
@@ -116,7 +116,7 @@ def _complete_options(
 
 
 def _selected_and_reachable(cluster: KubeadmCluster) -> list[Node]:
-    """Unreachable hosts are already a finding."""
+    """Return the selected nodes whose hosts responded. The preflight checks report the others."""
     return [node for node in cluster.nodes if node.name in cluster.selected and node.name in cluster.hosts]
 
 
@@ -140,14 +140,14 @@ def _build_plan(
     options: UpgradeOptions,
     scope: UpgradeScope,
     edits: ClusterEdits,
-    work: HostWork,
+    host_updates: HostWork,
     running_trial: Trial | None,
 ) -> Plan:
     def add_first_steps(build: PlanBuilder) -> None:
         scope.key_renewals.add_steps(build)
         scope.etcd_service.add_external_etcd_steps(options, scope.path, build)
 
-    nodes = _nodes_for_plan(options, scope.cluster, scope.path, scope.files, work.tasks)
+    nodes = _nodes_for_plan(options, scope.cluster, scope.path, scope.files, host_updates.tasks)
     setup = KubeadmSetup(
         [with_edits(node, edits) for node in nodes] if options.keeps_edits else nodes,
         configuration=scope.cluster.configuration,
@@ -157,7 +157,7 @@ def _build_plan(
         outdated_addons=scope.outdated_addons is not None,
         add_first_steps=add_first_steps,
     )
-    # All accepted checks are passed to kubeadm, which ignores the names of ours.
+    # --accept mixes kubeadm's checks with ours. kubeadm gets them all, and ignores the names that it does not know.
     accept = tuple(sorted(options.accept))
     method_class = _METHODS[options.trial_phase]
     method = method_class(setup, replace(options, accept=accept))
@@ -172,7 +172,7 @@ def _nodes_for_plan(
         # A trial leaves the workers alone. They are still checked, because `upgrade finish` will upgrade them.
         names = [name for name in names if name in cluster.control_planes]
     leaders = leader_member_names(cluster.etcd)
-    task_of = {task.name: task for task in tasks}
+    task_by_node = {task.name: task for task in tasks}
     nodes = []
     for name in names:
         is_control_plane = name in cluster.control_planes
@@ -183,7 +183,7 @@ def _nodes_for_plan(
             has_etcd=False,
             etcd_leader=name in leaders,
             selected=is_selected,
-            os_work=task_of.get(name),
+            os_work=task_by_node.get(name),
         )
         if host := cluster.hosts.get(name):  # otherwise it is unreachable, which is a finding
             node = replace(
@@ -200,16 +200,16 @@ def _nodes_for_plan(
     return nodes
 
 
-def _held_by_trial(cluster: KubeadmCluster, running_trial: Trial, options: UpgradeOptions) -> PreparedUpgrade:
+def _blocked_by_trial(cluster: KubeadmCluster, running_trial: Trial, options: UpgradeOptions) -> PreparedUpgrade:
     """Return an upgrade without steps: a trial has to end first."""
     text = f"cannot start another upgrade while the control plane emulates {minor(running_trial.emulated)}"
-    found = (Finding("TrialOn", Severity.FORBIDDEN, CLUSTER, text, ways_to_end()),)
+    findings = (Finding("TrialOn", Severity.FORBIDDEN, CLUSTER, text, ways_to_end()),)
     plan = Plan("upgrade", "upgrade", ())
     return PreparedUpgrade(
         current=cluster.current,
         hops=(),
-        findings=found,
-        blocking_findings=found,
+        findings=findings,
+        blocking_findings=findings,
         accepted=(),
         strategy=options.strategy,
         strategy_reason="",

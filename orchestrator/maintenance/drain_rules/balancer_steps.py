@@ -1,10 +1,10 @@
 """Steps that take a node out of external load balancers, and put it back.
 
+They set and remove the node label `EXCLUDE_FROM_BALANCERS`. A node's `exclusion` records which run set it, and when.
+It identifies the run by the name of its plan, which every step inherits as `params.plan`.
+
 Source: Kubernetes, "Well-Known Labels": service controllers and MetalLB follow the label. Since 1.19 they ignore a
 cordon (kubernetes#90823). No API reports when a balancer has noticed, so these steps wait for a fixed time.
-
-The label is `EXCLUDE_FROM_BALANCERS`. A node's `exclusion` records which run set it, and when. It identifies the run
-by the name of its plan, which every step inherits as `params.plan`.
 """
 
 from __future__ import annotations
@@ -26,8 +26,9 @@ from orchestrator.text import elapsed
 
 def why_still_needed(node: str, nodes: Iterable[Node], balancers: Iterable[LoadBalancer], *, drained: bool) -> str:
     """Return why excluding the node would leave a load balancer without a backend; "" if it would not."""
-    others = {n.name for n in nodes if n.name != node and n.ready and EXCLUDE_FROM_BALANCERS not in n.labels}
-    if not others:
+    backends = {each.name for each in nodes if each.ready and EXCLUDE_FROM_BALANCERS not in each.labels}
+    other_backends = backends - {node}
+    if not other_backends:
         return "it is the last node that serves"
     for balancer in balancers:
         if not balancer.local:  # without `externalTrafficPolicy: Local`, any other node can serve
@@ -37,7 +38,7 @@ def why_still_needed(node: str, nodes: Iterable[Node], balancers: Iterable[LoadB
             if drained:  # no endpoint is left on this node, so the unknown ones do not matter
                 continue
             return f"it may be the last node that serves {balancer.service}, whose endpoints cannot be read"
-        is_only_backend = node in endpoint_nodes and others.isdisjoint(endpoint_nodes)
+        is_only_backend = node in endpoint_nodes and other_backends.isdisjoint(endpoint_nodes)
         if is_only_backend:
             return f"it is the last node that serves {balancer.service}"
     return ""
@@ -95,18 +96,18 @@ class LeaveBalancers(Converge):
         if facts.labeled_for_s is None:
             return Done("already excluded, not by this run")
         if _remaining_delay_s(facts, step) > 0:
-            return Needed(_waiting(step), again=True)
+            return Needed(_waiting_text(step), again=True)
         return Done("excluded")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         with self._one_at_a_time:
-            facts = self.probe(writer, step)
+            facts = self.probe(writer, step)  # another lane may have labeled its node in the meantime
             if not facts.labeled and not facts.why_must_stay:
                 run.guard()
                 exclusion = BalancerExclusion(step.params.plan, self.clock.wall())
                 writer.exclude_from_balancers(writer.node(step.node), exclusion)
                 facts = self.Facts(labeled=True, labeled_for_s=0.0, has_local_endpoints=facts.has_local_endpoints)
-        _pause(run, _remaining_delay_s(facts, step), _waiting(step))
+        _pause(run, _remaining_delay_s(facts, step), _waiting_text(step))
 
 
 class RejoinBalancers(Converge):
@@ -141,18 +142,18 @@ class RejoinBalancers(Converge):
         will_be_excluded = is_preview and is_rolling_maintenance  # `LeaveBalancers` has yet to set the label
         if facts.excluded or will_be_excluded:
             return Needed("remove the label that the run set")
-        first = recorded(history, step.id, self.Facts)
-        if first is None or not first.excluded:
+        at_step_start = recorded(history, step.id, self.Facts)
+        if at_step_start is None or not at_step_start.excluded:
             return Done("not excluded by the run")
-        if facts.at < first.at + step.params.delay_s:
-            return Needed(_waiting(step))
+        if facts.at < at_step_start.at + step.params.delay_s:
+            return Needed(_waiting_text(step))
         return Done("no longer excluded")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         if facts.excluded:
             run.guard()
             writer.exclude_from_balancers(writer.node(step.node), None)  # None removes the label
-        _pause(run, step.params.delay_s, _waiting(step))
+        _pause(run, step.params.delay_s, _waiting_text(step))
 
 
 def _own_exclusion(node: Node, step: Step[Any]) -> BalancerExclusion | None:
@@ -166,7 +167,7 @@ def _remaining_delay_s(facts: LeaveBalancers.Facts, step: Step[LeaveBalancers.Pa
     return step.params.delay_s - facts.labeled_for_s
 
 
-def _waiting(step: Step[Any]) -> str:
+def _waiting_text(step: Step[Any]) -> str:
     return f"giving load balancers {elapsed(step.params.delay_s)} to notice"
 
 

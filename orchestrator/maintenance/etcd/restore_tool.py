@@ -1,6 +1,6 @@
-"""Check that a host has a tool that restores etcd snapshots. `restore_tool.sh` does the search, for every command.
+"""Check that a host has a tool that restores etcd snapshots.
 
-That tool is etcdutl, or etcdctl before etcd 3.6. kubeadm does not install either on the host, so the script also looks
+That tool is etcdutl, or etcdctl before etcd 3.6. kubeadm does not install either on the host, so the query also looks
 in etcd's container image, which it can mount with containerd's `ctr`.
 """
 
@@ -21,7 +21,8 @@ _TAGS_WITH_ETCDUTL = {(3, 6): "3.6.5-0"}
 def require_for_member(reader: ClusterReader, host: EtcdHost) -> None:
     """Raise Refused unless a snapshot can be tested and restored for the member on this host."""
     output = reader.ask(host.node, RESTORE_TOOL)
-    if host.service and not sections(output).text("tool"):
+    has_tool = bool(sections(output).text("tool"))
+    if host.service and not has_tool:  # etcd is a systemd service, so the hints about images do not apply
         raise Refused(f"{host.node} has no etcdutl, which a restore needs", remedy=host.install_hint("etcdutl"))
     _require_tool(host.node, output)
 
@@ -38,7 +39,7 @@ def _require_tool(node: str, output: str) -> None:
     repository, _, tag = image.rpartition(":")
     version = parse(tag)
     release = f"{version.major}.{version.minor}.{version.patch}" if version else "VERSION"
-    from_release = f"from etcd-v{release}-linux-*.tar.gz to /usr/local/bin on {node}"
+    from_tarball_to_host = f"from etcd-v{release}-linux-*.tar.gz to /usr/local/bin on {node}"
     has_ctr = bool(parts.text("ctr"))
     lacks_etcd_binaries = "missing" in parts
     if lacks_etcd_binaries:
@@ -46,12 +47,13 @@ def _require_tool(node: str, output: str) -> None:
         pull = f"on {node}, run: ctr -n k8s.io images pull {image}\nor " if has_ctr else ""
         raise Refused(
             f"{node}: a restore needs etcd's binaries, but etcd is not running and {reason}",
-            remedy=f"{pull}copy etcd, etcdctl and etcdutl {from_release}",
+            remedy=f"{pull}copy etcd, etcdctl and etcdutl {from_tarball_to_host}",
         )
     if parts.text("tool"):
         return
     # Only etcdutl is missing. Early images of etcd 3.6 lack it, but a later image of that minor version can provide it.
-    remedy = f"copy etcdutl {from_release}"
-    if version and has_ctr and (other_tag := _TAGS_WITH_ETCDUTL.get((version.major, version.minor))):
-        remedy = f"on {node}, run: ctr -n k8s.io images pull {repository}:{other_tag}\nor {remedy}"
+    remedy = f"copy etcdutl {from_tarball_to_host}"
+    tag_with_etcdutl = _TAGS_WITH_ETCDUTL.get((version.major, version.minor)) if version else None
+    if tag_with_etcdutl and has_ctr:
+        remedy = f"on {node}, run: ctr -n k8s.io images pull {repository}:{tag_with_etcdutl}\nor {remedy}"
     raise Refused(f"{node} has no etcdutl for {image or 'its etcd'}, which a restore needs", remedy=remedy)

@@ -46,14 +46,15 @@ class AwaitDetach(Wait):
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
-        self._since: dict[str, float] = {}  # step -> when this process first probed it
+        self._first_probed_at: dict[str, float] = {}  # by step ID; a resumed run starts counting again
 
     def describe(self, step: Step[Any]) -> str:
         return "wait until volumes are detached"
 
     def probe(self, reader: ClusterReader, step: Step[Any]) -> Facts:
         now = self.clock.now()
-        waited_s = now - self._since.setdefault(step.id, now)
+        self._first_probed_at.setdefault(step.id, now)
+        waited_s = now - self._first_probed_at[step.id]
         attached = reader.node(step.node).attached_volumes
         if not attached:
             return self.Facts(waited_s=waited_s)
@@ -78,7 +79,7 @@ class AwaitDetach(Wait):
         return Done(f"continuing after {elapsed(GRACE_S)}; {why}")
 
     def watch(self, reader: ClusterReader, step: Step[Any], facts: Facts, run: StepContext) -> None:
-        """Wait here, because the error needs a hint of its own."""
+        """Poll here instead of in the runner, so that the timeout error can suggest `--accept`."""
 
         def waits_for() -> str:
             decision = self.decide(self.probe(reader, step), step, History())
@@ -106,8 +107,9 @@ def _is_detach_expected(reader: ClusterReader, identified_volumes: list[str], wa
     if waited_s < GRACE_S:
         return True  # the step waits anyway, so save the request below
     # The CSI controller detaches volumes, and needs a node to run on.
-    return any(map(_takes_workloads, reader.nodes()))
+    return any(map(_accepts_new_pods, reader.nodes()))
 
 
-def _takes_workloads(node: Node) -> bool:
-    return node.ready and not node.unschedulable and all(taint.effect == "PreferNoSchedule" for taint in node.taints)
+def _accepts_new_pods(node: Node) -> bool:
+    repels_pods = node.unschedulable or any(taint.effect != "PreferNoSchedule" for taint in node.taints)
+    return node.ready and not repels_pods

@@ -10,9 +10,9 @@ from orchestrator.kube.discovery import ResourceType, discover
 from orchestrator.kube.manifests import is_recreated_by_kubernetes
 from orchestrator.kube.objects import ApiObjects
 
-_METADATA = ("uid", "deletionTimestamp", "finalizers")
+_CACHED_METADATA_FIELDS = ("uid", "deletionTimestamp", "finalizers")
 #: Kinds that make the API server serve others.
-_DEFINITIONS = re.compile(b"CustomResourceDefinition|APIService")
+_DEFINING_KINDS = re.compile(b"CustomResourceDefinition|APIService")
 
 
 class TargetCluster:
@@ -22,9 +22,10 @@ class TargetCluster:
         discovery = discover(api)
         self.kinds = {(resource.group, resource.kind): resource for resource in discovery.types}
         self._api = api
-        self._served = frozenset(self.kinds)  # before `add_kinds` adds those of the export
-        self._unavailable = discovery.failed  # API version -> why the cluster does not serve it now
-        # (group, kind) -> `customresourcedefinitions` or `apiservices`, if the object that defines it is not selected.
+        self._served_kinds = frozenset(self.kinds)  # before `add_kinds` adds those of the export
+        self._discovery_errors = discovery.failed  # API version -> why the cluster does not serve it now
+        # The kinds whose CRD or APIService is in the export, but will not be restored. The value is what --kind needs
+        # to select it: `customresourcedefinitions` or `apiservices`.
         self._skipped_definitions: dict[tuple[str, str], str] = {}
         self._metadata_cache: dict[tuple[str, str], dict[str, dict[str, Any]]] = {}  # by (resource, namespace)
         self._dependents: dict[str, dict[str, str]] = {}  # by namespace
@@ -67,7 +68,7 @@ class TargetCluster:
         """Whether the cluster will only serve an object's kind once this run has restored its CRD or APIService."""
         resource = self.kind_of(manifest)
         key = resource.group, resource.kind
-        is_only_defined_by_export = key in self.kinds and key not in self._served
+        is_only_defined_by_export = key in self.kinds and key not in self._served_kinds
         is_definition_skipped = key in self._skipped_definitions
         return is_only_defined_by_export and not is_definition_skipped
 
@@ -75,21 +76,23 @@ class TargetCluster:
         """Return why the cluster does not serve an object's kind now; None if it does."""
         resource = self.kind_of(manifest)
         key = resource.group, resource.kind
-        if key in self._served:
+        if key in self._served_kinds:
             return None
         definition = self._skipped_definitions.get(key)
         hint = f"; restore the object that defines it first, with --kind {definition}" if definition else ""
-        return self._unavailable.get(manifest["apiVersion"]) or f"the cluster does not serve this kind{hint}"
+        return self._discovery_errors.get(manifest["apiVersion"]) or f"the cluster does not serve this kind{hint}"
 
     def existing_metadata(self, resource: ResourceType, namespace: str) -> Mapping[str, Mapping[str, Any]]:
         """Return the objects of a kind that exist: name -> `uid`, and `deletionTimestamp` and `finalizers` if any."""
         key = resource.full_name, namespace
         if key not in self._metadata_cache:
             by_name = {}
-            if (resource.group, resource.kind) in self._served:
+            if (resource.group, resource.kind) in self._served_kinds:
                 for item in self._list(resource, namespace):
                     metadata = item["metadata"]
-                    by_name[metadata["name"]] = {field: metadata[field] for field in _METADATA if field in metadata}
+                    by_name[metadata["name"]] = {
+                        field: metadata[field] for field in _CACHED_METADATA_FIELDS if field in metadata
+                    }
             self._metadata_cache[key] = by_name
         return self._metadata_cache[key]
 
@@ -118,7 +121,8 @@ class TargetCluster:
         """Yield the objects in a namespace, or the cluster-scoped ones for "". Skip events and read-only kinds."""
         for resource in list(self.kinds.values()):
             is_in_scope = resource.namespaced == bool(namespace)
-            if "create" in resource.verbs and is_in_scope and resource.name != "events":
+            is_skipped = resource.name == "events" or "create" not in resource.verbs
+            if is_in_scope and not is_skipped:
                 for item in self._list(resource, namespace):
                     yield {"apiVersion": resource.api_version, "kind": resource.kind, **item}
 
@@ -129,7 +133,7 @@ class TargetCluster:
 
 def may_define_kinds(content: bytes) -> bool:
     """Whether a file may contain CRDs or APIServices, so that few files are parsed for them."""
-    return bool(_DEFINITIONS.search(content.replace(b"\0", b"")))  # UTF-16 contains zero bytes
+    return bool(_DEFINING_KINDS.search(content.replace(b"\0", b"")))  # UTF-16 contains zero bytes
 
 
 def _kinds_defined_by(manifest: Mapping[str, Any], index: Mapping[str, Any]) -> Iterator[ResourceType]:

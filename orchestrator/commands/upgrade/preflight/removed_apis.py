@@ -58,7 +58,7 @@ FLAGS: Mapping[str, Mapping[int, tuple[str, ...]]] = {
         ),
         37: ("--concurrent-service-syncs",),
     },
-    # Source: etcd's upgrade guides for 3.6 and 3.7; kubeadm brings 3.6 with 1.34, 3.7 with 1.37. See `EXPERIMENTAL`.
+    # Source: etcd's upgrade guides for 3.6 and 3.7; kubeadm brings 3.6 with 1.34, 3.7 with 1.37.
     "etcd": {
         34: _names(
             """--enable-v2 --experimental-enable-v2v3 --proxy --proxy-dial-timeout --proxy-failure-wait
@@ -69,8 +69,8 @@ FLAGS: Mapping[str, Mapping[int, tuple[str, ...]]] = {
 
 #: From Kubernetes 1.37 on, kubeadm's etcd has no `--experimental-` flags: all got another name, or became an
 #: entry of `--feature-gates`. Source: etcd's upgrade guide to 3.7, "Flags removed".
-EXPERIMENTAL = "--experimental-"
-EXPERIMENTAL_UNTIL = 37
+ETCD_EXPERIMENTAL_PREFIX = "--experimental-"
+ETCD_EXPERIMENTAL_REMOVED_IN = 37
 
 #: Flags that kubeadm removes from `/var/lib/kubelet/kubeadm-flags.env`, and the only minor version that does.
 #: Source: `phases/upgrade/postupgrade.go` of kubeadm 1.35; 1.36 takes out none (kubernetes#135807).
@@ -194,7 +194,7 @@ LOCKED: Mapping[int, tuple[str, ...]] = {
         PortForwardWebsockets StrictIPCIDRValidation TranslateStreamCloseWebsocketRequests WatchList"""
     ),
 }
-#: The default of these is false, that of the others true.
+#: The gates in `LOCKED` that are locked to false. All others are locked to true.
 LOCKED_TO_FALSE = frozenset(
     _names(
         """AllowOverwriteTerminationGracePeriodSeconds AllowServiceLBStatusOnNonLB DeclarativeValidationTakeover
@@ -273,11 +273,12 @@ def unreadable_kinds(current: Version, target: Version) -> tuple[RemovedFeature,
 def removed_flags(arguments: Iterable[str], target: Version, component: str = "kubelet") -> tuple[RemovedFeature, ...]:
     """Return the flags among a component's arguments that it does not know at `target`. `_` counts as `-`."""
     names = dict.fromkeys(flag_name(argument) for argument in arguments if argument.startswith("--"))
-    removed = FLAGS.get(component, {})
+    removed_by_minor = FLAGS.get(component, {})
     if component == "etcd":
-        experimental = tuple(name for name in names if name.startswith(EXPERIMENTAL))
-        removed = {EXPERIMENTAL_UNTIL: experimental, **removed}
-    return _listed_up_to(names, removed, target)
+        experimental = tuple(name for name in names if name.startswith(ETCD_EXPERIMENTAL_PREFIX))
+        # The later entry wins, so a flag that is also in `FLAGS` is reported with the version given there.
+        removed_by_minor = {ETCD_EXPERIMENTAL_REMOVED_IN: experimental, **removed_by_minor}
+    return _listed_up_to(names, removed_by_minor, target)
 
 
 def rejected_gates(values: Mapping[str, bool], target: Version, *, kubeadm: bool = False) -> tuple[RemovedFeature, ...]:

@@ -54,7 +54,8 @@ def leave(
     # Without its pod-template-hash, the pod stays out of its ReplicaSet when the Service labels are restored.
     changes = {HASH_LABEL: None, **dict.fromkeys(service_labels, DISCONNECTED_VALUE)}
     original_labels = {**record.labels, **service_labels}
-    if writer.relabel(pod, changes, replace(record, labels=original_labels)) is None:
+    relabeled = writer.relabel(pod, changes, replace(record, labels=original_labels))
+    if relabeled is None:
         return False
     _trigger_pdb_recount(writer, pod, ready_siblings)
     return True
@@ -84,7 +85,8 @@ def await_connected(reader: KubeReader, pods: Sequence[Pod], clock: Clock, until
     """Wait until these ready pods of a namespace get connections, but not beyond `until`."""
     uids = {pod.uid for pod in pods}
     has_waited = _poll_endpoints(reader, pods[0].namespace, lambda connected: uids <= connected, clock, until)
-    if has_waited:  # give kube-proxy time. Otherwise, `moves.queue` has already done so since they became ready
+    # kube-proxy needs time to apply new endpoints. For pods that were already listed, `moves.queue` has waited for it.
+    if has_waited:
         clock.sleep(max(0.0, min(PROPAGATION_S, until - clock.now())))
 
 
