@@ -29,7 +29,7 @@ def accepted_names(
 ) -> tuple[str, ...]:
     """Return the accepted names, spelled as in `known`. Raise BadUsage for a name that the command does not have.
 
-    `with_subject` lists the names that take a subject. `accepted_subjects` reads those, and they are not returned.
+    The names in `with_subject` may be given as `NAME=SUBJECT`. Such values are skipped: see `accepted_subjects`.
     """
     known_by_key = {_normalize(name): name for name in known}
     names_with_subject = tuple(with_subject)
@@ -38,9 +38,11 @@ def accepted_names(
         key = _normalize(name)
         if key in known_by_key and not subject:
             names.append(known_by_key[key])
-        elif not is_among(name, names_with_subject):
+        elif is_among(name, names_with_subject):
+            continue
+        else:
             choices = sorted({shown_name(each) for each in (*known_by_key.values(), *names_with_subject)})
-            raise _unknown(f"{name}={subject}" if subject else name, choices)
+            raise _unknown_name_error(f"{name}={subject}" if subject else name, choices)
     return tuple(dict.fromkeys(names))
 
 
@@ -76,6 +78,6 @@ def _normalize(name: str) -> str:
     return name.replace("-", "").lower()
 
 
-def _unknown(value: str, choices: list[str]) -> BadUsage:
+def _unknown_name_error(value: str, choices: list[str]) -> BadUsage:
     remedy = did_you_mean(value, choices, otherwise=f"use one of: {', '.join(choices)}")
     return BadUsage(f'invalid {FLAG} "{value}": this command has no such check', remedy=remedy)

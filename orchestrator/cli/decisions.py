@@ -44,13 +44,13 @@ Target = Annotated[
 Reason = Annotated[str, typer.Option("--reason", metavar="TEXT", help="Why. Your colleagues see it in status.")]
 EXITS = {Refused.exit_code: "It has finished, or was abandoned"}
 
-_MAX_REASON = 500
+_MAX_REASON_LENGTH = 500
 
 
 def decide(state: HoldState, target: str, reason: str, fleet_flags: FleetFlags, common: Common) -> None:
     """Store a decision, and say what follows from it. Without a `target`, it is about the cluster."""
-    if len(reason) > _MAX_REASON:
-        raise BadUsage(f"--reason has {len(reason)} characters", remedy=f"use at most {_MAX_REASON}")
+    if len(reason) > _MAX_REASON_LENGTH:
+        raise BadUsage(f"--reason has {len(reason)} characters", remedy=f"use at most {_MAX_REASON_LENGTH}")
     app = create_app(common)
     target, _ = resolve_last(target, include_undos=False)  # here, `last` never means an undo
     new_decision = partial(OperatorDecision, state=state, by=app.owner, at=app.clock.wall(), reason=reason)
@@ -61,16 +61,7 @@ def decide(state: HoldState, target: str, reason: str, fleet_flags: FleetFlags, 
     if fleet_flags.given:
         raise BadUsage("--fleet and --contexts are only for rollouts", remedy="pass a rollout, or use --context")
 
-    if not target:
-        run = _active_run(app)
-    elif local_run := _journal_unless_remote(app, target):
-        if state is not HoldState.CONTINUED:
-            _refuse_finished_run(local_run)
-        app.use_cluster_of_run(local_run)
-        run = _enclosing_playbook_run(local_run) or local_run.run
-    else:
-        run = target
-
+    run = _select_run_and_cluster(app, target, state) if target else _active_run(app)
     if state is HoldState.ABANDONED:
         lines = _abandon_run(app, new_decision(subject=run))
     else:
@@ -79,6 +70,17 @@ def decide(state: HoldState, target: str, reason: str, fleet_flags: FleetFlags, 
             _refuse_abandoned_run(app, run)
         lines = _store_cluster_decision(app, new_decision(subject=CLUSTER, run=run))
     _show_result(common, run, state, lines)
+
+
+def _select_run_and_cluster(app: App, target: str, state: HoldState) -> str:
+    """Return the ID of the run to decide on. If its journal is on this machine, also switch `app` to its cluster."""
+    local_journal = _journal_unless_remote(app, target)
+    if not local_journal:
+        return target
+    if state is not HoldState.CONTINUED:  # a hold can outlast its run, and must still be lifted
+        _refuse_finished_run(local_journal)
+    app.use_cluster_of_run(local_journal)
+    return _enclosing_playbook_run(local_journal) or local_journal.run
 
 
 def _show_result(common: Common, subject: str, state: HoldState, lines: Sequence[str]) -> None:

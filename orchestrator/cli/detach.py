@@ -29,6 +29,8 @@ _PIPE_VARIABLE = "ORCHESTRATOR_DETACHED"
 
 
 class _WaitingParent:
+    """The child's link to its parent, which exits once a byte arrives on the pipe."""
+
     pipe_fd: int | None = None  # only set in the child, until it has detached
 
 
@@ -41,7 +43,7 @@ def console_log(run: str) -> Path:
 
 
 def run_detached() -> None:
-    """Start the child process, and exit once its run has started or it has ended. In the child, just return."""
+    """Start the child process, and exit once it has started its run or has exited. In the child, just return."""
     if pipe := os.environ.pop(_PIPE_VARIABLE, ""):
         os.set_inheritable(int(pipe), False)  # noqa: FBT003  it has no keywords
         _parent.pipe_fd = int(pipe)
@@ -65,7 +67,9 @@ def run_detached() -> None:
         signal.signal(number, forward_signal)
     with os.fdopen(read_fd, "rb") as reports:
         has_started = bool(reports.read(1))
-    code = 0 if has_started else child.wait()
+    if has_started:
+        raise typer.Exit(0)
+    code = child.wait()
     raise typer.Exit(code if code >= 0 else 128 - code)  # -N means signal N, which shells report as 128 + N
 
 

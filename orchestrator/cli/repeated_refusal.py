@@ -16,7 +16,7 @@ from orchestrator.engine import runs
 from orchestrator.paths import replace_file
 
 #: Without a usable state directory, each refusal is reported.
-_UNUSABLE = (OSError, RuntimeError)
+_STATE_DIRECTORY_ERRORS = (OSError, RuntimeError)
 
 
 def notify_unless_repeated(line: CommandLine, error: str, notify: Callable[[], bool]) -> None:
@@ -26,25 +26,26 @@ def notify_unless_repeated(line: CommandLine, error: str, notify: Callable[[], b
         notify()
         return
     digest = _digest(error).encode()
-    with suppress(*_UNUSABLE):
-        if _path(line).read_bytes() == digest:
+    with suppress(*_STATE_DIRECTORY_ERRORS):
+        if _refusal_file(line).read_bytes() == digest:
             return
-    if notify():
-        with suppress(*_UNUSABLE):
+    was_delivered = notify()
+    if was_delivered:
+        with suppress(*_STATE_DIRECTORY_ERRORS):
             runs.rollouts().mkdir(mode=0o700, parents=True, exist_ok=True)
-            replace_file(_path(line), digest)
+            replace_file(_refusal_file(line), digest)
 
 
 def pop_stored_refusal(line: CommandLine) -> bool:
     """Forget the refusal of this command line, and return whether there was one."""
     try:
-        _path(line).unlink()
-    except _UNUSABLE:
+        _refusal_file(line).unlink()
+    except _STATE_DIRECTORY_ERRORS:
         return False
     return True
 
 
-def _path(line: CommandLine) -> Path:
+def _refusal_file(line: CommandLine) -> Path:
     return runs.rollouts() / f"{_digest(str(Path.cwd()), *line.args)}.refusal"
 
 

@@ -19,12 +19,17 @@ NAMES = 10
 def text(previews: Iterable[Preview]) -> str:
     """Return the plan as text: a line for each step, in order. Steps of a node that may not be needed share a line."""
     lines = []
-    for (node, is_conditional), steps in groupby(previews, lambda p: (p.step.node, _is_conditional(p))):
+    groups = groupby(previews, key=lambda preview: (preview.step.node, _is_conditional(preview)))
+    for (node, is_conditional), group in groups:
         if is_conditional:
-            lines.append(f"  {node}: if needed: {' → '.join(step_label(p.step.action, p.step.id) for p in steps)}")
+            lines.append(f"  {node}: if needed: {' → '.join(map(_label, group))}")
         else:
-            lines += [f"  {node}: {step_label(p.step.action, p.step.id)}: {_describe(p.decision)}" for p in steps]
+            lines += [f"  {node}: {_label(preview)}: {_describe(preview.decision)}" for preview in group]
     return "\n".join(["Steps:", *lines]) + "\n"
+
+
+def _label(preview: Preview) -> str:
+    return step_label(preview.step.action, preview.step.id)
 
 
 def _is_conditional(preview: Preview) -> bool:

@@ -14,11 +14,10 @@ from dataclasses import dataclass
 
 _NAME = r"[a-zA-Z_:][a-zA-Z0-9_:]*"
 _LABEL = r'[a-zA-Z_][a-zA-Z0-9_]*="(?:[^"\\]|\\[\\"n])*"'
-#: A `# HELP` or `# TYPE` comment, or a sample: `NAME{LABELS} VALUE`.
-_LINE = re.compile(
-    rf"# (?P<comment>HELP|TYPE) (?P<described>{_NAME}) .+"
-    rf"|(?P<name>{_NAME})(?:\{{{_LABEL}(?:,{_LABEL})*\}})? (?:[-+]?[0-9][-+.0-9e]*|NaN|[-+]Inf)"
-)
+_LABELS = rf"\{{{_LABEL}(?:,{_LABEL})*\}}"  # {node="a",role="b"}
+_VALUE = r"(?:[-+]?[0-9][-+.0-9e]*|NaN|[-+]Inf)"
+_COMMENT_LINE = re.compile(rf"# (?P<keyword>HELP|TYPE) (?P<metric>{_NAME}) .+")
+_SAMPLE_LINE = re.compile(rf"(?P<metric>{_NAME})(?:{_LABELS})? {_VALUE}")
 #: Larger floats are written with an exponent, instead of with twenty digits or more.
 _MAX_PLAIN_INTEGER = 10**19 - 1
 
@@ -49,14 +48,11 @@ class _MetricLine:
 def _valid_lines(text: str) -> Iterator[_MetricLine]:
     *complete_lines, _cut_off = text.split("\n")
     for line in complete_lines:
-        parts = _LINE.fullmatch(line)
-        if parts is None:
-            continue
-        if parts["comment"]:
-            yield _MetricLine(metric=parts["described"], key=parts["comment"], text=line)
-        else:
+        if comment := _COMMENT_LINE.fullmatch(line):
+            yield _MetricLine(metric=comment["metric"], key=comment["keyword"], text=line)
+        elif sample := _SAMPLE_LINE.fullmatch(line):
             series, _, _value = line.rpartition(" ")
-            yield _MetricLine(metric=parts["name"], key=series, text=line)
+            yield _MetricLine(metric=sample["metric"], key=series, text=line)
 
 
 def merge(previous: str, new: str, *, without: Collection[str] = ()) -> str:

@@ -28,7 +28,7 @@ class Credential:
 
     content: bytes = field(repr=False)  # b"" if the context has none
     path: Path | None  # the file that contains it; None if that is unknown, or not a regular file
-    embedded: bool
+    embedded: bool  # it is in the kubeconfig as base64, not in a file of its own
 
     @property
     def certificates(self) -> tuple[PemCertificate, ...]:
@@ -84,8 +84,9 @@ def read_context(files: Sequence[str], context: str) -> OwnKubeconfig:
 def _read_credential(data: bytes, file_name: str, kubeconfigs: Sequence[Path]) -> Credential:
     """Return a credential that is embedded in one of the kubeconfigs as `data`, or else is in its own file."""
     if data:
-        holders = (path for path in kubeconfigs if path.is_file() and base64.b64encode(data) in path.read_bytes())
-        return Credential(data, next((path.resolve() for path in holders), None), embedded=True)
+        encoded = base64.b64encode(data)
+        containing_files = (path.resolve() for path in kubeconfigs if path.is_file() and encoded in path.read_bytes())
+        return Credential(data, next(containing_files, None), embedded=True)
     file = Path(file_name)
     if file.is_file() and os.access(file, os.R_OK):
         return Credential(file.read_bytes(), file.resolve(), embedded=False)
@@ -114,7 +115,7 @@ def _edited_files(new: Mapping[Credential, bytes]) -> dict[Path, bytes]:
         if old.embedded:
             text = files.get(old.path) or old.path.read_bytes()
             files[old.path] = text.replace(base64.b64encode(old.content), base64.b64encode(new_content))
-        else:  # certificate and key may share a file
+        else:  # the whole file is replaced; if the certificate and the key share it, it gets both
             files[old.path] = files.get(old.path, b"") + new_content
     return files
 

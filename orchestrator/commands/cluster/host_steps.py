@@ -1,6 +1,7 @@
-"""The steps on hosts: record the stop, stop and start units and containers, and power off.
+"""The steps of `cluster stop` and `cluster start` on hosts: stop and start units and containers, and power off.
 
-A systemd drop-in holds each stopped unit, so that it does not start again at boot.
+The "record" is a file on the control plane nodes, in which the stop saves the cluster's state for the start.
+A stopped unit is "held": a systemd drop-in keeps it from starting again at boot.
 """
 
 from __future__ import annotations
@@ -95,13 +96,8 @@ class WriteRecord(Converge):
         return Done("stored") if facts.stored else Needed(RECORD_FILE)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        _run(
-            writer,
-            step,
-            run,
-            invocation(script(__file__, "write_record.sh"), file=RECORD_FILE),
-            msgspec.json.encode(step.params.record),
-        )
+        argv = invocation(script(__file__, "write_record.sh"), file=RECORD_FILE)
+        _run(writer, step, run, argv, stdin=msgspec.json.encode(step.params.record))
 
 
 class ForgetRecord(Converge):
@@ -156,9 +152,9 @@ class Halt(Converge):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         params = step.params
-        grace_s_by_pod = dict(params.pods)
+        listed_pods = list(dict(params.pods))
         # The spared pods are queried too, so that their containers can be told from those of the other pods.
-        activity = read_activity(reader, step.node, params.units, [*grace_s_by_pod, *params.spared])
+        activity = read_activity(reader, step.node, params.units, [*listed_pods, *params.spared])
         return self.Facts(
             units_to_stop=[unit for unit in params.units if not _is_held_stopped(unit, activity)],
             running_pods=[pod for pod, _ in params.pods if activity.pods[pod]],
@@ -177,8 +173,9 @@ class Halt(Converge):
         return grace_s_by_container
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        """Done when none of it runs. A runtime that does not respond may still have containers."""
-        if (step.params.pods or step.params.stop_other_pods) and not facts.runtime_reachable:
+        """Done when the units and containers have stopped. An unreachable runtime may still have containers."""
+        stops_pods = bool(step.params.pods) or step.params.stop_other_pods
+        if stops_pods and not facts.runtime_reachable:
             return Blocked(
                 f"{step.node}: neither crictl nor ctr can reach a container runtime",
                 f"on {step.node}: start the runtime, or install crictl (package cri-tools) and set /etc/crictl.yaml",

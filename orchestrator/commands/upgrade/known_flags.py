@@ -26,14 +26,14 @@ def unknown_settings(
     The binary is not asked about the names in `known`.
     """
     flags = []
-    list_items = []
+    gates_and_plugins = []
     for argument in arguments:
         flag, _, value = argument.partition("=")
         if flag.startswith("--") and flag not in known:
             flags.append(flag)
         if flag in _LIST_FLAGS:
-            list_items += [name for name in _item_names(value) if name not in known]
-    if not flags and not list_items:
+            gates_and_plugins += [name for name in _item_names(value) if name not in known]
+    if not flags and not gates_and_plugins:
         return []
 
     parts = sections(reader.ask(node, ASK_ABOUT_FLAGS, image, binary, *flags))
@@ -42,10 +42,11 @@ def unknown_settings(
         return None
     unknown_flags = [section.fields[0] for section in parts.get("unknown", ())]
     names_in_help = set(re.findall(r"\w+", parts.text("help")))
-    return unknown_flags + [name for name in list_items if name not in names_in_help]
+    return unknown_flags + [name for name in gates_and_plugins if name not in names_in_help]
 
 
 def _item_names(value: str) -> list[str]:
     """Return `A` and `B` for `A=true,kube:B=false`."""
     # Source: KEP-4330: a feature gate may have its component as a prefix, such as `kube:`.
-    return [item.partition("=")[0].rpartition(":")[2].strip() for item in value.split(",") if item]
+    prefixed_names = [item.partition("=")[0] for item in value.split(",") if item]
+    return [name.rpartition(":")[2].strip() for name in prefixed_names]

@@ -86,6 +86,7 @@ _DUAL_STACK_NODE_IP = re.compile(r"--node-ip[= ][^\s\"]+,")
 _INITIAL_CLUSTER_FLAG = re.compile(r"(?P<flag>--initial-cluster=)([^\s\"]+)")
 _RUNTIME_ENDPOINT = re.compile(r"container-?runtime-?endpoint[:=]\s*\"?([^\s\"]+)", re.IGNORECASE)
 _PROVIDER_ID_FLAG = re.compile(r"--provider-id[= ]([^\s\"]+)")
+_NON_ROOT_USER = re.compile(r"runAsUser: *[1-9]")
 _COMPONENTS = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
 
 
@@ -146,16 +147,15 @@ def why_not_rebuildable(text_by_path: Mapping[str, str]) -> str:
     configured_pki = _configured_pki(text_by_path)
     if configured_pki != DEFAULT_PKI:
         return f"has its certificates in {configured_pki}"
-    if etcd and (etcd.flag("wal-dir") or re.search(r"runAsUser: *[1-9]", etcd.text)):
+    if etcd and (etcd.flag("wal-dir") or _NON_ROOT_USER.search(etcd.text)):
         return "has a separate WAL directory for etcd, or does not run etcd as root"
     return ""
 
 
 def _configured_pki(text_by_path: Mapping[str, str]) -> str:
     """Return `certificatesDir` of kubeadm's configuration, or its default."""
-    return (
-        _cluster_configuration(text_by_path[CONFIGMAPS]).certificates_dir if CONFIGMAPS in text_by_path else DEFAULT_PKI
-    )
+    configmaps = text_by_path.get(CONFIGMAPS)
+    return DEFAULT_PKI if configmaps is None else _cluster_configuration(configmaps).certificates_dir
 
 
 def parse_set(text_by_path: Mapping[str, str], paths_in_set: Collection[str]) -> RecoverySetInfo:
@@ -198,7 +198,8 @@ def _restore_tool(etcd: Manifest, paths_in_set: Collection[str]) -> str:
     if ETCDUTL_PATH in paths_in_set:
         return ETCDUTL_PATH
     # Earlier releases stored only etcdctl if the image had no etcdutl. Source: etcd 3.6 removed its `snapshot restore`.
-    if ETCDCTL_PATH in paths_in_set and etcd.version and etcd.version.major_minor < (3, 6):
+    etcdctl_can_restore = etcd.version and etcd.version.major_minor < (3, 6)
+    if etcdctl_can_restore and ETCDCTL_PATH in paths_in_set:
         return ETCDCTL_PATH
     return ""
 
@@ -207,14 +208,10 @@ def missing_files(text_by_path: Mapping[str, str], paths_in_set: Collection[str]
     """Return the paths of required files that the set lacks."""
     manifests = _manifests(text_by_path)
     missing = [f"{MANIFESTS}/{name}.yaml" for name in _COMPONENTS if name not in manifests]
-    missing += [
-        path
-        for path in (*_in_certificate_directory(SHARED_PKI_FILES, text_by_path), CONFIGMAPS)
-        if path not in paths_in_set
-    ]
+    required = [*_in_certificate_directory(SHARED_PKI_FILES, text_by_path), CONFIGMAPS]
     if server := manifests.get("kube-apiserver"):
-        required = [path for flag, path in referenced_files(server.text) if _REQUIRED_FILE_FLAG.search(flag)]
-        missing += [path for path in required if path not in paths_in_set]
+        required += [path for flag, path in referenced_files(server.text) if _REQUIRED_FILE_FLAG.search(flag)]
+    missing += [path for path in required if path not in paths_in_set]
     return tuple(missing)
 
 

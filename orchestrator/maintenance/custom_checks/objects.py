@@ -32,16 +32,16 @@ def find_type(kind: str, served: Iterable[ResourceType]) -> ResourceType:
 
 
 def evaluate(check: HealthCheck, manifests: Sequence[Mapping[str, Any]], now: float | None = None) -> CheckResult:
-    """Return the objects that do not meet the check. As for `kubectl wait`, it is an error if there are none.
+    """Report the objects that fail the check. As in `kubectl wait`, it is an error if there is no object to check.
 
     With `now`, a stale status of Ceph is an error too.
     """
-    wanted = [text.lower() for text in check.wait_for]
-    if wait_for.DELETE in wanted:
+    conditions = [text.lower() for text in check.wait_for]
+    if wait_for.DELETE in conditions:
         return CheckResult(check, {name: f"{name} exists" for name in map(_namespaced_name, manifests)})
     if not manifests and not check.optional:
         missing = f"no object matches {check.objects}"
-        if wait_for.CREATE in wanted:
+        if wait_for.CREATE in conditions:
             return CheckResult(check, {NO_SUBJECT: missing})
         return CheckResult(check, error=missing)
     return _evaluate_conditions(check, manifests, now)
@@ -122,7 +122,7 @@ def _problems(check: HealthCheck, manifests: Iterable[Mapping[str, Any]]) -> Ite
     required = wait_for.requirements(check.wait_for)
     unless = [wait_for.parse(text) for text in check.unless]
     for manifest in manifests:
-        is_exempt = bool(unless) and all(_holds(condition, manifest) for condition in unless)
+        is_exempt = bool(unless) and all(_is_met(condition, manifest) for condition in unless)
         if is_exempt:
             continue
         problem = _first_problem(required, manifest)
@@ -143,7 +143,7 @@ def _first_problem(conditions: Iterable[wait_for.Requirement], manifest: Mapping
     return ""
 
 
-def _holds(condition: wait_for.Requirement, manifest: Mapping[str, Any]) -> bool:
+def _is_met(condition: wait_for.Requirement, manifest: Mapping[str, Any]) -> bool:
     return not condition.problem(manifest)
 
 

@@ -80,10 +80,10 @@ class StageFiles(Converge):
                     f"{step.node}: {binary.path} should be {binary.name} {binary.version}, but {what}",
                     "run the command again with the right file; the binaries in use were not changed",
                 )
-        if facts.missing_images:
-            missing.append(
-                f"{len(facts.missing_images)} images" if len(facts.missing_images) > 1 else facts.missing_images[0]
-            )
+        if len(facts.missing_images) > 1:
+            missing.append(f"{len(facts.missing_images)} images")
+        else:
+            missing += facts.missing_images
         return Needed(f"to upload: {names(missing, 10)}") if missing else Done("already uploaded")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
@@ -95,16 +95,16 @@ class StageFiles(Converge):
                 directory = staged.path.rpartition("/")[0]
                 argv = invocation(MAKE_DIRECTORY, directory=directory)
                 run_command(writer, step.node, argv, timeout_s=30.0, remedy=remedy)
-                host.send(_unchanged(binary), staged.path, mode=0o755, owner="", timeout_s=SEND_S)
+                host.send(_verified_path(binary), staged.path, mode=0o755, owner="", timeout_s=SEND_S)
         for archive in step.params.images:
             if archive.names & set(facts.missing_images):
                 run.guard()
                 argv = invocation(IMPORT_IMAGE, images=archive.images)
-                run_command(writer, step.node, argv, timeout_s=SEND_S, stdin=_unchanged(archive), remedy=remedy)
+                run_command(writer, step.node, argv, timeout_s=SEND_S, stdin=_verified_path(archive), remedy=remedy)
         drop_cached_facts(writer, step.node)
 
 
-def _unchanged(file: BinaryFile | ImageArchive) -> Path:
+def _verified_path(file: BinaryFile | ImageArchive) -> Path:
     """Return the path of a file, or raise if it is no longer what the plan verified."""
     path = Path(file.path)
     try:

@@ -1,4 +1,4 @@
-"""What a run does between nodes besides its own work, as this cluster needs it. Pure."""
+"""The safeguards around each node's maintenance: health checks, and waits for load balancers and volumes. Pure."""
 
 from __future__ import annotations
 
@@ -29,11 +29,11 @@ class Safeguards:
     checks: tuple[HealthCheck, ...] = ()
     timeout_s: float | None = None  # for the checks; None for no limit
     balancer_delay_s: float = 0.0  # how long load balancers need to remove or add a node; 0 leaves nodes in them
-    detach: bool = False  # the cluster attaches volumes to nodes
+    detach: bool = False  # wait for volumes to detach; only if the cluster attaches any
     findings: tuple[Finding, ...] = ()  # problems found before the run, such as degraded storage
 
     def findings_for(self, plan: Plan) -> tuple[Finding, ...]:
-        """Return the findings that concern a plan. They only block one that drains a node."""
+        """Return the findings: unchanged if the plan drains, as warnings if it only checks health, otherwise none."""
         if any(plan.steps_of(DrainParams)):
             return self.findings
         if not any(plan.steps_of(HealthGate.Params)):
@@ -52,6 +52,7 @@ def describe(plan: Plan) -> dict[str, str]:
         lines["Health checks"] = f"{check_names(checks)} (before and after each node)"
     if leave := next(plan.steps_of(LeaveBalancers.Params), None):
         lines["Load balancers"] = f"{elapsed(leave.params.delay_s)} to remove or add each node"
-    if (drain := next(plan.steps_of(DrainParams), None)) and drain.params.interrupt:
+    drain = next(plan.steps_of(DrainParams), None)
+    if drain and drain.params.interrupt:
         lines["Interrupted"] = f"{', '.join(drain.params.interrupt)} (deleted despite the PDB)"
     return lines

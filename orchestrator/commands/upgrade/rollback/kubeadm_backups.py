@@ -58,8 +58,8 @@ def rollback_target(
     if kubeadm and kubeadm > newest:
         # The upgrade stopped before any Kubernetes manifest changed, so only etcd may need restoring.
         return _build_target(newest, backup_by_component={}, backups=backups, current=current)
-    backed_up = {backup.versions.get(name) for backup in backups for name in CONTROL_PLANE}
-    older_versions = [version for version in backed_up if version and version < newest]
+    backed_up_versions = {backup.versions.get(name) for backup in backups for name in CONTROL_PLANE}
+    older_versions = [version for version in backed_up_versions if version and version < newest]
     for version in sorted(older_versions, reverse=True):
         replaced = [name for name in CONTROL_PLANE if current.get(name) != version]
         available = _newest_backup_by_component(backups, version)
@@ -85,8 +85,8 @@ def _build_target(
 ) -> RollbackTarget | None:
     """List the files to restore, including those of etcd; None if there are none."""
     files = {name: f"{backup.directory}/{name}.yaml" for name, backup in backup_by_component.items()}
-    server_backup = backup_by_component.get("kube-apiserver")
-    etcd_backup = _find_etcd_backup(backups, server_backup, current.get(ETCD))
+    api_server_backup = backup_by_component.get("kube-apiserver")
+    etcd_backup = _find_etcd_backup(backups, api_server_backup, current.get(ETCD))
     if etcd_backup is None:
         return RollbackTarget(version, files, etcd_version=None, etcd_data_copy="") if files else None
     return RollbackTarget(
@@ -94,19 +94,23 @@ def _build_target(
         files={ETCD: f"{etcd_backup.directory}/{ETCD}.yaml", **files},
         etcd_version=etcd_backup.versions[ETCD],
         etcd_data_copy=etcd_backup.data,
-        etcd_from_separate_run=etcd_backup is not server_backup,
+        etcd_from_separate_run=etcd_backup is not api_server_backup,
     )
 
 
 def _find_etcd_backup(
-    newest_first: Sequence[KubeadmBackup], server_backup: KubeadmBackup | None, current_etcd: Version | None
+    newest_first: Sequence[KubeadmBackup], api_server_backup: KubeadmBackup | None, current_etcd: Version | None
 ) -> KubeadmBackup | None:
-    """Return the backup with the older etcd: the API server's, or else an etcd-only backup just before it."""
-    if server_backup and ETCD in server_backup.versions:
-        return server_backup
-    first_older_index = newest_first.index(server_backup) + 1 if server_backup else 0
+    """Return the backup with the older etcd: the API server's, or else an etcd-only backup just before it.
+
+    For example, one run of kubeadm upgrades etcd and is killed, and a second run upgrades the API server. Without an
+    `api_server_backup`, there was no second run, so the search starts at the newest backup.
+    """
+    if api_server_backup and ETCD in api_server_backup.versions:
+        return api_server_backup
+    first_older_index = newest_first.index(api_server_backup) + 1 if api_server_backup else 0
     older_backups = newest_first[first_older_index:]
     # Going back in time, the first backup with a Kubernetes manifest belongs to an earlier upgrade.
-    of_this_upgrade = takewhile(lambda backup: backup.kubernetes_version is None, older_backups)
-    etcd_backups = [backup for backup in of_this_upgrade if ETCD in backup.versions]
+    backups_of_this_upgrade = takewhile(lambda backup: backup.kubernetes_version is None, older_backups)
+    etcd_backups = [backup for backup in backups_of_this_upgrade if ETCD in backup.versions]
     return next((backup for backup in etcd_backups if backup.versions[ETCD] != current_etcd), None)

@@ -51,7 +51,7 @@ class _ApiServerReads:
 
 
 def parse_api_server(parts: Sections) -> _ApiServerReads | None:
-    """Parse these sections. Return None if the script did not finish.
+    """Parse the following sections of the output. Return None if the script did not finish.
 
     server-began, ready    the times before and after the server's start
     kubernetes             its version, as JSON
@@ -76,7 +76,7 @@ def parse_api_server(parts: Sections) -> _ApiServerReads | None:
 def _served_resource(line: str) -> str:
     """Parse a line of `kubectl api-resources`: name, short names if any, version, namespaced, kind."""
     name, *rest = line.split()
-    api_version = rest[-3]
+    api_version = rest[-3]  # counted from the end, because the short names may be missing
     group, slash, _ = api_version.partition("/")
     return f"{name}.{group}" if slash else name
 
@@ -87,4 +87,5 @@ def seconds_between(parts: Sections, start: str, end: str) -> float:
 
 
 def end_of_output(section: Section) -> str:
+    """Return the last 300 characters of a section, on one line."""
     return " ".join(section.text.split())[-300:]

@@ -41,8 +41,10 @@ class DrillSnapshot(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         path = reader.local_file(step.params.file)
         record = read_record(path)
+        if not path or not record:
+            return self.Facts(drilled=False)
         # A drill that could not run leaves no result in the record, only the problem that `apply` saves.
-        return self.Facts(drilled=bool(path and record and (record.drill or has_problem(path))))
+        return self.Facts(drilled=bool(record.drill) or has_problem(path))
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         return Done("already tested") if facts.drilled else Needed("restore it into a temporary etcd")

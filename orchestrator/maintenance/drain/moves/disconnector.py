@@ -9,8 +9,8 @@ A pod goes through these stages:
 2. `disconnect` changes its labels, and `_on_left_services` tracks it as a `_DisconnectedPod`. A pod that must keep its
    labels goes to `_evict_without_relabeling` instead, and skips the other stages.
 3. `_on_endpoints_read` finds it in no EndpointSlice, and sets `evict_at` to the end of its pause.
-4. `pop_due` yields it for eviction, or reconnects it if its PDB is no longer met. A
-   reconnected pod returns to stage 1, but only once.
+4. `pop_due` yields it for eviction, or reconnects it if its PDB is no longer met. A reconnected pod returns to
+   stage 1, but only once.
 5. `restore_service_labels` puts its labels back, and stops tracking it.
 """
 
@@ -44,8 +44,8 @@ if TYPE_CHECKING:
     from orchestrator.kube.model import MoveRecord, Pod
     from orchestrator.maintenance.drain.moves.queue import MoveQueue
 
-#: What a drain does without if the labels of Services may not be changed.
-_DISCONNECTS = "removing pods from their Services before eviction"
+#: Named in the warning that the drain continues without it, if the API server refuses to relabel pods.
+_SKIPPED_FEATURE = "removing pods from their Services before eviction"
 _PDB_NO_LONGER_MET = TryLater("its PDB has lost another pod and no longer allows the eviction", retry_after_s=0.0)
 
 
@@ -56,7 +56,7 @@ class _DisconnectedPod:
     pod: Pod
     record: MoveRecord  # stored on the pod when its labels are restored
     labels: Mapping[str, str]
-    pause_s: float
+    pause_s: float  # between leaving the EndpointSlices and the eviction, so that open connections can finish
     left_at: float
     evict_at: float | None = None  # None while an EndpointSlice may list it
     is_dispatched: bool = False  # its eviction or its reconnection has begun
@@ -91,9 +91,9 @@ class Disconnector:
         self._marked: set[str] = set()  # UIDs of the pods for which `disconnect` comes before the eviction
         self._disconnected: dict[str, _DisconnectedPod] = {}  # by UID
         self._retried: set[str] = set()  # UIDs of the pods that were reconnected, and marked again
-        self._read_at: dict[str, float] = defaultdict(float)  # when to read the EndpointSlices of a namespace
-        self._dry_run_passed: set[str] = set()  # Deployments
-        self._refused: set[str] = set()  # Deployments whose pods may not leave their Services
+        self._next_read_at: dict[str, float] = defaultdict(float)  # of the EndpointSlices, by namespace
+        self._deployments_past_dry_run: set[str] = set()
+        self._refused_deployments: set[str] = set()  # the API server refused to relabel their pods
         self.has_relabeled = False  # a pod may have left its Services
 
     def mark_for_disconnect(self, pod: Pod) -> None:
@@ -125,7 +125,7 @@ class Disconnector:
             labels=self._labels_to_change(pod),
             has_budget=has_budget,
             # Without a PDB, one dry run for each Deployment is enough.
-            needs_dry_run=has_budget or deployment_key_of(pod) not in self._dry_run_passed,
+            needs_dry_run=has_budget or deployment_key_of(pod) not in self._deployments_past_dry_run,
         )
         if task.labels:
             self.has_relabeled = True
@@ -145,7 +145,8 @@ class Disconnector:
         return self._leave_services(task)
 
     def _leave_services(self, task: _DisconnectTask) -> TaskResult:
-        to_annotate = task.ready_siblings if task.has_budget else ()  # a change to one makes the PDB count again
+        # Annotating a sibling makes the disruption controller recount the PDB's pods.
+        to_annotate = task.ready_siblings if task.has_budget else ()
         try:
             exists = connections.leave(self._drain.writer, task.pod, task.record, task.labels, to_annotate)
         except ApiError as err:
@@ -157,16 +158,17 @@ class Disconnector:
         return partial(self._on_left_services, task.pod, task.record)
 
     def _labels_to_change(self, pod: Pod) -> Mapping[str, str]:
-        may_leave = self._clock.now() < self._drain.waits_end_at and deployment_key_of(pod) not in self._refused
+        has_time_to_pause = self._clock.now() < self._drain.waits_end_at
+        may_leave = has_time_to_pause and deployment_key_of(pod) not in self._refused_deployments
         has_already_left = bool(lost_service_labels(pod))  # as after a killed run
         if may_leave or has_already_left:
             return self._drain.strategy(pod).service_labels
         return {}
 
     def _on_relabel_refused(self, pod: Pod, why: str) -> None:
-        if deployment_key_of(pod) not in self._refused:
-            self._refused.add(deployment_key_of(pod))
-            self._drain.warn_continuing_without(_DISCONNECTS, why)
+        if deployment_key_of(pod) not in self._refused_deployments:
+            self._refused_deployments.add(deployment_key_of(pod))
+            self._drain.warn_continuing_without(_SKIPPED_FEATURE, why)
         self._evict_without_relabeling(pod)
 
     def _evict_without_relabeling(self, pod: Pod) -> None:
@@ -177,14 +179,14 @@ class Disconnector:
         strategy = self._drain.strategy(pod)
         pause_s = connections.connection_drain_s(strategy, self._moves.surge_rounds(pod))
         self._disconnected[pod.uid] = _DisconnectedPod(pod, record, strategy.service_labels, pause_s, self._clock.now())
-        self._dry_run_passed.add(deployment_key_of(pod))
+        self._deployments_past_dry_run.add(deployment_key_of(pod))
         self.unmark(pod)
         self._notify(LeftServices(pod))
 
     def poll_endpoints(self, now: float) -> None:
         """Start the reads of EndpointSlices that are due."""
-        for namespace in self._unconfirmed_namespaces():
-            if self._read_at[namespace] <= now:
+        for namespace in self._namespaces_awaiting_endpoints():
+            if self._next_read_at[namespace] <= now:
                 self._read_endpoints(namespace)
 
     def pop_due(self, now: float) -> Iterator[Pod]:
@@ -216,7 +218,7 @@ class Disconnector:
     def next_at(self) -> float | None:
         """Return when `poll_endpoints` or `pop_due` has something to do; None if neither has."""
         times = [self._due_at(entry) for entry in tuple(self._disconnected.values())]
-        times += [self._read_at[namespace] for namespace in self._unconfirmed_namespaces()]
+        times += [self._next_read_at[namespace] for namespace in self._namespaces_awaiting_endpoints()]
         return min((at for at in times if at < math.inf), default=None)
 
     def is_disconnected(self, pod: Pod) -> bool:
@@ -241,14 +243,14 @@ class Disconnector:
             evict_at = entry.left_at + connections.ENDPOINTS_TIMEOUT_S + entry.pause_s
         return min(self._drain.waits_end_at, evict_at)
 
-    def _unconfirmed_namespaces(self) -> set[str]:
+    def _namespaces_awaiting_endpoints(self) -> set[str]:
         """Return the namespaces with pods that an EndpointSlice may still list."""
         entries = tuple(self._disconnected.values())  # workers remove entries
         return {entry.pod.namespace for entry in entries if entry.awaits_endpoints}
 
     def _read_endpoints(self, namespace: str) -> None:
         """Read the EndpointSlices once for all pods of the namespace."""
-        self._read_at[namespace] = math.inf  # until this read has finished
+        self._next_read_at[namespace] = math.inf  # until this read has finished
 
         def read() -> Callable[[], None]:
             try:
@@ -261,7 +263,8 @@ class Disconnector:
 
     def _on_endpoints_read(self, namespace: str, connected: frozenset[str]) -> None:
         now = self._clock.now()
-        self._read_at[namespace] = now + connections.POLL_S
+        self._next_read_at[namespace] = now + connections.POLL_S
         for uid, entry in tuple(self._disconnected.items()):
-            if entry.pod.namespace == namespace and entry.evict_at is None and uid not in connected:
+            has_left_endpoints = entry.pod.namespace == namespace and uid not in connected
+            if has_left_endpoints and entry.evict_at is None:
                 entry.evict_at = now + entry.pause_s
