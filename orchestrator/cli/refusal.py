@@ -23,7 +23,8 @@ def is_refusal(line: CommandLine, exit_code: int, error: str) -> bool:
     is_reported_elsewhere = line.reports_own_result or playbook_run or rollout_key
     if not _starts_run(line) or is_reported_elsewhere:
         return False
-    if line.declined or (exit_code == Interrupted.exit_code and has_terminal()):  # Ctrl-C is a way to decline
+    declined_with_ctrl_c = exit_code == Interrupted.exit_code and has_terminal()
+    if line.declined or declined_with_ctrl_c:
         return False
     # With --detach, the child reports its own failure. The parent only passes on the exit code, so it has neither
     # an error message nor an App.
@@ -39,8 +40,8 @@ def _starts_run(line: CommandLine) -> bool:
         return False
     if path == ("resume",):  # it has neither --yes nor --dry-run, because its run keeps its options
         return True
-    options_of_changing_commands = {"--yes", "--dry-run"}
-    return options_of_changing_commands <= option_names(command)
+    # Commands that make changes are recognized by having both of these options.
+    return {"--yes", "--dry-run"} <= option_names(command)
 
 
 def title_of(line: CommandLine) -> str:

@@ -16,7 +16,8 @@ from orchestrator.kube import jsonpath
 
 #: These are about whether objects exist, not about their content.
 CREATE, DELETE = "create", "delete"
-#: The expression ends at the first `=` outside of brackets.
+_CONDITIONS = jsonpath.parse(".status.conditions[*]")
+#: The expression ends at the first `=` outside of brackets, as in `{.conditions[?(@.type=="Ready")].status}=True`.
 _PATH_AND_VALUE = re.compile(r"(?P<path>(?:\[[^\]]*\]|[^=\[])*)(?:=(?P<value>.*))?", re.DOTALL)
 
 
@@ -33,11 +34,7 @@ class StatusCondition:
 
     def problem(self, manifest: Mapping[str, Any]) -> str:
         """Return why the object does not meet the condition; "" if it does."""
-        listed = _CONDITIONS.find(manifest)
-        named = (
-            each for each in listed if isinstance(each, dict) and _equals_ignoring_case(each.get("type"), self.name)
-        )
-        condition = next(named, None)
+        condition = _find_condition(manifest, self.name)
         if condition is None:
             return f"it has no condition {self.name}"
         observed = condition.get("observedGeneration", manifest["status"].get("observedGeneration"))
@@ -72,7 +69,6 @@ class FieldValue:
 
 
 Requirement = StatusCondition | FieldValue
-_CONDITIONS = jsonpath.parse(".status.conditions[*]")
 
 
 def parse(text: str) -> Requirement:
@@ -81,9 +77,9 @@ def parse(text: str) -> Requirement:
     if kind.lower() == "condition" and rest:
         name, equals, status = rest.partition("=")
         return StatusCondition(_unquoted(name), _unquoted(status) if equals else "True")
-    parts = _PATH_AND_VALUE.fullmatch(rest)
     if kind != "jsonpath" or not rest:
         raise ValueError(f"`{text}` must be like `condition=Ready` or `jsonpath={{.status.phase}}=Running`")
+    parts = _PATH_AND_VALUE.fullmatch(rest)
     if parts is None:
         raise ValueError(f"`{text}` has a `[` that is not closed")
     value = None if parts["value"] is None else _unquoted(parts["value"]).strip()
@@ -102,6 +98,11 @@ def format_like_go(value: Any) -> str:
     if value is None:
         return "<nil>"
     return str(value).lower() if isinstance(value, bool) else str(value).strip()
+
+
+def _find_condition(manifest: Mapping[str, Any], name: str) -> dict[str, Any] | None:
+    conditions = [each for each in _CONDITIONS.find(manifest) if isinstance(each, dict)]
+    return next((each for each in conditions if _equals_ignoring_case(each.get("type"), name)), None)
 
 
 def _equals_ignoring_case(value: Any, text: str) -> bool:

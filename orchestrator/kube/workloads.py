@@ -22,11 +22,11 @@ KNOWN_CONTROLLER_KINDS = frozenset(
     }
 )
 #: These count as applications even without pods. A Job without pods has finished.
-_LONG_RUNNING = frozenset({"Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController"})
+_LONG_RUNNING_KINDS = frozenset({"Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController"})
 #: Controllers with interchangeable pods.
 _REPLICATING = frozenset({("ReplicaSet", "apps"), ("StatefulSet", "apps"), ("ReplicationController", "")})
-#: The suffix of the label with the hash in a ReplicaSet's name, for Deployments and Argo Rollouts.
-_HASH_LABEL = "pod-template-hash"
+#: Matches a Deployment's label `pod-template-hash`, and Argo's `rollouts-pod-template-hash`.
+_HASH_LABEL_SUFFIX = "pod-template-hash"
 #: How long creating pods may take. A controller creates about 20 per second.
 CREATION_S = 60.0
 #: How many owners of owners to follow. The API allows cycles.
@@ -50,7 +50,7 @@ def replicated_application(pod: Pod) -> ApplicationKey | None:
     if owner is None or (owner.kind, _api_group(owner)) not in _REPLICATING:
         return None
     for label, value in pod.labels.items():
-        if label.endswith(_HASH_LABEL) and owner.name.endswith(f"-{value}"):
+        if label.endswith(_HASH_LABEL_SUFFIX) and owner.name.endswith(f"-{value}"):
             return ApplicationKey(pod.namespace, "Deployment", owner.name.removesuffix(f"-{value}"))
     return ApplicationKey(pod.namespace, owner.kind, owner.name)
 
@@ -80,7 +80,7 @@ class Application:
 
     def missing_pod_count(self, now: float) -> int:
         """Return how many pods have been missing for longer than their creation takes; 0 for Jobs, which finish."""
-        if self.workload is None or self.identity.kind not in _LONG_RUNNING or self.wanted is None:
+        if self.workload is None or self.identity.kind not in _LONG_RUNNING_KINDS or self.wanted is None:
             return 0
         # The controller was read after the pods, so it may already count new ones.
         shortfall = max(0, self.wanted - max(self.pod_count, self.workload.pods))
@@ -114,9 +114,9 @@ class Owners:
         if pod.controller is None:
             return ApplicationKey(pod.namespace, "Pod", pod.name)
         key = (pod.namespace, pod.controller.uid or pod.controller.name)
-        if (known := self._root_owners.get(key)) is None:
-            known = self._root_owners[key] = self._root_owner(pod.namespace, pod.controller)
-        return known
+        if key not in self._root_owners:
+            self._root_owners[key] = self._root_owner(pod.namespace, pod.controller)
+        return self._root_owners[key]
 
     def _root_owner(self, namespace: str, owner: OwnerRef) -> ApplicationKey:
         for _ in range(_MAX_OWNER_DEPTH):
@@ -133,17 +133,17 @@ def applications(
     """Return all applications, by namespace, kind and name. Static and finished pods are ignored."""
     all_workloads = tuple(workloads)
     owners = owners or Owners(all_workloads)
-    by_name = {ApplicationKey(w.namespace, w.kind, w.name): w for w in all_workloads}
+    workload_by_key = {ApplicationKey(w.namespace, w.kind, w.name): w for w in all_workloads}
     pods_by_application: dict[ApplicationKey, list[Pod]] = {
         ApplicationKey(w.namespace, w.kind, w.name): []
         for w in all_workloads
-        if w.controller is None and w.kind in _LONG_RUNNING
+        if w.controller is None and w.kind in _LONG_RUNNING_KINDS
     }
     for pod in pods:
         if not pod.mirror and not pod.finished:
             pods_by_application.setdefault(owners.identity(pod), []).append(pod)
     return tuple(
-        _application(identity, members, by_name.get(identity))
+        _application(identity, members, workload_by_key.get(identity))
         for identity, members in sorted(pods_by_application.items())
     )
 

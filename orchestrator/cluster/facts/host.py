@@ -1,6 +1,7 @@
 """The facts of a host, parsed from the answers of `cluster.facts.queries`. Pure.
 
 An answer consists of named sections. A section's `fields` are the words after its name, such as a path or an exit code.
+"Plain binaries" were installed as files, without a package manager.
 """
 
 from __future__ import annotations
@@ -47,13 +48,13 @@ class HostFacts:
     install_method: str = "apt"  # where the Kubernetes binaries come from: `apt`, `dnf` or `files`
     kubeadm: Version | None = None  # the version of the installed binary
     kubelet: Version | None = None  # the version of the installed binary
-    running_kubelet_version: Version | None = None  # the version of the running kubelet
+    running_kubelet_version: Version | None = None
     kubelet_binary_replaced: bool = False  # the file of the running kubelet was replaced since it started
     kubelet_args: tuple[str, ...] = ()  # the arguments of the running kubelet
     packages: Mapping[str, Package] = field(default_factory=dict)  # the Kubernetes packages, or its plain binaries
     half_installed_packages: str = ""  # the packages that dpkg did not finish installing, as dpkg reports them
     repository_files: tuple[RepositoryFile, ...] = ()  # the files that configure Kubernetes repositories
-    spare_binaries: frozenset[tuple[str, ...]] = frozenset()  # name and version of plain binaries that are kept
+    spare_binaries: frozenset[tuple[str, ...]] = frozenset()  # (name, version) of kept copies of plain binaries
     read_only_binaries: tuple[str, ...] = ()  # paths of plain binaries that cannot be replaced
     manifests: Mapping[str, Manifest] = field(default_factory=dict)  # the manifests of static pods by name
     #: The processes of static pods: name -> version, None if unknown.
@@ -206,7 +207,8 @@ def go_architecture(machine: str) -> str:
 
 def cgroup_version(filesystem: str) -> str:
     """Return the version of control groups by the type of the file system at `/sys/fs/cgroup`; "" if not known."""
-    return {"cgroup2fs": "v2", "": ""}.get(filesystem, "v1")
+    version = "v2" if filesystem == "cgroup2fs" else "v1"
+    return version if filesystem else ""
 
 
 def parse_clock(node: str, answer: str, between: tuple[float, float]) -> float:
@@ -251,7 +253,7 @@ def parse_outdated_static_pods(answer: str, *, mirrors_may_lag: bool = False) ->
 
     The kubelet and the API each list the hashes of the pods that should run. A running pod is outdated if either list
     lacks its hash. An empty list is ignored.
-    With `mirrors_may_lag`, the API's mirror pods count only if the kubelet did not respond.
+    The API's list comes from the mirror pods. With `mirrors_may_lag`, it is only used if the kubelet did not respond.
     """
     parts = sections(answer)
     kubelet_hashes = parts.text("wanted").split()
@@ -268,7 +270,10 @@ def parse_outdated_static_pods(answer: str, *, mirrors_may_lag: bool = False) ->
 
 
 def parse_running_commands(answer: str) -> tuple[str, ...]:
-    """Describe the running kubeadm, and commands of plans (`PLAN/STEP`), in the answer of `queries.KUBEADM_BACKUPS`."""
+    """Describe the commands that are still running on a host: kubeadm, and those that steps started (`PLAN/STEP`).
+
+    `answer` is from `queries.KUBEADM_BACKUPS`, which lists them in addition to the backups.
+    """
     return tuple(f"{section.fields[0]} (process {section.fields[1]})" for section in sections(answer).get("work", ()))
 
 

@@ -26,7 +26,7 @@ from orchestrator.maintenance.forecast.survey import survey_replacements
 from orchestrator.text import names
 
 #: Source: kubeadm's and Kubernetes' own bindings.
-_BUILT_IN = ("system:", "kubeadm:", "kube-apiserver")
+_BUILT_IN_SUBJECT_PREFIXES = ("system:", "kubeadm:", "kube-apiserver")
 _NO_ROLLOUT = "no rollout replaces this pod"
 _RESTARTS_DISABLED = "--no-restart-pods"
 
@@ -58,17 +58,14 @@ def plan_pod_restarts(
     phase_starts = source.replacement.phase_starts
     tokens = parse_tokens(_query_api(app, source, queries.TOKENS))
     pods_answer = _query_api(app, source, queries.PODS)
-    # A pod is stale if it is older than the given time. Until the replacement gets that far, the time is "", and
-    # all pods are stale.
-    restart_cutoff = phase_starts.get(Phase.PODS, "")
-    new_cas_published_at = trusts_new_cas_since(phase_starts)
-    workloads_to_restart = find_stale_pods(pods_answer, restart_cutoff, tokens).workloads
-    # A pod that keeps running is only reported if it lacks the new CAs.
-    without_new_cas = find_stale_pods(pods_answer, new_cas_published_at, tokens)
+    # A pod is stale if it started before `since`. That is "" for a phase that has not begun, so all pods are stale.
+    due_for_restart = find_stale_pods(pods_answer, since=phase_starts.get(Phase.PODS, ""), token_secrets=tokens)
+    # Of the pods that are left running, only these are reported.
+    without_new_cas = find_stale_pods(pods_answer, since=trusts_new_cas_since(phase_starts), token_secrets=tokens)
 
     if restart:
         restarts = _plan_safe_restarts(
-            app, source, workloads_to_restart, without_new_cas, delete_emptydir_data=delete_emptydir_data
+            app, source, due_for_restart.workloads, without_new_cas, delete_emptydir_data=delete_emptydir_data
         )
     else:
         reasons = dict.fromkeys(without_new_cas.workloads, _RESTARTS_DISABLED)
@@ -170,7 +167,7 @@ def describe_users(app: Connection, source: HostCertificates) -> str:
     subjects_with_roles = set()
     for subject in _query_api(app, source, queries.SUBJECTS).text("people").splitlines():
         _kind, _, name = subject.partition(" ")  # such as `User alice`
-        if subject and not name.startswith(_BUILT_IN):
+        if subject and not name.startswith(_BUILT_IN_SUBJECT_PREFIXES):
             subjects_with_roles.add(subject)
     who = f" (roles are bound to {names(sorted(subjects_with_roles), 10)})" if subjects_with_roles else ""
     return f"all other kubeconfigs for this cluster will stop working, including those in CI{who}"

@@ -38,7 +38,10 @@ class ListedCertificate:
 def list_rows(
     survey: Survey, user_config: OwnKubeconfig, context: str, now: float, within_s: float
 ) -> list[ListedCertificate]:
-    """Return the certificates on all hosts, and the user's own. Each CA is listed once per host."""
+    """Return the certificates on all hosts, and the user's own. Each CA is listed once per host.
+
+    `file.first` is a file's first certificate. A file `rotates` if the kubelet renews it by itself.
+    """
 
     def row(node: str | None, file: CertificateFile, certificate: PemCertificate) -> ListedCertificate:
         rotates_in_time = file.rotates and not should_renew(file, now)
@@ -101,18 +104,16 @@ def table(rows: Sequence[ListedCertificate], now: float, *, wide: bool = False) 
 
 
 def _summary(rows: Sequence[ListedCertificate], now: float) -> str:
-    first = min(rows, key=lambda row: row.certificate.expires)
+    earliest = min(rows, key=lambda row: row.certificate.expires)
     total = count(len(rows), "certificate")
-    expiry = day(first.certificate.expires)
-    lines = []
+    expiry = day(earliest.certificate.expires)
+    problems = []
     if expired := [row for row in rows if row.certificate.expires <= now]:
-        lines.append(f"Expired: {len(expired)} of {total}, the first on {expiry}")
+        problems.append(f"Expired: {len(expired)} of {total}, the first on {expiry}")
     if future := [row.certificate.valid_from for row in rows if now < row.certificate.valid_from]:
-        lines.append(f"Not valid yet: {len(future)} of {total}, the last until {bodies.utc(max(future))}")
-    return (
-        "\n".join(lines)
-        or f"Next to expire: {_name(first)}, on {expiry} (in {short_duration(first.certificate.expires - now)})"
-    )
+        problems.append(f"Not valid yet: {len(future)} of {total}, the last until {bodies.utc(max(future))}")
+    time_left = _time_left(earliest.certificate, now)
+    return "\n".join(problems) or f"Next to expire: {_name(earliest)}, on {expiry} (in {time_left})"
 
 
 def _time_left(certificate: PemCertificate, now: float) -> str:
@@ -176,7 +177,7 @@ class _Labels(NamedTuple):
 
 
 def metrics(survey: Survey, rows: Sequence[ListedCertificate], context: str, now: float) -> str:
-    """Return the text of the metrics file. Of a file's certificates with one subject, the first to expire counts."""
+    """Return the text of the metrics file. If certificates have the same labels, report the earliest expiry."""
     cluster = {"context": context or "in-cluster"}
     expiries: dict[_Labels, list[float]] = {}
     for row in rows:

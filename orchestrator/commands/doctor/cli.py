@@ -13,7 +13,6 @@ from orchestrator.cli.output import show, write
 from orchestrator.commands.doctor import command as examination
 from orchestrator.commands.doctor import output
 from orchestrator.commands.doctor.checks import worst
-from orchestrator.commands.doctor.output import doctor_report
 from orchestrator.maintenance.findings import Severity
 from orchestrator.output.manifests import all_as_json, all_as_yaml
 
@@ -46,6 +45,6 @@ def doctor(commands: For = None, roles: Roles = False, *, common: Common) -> Non
     app = create_app(common, retry_timeout_s=examination.RETRY_TIMEOUT_S)
     findings = examination.examine(app, examination.permission_sets(commands))
     text = output.doctor(findings, verbose=common.verbose or bool(commands))
-    show(common.output, doctor_report(findings), text)
+    show(common.output, output.doctor_report(findings), text)
     if worst(findings) is Severity.ERROR:
         raise typer.Exit(FAILED)

@@ -29,9 +29,7 @@ def run(plan: Plan, failed_run: str, error: str, choice: Choice, *, quiet: bool)
     """
     finished_step_ids = journal.read(runs.directory(failed_run)).done
     problems = []
-    steps: list[Step[Any]] = [*plan.steps_of(PlayCommand.Params), *plan.steps_of(RunShell.Params)]
-    # A step's ID starts with the number of its wave, so this is the order of the playbook.
-    for step in sorted(steps, key=lambda step: int(step.id.partition("/")[0])):
+    for step in _steps_in_playbook_order(plan):
         params: TaskParams = step.params
         if step.id in finished_step_ids or params.when not in _RUN_AFTER_FAILURE:
             continue
@@ -49,3 +47,12 @@ def run(plan: Plan, failed_run: str, error: str, choice: Choice, *, quiet: bool)
         except CommandFailed as err:
             problems.append(f"{params.name} could not start: {err}")
     return problems
+
+
+def _steps_in_playbook_order(plan: Plan) -> list[Step[Any]]:
+    steps: list[Step[Any]] = [*plan.steps_of(PlayCommand.Params), *plan.steps_of(RunShell.Params)]
+    return sorted(steps, key=_wave_number)
+
+
+def _wave_number(step: Step[Any]) -> int:
+    return int(step.id.partition("/")[0])

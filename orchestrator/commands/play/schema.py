@@ -15,8 +15,8 @@ from orchestrator.maintenance.playbooks.commands import (
 )
 from orchestrator.maintenance.playbooks.file import WHEN
 
-_TEXT: dict[str, Any] = {"type": ["string", "number", "boolean"]}
-_TEXTS: dict[str, Any] = {"anyOf": [_TEXT, {"type": "array", "items": _TEXT}]}
+_SCALAR: dict[str, Any] = {"type": ["string", "number", "boolean"]}
+_SCALAR_OR_LIST: dict[str, Any] = {"anyOf": [_SCALAR, {"type": "array", "items": _SCALAR}]}
 #: Source: JSON Schema 2020-12, Validation, 9.3.
 _DEPRECATED: dict[str, Any] = {"deprecated": True}
 
@@ -39,7 +39,7 @@ def schema(root: Any) -> dict[str, Any]:
                 "type": "string",
                 "description": "A maintenance window, such as sat,sun 22:00-04:00 Europe/Berlin.",
             },
-            "vars": {"type": "object", "additionalProperties": {**_TEXT, "type": [*_TEXT["type"], "null"]}},
+            "vars": {"type": "object", "additionalProperties": {**_SCALAR, "type": [*_SCALAR["type"], "null"]}},
             **check_settings.schema(),
             "steps": {
                 "type": "array",
@@ -53,34 +53,39 @@ def schema(root: Any) -> dict[str, Any]:
 
 def _commands(group: Any, path: tuple[str, ...]) -> Iterator[tuple[str, dict[str, Any]]]:
     """Yield the name and the schema of each command that can be a step. Old names are marked as deprecated."""
-    current = current_commands(group)
+    current_names = current_commands(group)
+    is_root = not path
     for name, command in group.commands.items():
-        if not path and name in NOT_STEPS:
+        if is_root and name in NOT_STEPS:
             continue
         full_name = " ".join((*path, name))
-        if hasattr(command, "commands"):
+        if hasattr(command, "commands"):  # a group, such as `etcd`
             steps = dict(_commands(command, (*path, name)))
         else:
-            steps = {full_name: _step(command, full_name)}
+            steps = {full_name: _command_schema(command, full_name)}
         for step_name, step in steps.items():
-            yield step_name, step if name in current else {**step, **_DEPRECATED}
+            yield step_name, step if name in current_names else {**step, **_DEPRECATED}
+
+
+def _is_step_flag(name: str) -> bool:
+    # `PLAYBOOK_OPTIONS` apply to a whole playbook, so a step cannot set them.
+    return name.startswith("--") and name not in (*PLAYBOOK_OPTIONS, "--help")
 
 
 def _value_schema(option: Any) -> dict[str, Any]:
     if option.is_flag:
         return {"type": "boolean"}
-    return _TEXTS if option.multiple else _TEXT
+    return _SCALAR_OR_LIST if option.multiple else _SCALAR
 
 
-def _step(command: Any, path: str) -> dict[str, Any]:
+def _command_schema(command: Any, path: str) -> dict[str, Any]:
     """Return the schema of the value after a command's name: its flags, its positional arguments, or nothing."""
     properties: dict[str, Any] = {}
     for parameter in command.params:
         for name in (*parameter.opts, *parameter.secondary_opts):
-            # `PLAYBOOK_OPTIONS` apply to a whole playbook, so a step cannot set them.
-            if name.startswith("--") and name not in PLAYBOOK_OPTIONS and name != "--help":
+            if _is_step_flag(name):
                 about = {"description": parameter.help or ""} if is_current(name, parameter) else _DEPRECATED
                 properties[name.removeprefix("--")] = {**_value_schema(parameter), **about}
-    properties |= dict.fromkeys(argument_keys(command, path), _TEXTS)
+    properties |= dict.fromkeys(argument_keys(command, path), _SCALAR_OR_LIST)
     flags = {"type": "object", "properties": dict(sorted(properties.items())), "additionalProperties": False}
-    return {"anyOf": [flags, _TEXTS, {"type": "null"}], "description": (command.help or "").partition("\n")[0]}
+    return {"anyOf": [flags, _SCALAR_OR_LIST, {"type": "null"}], "description": (command.help or "").partition("\n")[0]}

@@ -99,6 +99,7 @@ class Rehearsal:
         self._settings = settings
         self._clock = clock
         self._say = say
+        self._config_file = self.directory / "settings.yaml"
         self._cluster = KindCluster(NAME, self.directory)
 
     @contextlib.contextmanager
@@ -180,6 +181,7 @@ class Rehearsal:
 
     def run(self, api: Session, steps: Sequence[dict[str, Any]], title: str) -> RunDetails:
         """Run the steps on the copy with `play`, and return the result."""
+        self._write_config_file()
         began = self._clock.wall()
         with AvailabilityRecorder(api, EventLog(self.directory, NullSink(), self._clock)):
             code, error = self._play(steps, title)
@@ -214,17 +216,17 @@ class Rehearsal:
         playbook = self.directory / "playbook.yaml"
         playbook.write_text(json.dumps({"name": title, "steps": steps}, indent=1), encoding="utf-8")  # JSON is YAML
         argv = own_command("play", str(playbook), "--yes", f"--kubeconfig={self._cluster.kubeconfig}")
-        errors: list[str] = []
+        error_output: list[str] = []
         process: ChildProcess[str]
         with ChildProcess(
-            argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=self._prepare_environment(), encoding="utf-8"
+            argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=self._environment(), encoding="utf-8"
         ) as process:
             try:
                 for line in process.stdout or ():
                     if not self._settings.keep and _SUGGESTION_NEEDING_COPY.match(line):
                         continue
-                    if errors or line.startswith("error:"):
-                        errors.append(line)
+                    if error_output or line.startswith("error:"):
+                        error_output.append(line)
                     with contextlib.suppress(OSError, ValueError):  # stderr is closed
                         sys.stderr.write(line)
                 code = process.wait()
@@ -232,14 +234,14 @@ class Rehearsal:
                 for number in (signal.SIGINT, signal.SIGTERM):  # a second signal makes `play` stop at once
                     process.send_signal(number)
                 raise
-        return code, "".join(errors).strip()
+        return code, "".join(error_output).strip()
 
     def _runs(self) -> list[RunDetails]:
         """Return the runs of the playbook's commands, without IDs, because they cannot be resumed."""
         # Their journals are in the copy's own state directory, which only a child process uses.
         # The ID prefix `play-` selects the copy's only playbook run. `last` would select its newest command.
         argv = own_command("runs", "show", "play-", "--output=json")
-        shown = child_process.run(argv, capture_output=True, env=self._prepare_environment())
+        shown = child_process.run(argv, capture_output=True, env=self._environment())
         if shown.returncode:
             return []
         playbook_run = convert(msgspec.json.decode(shown.stdout)["run"], RunDetails)
@@ -247,14 +249,13 @@ class Rehearsal:
             step_run.id = ""
         return playbook_run.runs
 
-    def _prepare_environment(self) -> dict[str, str]:
-        """Write settings for the copy, and return an environment that uses them.
-
-        The user's own settings refer to real hosts.
-        """
-        settings = self.directory / "settings.yaml"
+    def _write_config_file(self) -> None:
+        """Write a settings file for the copy, because the user's own refers to real hosts."""
         # The copy has neither real storage nor load balancers.
         checks = [{"name": check.name, "enabled": False} for check in check_settings.defaults().checks]
-        settings.write_bytes(msgspec.json.encode({check_settings.CHECKS: checks, "load-balancer-delay": "0"}))
+        self._config_file.write_bytes(msgspec.json.encode({check_settings.CHECKS: checks, "load-balancer-delay": "0"}))
+
+    def _environment(self) -> dict[str, str]:
+        """Return the environment of commands on the copy, with its own settings file and state directory."""
         inherited = {name: value for name, value in os.environ.items() if not name.startswith(_REAL_CLUSTER_VARIABLES)}
-        return {**inherited, "ORCHESTRATOR_CONFIG": str(settings), "XDG_STATE_HOME": str(self.directory)}
+        return {**inherited, "ORCHESTRATOR_CONFIG": str(self._config_file), "XDG_STATE_HOME": str(self.directory)}

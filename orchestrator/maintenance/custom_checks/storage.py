@@ -1,4 +1,4 @@
-"""What the statuses of Rook-Ceph and Longhorn mean, beyond what a check's keys can express. Pure."""
+"""Interpret the statuses of Rook-Ceph and Longhorn, where the settings of a health check are not enough. Pure."""
 
 from __future__ import annotations
 
@@ -14,13 +14,15 @@ from orchestrator.text import elapsed
 
 CEPH = "cephclusters.ceph.rook.io"
 LONGHORN = "volumes.longhorn.io"
-#: Leaves time for Rook's operator to move to another node, and for clocks that differ.
+#: A Ceph status is stale once it is this old and has also missed `_MISSED_UPDATES` updates.
+#: This leaves time for Rook's operator to move to another node, and for clock skew.
 STALE_AFTER_S = 600.0
 _MISSED_UPDATES = 3
 _PERCENT = "percent"
 #: The share of degraded objects drifts as clients write.
 _DRIFT_PERCENT = 1.0
-#: The warnings that a node's absence makes worse, and their numbers. Object counts grow with every write.
+#: (warning, unit, pattern) of the numbers that grow when a node is down. Object counts are left out, because they
+#: also grow with every write.
 #: Source: the output of `ceph status`, which Rook's `cephstatus.go` copies into `message`: "1 osds down", "1/3 mons
 #: down", "Degraded data redundancy: 45/135 objects degraded (33.333%), 30 pgs degraded, 113 pgs undersized".
 _CEPH_NUMBERS = (
@@ -60,8 +62,10 @@ def ceph_numbers(ceph: Mapping[str, Any]) -> Iterator[tuple[str, float, str]]:
     for warning, unit, pattern in _CEPH_NUMBERS:
         message = _text(ceph, f".status.ceph.details.{warning}.message")
         if message:
-            # The largest count, because an empty undersized placement group becomes degraded with its first write.
-            yield f"{warning} {unit}", max(map(float, re.findall(pattern, message)), default=0.0), message
+            numbers = map(float, re.findall(pattern, message))
+            # Of "30 pgs degraded, 113 pgs undersized", take the larger number. The smaller one grows by itself, because
+            # an empty undersized placement group becomes degraded with its first write.
+            yield f"{warning} {unit}", max(numbers, default=0.0), message
 
 
 def is_worse(name: str, before: float, now: float) -> bool:

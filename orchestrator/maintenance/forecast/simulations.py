@@ -31,7 +31,7 @@ _MIN_SIMULATIONS = 2
 _MAX_SIMULATIONS = 24
 _NO_NODE = ""
 #: The suffix in the name of a node that replaces another.
-_NEW = " (new)"
+_NEW_SUFFIX = " (new)"
 
 
 class Removal(Enum):
@@ -82,19 +82,19 @@ def with_new_nodes(facts: ClusterFacts, stages: Sequence[NodeStage]) -> ClusterF
         return facts
     nodes = [_replacement_node(node) for node in facts.nodes if node.name in old]
     daemons = (p for p in facts.pods if p.node in old and p.controller and p.controller.kind == "DaemonSet")
-    pods = [replace(pod, name=pod.name + _NEW, node=pod.node + _NEW) for pod in daemons]
+    pods = [replace(pod, name=pod.name + _NEW_SUFFIX, node=pod.node + _NEW_SUFFIX) for pod in daemons]
     return replace(facts, nodes=(*facts.nodes, *nodes), pods=(*facts.pods, *pods))
 
 
 def _replacement_node(old: Node) -> Node:
     labels_with_node_name = {
-        key: value + _NEW for key, value in old.labels.items() if key == HOSTNAME or value == old.name
+        key: value + _NEW_SUFFIX for key, value in old.labels.items() if key == HOSTNAME or value == old.name
     }
     # Taints under node.kubernetes.io/ describe a temporary state, such as a cordon or disk pressure.
     lasting_taints = tuple(taint for taint in old.taints if not taint.key.startswith("node.kubernetes.io/"))
     return replace(
         old,
-        name=old.name + _NEW,
+        name=old.name + _NEW_SUFFIX,
         labels={**old.labels, **labels_with_node_name},
         taints=lasting_taints,
         unschedulable=False,
@@ -171,7 +171,7 @@ class _Simulation:
         self._removals = removals
         self._variant = variant
         self._respects_pdbs = respects_pdbs
-        yet_to_join = [name + _NEW for stage in stages for name in stage.replaced]
+        yet_to_join = [name + _NEW_SUFFIX for stage in stages for name in stage.replaced]
         self._scheduler = Scheduler(lookup, absent=yet_to_join)
         self._pdbs = SimulatedPdbs()
         self._pending: list[Departure] = []
@@ -182,7 +182,7 @@ class _Simulation:
         departures = []
         for stage in self._stages:
             for node in stage.replaced:
-                self._scheduler.set_present(node + _NEW, present=True)
+                self._scheduler.set_present(node + _NEW_SUFFIX, present=True)
             for node in stage.cordoned:
                 self._scheduler.set_cordoned(node, cordoned=True)
             departures += self._drain(stage.drained)
@@ -191,8 +191,9 @@ class _Simulation:
             for node in stage.removed:
                 self._scheduler.set_present(node, present=False)
             # With affinity or topology spread, placing one pod can make another one schedulable.
-            while self._schedule_pending():
-                pass
+            any_scheduled = True
+            while any_scheduled:
+                any_scheduled = self._schedule_pending()
         return departures
 
     def _drain(self, nodes: Sequence[str]) -> list[Departure]:
@@ -230,8 +231,9 @@ class _Simulation:
         pods = (pod for node in nodes for pod in self._scheduler.pods_on(node))
         leaving = {pod.key: pod for pod in pods if pod.key in self._removals}
         ready_leaving = Counter(workload_key_of(pod) for pod in leaving.values() if pod.ready)
-        # An outage depends on this stage alone. Moves are more cautious: any cordoned node may be drained next.
+        # Evictions in this stage would cause an outage of these workloads.
         all_ready_leave = {workload for workload in ready_leaving if not self._keeps_ready_pod(workload, leaving)}
+        # These need a move even if a ready pod stays for now, because any cordoned node may be drained next.
         only_on_cordoned = {workload for workload in ready_leaving if not self._serves_on_uncordoned_node(workload)}
 
         departures = []
@@ -267,7 +269,7 @@ class _Simulation:
         return risks_outage or pdb_blocks or has_begun_move or _second_round_may_hang(departure)
 
     def _protecting_pdb(self, pod: Pod) -> Budget | None:
-        # Source: `pkg/registry/core/pod/storage/eviction.go`: PDBs do not keep pods that are pending.
+        # Source: `pkg/registry/core/pod/storage/eviction.go`: PDBs do not protect Pending pods.
         if not self._respects_pdbs or pod.phase == "Pending" or self._removals[pod.key] is Removal.INTERRUPTED:
             return None
         return next(iter(self._lookup.budgets_of(pod)), None)
@@ -308,7 +310,7 @@ class _Simulation:
             self._pdbs.count_eviction(departure.budget)
         if departure.removal in (Removal.NOT_RECREATED, Removal.FINISHES):
             return
-        is_replaced = self._variant.schedules_between_evictions and self._try_to_replace(departure)
+        is_replaced = self._variant.schedules_between_evictions and self._try_to_replace_evicted(departure)
         if not is_replaced:
             self._pending.append(departure)
 
@@ -346,14 +348,14 @@ class _Simulation:
         """Find nodes for the new pods that have none. Return whether one has found a node."""
         still_pending = []
         for departure in self._pending:
-            is_replaced = self._try_to_replace(departure)
+            is_replaced = self._try_to_replace_evicted(departure)
             if not is_replaced:
                 still_pending.append(departure)
         any_scheduled = len(still_pending) < len(self._pending)
         self._pending = still_pending
         return any_scheduled
 
-    def _try_to_replace(self, departure: Departure) -> bool:
+    def _try_to_replace_evicted(self, departure: Departure) -> bool:
         """Schedule the new pod of an evicted one, and count it for its PDB. Return whether it has found a node."""
         scheduled = self._try_to_schedule(departure)
         if scheduled and departure.budget and departure.pod.ready:

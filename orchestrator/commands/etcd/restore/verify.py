@@ -48,7 +48,7 @@ def inspect_cluster(app: Connection, run: str, plan: Plan, say: Callable[[str], 
         snapshot = step.params.snapshot_name
         diff_command = _diff_command(app.read_client, step.params, backup_name=changes.before)
         skipped_nodes = step.params.skipped_nodes
-    problems = _wait_for_findings(app, run, changes, skipped_nodes, say)
+    problems = _findings_after_settling(app, run, changes, skipped_nodes, say)
     problems += _outdated_addons(app.read_client, plan)
     return report(run, snapshot, changes, diff_command, problems, _old_data(app, plan))
 
@@ -88,7 +88,7 @@ def _outdated_addons(reader: ClusterReader, plan: Plan) -> tuple[Finding, ...]:
     return (Finding("OutdatedAddons", Severity.WARNING, CLUSTER, str(outdated), outdated.remedy),)
 
 
-def _wait_for_findings(
+def _findings_after_settling(
     app: Connection, run: str, changes: diff.RestoreDiff, skipped_nodes: tuple[str, ...], say: Callable[[str], None]
 ) -> tuple[Finding, ...]:
     """Return the problems that remain after `SETTLE_S`, or earlier if none of them is temporary."""
@@ -125,14 +125,14 @@ class _LeaseRenewals:
     def __init__(self, read: Callable[[str], LeaseRenewal | None]) -> None:
         self._read = read
         self.renewed: frozenset[str] = frozenset()
-        self.first_times: dict[str, float | None] = {}  # each Lease's renewal time at its first reading
+        self.initial_renew_times: dict[str, float | None] = {}  # by Lease; None if it did not exist
 
     def poll(self, names: Iterable[str]) -> None:
         leases = {name: self._read(name) for name in names if name not in self.renewed}
         times = {name: lease.at if lease else None for name, lease in leases.items()}
         for name, renewed_at in times.items():
-            self.first_times.setdefault(name, renewed_at)
-        self.renewed |= renewed_leases(self.first_times, times)
+            self.initial_renew_times.setdefault(name, renewed_at)
+        self.renewed |= renewed_leases(self.initial_renew_times, times)
 
 
 class _ClusterProbe:
@@ -155,7 +155,7 @@ class _ClusterProbe:
         self._leaders.poll(LEADERS)
         unresponsive = [name for name in kubelets if name not in self._kubelets.renewed]
         # A component that runs without leader election has no Lease.
-        with_lease = [name for name in LEADERS if self._leaders.first_times[name] is not None]
+        with_lease = [name for name in LEADERS if self._leaders.initial_renew_times[name] is not None]
         leaderless = [name for name in with_lease if name not in self._leaders.renewed]
         return RestoredCluster(
             nodes=nodes,

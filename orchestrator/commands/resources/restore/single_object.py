@@ -12,6 +12,7 @@ from orchestrator.kube.objects import ApiObjects
 def restore_object(api: ApiObjects, entry: Entry, existing: str, *, field_manager: str) -> str:
     """Restore one object, and return what was done.
 
+    `existing` says what to do with an object that existed before the run: `update` or `recreate`.
     Raise ApiError if the object is rejected, or if something has to happen before it can be applied.
     """
     if entry.existed and existing == "recreate":
@@ -72,5 +73,5 @@ def _free_volume(api: ApiObjects, entry: Entry) -> None:
 
 
 def _retry_later(entry: Entry, why: str) -> ApiConflict:
-    """Return an error that counts as a rejection, and from which `steps.describe_refusal` extracts `why`."""
+    """Imitate a rejection by the API server, so that the step retries the object and reports `why`."""
     return ApiConflict(f"{entry.title}: {why}", remedy="check its status and finalizers", status=409)

@@ -32,12 +32,12 @@ from orchestrator.output.text import count
 
 MANAGER = "orchestrator-restore"
 #: Objects between two checks for an interruption.
-_BATCH = 32
+_BATCH_SIZE = 32
 #: Rejected objects are retried until none has been accepted for this long. Pods may take 30s to be deleted.
 RETRY_S = 60.0
 _PAUSE_S = 1.0
-#: The API server's controllers bind a claim to a volume that is there within seconds.
-_BIND_S = 30.0
+#: How long to wait for PVCs. Binding one to an existing PV normally takes seconds.
+_BIND_TIMEOUT_S = 30.0
 #: The part of the API server's error that repeats the object's name, such as `Service "web" is invalid: ` or
 #: `failed to create typed patch object (shop/web; /v1, Kind=Service): `.
 _OBJECT_PREFIX = re.compile(r'failed to [\w ]+ \([^)]*\)( to proper version)?: |[\w.]+ "[^"]*" is invalid: ')
@@ -123,7 +123,7 @@ class _WaveApplier:
     def apply_once(self, entries: Iterator[Entry]) -> list[_Rejection]:
         """Restore the objects in batches, and return those that are rejected."""
         rejections = []
-        while batch := list(islice(entries, _BATCH)):
+        while batch := list(islice(entries, _BATCH_SIZE)):
             self._run.raise_if_stopping()
             for outcome in self._throttle.attempt_all(batch, self._restore):
                 if isinstance(outcome.error, ApiError) and is_refusal(outcome.error):
@@ -197,7 +197,7 @@ class FinishRestore(_CopiesStep):
         records = _records_of(writer, step)
         api = writer.objects()
         claims = []
-        for entry in _new_entries(records, finish_wave=step.node):
+        for entry in _entries_to_finish(records, finish_wave=step.node):
             run.raise_if_stopping()
             if entry.owners:
                 why = _set_owners(api, entry)
@@ -213,7 +213,7 @@ class FinishRestore(_CopiesStep):
         records.delete_copies()
 
 
-def _new_entries(records: Records, *, finish_wave: str) -> Iterator[Entry]:
+def _entries_to_finish(records: Records, *, finish_wave: str) -> Iterator[Entry]:
     """Yield the objects that the run has created, except those that `FinishRestore` handled before a resume."""
     results = records.results()
     created = {result.title for result in results if result.outcome in ("created", "recreated")}
@@ -225,7 +225,7 @@ def _new_entries(records: Records, *, finish_wave: str) -> Iterator[Entry]:
 
 def _wait_for_binding(api: ApiObjects, claims: list[Entry], run: StepContext) -> list[Entry]:
     """Wait until the PVCs are bound, and return those that are not."""
-    deadline = run.clock.now() + _BIND_S
+    deadline = run.clock.now() + _BIND_TIMEOUT_S
 
     def is_bound(entry: Entry) -> bool:
         return read_section(api, entry, "status").get("phase") == "Bound"

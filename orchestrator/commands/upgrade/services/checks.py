@@ -1,7 +1,7 @@
 """Preflight checks for systemd services: units, binaries, flags, etcd and version skew. Pure.
 
 An `instance` is one service on one host. To switch it is to replace its binary and restart it. The managers are the
-controller manager and the scheduler.
+controller manager and the scheduler. Users can override an ERROR with `--accept`, but not a FORBIDDEN finding.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ class ServiceSituation:
 
     @property
     def services_to_upgrade(self) -> list[HostService]:
-        """The services that the plan switches."""
+        """The services that the plan switches. Each is listed once, even if it goes through several versions."""
         return list({(instance.host, instance.component): instance for instance, _ in self.switches()}.values())
 
 
@@ -105,6 +105,7 @@ def units(situation: ServiceSituation) -> Iterator[Finding]:
             )
             yield Finding("NotRestarted", Severity.WARNING, host, text, f"keep a copy of /proc/{service.pid}/exe")
     yield from _changed_units(situation)
+    yield from _changed_flags(situation)
 
 
 def _changed_units(situation: ServiceSituation) -> Iterator[Finding]:
@@ -115,6 +116,9 @@ def _changed_units(situation: ServiceSituation) -> Iterator[Finding]:
             f"{instance.service.unit} changed on disk after systemd loaded it; the changes would not be checked or used"
         )
         yield Finding("UnitChanged", Severity.ERROR, instance.host, text, "systemctl daemon-reload")
+
+
+def _changed_flags(situation: ServiceSituation) -> Iterator[Finding]:
     for instance in situation.services_to_upgrade:
         running = instance.service.flags.items()
         configured = instance.service.next_flags.items()
@@ -221,7 +225,8 @@ def _members_without_service(situation: ServiceSituation) -> Iterator[Finding]:
         for instance in situation.layout.of(ETCD)
         if instance.service.installed_version
     }
-    for member in (member for member in facts.members if member not in known):
+    unknown = [member for member in facts.members if member not in known]
+    for member in unknown:
         text = f"no service was found for etcd member {member.label} ({', '.join(member.peer_urls)})"
         remedy = f"list its host in services.hosts. See: {HELP_SETTINGS}"
         yield Finding("EtcdMemberUnknown", Severity.ERROR, CLUSTER, f"{text}, so it would not be upgraded", remedy)
@@ -352,7 +357,8 @@ def missing_services(situation: ServiceSituation) -> Iterator[Finding]:
         if host.is_node and name in layout.selected and not host.of(KUBELET):
             remedy = f"list its unit in services.units. See: {HELP_SETTINGS}"
             yield Finding("NoService", Severity.ERROR, name, "no kubelet service was found", remedy)
-    for component in (component for component in MANAGERS if not discovered.hosts_of(component)):
+    missing_managers = [component for component in MANAGERS if not discovered.hosts_of(component)]
+    for component in missing_managers:
         text = f"no {component} service was found, so it is not upgraded"
         yield Finding(
             "NoService", Severity.ERROR, CLUSTER, text, f"configure its host or its unit. See: {HELP_SETTINGS}"
@@ -420,7 +426,7 @@ def _skew_stages(situation: ServiceSituation) -> Iterator[_SkewStage]:
         if instance.component == ETCD:
             continue
         versions[instance.host, instance.component] = to
-        # A worker's services do not affect the rules for other nodes, and there may be thousands of workers.
+        # Workers get no stage of their own: they do not affect the skew of other nodes, and there may be thousands.
         if instance.component == API_SERVER or instance.host in situation.layout.control_planes:
             yield _SkewStage(dict(versions), prefix=f"with {instance.component} on {instance.host} at {to}: ")
     yield _SkewStage(versions, prefix="after the upgrade: ")

@@ -59,8 +59,7 @@ def prepare(
         return None
     _require_reachable(discovered, host)
     layout, etcd = read_layout(reader, discovered, [host], (ETCD,) if is_kubeadm_cluster else COMPONENTS)
-    # If this etcd host is also a kubeadm node, its etcd service was upgraded first, and then its static pods.
-    # If etcd's upgrade finished, the static pods are what failed, and the caller rolls those back.
+    # An upgrade changes the etcd service before the static pods. So if etcd is done, the static pods are what failed.
     has_static_pods = is_kubeadm_cluster and bool(discovered.hosts[host].is_node)
     if has_static_pods and _etcd_upgrade_is_complete(layout):
         return None
@@ -113,15 +112,15 @@ def _require_no_running_commands(reader: ClusterReader, host: str) -> None:
 
 
 def _discover_services(app: Connection, host: str, nodes: Sequence[Node] | None) -> ClusterServices:
-    """Find the services if kubeadm does not manage the cluster, or the last upgrade switched some on this host."""
+    """Find the services of a cluster without kubeadm, or if the last upgrade changed a service on this host."""
     last_upgrade = next((run for run in runs_on(app.session) if run.plan.kind == "upgrade"), None)
-    switches = last_upgrade.plan.steps_of(SwitchService.Params) if last_upgrade else ()
-    switched_on_host = any(step.node == host for step in switches)
+    service_steps = last_upgrade.plan.steps_of(SwitchService.Params) if last_upgrade else ()
+    host_had_service_upgrade = any(step.node == host for step in service_steps)
     if nodes is not None:
-        has_services = switched_on_host or not app.reader.kubeadm_configuration()
+        has_services = host_had_service_upgrade or not app.reader.kubeadm_configuration()
         return Topology(app, tuple(nodes)).services() if has_services else ClusterServices()
     # The API is down, so only the last upgrade's journal shows whether the host has services, and how to reach it.
-    if last_upgrade is None or not switched_on_host:
+    if last_upgrade is None or not host_had_service_upgrade:
         return ClusterServices()
     return _discover_without_api(app, last_upgrade)
 
