@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -14,8 +14,9 @@ from orchestrator.text import wrap
 ARGUMENTS = "Arguments"
 OPTIONS = "Options"
 COMMON = "Common options"
-#: The column in which the description of an option begins, not counting the indent.
-_NAME_WIDTH = 24
+_INDENT = "  "
+#: The maximum width of the column of names, including the gap.
+_MAX_NAME_WIDTH = 24
 #: The least space between a name and its description.
 _GAP = 2
 #: Typer's placeholders for options without a metavar.
@@ -62,9 +63,10 @@ def write_description(command: Any, extras: HelpExtras, formatter: Any) -> None:
     """Write the description and the examples. Examples are never wrapped, so that they can be pasted."""
     for paragraph in filter(None, (command.help or "").split("\n\n")):
         formatter.write_paragraph()
-        formatter.write("".join(f"  {line}\n" for line in wrap(" ".join(paragraph.split()), formatter.width - 2)))
+        lines = wrap(" ".join(paragraph.split()), formatter.width - len(_INDENT))
+        formatter.write(_indented(lines))
     if extras.examples:
-        formatter.write("\nExamples:\n" + "".join(f"  {example}\n" for example in extras.examples))
+        formatter.write("\nExamples:\n" + _indented(extras.examples))
 
 
 def write_parameters(command: Any, extras: HelpExtras, ctx: Any, formatter: Any) -> None:
@@ -73,9 +75,12 @@ def write_parameters(command: Any, extras: HelpExtras, ctx: Any, formatter: Any)
     sections["Exit codes"] = [(str(code), meaning) for code, meaning in extras.exit_codes.items()]
     for heading, rows in sections.items():
         if rows:
-            formatter.write(
-                f"\n{heading}:\n" + "".join(f"  {line}\n" for line in format_two_columns(rows, formatter.width - 2))
-            )
+            lines = format_two_columns(rows, formatter.width - len(_INDENT))
+            formatter.write(f"\n{heading}:\n" + _indented(lines))
+
+
+def _indented(lines: Iterable[str]) -> str:
+    return "".join(f"{_INDENT}{line}\n" for line in lines)
 
 
 def parameter_sections(command: Any, ctx: Any) -> dict[str, list[tuple[str, str]]]:
@@ -102,7 +107,8 @@ def _heading_of(option: Any, *, has_common_options: bool) -> str:
 
 def format_two_columns(rows: list[tuple[str, str]], width: int) -> list[str]:
     """Return names with their descriptions in a second column. A long name gets a line of its own."""
-    column = max((len(name) + _GAP for name, _ in rows if len(name) + _GAP <= _NAME_WIDTH), default=_NAME_WIDTH)
+    name_widths = [len(name) + _GAP for name, _ in rows]
+    column = max((each for each in name_widths if each <= _MAX_NAME_WIDTH), default=_MAX_NAME_WIDTH)
     lines = []
     for name, text in rows:
         description = wrap(text, width - column)

@@ -45,7 +45,10 @@ class NodeSelection:
 
     def resolve(self, app: App) -> tuple[str, ...]:
         """Return the names of the selected nodes. With `--allow-empty`, exit with code 0 if there are none."""
-        selected = self._named(app) if self.nodes else tuple(node.name for node in app.reader.nodes(self.selector))
+        if self.nodes:
+            selected = self._look_up_names(app)
+        else:  # with --all, the selector is empty
+            selected = tuple(node.name for node in app.reader.nodes(self.selector))
         if self.skip_nodes:
             skipped = known_nodes(split_commas(self.skip_nodes), [node.name for node in app.reader.nodes()])
             selected = tuple(name for name in selected if name not in skipped)
@@ -58,24 +61,25 @@ class NodeSelection:
             say(f"{problem}: nothing to do")
         raise typer.Exit
 
-    def _named(self, app: App) -> tuple[str, ...]:
+    def _look_up_names(self, app: App) -> tuple[str, ...]:
         try:
-            return tuple(app.reader.node(name).name for name in _without_kind(self.nodes or ()))
+            return tuple(app.reader.node(name).name for name in _unique_names(self.nodes or ()))
         except ApiNotFound:  # check against the whole list, for an error that suggests similar names
             return known_nodes(self.nodes or (), [node.name for node in app.reader.nodes()])
 
 
 def known_nodes(nodes: Sequence[str], known: Sequence[str]) -> tuple[str, ...]:
     """Return the names of the nodes, each once. Raise BadUsage for one that is not in `known`."""
-    for name in _without_kind(nodes):
+    requested = _unique_names(nodes)
+    for name in requested:
         if name not in known:
             close = difflib.get_close_matches(name, known)
             listed = f"the nodes are {names(known, _MAX_LISTED)}" if known else "the cluster has no nodes"
             hint = f"did you mean {' or '.join(close)}?" if close else listed
             raise BadUsage(f'node "{name}" not found; nothing was changed', remedy=hint)
-    return _without_kind(nodes)
+    return requested
 
 
-def _without_kind(nodes: Sequence[str]) -> tuple[str, ...]:
+def _unique_names(nodes: Sequence[str]) -> tuple[str, ...]:
     """Turn `node/NAME` into `NAME`, and drop duplicates."""
     return tuple(dict.fromkeys(bare_node_name(name) for name in nodes))

@@ -17,7 +17,7 @@ from orchestrator.kube.session import Session
 from orchestrator.shell import command_line, script
 from orchestrator.transport.machine import Machine
 
-ASK_S = 30.0
+_IDENTITY_TIMEOUT_S = 30.0
 #: Prints the hostname, and then the digests of the CAs on the host.
 ASK_IDENTITY = tuple(command_line(script(__file__, "identity.sh"), [script(__file__, "facts/ca_certificates.sh")]))
 
@@ -37,7 +37,7 @@ def recognize(session: Session, list_nodes: Callable[[], Sequence[Node]], host: 
     identity = _read_identity(host)
     cluster_ca = session.ca_sha256
     if identity.hostname == host.name and cluster_ca in identity.ca_digests:
-        return  # without a request to an API server that may have gone down with this host
+        return  # checked first, because the API server may have gone down with this host
 
     try:
         nodes = list_nodes()
@@ -54,11 +54,11 @@ def recognize(session: Session, list_nodes: Callable[[], Sequence[Node]], host: 
     is_other_node = actual_name and actual_name != host.name
     if is_other_node or not in_cluster:
         hint = _false_alarm_hint(session, host.name, api_is_up=api_is_up)
-        raise _other_machine(host, expected_node, actual_name, hint)
+        raise _other_machine_error(host, expected_node, actual_name, hint)
 
 
 def _read_identity(host: Machine) -> _Identity:
-    answer = host.run(ASK_IDENTITY, timeout_s=ASK_S, sudo=False, repeatable=True).text
+    answer = host.run(ASK_IDENTITY, timeout_s=_IDENTITY_TIMEOUT_S, sudo=False, repeatable=True).text
     hostname, _, digest_lines = answer.partition("\n")
     digests = {line.partition(" ")[0] for line in digest_lines.splitlines()} - {""}
     return _Identity(hostname.lower(), digests)
@@ -73,8 +73,8 @@ def _is_in_cluster(identity: _Identity, cluster_ca: str, expected_name: str, *, 
 
 def _matching_node(nodes: Sequence[Node], hostname: str, boot_id: str, *, in_cluster: bool) -> str:
     """Return the name of the node that has this hostname or boot ID; "" if there is none."""
-    # Nodes in containers share the boot ID of their kernel, so the name comes first. Another cluster can have the same
-    # names.
+    # The hostname comes first, because nodes in containers share the boot ID of their kernel. It only counts within
+    # this cluster, because another one can use the same hostnames.
     if in_cluster and any(node.name == hostname for node in nodes):
         return hostname
     return next((node.name for node in nodes if node.boot_id == boot_id), "")
@@ -88,7 +88,7 @@ def _false_alarm_hint(session: Session, node: str, *, api_is_up: bool) -> str:
     return f"if the cluster's CA was replaced: rm {path_of(session)}"
 
 
-def _other_machine(host: Machine, node: Node | None, actual_name: str, false_alarm_hint: str) -> OtherMachine:
+def _other_machine_error(host: Machine, node: Node | None, actual_name: str, false_alarm_hint: str) -> OtherMachine:
     route = host.transport.description  # `this machine`, `ssh ADDRESS`, or the command that enters a container
     what = f"it is {actual_name}" if actual_name else "it belongs to a different cluster, or has just rebooted"
     address = route.removeprefix("ssh ")

@@ -17,21 +17,25 @@ from orchestrator.kube.model import DNS_PORT, PROBE_LABEL, DnsService
 from orchestrator.kube.objects import ApiObjects
 from orchestrator.kube.workloads import SYSTEM_NAMESPACE
 
-_PODS, _SERVICES = (f"/api/v1/namespaces/{SYSTEM_NAMESPACE}/{kind}" for kind in ("pods", "services"))
+_PODS = f"/api/v1/namespaces/{SYSTEM_NAMESPACE}/pods"
+_SERVICES = f"/api/v1/namespaces/{SYSTEM_NAMESPACE}/services"
 #: The kubelet stops a probe pod after this long, and any later probe deletes it.
 LIFETIME_S = 600
 
 
 class ApiProbes(ApiObjects):
-    """Implements `cluster.protocols.ProbeObjects`. Each object is labeled with its `owner`, a step or a command."""
+    """Implements `cluster.protocols.ProbeObjects`. The `owner` of an object is the step or command that made it."""
 
     def dns_service(self) -> DnsService | None:
         # Find it by label, because its name varies: kube-dns in kubeadm and k3s, coredns in Kubespray, and
         # rke2-coredns-rke2-coredns in RKE2.
         services = self.list_objects(_SERVICES, "k8s-app in (kube-dns,coredns)")
-        for spec in (service["spec"] for service in services):
+        for service in services:
+            spec = service["spec"]
+            if not spec.get("selector"):
+                continue
             for port in spec.get("ports") or ():
-                if spec.get("selector") and (port["port"], port["protocol"]) == (DNS_PORT, "TCP"):
+                if (port["port"], port["protocol"]) == (DNS_PORT, "TCP"):
                     return DnsService(spec["selector"], port["targetPort"])
         return None
 

@@ -1,5 +1,8 @@
 """Read and update OpenSSH's known_hosts files, and check host keys.
 
+A host has two names here: `alias` is what the operator calls it, such as `node-1`, and `name` is what known_hosts files
+call it, such as `[10.0.0.1]:2222`.
+
 Source: sshd(8), "SSH_KNOWN_HOSTS FILE FORMAT", OpenSSH 9.
 """
 
@@ -163,17 +166,17 @@ def evaluate_key(entries: Sequence[KnownHost], name: str, key: HostKey) -> tuple
 
     For an unknown key, these are the host's `@cert-authority` lines, which its error mentions.
     """
-    # A key of a new type counts as changed if the host has a known key. A connection asks for the known types first, so
-    # the host presents another type only if it has lost the known keys.
     matching = [entry for entry in entries if entry.covers(name)]
     if revoked := tuple(entry for entry in matching if entry.marker == "@revoked" and entry.key == key):
         return HostKeyVerdict.REVOKED, revoked
-    unmarked = [entry for entry in matching if not entry.marker]
-    if same := tuple(entry for entry in unmarked if entry.key == key):
+    plain_entries = [entry for entry in matching if not entry.marker]
+    if same := tuple(entry for entry in plain_entries if entry.key == key):
         return HostKeyVerdict.KNOWN, same
-    if unmarked:
-        same_kind = [entry for entry in unmarked if entry.key.kind == key.kind]
-        return HostKeyVerdict.CHANGED, tuple(same_kind or unmarked)
+    if plain_entries:
+        # Even a key of a new type counts as changed. A connection asks for the known types first, so the host presents
+        # another type only if it has lost the known keys.
+        same_kind = [entry for entry in plain_entries if entry.key.kind == key.kind]
+        return HostKeyVerdict.CHANGED, tuple(same_kind or plain_entries)
     # Source: sshconnect.c, `check_host_key`: "checking without port identifier".
     if host := _without_port(name):
         verdict, matching_entries = evaluate_key(entries, host, key)
@@ -184,9 +187,9 @@ def evaluate_key(entries: Sequence[KnownHost], name: str, key: HostKey) -> tuple
 
 def known_key_types(entries: Iterable[KnownHost], name: str) -> tuple[str, ...]:
     """Return the types of the host's known keys, which a connection asks for first."""
-    unmarked = [entry for entry in entries if not entry.marker]
+    plain_entries = [entry for entry in entries if not entry.marker]
     names = [host for host in (name, _without_port(name)) if host]
-    return tuple(dict.fromkeys(entry.key.kind for host in names for entry in unmarked if entry.covers(host)))
+    return tuple(dict.fromkeys(entry.key.kind for host in names for entry in plain_entries if entry.covers(host)))
 
 
 def check_not_revoked(file: Path | None, alias: str, key: HostKey) -> None:
@@ -217,7 +220,6 @@ def check_not_revoked(file: Path | None, alias: str, key: HostKey) -> None:
 def check_known(entries: Sequence[KnownHost], alias: str, name: str, key: HostKey, why_not_writable: str = "") -> None:
     """Check that a host's key is known.
 
-    The operator calls the host `alias`, known_hosts files call it `name`.
     `why_not_writable` says why `hosts trust` could not store the key; "" if it could.
     """
     verdict, matching_entries = evaluate_key(entries, name, key)
@@ -298,8 +300,10 @@ def _stored_keys(entries: Sequence[KnownHost], name: str, presented: Sequence[Ho
     host = _without_port(name)
     stored: set[HostKey] = set()
     for entry in entries:
-        matches_without_port = host and entry.key in presented and entry.covers(host)
-        if not entry.marker and (entry.covers(name) or matches_without_port):
+        if entry.marker:
+            continue
+        covers_bare_host = bool(host) and entry.covers(host)
+        if entry.covers(name) or (covers_bare_host and entry.key in presented):
             stored.add(entry.key)
     return stored
 
@@ -314,7 +318,7 @@ def add_keys(text: str, where: str, name: str, keys: Sequence[HostKey], *, repla
     """
     lines = text.removesuffix("\n").split("\n") if text else []
     if replace:
-        edited = (_remove_name(line, where, name, keys) for line in lines)
+        edited = (_remove_name_if_outdated(line, where, name, keys) for line in lines)
         lines = [line for line in edited if line is not None]
     present = {entry.key for entry in parse("\n".join(lines), where) if not entry.marker and entry.covers(name)}
     new_name = hashed(name, salt) if salt else name
@@ -322,8 +326,8 @@ def add_keys(text: str, where: str, name: str, keys: Sequence[HostKey], *, repla
     return "".join(f"{line}\n" for line in lines)
 
 
-def _remove_name(line: str, where: str, name: str, keys: Sequence[HostKey]) -> str | None:
-    """Return a line without `name`, if it has another key for the host; None if no name is left."""
+def _remove_name_if_outdated(line: str, where: str, name: str, keys: Sequence[HostKey]) -> str | None:
+    """Remove `name` from a line whose key is not one of `keys`. Return the line, or None if it has no name left."""
     entries = parse(line, where)
     if not entries:
         return line
@@ -372,9 +376,10 @@ def _nearest_existing_parent(path: Path) -> Path:
 
 
 def check_writable(alias: str, path: Path | None) -> Path:
-    """Return the file for new keys of a host."""
-    if path is None or why_cannot_store_keys(path):
-        raise BadUsage(f"{alias}: {why_cannot_store_keys(path)}", remedy=_OWN_FILE_HINT)
+    """Return `path`, or raise BadUsage if the keys of a host cannot be stored there."""
+    problem = why_cannot_store_keys(path)
+    if path is None or problem:
+        raise BadUsage(f"{alias}: {problem}", remedy=_OWN_FILE_HINT)
     return path
 
 

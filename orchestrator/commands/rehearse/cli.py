@@ -1,4 +1,4 @@
-"""`rehearse`."""
+"""`rehearse`: run an upgrade or a playbook on a copy of the cluster. A `Task` is one step of a playbook."""
 
 from __future__ import annotations
 
@@ -123,10 +123,7 @@ def rehearse(
         if file:
             check_output_file(file, flag)
     if save_to:
-        original = _read_cluster(common, load_from)
-        replace_file(save_to, msgspec.json.format(msgspec.json.encode(original)))
-        contents = f"{count(len(original.nodes), 'node')} and {count(len(original.applications), 'workload')}"
-        say(f"Saved {contents} to {save_to}")
+        _save_cluster(_read_cluster(common, load_from), save_to)
         return
     if what is None:
         example = suggest.orchestrator("rehearse upgrade")
@@ -161,13 +158,13 @@ def _run_rehearsal(
         run = rehearsal.run(session, steps, f"rehearsal of {what}")
 
     result = output.result(original, rehearsal.plan, what, run, [*left_out, *rehearsal.left_out])
-    _report(run, report, [f"rehearsal of {what}: {problem}" for problem in result.wrong])
+    _write_reports(run, report, [f"rehearsal of {what}: {problem}" for problem in result.wrong])
     show(common.output, result, output.text(result))
     if not result.ok:
         raise typer.Exit(Refused.exit_code)
 
 
-def _report(run: RunDetails, path: Path | None, problems: Sequence[str]) -> None:
+def _write_reports(run: RunDetails, path: Path | None, problems: Sequence[str]) -> None:
     if path:
         replace_file(path, render(run, _FORMATS[path.suffix]).encode())
     if os.environ.get(github.SUMMARY):
@@ -177,10 +174,21 @@ def _report(run: RunDetails, path: Path | None, problems: Sequence[str]) -> None
 
 
 def _read_cluster(common: Common, load_from: Path | None) -> Production:
-    if load_from is None:
-        app = create_app(common, live=False)
-        choice = app.session.choice
-        return read_production(ApiObjects(app.session, app.clock, app.sink), choice.context or choice.cluster or "prod")
+    """Describe the cluster to copy: from the file of --saved, or else from its API."""
+    if load_from is not None:
+        return _load_cluster(load_from)
+    app = create_app(common, live=False)
+    cluster_name = app.session.choice.context or app.session.choice.cluster or "prod"
+    return read_production(ApiObjects(app.session, app.clock, app.sink), cluster_name)
+
+
+def _save_cluster(original: Production, save_to: Path) -> None:
+    replace_file(save_to, msgspec.json.format(msgspec.json.encode(original)))
+    contents = f"{count(len(original.nodes), 'node')} and {count(len(original.applications), 'workload')}"
+    say(f"Saved {contents} to {save_to}")
+
+
+def _load_cluster(load_from: Path) -> Production:
     remedy = f"to create one: {suggest.orchestrator('rehearse --save FILE')}"
     try:
         with load_from.open("rb") as file:
@@ -217,9 +225,9 @@ def _playbook_tasks(what: str, to: str, flags: Sequence[str] | None, variables: 
             "--to and flags after `--` only apply to `rehearse upgrade`",
             remedy="set playbook variables with -e NAME=VALUE",
         )
-    playbook, args = read_playbook(playbook_path(what), given_variables(variables))
+    playbook, args_by_step = read_playbook(playbook_path(what), given_variables(variables))
     return [
-        with_canonical_flags(root_command(), task, args[number]) if task.command else task
+        with_canonical_flags(root_command(), task, args_by_step[number]) if task.command else task
         for number, task in enumerate(playbook.tasks, start=1)
     ]
 

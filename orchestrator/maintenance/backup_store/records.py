@@ -103,7 +103,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def encrypted(self) -> bool:
-        """The files can only be read with an identity."""
+        """The files can only be read with an age private key."""
         return bool(self.recipients)
 
     @property
@@ -131,8 +131,9 @@ def snapshot_name(cluster: str, at: float, revision: int) -> str:
 
 def backup_name(cluster: str, at: float) -> str:
     """Return a name that is a valid file name everywhere, and sorts by time within a cluster."""
-    safe = re.sub(r"[^a-z0-9.-]+", "-", cluster.lower()).strip(".-")[:80].strip(".-") or "cluster"
-    return f"{safe}-{datetime.fromtimestamp(at, UTC):%Y%m%dT%H%M%SZ}"
+    sanitized = re.sub(r"[^a-z0-9.-]+", "-", cluster.lower()).strip(".-")
+    prefix = sanitized[:80].rstrip(".-") or "cluster"
+    return f"{prefix}-{datetime.fromtimestamp(at, UTC):%Y%m%dT%H%M%SZ}"
 
 
 def split_name(file: str) -> tuple[str, str]:
@@ -164,13 +165,13 @@ class _RecordVersion(msgspec.Struct):
 
 def decode(content: bytes, file: str, where: str) -> Record:
     """Decode a record. Its files must share its name, so that it cannot refer to unrelated files."""
-    where = f"{where}/{file}"
-    record = decode_as(Record, content, where, "a snapshot")
+    location = f"{where}/{file}"
+    record = decode_as(Record, content, location, "a snapshot")
     stem = file.removesuffix(RECORD_SUFFIX)
     owns_data = _is_valid_part(record.data, stem + DATA_SUFFIX)
     owns_recovery_set = record.recovery is None or _is_valid_part(record.recovery, stem + RECOVERY_SUFFIX)
     if not (_NAME.fullmatch(record.name) and owns_data and owns_recovery_set):
-        raise SnapshotInvalid(f"{where} refers to files that do not belong to it", remedy=_REMEDY)
+        raise SnapshotInvalid(f"{location} refers to files that do not belong to it", remedy=_REMEDY)
     return record
 
 

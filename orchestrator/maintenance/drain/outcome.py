@@ -27,8 +27,8 @@ if TYPE_CHECKING:
 
 #: The scheduler decides on a new pod within this time. A StatefulSet creates its pod when the old one is gone.
 SCHEDULING_TIMEOUT_S = 2.0
-PAUSE_S = 0.25
-#: The longest message of Kubernetes in a line.
+_POLL_INTERVAL_S = 0.25
+#: Messages from Kubernetes are shortened to this length.
 MAX_MESSAGE_LENGTH = 76
 
 #: Nothing replaces a bare pod, and a Job starts its next pod after a back-off. The forecast reports both.
@@ -57,13 +57,13 @@ class _WorkloadPods:
         return [pod for pod in unready if _is_stuck(pod)]
 
     @property
-    def is_scheduled(self) -> bool:
+    def has_scheduled_pod(self) -> bool:
         return any(pod.node for pod in self.after)
 
     @property
     def awaits_scheduling(self) -> bool:
         """Whether none of its pods has a node, although one may still be created or scheduled."""
-        return not self.is_scheduled and not self.are_all_stuck
+        return not self.has_scheduled_pod and not self.are_all_stuck
 
     @property
     def are_all_stuck(self) -> bool:
@@ -72,8 +72,9 @@ class _WorkloadPods:
     @property
     def is_down(self) -> bool:
         """Whether it had a ready pod, and now has none that is ready or starting."""
-        # By now, it has had SCHEDULING_TIMEOUT_S to schedule a pod.
-        return bool(self.ready_before) and (not self.is_scheduled or self.are_all_stuck)
+        # An unscheduled pod does not count as starting, because `_read_workloads` has already waited for the scheduler.
+        has_viable_pod = self.has_scheduled_pod and not self.are_all_stuck
+        return bool(self.ready_before) and not has_viable_pod
 
 
 def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[Pod], run: StepContext) -> None:
@@ -91,16 +92,16 @@ def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[P
         ready_now = workload.ready_count
         ready_before = len(workload.ready_before)
         if workload.is_down:
-            why = f"{workload.name} is down: {_why(reader, workload, workload.after)}"
+            why = f"{workload.name} is down: {_why_not_ready(reader, workload, workload.after)}"
             run.emit("drain.stopped", level="warning", why=why)  # the workload has stopped, not the drain
         elif ready_now < ready_before and workload.stuck:
-            cause = _why(reader, workload, workload.stuck)
+            cause = _why_not_ready(reader, workload, workload.stuck)
             why = f"{workload.name} has {ready_now} of {ready_before} pods Ready: {cause}"
             run.emit("drain.reduced", level="warning", workload=workload.name, why=why)
         elif ready_now < ready_before:
             starting.append({"workload": workload.name, "ready": ready_now, "before": ready_before})
-        if lost := _lost_zones(workload, zones):
-            run.emit("drain.reduced", level="warning", workload=workload.name, why=lost)
+        if zone_loss := _describe_lost_zones(workload, zones):
+            run.emit("drain.reduced", level="warning", workload=workload.name, why=zone_loss)
     if starting:
         run.emit("drain.starting", workloads=starting)
 
@@ -112,7 +113,7 @@ def _is_stuck(pod: Pod) -> bool:
 
 
 def _expects_replacement(pod: Pod) -> bool:
-    # A pod that is pinned with `spec.nodeName` cannot run on another node.
+    # A storage pod that is pinned with `spec.nodeName` only serves its own node, so it is not missed elsewhere.
     is_node_storage = pod.pinned and serves_volumes(pod)
     return not pod.finished and not is_node_storage and workload_key_of(pod).kind not in _NOT_REPLACED
 
@@ -132,7 +133,7 @@ def _read_workloads(
         to_read = {key for key in to_read if found[key].awaits_scheduling}
         if not to_read or run.clock.now() >= deadline or run.is_stop_requested():
             break
-        run.clock.sleep(PAUSE_S)
+        run.clock.sleep(_POLL_INTERVAL_S)
 
     workloads = []
     for key in sorted(found):
@@ -159,7 +160,7 @@ def _group_by_workload(pods: Iterable[Pod]) -> _ByWorkload:
     return found
 
 
-def _why(reader: KubeReader, workload: _WorkloadPods, stuck: Sequence[Pod]) -> str:
+def _why_not_ready(reader: KubeReader, workload: _WorkloadPods, stuck: Sequence[Pod]) -> str:
     """Describe why the pods do not become ready, or why there are none."""
     if not stuck:
         what = "it has no pods"
@@ -171,7 +172,7 @@ def _why(reader: KubeReader, workload: _WorkloadPods, stuck: Sequence[Pod]) -> s
     return f"{what}: {shorten(causes[0].message, MAX_MESSAGE_LENGTH)}" if causes else what
 
 
-def _lost_zones(workload: _WorkloadPods, zones: Mapping[str, str]) -> str | None:
+def _describe_lost_zones(workload: _WorkloadPods, zones: Mapping[str, str]) -> str | None:
     """Describe the zones that the workload has lost, unless pending pods may still return to them."""
     scheduled = [pod for pod in workload.after if pod.node]
     if not all(pod.node in zones for pod in scheduled):  # a new node may be in any zone
@@ -179,7 +180,8 @@ def _lost_zones(workload: _WorkloadPods, zones: Mapping[str, str]) -> str | None
     before = {zones[pod.node] for pod in workload.ready_before if pod.node in zones}
     after = {zones[pod.node] for pod in scheduled}
     is_placement_final = len(scheduled) >= len(workload.ready_before) or workload.stuck
-    if not after or not is_placement_final or len(after) >= len(before):
+    runs_in_fewer_zones = 0 < len(after) < len(before)
+    if not (is_placement_final and runs_in_fewer_zones):
         return None
-    left = ", ".join(sorted(before - after))
-    return f"{workload.name} runs in {count(len(after), 'zone')} instead of {len(before)}: it has no pod in {left}"
+    lost = ", ".join(sorted(before - after))
+    return f"{workload.name} runs in {count(len(after), 'zone')} instead of {len(before)}: it has no pod in {lost}"

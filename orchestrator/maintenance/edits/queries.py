@@ -38,9 +38,9 @@ DRY_RUN = define("dry-run", script(__file__, "dry_run.sh"), 60.0)
 
 #: The file that kubeadm rewrites in each upgrade. A kubelet may read another one, which then stays as it is.
 KUBELET_CONFIG = "/var/lib/kubelet/config.yaml"
-_MANIFESTS = {name: f"{STATIC_POD_DIRECTORY}/{name}.yaml" for name in STATIC_PODS}
+_MANIFEST_PATHS = {name: f"{STATIC_POD_DIRECTORY}/{name}.yaml" for name in STATIC_PODS}
 #: Source: kubeadm 1.34, `GetAPIEndpoint`: an upgrade takes the node's address from this annotation.
-_ENDPOINT = "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint"
+_ENDPOINT_ANNOTATION = "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint"
 #: klog's info and warning lines, and kubeadm's hint about stack traces.
 _LOG_LINE = re.compile(r"[IW]\d{4} |To see the stack")
 _MAX_ERROR_LENGTH = 400
@@ -73,7 +73,7 @@ def read_files(reader: ClusterReader, node: str, user_patch_dir: str = "") -> No
     """
     user_patch_dir = user_patch_dir.rstrip("/")
     is_separate_directory = user_patch_dir not in ("", patches.SAVED_PATCH_DIR)
-    paths = [*_MANIFESTS.values(), KUBELET_CONFIG, patches.SAVED_PATCH_DIR]
+    paths = [*_MANIFEST_PATHS.values(), KUBELET_CONFIG, patches.SAVED_PATCH_DIR]
     if is_separate_directory:
         paths.append(user_patch_dir)
     parts = sections(reader.ask(node, READ_FILES, *paths))
@@ -82,20 +82,21 @@ def read_files(reader: ClusterReader, node: str, user_patch_dir: str = "") -> No
             f"{node} has no directory {user_patch_dir}",
             remedy=f"kubeadm reads --patches on every node, so create it on {node}, even if it stays empty",
         )
-    files = _files(parts)
+    files = _texts_by_path(parts)
     uses_kubeadms_file = reader.layout(node).kubelet_config == KUBELET_CONFIG
+    has_saved_patches = not _is_missing(parts, patches.SAVED_PATCH_DIR)
     return NodeFiles(
-        manifests={name: Manifest(path, files[path]) for name, path in _MANIFESTS.items() if path in files},
+        manifests={name: Manifest(path, files[path]) for name, path in _MANIFEST_PATHS.items() if path in files},
         kubelet=load_yaml_mapping(files.get(KUBELET_CONFIG, "")) if uses_kubeadms_file else None,
         user_patches=_user_patches(user_patch_dir, files),
-        saved_patches=None if _is_missing(parts, patches.SAVED_PATCH_DIR) else _below(patches.SAVED_PATCH_DIR, files),
+        saved_patches=_files_in(patches.SAVED_PATCH_DIR, files) if has_saved_patches else None,
     )
 
 
 def _user_patches(user_patch_dir: str, files: Mapping[str, str]) -> PatchFiles:
     if not user_patch_dir:
         return {}
-    found = _below(user_patch_dir, files)
+    found = _files_in(user_patch_dir, files)
     if user_patch_dir == patches.SAVED_PATCH_DIR:  # it also contains the generated patches of the last upgrade
         return {name: text for name, text in found.items() if not patches.is_generated(name)}
     return found
@@ -103,10 +104,10 @@ def _user_patches(user_patch_dir: str, files: Mapping[str, str]) -> PatchFiles:
 
 def read_file(reader: ClusterReader, node: str, path: str) -> str:
     """Return the text of a YAML or JSON file; "" if there is none."""
-    return _files(sections(reader.ask(node, READ_FILES, path))).get(path, "")
+    return _texts_by_path(sections(reader.ask(node, READ_FILES, path))).get(path, "")
 
 
-def _files(parts: Sections) -> dict[str, str]:
+def _texts_by_path(parts: Sections) -> dict[str, str]:
     """Return the texts of the files by path. The first line of each section is the path."""
     files = {}
     for section in parts.get("file", ()):
@@ -120,7 +121,7 @@ def _is_missing(parts: Sections, path: str) -> bool:
     return any(section.fields == tuple(path.split()) for section in parts.get("missing", ()))
 
 
-def _below(directory: str, files: Mapping[str, str]) -> dict[str, str]:
+def _files_in(directory: str, files: Mapping[str, str]) -> dict[str, str]:
     """Return the files in a directory, by their relative paths."""
     prefix = f"{directory}/"
     return {path.removeprefix(prefix): f"{text}\n" for path, text in files.items() if path.startswith(prefix)}
@@ -166,7 +167,7 @@ class Kubeadm:
         phases = dict.fromkeys("control-plane" if target in CONTROL_PLANE else target for target in targets)
         parts = _ask_with_input(self.reader, self.node, RENDER, phases, archive.pack(inputs))
         documents = {name: manifest.document for name, manifest in parse_manifests(parts.get("manifest", ())).items()}
-        documents |= {section.fields[0]: _workload(section.text) for section in parts.get("addon", ())}
+        documents |= {section.fields[0]: _parse_addon_workload(section.text) for section in parts.get("addon", ())}
         if "failed" in parts or not all(documents.get(target) for target in targets):
             raise FactUnreadable(
                 f"kubeadm on {self.node} cannot write the new manifests: {_kubeadm_error(parts.text('failed'))}",
@@ -198,7 +199,7 @@ class Kubeadm:
 
     def _api_endpoint(self) -> dict[str, object]:
         annotations = self.api_server.metadata.get("annotations") or {}
-        address, _, port = str(annotations.get(_ENDPOINT, "")).rpartition(":")
+        address, _, port = str(annotations.get(_ENDPOINT_ANNOTATION, "")).rpartition(":")
         return {
             "advertiseAddress": address.strip("[]") or self.api_server.flag("advertise-address"),
             "bindPort": int(port) if port.isdigit() else api_port(self.api_server.flags),
@@ -225,7 +226,7 @@ def _ask_with_input(reader: ClusterReader, node: str, query: Query, args: Iterab
         return sections(reader.ask(node, query, *args, stdin=Path(file.name)))
 
 
-def _workload(printed: str) -> Any:
+def _parse_addon_workload(printed: str) -> Any:
     """Return the Deployment or DaemonSet of an addon. kubeadm prints no line break after `---`."""
     _before_first_document, *texts = re.split(r"^---", printed, flags=re.MULTILINE)
     documents = (load_yaml_mapping(text) or {} for text in texts)

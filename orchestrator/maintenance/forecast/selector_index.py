@@ -12,6 +12,8 @@ from orchestrator.kube.selectors import Selector
 T = TypeVar("T")
 
 ANY_NAMESPACE = ""
+#: The label key and value under which selectors that require no label are indexed.
+_NO_KEY = _NO_VALUE = ""
 
 
 class BySelector(Generic[T]):
@@ -19,7 +21,7 @@ class BySelector(Generic[T]):
 
     def __init__(self, items: Iterable[tuple[str, Selector | None, T]]) -> None:
         """Index items, each given with the namespace in which it selects ("" for all) and its selector."""
-        # Keyed by namespace, label key and label value. Selectors that require no label use "" for the last two.
+        # Keyed by namespace, label key and label value.
         self._buckets: dict[tuple[str, str, str], list[tuple[Selector, T]]] = defaultdict(list)
         for namespace, selector, item in items:
             if selector is not None:
@@ -30,8 +32,9 @@ class BySelector(Generic[T]):
         """Return a bucket for each value of the least used label that the selector requires.
 
         A matching pod has all required labels, so indexing the selector by any one of them is enough to find it.
+        For `env=prod,app in (a,b)`, that is either the bucket `env=prod`, or both `app=a` and `app=b`.
         """
-        without_label = [self._buckets[namespace, "", ""]]
+        without_label = [self._buckets[namespace, _NO_KEY, _NO_VALUE]]
         buckets_per_label = (
             [self._buckets[namespace, key, value] for value in set(values)]
             for key, values in _required_labels(selector)
@@ -44,7 +47,7 @@ class BySelector(Generic[T]):
 
     def matching(self, namespace: str, labels: Mapping[str, str]) -> list[T]:
         """Return those that select a pod with these labels."""
-        bucket_labels = (("", ""), *labels.items())  # the first finds the selectors that require no label
+        bucket_labels = ((_NO_KEY, _NO_VALUE), *labels.items())
         items: list[T] = []
         for scope in (namespace, ANY_NAMESPACE):
             for key, value in bucket_labels:

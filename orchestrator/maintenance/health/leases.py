@@ -32,8 +32,8 @@ class LeaseTracker:
     def observe_age_s(self, name: str, lease: LeaseRenewal | None, max_age_s: float) -> float:
         """Return the age of a lease by the API server's clock; infinite if there is no lease.
 
-        Return 0 if it looks older than `max_age_s`, but was seen to change within that time. A renewTime that is more
-        than `max_age_s` in the future looks as old as one equally far in the past.
+        If renewTime is more than `max_age_s` in the past or in the future, the holder is dead or its clock is skewed.
+        Repeated calls tell which: the age is 0 if they saw renewTime change within the last `max_age_s`.
         """
         if lease is None:
             return math.inf
@@ -42,11 +42,12 @@ class LeaseTracker:
             return max(0.0, lease.age_s)
         now = self._clock.now()
         with self._mutex:
-            self._record_renewal(name, lease, now)
-            changed_recently = name in self._changed_at and now - self._changed_at[name] <= max_age_s
+            self._record_renew_time(name, lease, now)
+            changed_at = self._changed_at.get(name)
+        changed_recently = changed_at is not None and now - changed_at <= max_age_s
         return 0.0 if changed_recently else apparent_age_s
 
-    def _record_renewal(self, name: str, lease: LeaseRenewal, now: float) -> None:
+    def _record_renew_time(self, name: str, lease: LeaseRenewal, now: float) -> None:
         if name in self._last_renew_time and lease.at != self._last_renew_time[name]:
             self._changed_at[name] = now
         self._last_renew_time[name] = lease.at

@@ -88,7 +88,7 @@ class _SimulatedUpgrade(NamedTuple):
 
 def select(packages: str, exclude: str = "") -> UpdateSelection:
     """Parse the values of `--packages` and `--exclude`, which are comma-separated lists."""
-    wanted = _names("--packages", packages)
+    wanted = _parse_package_names("--packages", packages)
     if not wanted:
         raise BadUsage("--packages is empty", remedy="use `all`, `security`, or names such as `openssl,curl`")
     if len(wanted) > 1 and {ALL, SECURITY} & set(wanted):
@@ -96,10 +96,10 @@ def select(packages: str, exclude: str = "") -> UpdateSelection:
             f'invalid --packages "{packages}": `all` and `security` cannot be combined with other values',
             remedy="use `all`, `security`, or a list of package names",
         )
-    return UpdateSelection(wanted, _names("--exclude", exclude))
+    return UpdateSelection(wanted, _parse_package_names("--exclude", exclude))
 
 
-def _names(flag: str, text: str) -> tuple[str, ...]:
+def _parse_package_names(flag: str, text: str) -> tuple[str, ...]:
     stripped = (part.strip() for part in text.split(","))
     names = tuple(dict.fromkeys(name for name in stripped if name))
     for name in names:
@@ -139,7 +139,8 @@ def parse_updates(node: str, output: str) -> HostUpdates:
         why = " ".join(parts.text("failed").split()) or "no reason was given"
         remedy = f"run `{'apt-get update' if package_manager == 'apt' else 'dnf makecache'}` on {node}"
         raise CommandFailed(f"{node}: cannot refresh the package lists: {why}", remedy=remedy)
-    if "unmarked" in parts:
+    lacks_security_metadata = "unmarked" in parts
+    if lacks_security_metadata:
         raise Refused(
             f"{node}: none of its repositories marks security updates",
             remedy="install all updates instead",
@@ -192,10 +193,11 @@ def parse_installed_updates(output: str, updates: Sequence[str]) -> UpdateFacts:
     reached = parts.text("reached").split()  # the packages that have reached the wanted version
     new_dependencies = set(names) - set(packages)
     marked_automatic = set(parts.text("auto").split())
-    uses_apt = "auto" in parts
+    uses_apt = "auto" in parts  # hosts with dnf do not print this section
     automatic = (marked_automatic | new_dependencies) if uses_apt else set()
+    up_to_date = {name for name in names if name in reached and packages[name].fully_installed}
     return UpdateFacts(
-        missing=[name for name in names if name not in reached or not packages[name].fully_installed],
+        missing=[name for name in names if name not in up_to_date],
         held=[name for name in names if name in packages and packages[name].held],
         auto=[name for name in names if name in automatic],
         outdated_services=parts.text("services").split(),
@@ -234,7 +236,7 @@ def summarize_failure(output: str) -> str:
 # Source of the format: apt-get 2.6 on Debian 12, seen. `RelStr` in apt's `pkgcache.cc` makes `LABEL:VERSION/SUITE`.
 #: `Inst NAME [OLD] (NEW ARCHIVES [ARCH])`, as in `Inst curl [7.88.1-9] (7.88.1-10 Debian:12/stable [amd64])`.
 _APT_INSTALL = re.compile(r"^Inst (\S+) (?:\[(\S+)\] )?\((\S+) (.*?) ?\[(\w+)\]\)", re.MULTILINE)
-#: Without `Inst`, the package was unpacked before, and dpkg was interrupted.
+#: `Conf NAME (VERSION ...`. A package with this line but no `Inst` line was unpacked before dpkg was interrupted.
 _APT_CONFIGURE = re.compile(r"^Conf (\S+) \((\S+) ", re.MULTILINE)
 #: A line of `--print-uris`: `'URI' NAME_VERSION_ARCH.deb SIZE`
 _APT_URI = re.compile(r"^'[^']*' ([^_ ]+)_[^_ ]+_(\w+)\.deb (\d+)", re.MULTILINE)
