@@ -62,16 +62,33 @@ _UNSUPPORTED_BY_SHLEX = re.compile(r"[\n`#]|\$[(']")
 
 
 def needs_shell(text: str) -> bool:
-    """Return whether a command is more than a program and its arguments."""
-    double_quoted = "".join(match["double_quoted"] or "" for match in _QUOTED.finditer(text))
-    if "$" in double_quoted or "`" in double_quoted:  # echo "$HOME"
+    """Return whether a command is more than a program and its arguments.
+
+    On a single line, `#` alone does not call for a shell: `notify #ops` has the argument `#ops`.
+    """
+    if _expands_in_double_quotes(text):
         return True
     command = text.strip()
-    without_quotes = _QUOTED.sub("x", command)  # grep 'a|b' -> grep x
-    if "#" in without_quotes and "\n" in command:  # an apostrophe in a comment looks like a quote
+    if _is_multiline_with_comment(command):
         return True
-    without_urls = _URL_WITH_QUERY.sub("x", without_quotes)
-    return bool(_SHELL_SYNTAX.search(without_urls))
+    masked = _URL_WITH_QUERY.sub("x", _mask_quoted(command))
+    return bool(_SHELL_SYNTAX.search(masked))
+
+
+def _expands_in_double_quotes(command: str) -> bool:
+    """Return whether double quotes contain a variable or a command substitution, as in `echo "$HOME"`."""
+    double_quoted = "".join(match["double_quoted"] or "" for match in _QUOTED.finditer(command))
+    return "$" in double_quoted or "`" in double_quoted
+
+
+def _is_multiline_with_comment(command: str) -> bool:
+    """Recognize a script whose newlines `_mask_quoted` may hide, because `# don't` seems to open a quote."""
+    return "\n" in command and "#" in _mask_quoted(command)
+
+
+def _mask_quoted(command: str) -> str:
+    """Replace quoted and escaped text with an ordinary letter: `grep 'a|b'` becomes `grep x`."""
+    return _QUOTED.sub("x", command)
 
 
 def script_argv(text: str) -> tuple[str, ...]:

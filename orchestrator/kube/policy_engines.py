@@ -3,6 +3,11 @@
 A drain can take a running pod out of its Services by removing labels from it. That is unsafe if a service mesh, a
 network plugin or a kind of policy also depends on those labels. Each of these is an "engine", represented by its
 display name.
+
+Cilium is listed under one of two names, depending on its settings and policies:
+
+- `CILIUM_SOCKET_LB` if `kube.cilium` can evaluate them. A pod may be relabeled if it only has internal TCP Services.
+- `CILIUM` otherwise. No pod may be relabeled.
 """
 
 from __future__ import annotations
@@ -14,11 +19,9 @@ from orchestrator.kube.model import Pod, Service
 from orchestrator.text import names
 
 ISTIO = "Istio"
-#: Cilium with settings or policies that may make it unsafe to relabel any pod.
 CILIUM = "Cilium"
-#: Listed instead of `CILIUM` if `kube.cilium` can evaluate the settings and policies for each pod.
 CILIUM_SOCKET_LB = "Cilium with socket load balancing"
-#: Cilium's other kinds that select pods, or override its settings. They matter only if there is an object.
+#: Cilium resources, besides network policies, that select pods or override settings. They matter only if in use.
 CILIUM_OVERRIDES = ("ciliumegressgatewaypolicies", "ciliumlocalredirectpolicies", "ciliumnodeconfigs")
 #: API groups of software that derives the identity of every pod from its labels, with or without a policy.
 #: Source: Cilium, `pkg/labelsfilter`; Istio, `PodCache.labelFilter`; the CRDs of the other meshes.
@@ -52,8 +55,9 @@ def why_unsafe_to_relabel(engines: Collection[str], pod: Pod, services: Iterable
     """Return why these engines make it unsafe to remove a pod's Service labels; "" if they do not."""
     if _cilium_may_break_connections(engines, services):
         return "Cilium may break its connections if its labels change"
-    others = [name for name in engines if name != CILIUM_SOCKET_LB and _applies_to(name, pod)]
-    return f"{names(others, max_names=2)} may depend on its labels" if others else ""
+    other_engines = [name for name in engines if name not in (CILIUM, CILIUM_SOCKET_LB)]
+    applicable = [name for name in other_engines if _applies_to(name, pod)]
+    return f"{names(applicable, max_names=2)} may depend on its labels" if applicable else ""
 
 
 def _applies_to(engine: str, pod: Pod) -> bool:

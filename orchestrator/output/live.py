@@ -23,10 +23,10 @@ if TYPE_CHECKING:
 
 REFRESHES_PER_S = 4
 #: With more nodes than this, only nodes with a running step get a row.
-ROWS = 12
+_MAX_NODES_FOR_FULL_TABLE = 12
 #: Events that update a row instead of printing a line.
-_IN_ROWS = frozenset({"step.started", "step.waiting", "drain.progress", "gate.waiting", "etcd.waiting"})
-_REDRAWN = _IN_ROWS | STEP_ENDS | {"step.progress", "kubeadm.said"}
+_ROW_EVENTS = frozenset({"step.started", "step.waiting", "drain.progress", "gate.waiting", "etcd.waiting"})
+_REDRAW_EVENTS = _ROW_EVENTS | STEP_ENDS | {"step.progress", "kubeadm.said"}
 _RUN_ENDS = frozenset({"run.finished", "run.stopped"})
 
 
@@ -75,12 +75,12 @@ class LiveTable:
     def _show(self, event: Event) -> None:
         self._narrator.follow(event)
         expected_outage = self._narrator.progress.is_expected_outage(event)
-        is_shown_in_row = event.name in _IN_ROWS or expected_outage
+        is_shown_in_row = event.name in _ROW_EVENTS or expected_outage
         if not is_shown_in_row and (line := self._narrator.line(event)):
             self._print(line, warning=event.level == "warning")
         if event.name in _RUN_ENDS:
             self.close()
-        elif event.name in _REDRAWN or expected_outage:
+        elif event.name in _REDRAW_EVENTS or expected_outage:
             self._draw()
 
     def _print(self, line: str, *, warning: bool) -> None:
@@ -144,7 +144,7 @@ def screen(progress: RunProgress, now: float, width: int) -> list[str]:
 
 
 def _nodes_with_rows(progress: RunProgress) -> list[str]:
-    if len(progress.steps) > ROWS:
+    if len(progress.steps) > _MAX_NODES_FOR_FULL_TABLE:
         return list(progress.running)
     unplanned_nodes = [node for node in progress.running if node not in progress.steps]
     return [*progress.steps, *unplanned_nodes]

@@ -98,13 +98,16 @@ def _directory_from_kubelet(parts: Sections) -> str:
     config = load_document(parts["kubelet-config"][0].text if "kubelet-config" in parts else "")
     in_config = str(value_at(config, "authentication", "x509", "clientCAFile") or "")
     ca_file = kubelet.get("client-ca-file") or in_config
-    # A client CA other than the default ca.crt is a custom CA, and says nothing about `certificatesDir`.
-    # Compare the resolved path, because `pki` may be a link to the real directory.
-    # Source: Kubespray, `preinstall/tasks/0050-create_directories.yml`.
-    resolved_default_ca = parts.text("default-ca")  # where /etc/kubernetes/pki/ca.crt leads, if it exists
-    if resolved_default_ca and resolved_default_ca != ca_file:
-        return ""
+    if _is_custom_ca(ca_file, parts):
+        return ""  # it can be anywhere, so it says nothing about `certificatesDir`
     return _directory_of(ca_file, "ca.crt")
+
+
+def _is_custom_ca(ca_file: str, parts: Sections) -> bool:
+    """Return whether /etc/kubernetes/pki/ca.crt exists, and resolves to a path other than `ca_file`."""
+    # Source: Kubespray, `preinstall/tasks/0050-create_directories.yml`: `pki` is a link to the real directory.
+    resolved_default_ca = parts.text("default-ca")
+    return bool(resolved_default_ca) and resolved_default_ca != ca_file
 
 
 def _directory_of(path: str, name: str) -> str:

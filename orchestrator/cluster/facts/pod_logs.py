@@ -13,8 +13,7 @@ from orchestrator.text import shorten, without_passwords
 
 #: The end of the log of each control plane component that has a manifest and no process.
 CRASHES = define("crashes", script(__file__, "crashes.sh"), 30.0)
-#: The maximum length of a quoted line.
-QUOTED = 300
+_MAX_QUOTE_LENGTH = 300
 
 #: Source: the CRI's log format is `TIME STREAM TAG MESSAGE`. Docker writes JSON with the message in `log`.
 _CRI_PREFIX = re.compile(r"^\S+ std(?:out|err) [FP] ?")
@@ -29,30 +28,36 @@ _LOGGED = re.compile(r'[IWEF]\d{4} |\{"level":')
 
 def crashes(parts: Sections) -> list[str]:
     """Return a line such as `etcd exited: LAST MESSAGE` for each `crashed` section that has a log."""
-    quotes = ((section.fields[0], _last_message(section.text)) for section in parts.get("crashed", ()))
+    quotes = ((section.fields[0], _crash_message(section.text)) for section in parts.get("crashed", ()))
     return [f"{component} exited: {quote}" for component, quote in quotes if quote]
 
 
 def unreadable_objects(parts: Sections) -> list[str]:
     """Return why a running API server cannot read objects from etcd, according to the section `server-log`."""
-    matches = (_UNREADABLE.search(line) for line in reversed(_messages(parts.text("server-log"))))
+    matches = (_UNREADABLE.search(line) for line in reversed(_log_lines(parts.text("server-log"))))
     match = next(filter(None, matches), None)
     return [_quoted(match[1])] if match else []
 
 
-def _last_message(log: str) -> str:
-    """Return the last line of a log, or the error before it if only a stack trace or a usage text follows."""
-    lines = _messages(log)
-    entries = [line for line in lines if _ERROR.match(line) or _LOGGED.match(line)]
-    last_line = lines[-1] if lines else ""
-    ends_with_error = entries and _ERROR.match(entries[-1])
-    line = entries[-1] if ends_with_error else last_line
-    if fields := _json_fields(line):
+def _crash_message(log: str) -> str:
+    line = _line_with_cause(_log_lines(log))
+    if fields := _json_fields(line):  # etcd logs JSON
         line = ": ".join(str(fields[key]) for key in ("msg", "error", "err") if key in fields)
     return _quoted(log_message(line))
 
 
-def _messages(log: str) -> list[str]:
+def _line_with_cause(lines: list[str]) -> str:
+    """Return the last log entry if it is an error, and otherwise the last line.
+
+    An entry is a line that starts with a severity. Other lines, such as a stack trace or a usage text, may follow it.
+    """
+    entries = [line for line in lines if _ERROR.match(line) or _LOGGED.match(line)]
+    if entries and _ERROR.match(entries[-1]):
+        return entries[-1]
+    return lines[-1] if lines else ""
+
+
+def _log_lines(log: str) -> list[str]:
     """Return the lines of a log without the container runtime's framing."""
     lines = (str(_json_fields(line).get("log") or _CRI_PREFIX.sub("", line)).strip() for line in log.splitlines())
     return [line for line in lines if line]
@@ -66,4 +71,4 @@ def _json_fields(line: str) -> dict[str, object]:
 
 
 def _quoted(message: str) -> str:
-    return shorten(without_passwords(message), QUOTED)
+    return shorten(without_passwords(message), _MAX_QUOTE_LENGTH)

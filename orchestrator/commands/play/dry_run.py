@@ -32,7 +32,10 @@ def dry_run_steps(app: App, playbook: Playbook, commands: Mapping[int, PlayComma
         log(f"step {number} of {len(playbook.tasks)}: {task.name}{_WHEN_SUFFIXES[task.when]}")
         if task.shell and task.name != task.shell.strip():  # the name does not show the script already
             log("\n".join(f"  {line}" for line in task.shell.strip().splitlines()))
-        elif task.command and task.when != "failed" and "--dry-run" in options_of(commands[number].args):
+            continue
+        if not task.command or task.when == "failed":
+            continue
+        if "--dry-run" in options_of(commands[number].args):  # the command supports the flag
             try:
                 _dry_run_step(app, playbook, number, commands[number], quiet=quiet)
             except CommandFailed as err:

@@ -74,8 +74,8 @@ class FetchUpdates(Converge):
         return Done("downloaded") if facts.job_succeeded else Needed(f"to download: {names(facts.missing, _MAX_NAMES)}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: UpdateFacts, run: StepContext) -> None:
-        has_waited = _wait_for_earlier_job(writer, step, facts, run, "an earlier download is still running")
-        if has_waited:
+        if facts.job_state == "running":
+            _wait_for_earlier_job(writer, step, run, "an earlier download is still running")
             facts = self.probe(writer, step)
             if isinstance(self.decide(facts, step, History()), Done):
                 return
@@ -128,8 +128,8 @@ class InstallUpdates(Converge):
         """Install only what is missing, so that no package is downgraded."""
         # Holds and marks are restored as they were before the first attempt, which may have lost some.
         before = run.first_facts(facts)
-        has_waited = _wait_for_earlier_job(writer, step, facts, run, STILL_INSTALLING)
-        if has_waited:
+        if facts.job_state == "running":
+            _wait_for_earlier_job(writer, step, run, STILL_INSTALLING)
             facts = self.probe(writer, step)
             if isinstance(self._decide(facts, before, step), Done):
                 return
@@ -148,7 +148,10 @@ class InstallUpdates(Converge):
 
 
 class UpdateMachine(Converge):
-    """Install a machine's pending updates before it joins the cluster."""
+    """Install a machine's pending updates before it joins the cluster.
+
+    This step only finds out which updates are pending. It delegates their installation to `InstallUpdates`.
+    """
 
     name = "system.update"
     label = "update the new machine"
@@ -180,16 +183,19 @@ class UpdateMachine(Converge):
         return Needed(f"to install: {names(facts.updates, _MAX_NAMES)}") if facts.updates else Done("up to date")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        has_waited = _wait_for_earlier_job(writer, step, facts, run, STILL_INSTALLING)
-        if has_waited:
+        if facts.job_state == "running":
+            _wait_for_earlier_job(writer, step, run, STILL_INSTALLING)
             facts = self.probe(writer, step)
         if facts.updates:
-            install_step = _as_install_step(step, facts.updates)
-            install_facts = self._installer.probe(writer, install_step)
-            self._installer.apply(writer, install_step, install_facts, run)
+            self._install(writer, _as_install_step(step, facts.updates), run)
+
+    def _install(self, writer: ClusterWriter, step: Step[InstallUpdates.Params], run: StepContext) -> None:
+        facts = self._installer.probe(writer, step)
+        self._installer.apply(writer, step, facts, run)
 
 
 def _as_install_step(step: Step[Any], updates: Iterable[str]) -> Step[InstallUpdates.Params]:
+    """Return an `UpdateMachine` step with the parameters that `InstallUpdates` expects. Its ID stays the same."""
     return replace(step, params=InstallUpdates.Params(plan=step.params.plan, updates=tuple(updates)))
 
 
@@ -199,22 +205,17 @@ def _read_facts(reader: ClusterReader, step: Step[Any]) -> UpdateFacts:
     return msgspec.structs.replace(facts, job_state=job.state, job_succeeded=job.succeeded)
 
 
-def _wait_for_earlier_job(
-    writer: ClusterWriter, step: Step[Any], facts: UpdateFacts, run: StepContext, why: str
-) -> bool:
-    """Wait for a job that an interrupted run left behind. Return whether there was one.
+def _wait_for_earlier_job(writer: ClusterWriter, step: Step[Any], run: StepContext, why: str) -> None:
+    """Wait for the job that an interrupted run left behind.
 
     `run_job` only reattaches to a job with the same arguments, and the list of missing packages may have shrunk.
     """
-    if facts.job_state != "running":
-        return False
 
     def why_waiting() -> str:
         return why if job_status(writer, step).state == "running" else ""
 
     # A timeout is not an error here: every caller probes the job again.
     poll_until_resolved(run, why_waiting, step.timeout_s or math.inf)
-    return True
 
 
 def _missing_updates(step: Step[Any], facts: UpdateFacts) -> list[str]:

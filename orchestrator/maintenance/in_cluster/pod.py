@@ -17,7 +17,7 @@ SSH_DIRECTORY = "/home/orchestrator/.ssh"
 #: The key `kubeconfig` of the SSH Secret, for the Jobs of a rollout.
 KUBECONFIG = f"{SSH_DIRECTORY}/kubeconfig"
 SETTINGS_FILE = "settings"
-_STATE = "/var/lib"
+_STATE_HOME = "/var/lib"
 #: On the PVC, because a run that resumes in a new pod needs its downloads again.
 CACHE = "/var/cache"
 #: Where the built-in playbooks put backups by default.
@@ -101,7 +101,7 @@ def pod_spec(pod: PlaybookPod) -> dict[str, Any]:
 
 def _variables(pod: PlaybookPod) -> list[dict[str, Any]]:
     settings = pod.settings
-    values = {"XDG_STATE_HOME": _STATE, "XDG_CACHE_HOME": CACHE, "ORCHESTRATOR_SSH": "true", **pod.environment}
+    values = {"XDG_STATE_HOME": _STATE_HOME, "XDG_CACHE_HOME": CACHE, "ORCHESTRATOR_SSH": "true", **pod.environment}
     if SETTINGS_FILE in settings.files:
         values["ORCHESTRATOR_CONFIG"] = f"{FILES_DIRECTORY}/{SETTINGS_FILE}"
     variables: list[dict[str, Any]] = [
@@ -131,7 +131,7 @@ def _volumes(pod: PlaybookPod) -> tuple[list[dict[str, Any]], list[dict[str, Any
     """Return the container's `volumeMounts` and the pod's `volumes`."""
     mounts: list[dict[str, Any]] = [
         {"name": "files", "mountPath": FILES_DIRECTORY, "readOnly": True},
-        {"name": "runs", "mountPath": f"{_STATE}/orchestrator", "subPath": "runs"},
+        {"name": "runs", "mountPath": f"{_STATE_HOME}/orchestrator", "subPath": "runs"},
         {"name": "runs", "mountPath": BACKUPS, "subPath": "backups"},
         {"name": "runs", "mountPath": CACHE, "subPath": "cache"},
         {"name": "tmp", "mountPath": "/tmp"},  # noqa: S108  the pod's own

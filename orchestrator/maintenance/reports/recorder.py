@@ -25,7 +25,7 @@ from orchestrator.kube.watch import Change, Changed, Gap, Listed
 from orchestrator.kube.wire import BudgetObject
 
 #: Events include a workload's PDB, so wait this long for the list of PDBs.
-BUDGETS_S = 5.0
+_PDB_LIST_TIMEOUT_S = 5.0
 
 
 class AvailabilityRecorder:
@@ -43,7 +43,7 @@ class AvailabilityRecorder:
         self._lock = threading.Lock()
         self._ended = False
         # Kind -> name -> the counts of what has too few Ready pods.
-        self._below: dict[str, dict[str, Replicas]] = {kind: {} for kind in PATHS}
+        self._shortages: dict[str, dict[str, Replicas]] = {kind: {} for kind in PATHS}
         self._kinds_in_gap: set[str] = set()  # their watch broke, and has not listed them again yet
         self._budgets: dict[str, Budget] = {}
         self._budget_wait_over = threading.Event()
@@ -78,7 +78,7 @@ class AvailabilityRecorder:
 
     def _wait_once_for_budgets(self) -> None:
         """Wait for the first result of the PDB watch. After a timeout, no thread waits again."""
-        self._budget_wait_over.wait(BUDGETS_S)
+        self._budget_wait_over.wait(_PDB_LIST_TIMEOUT_S)
         self._budget_wait_over.set()
 
     def _remember_budgets(self, change: Change[BudgetObject]) -> None:
@@ -99,13 +99,13 @@ class AvailabilityRecorder:
                 case Listed(objects):  # always the first change, and the first after a gap
                     self._handle_list(kind, map(count, objects))
                 case Changed(obj, deleted):
-                    self._compare(kind, count(obj), deleted=deleted)
+                    self._update_shortage(kind, count(obj), deleted=deleted)
                 case Gap(why, silent_s):
                     self._handle_gap(kind, why, silent_s)
 
     def _handle_list(self, kind: str, listed: Iterable[Replicas]) -> None:
         self._kinds_in_gap.discard(kind)
-        self._below[kind] = {replicas.key: replicas for replicas in listed if replicas.below}
+        self._shortages[kind] = {replicas.key: replicas for replicas in listed if replicas.below}
         below = [
             {
                 "name": replicas.key,
@@ -113,7 +113,7 @@ class AvailabilityRecorder:
                 "wanted": replicas.wanted,
                 "budget": self._covering_budgets(kind, replicas),
             }
-            for replicas in self._below[kind].values()
+            for replicas in self._shortages[kind].values()
         ]
         self._sink.emit(Event("availability.watched", {"kind": kind, "below": below}))
 
@@ -122,9 +122,9 @@ class AvailabilityRecorder:
             self._kinds_in_gap.add(kind)
             self._sink.emit(Event("availability.unwatched", {"kind": kind, "why": why, "silent_s": silent_s}))
 
-    def _compare(self, kind: str, replicas: Replicas, *, deleted: bool) -> None:
+    def _update_shortage(self, kind: str, replicas: Replicas, *, deleted: bool) -> None:
         """Emit an event if a shortage of Ready pods has begun, changed or ended."""
-        shortages = self._below[kind]
+        shortages = self._shortages[kind]
         before = shortages.pop(replicas.key, None)
         if replicas.below and not deleted:
             shortages[replicas.key] = replicas

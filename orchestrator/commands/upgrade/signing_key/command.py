@@ -1,7 +1,9 @@
 """Compare the key that a package repository publishes with each host's copy, and plan the renewal.
 
-apt refuses a repository once the host's copy of its key has expired. The same key with a later expiry date is renewed
-without asking. A key with a new fingerprint is only added if the user trusts it.
+apt refuses a repository once the host's copy of its key has expired. A renewal installs one of two kinds of keys:
+
+- An extended key is one that the host already has, with a later expiry date. It is installed without asking.
+- A new key has another fingerprint. It is only added if apt needs it and the user trusts it.
 
 A host's `offers` map each minor version of Kubernetes to what apt found in that version's repository. An offer is
 `not_released` if the repository does not exist, which no key can fix.
@@ -144,41 +146,36 @@ def _find_host_keys(reader: ClusterReader, node: str, offers: Mapping[str, Avail
     # The repositories of older minor versions keep an expired copy. Source: kubernetes/release#3818.
     valid_published = _latest_copies(key for key in published if key.expires > now and key.is_valid)
     extended_keys = list(_extended_keys(keyrings, valid_published))
-    retried = _retry_refused_repositories(reader, node, offers, extended_keys, _new_keys(keyrings, valid_published))
-    return _with_expiries_after_renewal(retried, keyrings, published)
+    candidates = extended_keys + _new_keys(keyrings, valid_published)
 
-
-def _with_expiries_after_renewal(
-    host: _HostKeys, keyrings: Mapping[str, tuple[PgpKey, ...]], published: list[PgpKey]
-) -> _HostKeys:
-    """Update the expiry dates in the offers, so that the preflight does not warn about a key that will be renewed."""
-    renewed_keyrings = dict(keyrings)
-    for renewal in host.renewals:
-        renewed_keyrings[renewal.path] += (renewal.key,)
-    expiries = key_expiries(renewed_keyrings, published)
-    with_expiries = {minor: replace(offer, key_expiry_by_file=expiries) for minor, offer in host.offers.items()}
-    return _HostKeys(host.renewals, with_expiries)
-
-
-def _retry_refused_repositories(
-    reader: ClusterReader,
-    node: str,
-    offers: Mapping[str, AvailablePackages],
-    extended_keys: Collection[KeyRenewal],
-    new_keys: Collection[KeyRenewal],
-) -> _HostKeys:
-    """Return all extended keys, the new keys that make apt accept a repository, and what is offered with them."""
     # A mirror may publish the upstream key but sign with its own, so add a new key only if apt needs it.
     renewals = list(extended_keys)
-    offers_with_keys = dict(offers)
+    offers_after_renewal = dict(offers)
     refused_minors = [minor for minor, offer in offers.items() if _is_refused(offer)]
     for minor in refused_minors:
-        if success := _try_keys(reader, node, minor, [*extended_keys, *new_keys]):
-            renewal, offer = success
-            offers_with_keys[minor] = offer
-            if renewal not in renewals:
-                renewals.append(renewal)
-    return _HostKeys(tuple(renewals), offers_with_keys)
+        accepted = _try_keys(reader, node, minor, candidates)
+        if accepted is None:
+            continue
+        renewal, offer = accepted
+        offers_after_renewal[minor] = offer
+        if renewal not in renewals:
+            renewals.append(renewal)
+
+    # With the future expiry dates, the preflight does not warn about a key that will be renewed.
+    expiries = key_expiries(_keyrings_after_renewal(keyrings, renewals), published)
+    return _HostKeys(
+        renewals=tuple(renewals),
+        offers={minor: replace(offer, key_expiry_by_file=expiries) for minor, offer in offers_after_renewal.items()},
+    )
+
+
+def _keyrings_after_renewal(
+    keyrings: Mapping[str, tuple[PgpKey, ...]], renewals: Iterable[KeyRenewal]
+) -> dict[str, tuple[PgpKey, ...]]:
+    renewed = dict(keyrings)
+    for renewal in renewals:
+        renewed[renewal.path] += (renewal.key,)
+    return renewed
 
 
 def _try_keys(

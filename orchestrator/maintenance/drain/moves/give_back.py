@@ -2,6 +2,11 @@
 
 A move takes a pod out of its ReplicaSet by changing a label, so that its replacement starts before the eviction.
 `pod.move_record` is the record of that on the pod, with the original labels.
+
+A move is either finished, by evicting the pod, or reverted, by restoring its labels. Finishing is better once the
+replacement is ready: a revert would make the ReplicaSet delete a ready pod, which would lose requests.
+Source: `pkg/controller/controller_ref_manager.go`: a ReplicaSet adopts a pod without a controller if the labels match.
+`pkg/controller/controller_utils.go`, ActivePodsWithRanks: of too many pods, it first deletes those that are not ready.
 """
 
 from __future__ import annotations
@@ -34,22 +39,20 @@ def moving_pods(reader: KubeReader, node: str) -> tuple[Pod, ...]:
 def finish_or_revert_moves(
     writer: KubeWriter, node: str, strategies: Mapping[str, EvictionStrategy], run: StepContext
 ) -> set[str]:
-    """Give the pods of `node` back to their ReplicaSets. Evict those whose new pods serve, if their PDBs allow it.
+    """Finish the moves on `node` whose replacements are ready, if PDBs allow it. Revert the others.
 
     `strategies` is by the key of the pod. Return the keys of the evicted pods.
-
-    Source: `pkg/controller/controller_ref_manager.go`: a ReplicaSet takes a pod without a controller back if the labels
-    match. `pkg/controller/controller_utils.go`, ActivePodsWithRanks: of too many pods, it deletes those that are not
-    ready first. If all are ready, the one that it deletes would lose requests.
     """
     pods = moving_pods(writer, node)
-    ready_siblings_by_replaced_uid = _find_replaced(writer, pods, strategies)
+    replaced = _find_replaced(writer, pods, strategies)
     evicted = set()
     for pod in pods:
         run.guard()
-        is_replaced = pod.uid in ready_siblings_by_replaced_uid
-        may_evict = is_replaced and writer.would_evict(pod, grace_s=None, timeout_s=TIMEOUT_S) == Evicted()
-        if may_evict and _finish_move(writer, pod, strategies[pod.key], ready_siblings_by_replaced_uid[pod.uid], run):
+        is_evicted = False
+        if pod.uid in replaced and _is_eviction_allowed(writer, pod):
+            ready_siblings = replaced[pod.uid]
+            is_evicted = _finish_move(writer, pod, strategies[pod.key], ready_siblings, run)
+        if is_evicted:
             evicted.add(pod.key)
         else:
             _revert_move(writer, pod)
@@ -59,9 +62,14 @@ def finish_or_revert_moves(
 def _find_replaced(
     reader: KubeReader, pods: Sequence[Pod], strategies: Mapping[str, EvictionStrategy]
 ) -> dict[str, tuple[Pod, ...]]:
+    """Map the UID of each pod that has a ready replacement to its siblings: its Deployment's other ready pods."""
     deployment_pods = [pod for pod in pods if pod.key in strategies and strategies[pod.key].deployment]
     namespace_pods = pods_in_namespaces(reader, {pod.namespace for pod in deployment_pods})
     return replaced_pods([(pod, strategies[pod.key]) for pod in deployment_pods], namespace_pods)
+
+
+def _is_eviction_allowed(writer: KubeWriter, pod: Pod) -> bool:
+    return writer.would_evict(pod, grace_s=None, timeout_s=TIMEOUT_S) == Evicted()
 
 
 def _revert_move(writer: KubeWriter, pod: Pod) -> None:
@@ -72,7 +80,7 @@ def _revert_move(writer: KubeWriter, pod: Pod) -> None:
 def _finish_move(
     writer: KubeWriter, pod: Pod, strategy: EvictionStrategy, ready_siblings: Sequence[Pod], run: StepContext
 ) -> bool:
-    """Evict a pod whose replacement serves, as a drain does. Return whether it is terminating or gone."""
+    """Evict a pod whose replacement is ready, as a drain does. Return False if the eviction was not accepted."""
     labels = strategy.service_labels  # changing these takes it out of its Services; empty if it stays in them
     if not labels:
         return _evict_after_pause(writer, pod, connections.MIN_CONNECTION_DRAIN_S, run)
