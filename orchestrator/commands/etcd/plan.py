@@ -35,5 +35,7 @@ def disarm(nodes: Sequence[str], *, revision: int) -> Plan:
     build.add(nodes[0], Compact.Params(revision=revision), COMPACT_S)
     params = Defragment.Params(min_unused_fraction=0.0, min_unused_bytes=0, always=True, members=members)
     defragment_step_ids = [build.add(node, params, DEFRAGMENT_S) for node in nodes]
-    build.add(nodes[0], DisarmAlarms.Params(members=members, after=defragment_step_ids[-1]), DISARM_S)
+    build.add(
+        nodes[0], DisarmAlarms.Params(members=members, after=defragment_step_ids[-1], only_nospace=True), DISARM_S
+    )
     return build.plan("disarm", "clear etcd's NOSPACE alarm")

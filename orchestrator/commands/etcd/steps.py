@@ -141,6 +141,7 @@ class DisarmAlarms(Converge):
 
         members: tuple[str, ...]  # the nodes of all members
         after: str  # the ID of the step that must run first
+        only_nospace: bool = False  # block on any other alarm, because etcdctl clears them all at once
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         alarms: list[str] | None  # None if no member responds
@@ -152,12 +153,19 @@ class DisarmAlarms(Converge):
         return self.Facts(alarms=list(facts.alarms) if facts.members else None, quota_used=quota_used)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        """Block if etcd would raise the alarm again immediately."""
+        """Block if an alarm must stay, or if etcd would raise NOSPACE again immediately."""
         if facts.alarms is None:
             return Needed("no etcd member responds", again=True)
         if not facts.alarms:
             return Done("no alarm")
-        if facts.quota_used > MAX_QUOTA_USAGE:
+        other_alarms = [alarm for alarm in facts.alarms if not alarm.startswith(NOSPACE)]
+        if step.params.only_nospace and other_alarms:
+            return Blocked(
+                f"etcd raised the alarm {', '.join(other_alarms)}: the members' data differs",
+                str(suggest.orchestrator("etcd status")),
+            )
+        is_out_of_space = any(alarm.startswith(NOSPACE) for alarm in facts.alarms)
+        if is_out_of_space and facts.quota_used > MAX_QUOTA_USAGE:
             return Blocked(
                 f"{facts.quota_used:.0%} of the quota is in use, so etcd would raise the alarm again immediately",
                 "delete objects, or raise --quota-backend-bytes in etcd's manifest or unit\n"

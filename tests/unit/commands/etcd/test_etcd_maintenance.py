@@ -86,6 +86,25 @@ def test_an_alarm_is_cleared_only_where_it_would_not_come_back_at_once(alarms, s
         assert "--quota-backend-bytes" in decision.remedy
 
 
+CORRUPT_ALARM = "CORRUPT on member 8e9e05c52164694d"
+
+
+def test_disarm_keeps_a_corrupt_alarm_that_was_raised_after_planning():
+    (disarm,) = planner.disarm(["cp-1"], revision=77).steps_of(DisarmAlarms.Params)
+
+    decision = decision_of(DisarmAlarms(), {"alarms": [ALARM, CORRUPT_ALARM], "share": 0.1}, disarm, {})
+
+    assert isinstance(decision, Blocked)
+    assert CORRUPT_ALARM in decision.why
+    assert isinstance(decision_of(DisarmAlarms(), {"alarms": [ALARM], "share": 0.1}, disarm, {}), Needed)
+
+
+def test_corrupt_alarm_of_a_replaced_member_is_cleared_regardless_of_the_quota():
+    decision = decision_of(DisarmAlarms(), {"alarms": [CORRUPT_ALARM], "share": 0.96}, step("etcd.disarm"), {})
+
+    assert isinstance(decision, Needed)
+
+
 def flat(plan):
     return [[(s.node, s.action) for lane in wave.lanes for s in lane.steps] for wave in plan.waves]
 
