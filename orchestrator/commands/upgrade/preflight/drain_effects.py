@@ -20,7 +20,7 @@ def blocking_pdbs(situation: Situation, affected_pods: list[Pod]) -> Iterator[st
     """Describe each PDB that allows no evictions, and covers a pod that has to be evicted."""
     # A pod whose replacement starts first is not blocked: the extra replica makes room in its PDB.
     exempt = _pods_replaced_before_eviction(situation.forecast)
-    evicted = [pod for pod in affected_pods if pod.key not in exempt]
+    evicted = [pod for pod in affected_pods if pod.key not in exempt and not _is_daemonset_pod(pod)]
 
     lookup = Lookup(ClusterFacts(nodes=(), pods=tuple(situation.pods), workloads=tuple(situation.workloads)))
     for budget in situation.budgets:
@@ -28,6 +28,11 @@ def blocking_pdbs(situation: Situation, affected_pods: list[Pod]) -> Iterator[st
         # A PDB that opens on demand allows evictions once the node is cordoned. all-at-once does not wait for that.
         if blocks and (situation.at_once or not opens_on_demand(lookup, budget)):
             yield f"{budget.key} ({budget.healthy} ready, {budget.needed} needed)"
+
+
+def _is_daemonset_pod(pod: Pod) -> bool:
+    """Return whether a DaemonSet controls the pod. A drain leaves such pods running."""
+    return pod.controller is not None and pod.controller.kind == "DaemonSet"
 
 
 def _pods_replaced_before_eviction(forecast: NodeForecast) -> set[str]:
@@ -57,7 +62,7 @@ def all_at_once_downtime(situation: Situation, affected_pods: list[Pod]) -> Iter
         return f"{owner.kind} {pod.namespace}/{owner.name}"
 
     on_drained_nodes = [pod for pod in affected_pods if pod.node in drained_nodes]
-    deleted = [pod for pod in on_drained_nodes if pod.controller is None or pod.controller.kind != "DaemonSet"]
+    deleted = [pod for pod in on_drained_nodes if not _is_daemonset_pod(pod)]
     still_available = {
         workload(pod) for pod in situation.pods if pod.node not in drained_nodes and pod.node and pod.ready
     }

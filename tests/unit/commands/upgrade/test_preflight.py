@@ -441,7 +441,10 @@ def test_exhausted_pdbs_are_reported():
     assert "web/stuck" in one.text
 
 
-@pytest.mark.parametrize("change", [{"phase": "Succeeded"}, {"mirror": True}, {"node": "w9"}])
+@pytest.mark.parametrize(
+    "change",
+    [{"phase": "Succeeded"}, {"mirror": True}, {"node": "w9"}, {"controller": OwnerRef("DaemonSet", "d", "apps/v1")}],
+)
 def test_pdbs_of_pods_that_stay_are_ignored(change):
     made = situation(pods=(pod("a", **change),), budgets=(budget("stuck", 0),))
 
