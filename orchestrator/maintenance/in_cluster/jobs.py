@@ -158,8 +158,10 @@ class _PodLogs:
         query = {"container": CONTAINER, "timestamps": "true"}
         if last_shown:
             query["sinceTime"] = last_shown  # truncated to seconds, so some lines repeat and are filtered below
-        for line in self._jobs.objects.text(f"{self._jobs.core_api_path}/pods/{pod}/log", query).splitlines():
-            timestamp, _, text = line.partition(" ")
+        log = self._jobs.objects.text(f"{self._jobs.core_api_path}/pods/{pod}/log", query)
+        for line in log.split("\n"):  # not splitlines(): no timestamp follows a carriage return
+            timestamp, _, raw_text = line.partition(" ")
+            text = raw_text.rstrip("\r").rpartition("\r")[2]  # the final state of a progress bar
             has_timestamp = timestamp[:1].isdigit()
             if has_timestamp and timestamp > last_shown:
                 # Suggested commands get the operator's connection flags instead of the pod's.

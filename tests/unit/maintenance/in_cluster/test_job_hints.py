@@ -1,8 +1,11 @@
-"""The hints in a Job's log, as the operator sees them."""
+"""A Job's log and its hints, as the operator sees them."""
+
+from types import SimpleNamespace
 
 import pytest
 
 from orchestrator.maintenance.in_cluster.hints import for_operator
+from orchestrator.maintenance.in_cluster.jobs import _PodLogs
 from orchestrator.maintenance.in_cluster.pod import KUBECONFIG
 
 POD, OURS = f"--kubeconfig {KUBECONFIG}", "--context staging"
@@ -23,3 +26,16 @@ POD, OURS = f"--kubeconfig {KUBECONFIG}", "--context staging"
 )
 def test_hint_leads_to_the_cluster_from_the_operators_machine(logged, shown):
     assert for_operator(logged, OURS) == shown
+
+
+def test_log_continues_after_a_progress_bar():
+    logs = iter(["2026-01-01T00:00:01.000000000Z 10%\r90% done\r\n", "2026-01-01T00:00:02.000000000Z next\n"])
+    jobs = SimpleNamespace(core_api_path="", objects=SimpleNamespace(text=lambda *_: next(logs)))
+    pod = {"metadata": {"name": "play", "creationTimestamp": ""}, "status": {}}
+    shown = []
+    follower = _PodLogs(jobs, shown.append)
+
+    follower.show_new({"metadata": {}}, [pod])
+    follower.show_new({"metadata": {}}, [pod])
+
+    assert shown == ["90% done", "next"]
