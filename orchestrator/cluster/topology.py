@@ -79,7 +79,7 @@ class Topology:
 
         Without `include_workers`, only the nodes that may have an API server or etcd are asked.
         """
-        # A node that is missing here would be mistaken for a host that is not a node.
+        # Without the API, `self.nodes` may be incomplete, and `find_services` would take the rest for non-node hosts.
         saved = () if self.api_answers else inventory.saved_nodes(self.app.session)
         nodes = {node.name: node for node in (*saved, *self.via_hosts, *self.nodes)}
         return find_services(
@@ -145,7 +145,7 @@ def start_offline_session(app: Connection, api_error: ApiError, via: Sequence[st
     """Let `app` continue offline, and return just the `via` hosts, each a name or `[USER@]HOST[:PORT]`."""
     validate_via_hosts(via)
     app.use_offline_session(api_error)
-    known = known_hosts(app) if via else {}  # it reads every journal
+    known = known_hosts(app) if via else {}  # only if needed, because it reads every journal
     hosts = (known.get(text) or _as_control_plane(node_at_destination(text, text)) for text in via)
     return Topology(app, nodes=(), source=VIA, api_error=api_error, via_hosts=tuple(hosts))
 
@@ -164,7 +164,8 @@ def go_offline_and_identify_cluster(app: Connection, api_error: ApiError) -> boo
 def validate_via_hosts(via: Iterable[str]) -> None:
     """Raise BadUsage unless each value of `--via` is a name or an SSH destination."""
     for text in via:
-        if parse_destination(text) is None or len(text.split()) != 1 or text.startswith("-"):
+        is_plain_word = len(text.split()) == 1 and not text.startswith("-")
+        if parse_destination(text) is None or not is_plain_word:
             raise BadUsage(f'invalid --via "{text}": must be [USER@]HOST[:PORT]', remedy="pass a control plane node")
 
 

@@ -85,7 +85,7 @@ class Contents:
 
 def read(directory: Path) -> Contents:
     """Read the journal of a run, even if another process is writing it. An incomplete last line is ignored."""
-    with _damage_explained(directory):
+    with _reporting_damage(directory):
         return _parse(records(directory))
 
 
@@ -102,13 +102,13 @@ def records(directory: Path) -> list[Record]:
         raise BadUsage(
             f"run {directory.name} stopped before its plan was written; no step was started", remedy="start a new run"
         )
-    with _damage_explained(directory):
+    with _reporting_damage(directory):
         complete_lines = data.split(b"\n")[:-1]
         return [json.loads(line) for line in complete_lines]
 
 
 @contextmanager
-def _damage_explained(directory: Path) -> Iterator[None]:
+def _reporting_damage(directory: Path) -> Iterator[None]:
     """Turn the errors of damaged records into FactUnreadable."""
     try:
         yield
@@ -123,7 +123,6 @@ def _parse(records: list[Record]) -> Contents:
     head = records[0]
     if head["format"] != FORMAT:
         raise ValueError(f"its format is {head['format']}, this version reads {FORMAT}")
-    meta = dict(head["meta"])
     last = ""
     history: dict[str, StoredFacts] = {}
     done: set[str] = set()
@@ -143,7 +142,6 @@ def _parse(records: list[Record]) -> Contents:
         elif kind in STATES:
             last = kind
             if kind == "resumed":
-                meta |= {"machine": record["machine"]} if "machine" in record else {}
                 began.clear()  # an interrupted step gets no duration
         elif kind != "command":
             raise ValueError(f'unknown record "{kind}"')
@@ -151,13 +149,22 @@ def _parse(records: list[Record]) -> Contents:
     return Contents(
         run=head["run"],
         plan=plan,
-        meta=meta,
+        meta=_current_meta(records),
         started=float(head["at"]),
         history=History(history),
         done=frozenset(done),
         durations=durations,
         last=last,
     )
+
+
+def _current_meta(records: list[Record]) -> dict[str, Any]:
+    """Return the run's metadata, with the machine on which it was last resumed."""
+    meta = dict(records[0]["meta"])
+    for record in records:
+        if record["kind"] == "resumed" and "machine" in record:
+            meta["machine"] = record["machine"]
+    return meta
 
 
 def empty(directory: Path) -> bool:
@@ -212,7 +219,7 @@ class Journal:
         write: Callable[[int, bytes], None] = write_and_fsync,
     ) -> Journal:
         """Create the run's directory, for this user only, and its journal, with the plan as the first record."""
-        with _writable(run):
+        with _refusing_on_write_error(run):
             directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             directory.mkdir(mode=0o700)
             journal = cls(directory, wall=wall, write=write)
@@ -221,7 +228,7 @@ class Journal:
             journal.plan = plan
             journal.meta = dict(meta)
             journal.mark("plan", format=FORMAT, run=run, plan=plan.to_json(), meta=dict(meta))
-            with _writable(run):
+            with _refusing_on_write_error(run):
                 fsync_directory(directory)
                 fsync_directory(directory.parent)
         except BaseException:
@@ -238,10 +245,10 @@ class Journal:
     ) -> Journal:
         """Open the journal of a run to resume the run. An incomplete last line is removed."""
         read(directory)  # raises for a missing or damaged journal, before any file is created
-        with _writable(directory.name):
+        with _refusing_on_write_error(directory.name):
             journal = cls(directory, wall=wall, write=write)
         try:
-            with _writable(directory.name):
+            with _refusing_on_write_error(directory.name):
                 journal._remove_incomplete_line()
             contents = read(directory)  # again: another process may have written to it before we got the lock
             journal.run = contents.run
@@ -261,10 +268,10 @@ class Journal:
         self.close()
 
     def close(self) -> None:
-        """Close the file and unlock the run. Later writes fail, even if the file descriptor is in use again."""
+        """Close the file and unlock the run. Later writes fail."""
         with self._mutex:
             fd = self._fd
-            self._fd = -1
+            self._fd = -1  # otherwise a late write could reach another file that reuses the descriptor
         os.close(fd)
         child_process.unlock(self._lock)
 
@@ -326,7 +333,7 @@ class Journal:
     def mark(self, kind: str, **fields: Any) -> Record:
         """Write a record to disk. Return the record as decoded from JSON."""
         line = json.dumps({"kind": kind, **fields, "at": self._wall()}, sort_keys=True).encode() + b"\n"
-        with self._mutex, _writable(self._name):
+        with self._mutex, _refusing_on_write_error(self._name):
             size = os.fstat(self._fd).st_size
             try:
                 self._write(self._fd, line)
@@ -405,7 +412,7 @@ def _was_killed(pid: str) -> bool:
 
 
 @contextmanager
-def _writable(run: str) -> Iterator[None]:
+def _refusing_on_write_error(run: str) -> Iterator[None]:
     """Turn an OSError in the block into Refused: nothing may be changed without a record."""
     try:
         yield

@@ -104,22 +104,23 @@ def parse_settings(text: str) -> CertificateSettings:
     except (msgspec.ValidationError, ValueError) as err:
         raise FactUnreadable(str(err), remedy=_EDIT) from err
     policy = IssuingPolicy(
-        validity_s=_period(config.certificate_validity_period, YEAR_S),
-        ca_validity_s=_period(config.ca_certificate_validity_period, CA_VALIDITY_S),
+        validity_s=_non_default_period_s(config.certificate_validity_period, YEAR_S),
+        ca_validity_s=_non_default_period_s(config.ca_certificate_validity_period, CA_VALIDITY_S),
         algorithm=None if algorithm is KeyAlgorithm.RSA_2048 else algorithm,
     )
     etcd = (config.etcd or _Etcd()).local or _LocalEtcd()
-    api_server = (config.api_server or _ApiServer()).names or []
+    api_server_names = (config.api_server or _ApiServer()).names or []
     if config.control_plane_endpoint:
-        api_server.append(_host_of(config.control_plane_endpoint))
-    server_names = etcd.server_names or []
-    peer_names = etcd.peer_names or []
+        api_server_names.append(_host_of(config.control_plane_endpoint))
+    etcd_server_names = etcd.server_names or []
+    etcd_peer_names = etcd.peer_names or []
+    all_names = (*api_server_names, *etcd_server_names, *etcd_peer_names)
     return CertificateSettings(
         policy=policy,
-        api_server_names=_valid_names(api_server),
-        etcd_server_names=_valid_names(server_names),
-        etcd_peer_names=_valid_names(peer_names),
-        invalid_names=tuple(name for name in (*api_server, *server_names, *peer_names) if not _normalized(name)),
+        api_server_names=_valid_names(api_server_names),
+        etcd_server_names=_valid_names(etcd_server_names),
+        etcd_peer_names=_valid_names(etcd_peer_names),
+        invalid_names=tuple(name for name in all_names if not _normalized(name)),
     )
 
 
@@ -145,7 +146,7 @@ def missing_names(host: HostCertificates, settings: CertificateSettings) -> dict
     return missing
 
 
-def _period(text: str | None, default_s: float) -> float | None:
+def _non_default_period_s(text: str | None, default_s: float) -> float | None:
     """Return the seconds of a validity period; None if it is kubeadm's default."""
     if not text:
         return None
@@ -165,6 +166,7 @@ def _host_of(endpoint: str) -> str:
 
 
 def _valid_names(names: Iterable[str]) -> tuple[str, ...]:
+    """Normalize the names, and drop invalid ones and duplicates."""
     return tuple(dict.fromkeys(filter(None, map(_normalized, names))))
 
 

@@ -141,12 +141,14 @@ def _plan_host_renewals(
 def _refuse_invalid_or_external_ca(source: HostCertificates, now: float) -> None:
     for file in source.cas_with_key:
         if not file.first.is_valid(now):
-            by_minikube = source.is_copied_by_minikube(file.path) and file.first.expires <= now
+            minikube_renews_it = source.is_copied_by_minikube(file.path) and file.first.expires <= now
             raise Refused(
                 f"the CA {source.short_path(file.path)} {_why_invalid(file, now)}, so new certificates would not work",
-                remedy="minikube start" if by_minikube else hints.replace_ca(),
+                remedy="minikube start" if minikube_renews_it else hints.replace_ca(),
             )
-    if source.in_pki(CaKind.CLUSTER.public_file) not in (file.path for file in source.cas_with_key):
+    cluster_ca_path = source.in_pki(CaKind.CLUSTER.public_file)
+    has_cluster_ca_key = any(file.path == cluster_ca_path for file in source.cas_with_key)
+    if not has_cluster_ca_key:
         key_path = source.in_pki(CaKind.CLUSTER.key_file)
         raise Refused(
             f"no control plane node has {key_path}: an external CA issues the certificates",
@@ -169,7 +171,10 @@ def _plan_kubeconfig_update(
     """Add the step for the user's kubeconfig, if that is a copy of admin.conf."""
     user_config = read_own_kubeconfig(app)
     client = user_config.client
-    if not client or client.name not in (ADMIN, SUPER_ADMIN) or not client.is_issued_by(source.ca(CaKind.CLUSTER)):
+    if not client:
+        return rollout
+    is_kubeadm_admin = client.name in (ADMIN, SUPER_ADMIN) and client.is_issued_by(source.ca(CaKind.CLUSTER))
+    if not is_kubeadm_admin:
         return rollout
     if not user_config.can_replace_key:
         notes.warnings.append(f"your kubeconfig cannot be edited; afterwards, copy {ADMIN_CONF} from {source.node}")

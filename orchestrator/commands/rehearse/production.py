@@ -48,15 +48,15 @@ COMPONENTS = {
     "kube-scheduler": "scheduler",
 }
 #: Flags that need a file, a server or a network of the real cluster, or that belong together with such a flag.
-_NOT_PORTABLE = re.compile(
+_NON_PORTABLE_FLAG = re.compile(
     r"(admission-control-config|audit|authentication|cloud|cluster-name|egress|encryption|node-cidr-mask-size|oidc"
     r"|secure-port)\b"
 )
 #: Admission plugins and authorizers that need a file. Source: kubernetes 1.37,
 #: `plugin/pkg/admission/eventratelimit`, `imagepolicy/admission.go`, `pkg/kubeapiserver/options/authorization.go`.
-_NEED_FILES = ("EventRateLimit", "ImagePolicyWebhook", "Webhook")
+_PLUGINS_NEEDING_FILES = ("EventRateLimit", "ImagePolicyWebhook", "Webhook")
 #: Part of a path, a URL, an IPv4 address or an IPv6 address.
-_ADDRESS = re.compile(r"/|\d+\.\d+\.\d+\.\d+|:.*:")
+_PATH_OR_ADDRESS = re.compile(r"/|\d+\.\d+\.\d+\.\d+|:.*:")
 
 
 class ProductionNode(msgspec.Struct, frozen=True):
@@ -162,8 +162,9 @@ def _portable(flags: Iterable[tuple[str, str]]) -> dict[str, str]:
     """Return the flags that do not depend on a file, an address or a server."""
     portable = {}
     for name, value in flags:
-        items = [item for item in value.split(",") if item not in _NEED_FILES]
-        if items and not _NOT_PORTABLE.match(name) and not _ADDRESS.search(value):
+        items = [item for item in value.split(",") if item not in _PLUGINS_NEEDING_FILES]
+        needs_real_cluster = _NON_PORTABLE_FLAG.match(name) or _PATH_OR_ADDRESS.search(value)
+        if items and not needs_real_cluster:
             portable[name] = ",".join(items)
     return portable
 
@@ -232,7 +233,7 @@ def reduce_workload(kind: str, item: Mapping[str, Any]) -> dict[str, Any]:
     return {
         "apiVersion": "apps/v1",
         "kind": kind,
-        "metadata": _name(item),
+        "metadata": _namespace_and_name(item),
         "spec": {
             **_pick(spec, _WORKLOAD_FIELDS),
             "template": {
@@ -245,8 +246,13 @@ def reduce_workload(kind: str, item: Mapping[str, Any]) -> dict[str, Any]:
 
 def reduce_pdb(item: Mapping[str, Any]) -> dict[str, Any]:
     """Reduce a PDB to its name and spec."""
-    return {"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": _name(item), "spec": item["spec"]}
+    return {
+        "apiVersion": "policy/v1",
+        "kind": "PodDisruptionBudget",
+        "metadata": _namespace_and_name(item),
+        "spec": item["spec"],
+    }
 
 
-def _name(item: Mapping[str, Any]) -> dict[str, str]:
+def _namespace_and_name(item: Mapping[str, Any]) -> dict[str, str]:
     return {key: item["metadata"][key] for key in ("namespace", "name")}

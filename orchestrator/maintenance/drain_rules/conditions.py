@@ -53,7 +53,8 @@ class DrainConditions:
     def outdated(self, node: Node) -> bool:
         """Return whether the conditions still report a drain, whoever set them, and can be cleared."""
         current = [condition for kind, condition in node.conditions.items() if kind in (IN_PROGRESS, DRAINED)]
-        return self._settable(node.name) and any(c.status == "True" or c.reason == FAILED_REASON for c in current)
+        reports_drain = any(each.status == "True" or each.reason == FAILED_REASON for each in current)
+        return self._settable(node.name) and reports_drain
 
     def set(self, writer: KubeWriter, node: str, conditions: Mapping[str, NodeCondition], run: StepContext) -> None:
         """Set both conditions of `node`. Without the permission, warn once and do not try again."""
@@ -76,7 +77,7 @@ class DrainConditions:
         try:
             yield
         except OrchestratorError as err:
-            if not err.retryable:  # otherwise the API server is unreachable
+            if not err.retryable:  # a retryable error means that the API is down, so nothing can be set
                 with suppress(OrchestratorError):  # after a lost lease or a second Ctrl-C, nothing may be changed
                     run.guard()
                     self.set(writer, node, FAILED, run)

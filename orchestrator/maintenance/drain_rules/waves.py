@@ -16,6 +16,9 @@ from orchestrator.kube.model import Pod
 from orchestrator.kube.workloads import ApplicationKey, replicated_application
 from orchestrator.maintenance.drain_rules.moved_pods import is_serving
 
+_NUMBER = r"([1-9][0-9]{0,5})"  # 1 to 999999
+_PERCENTAGE = r"(100|[1-9][0-9]?) ?%"  # 1% to 100%
+
 
 @dataclass(frozen=True, slots=True)
 class WaveSize:
@@ -31,7 +34,8 @@ class WaveSize:
 
 def parse_size(text: str) -> WaveSize:
     """Read a value such as `3` or `10%`."""
-    if not (found := re.fullmatch(r"([1-9][0-9]{0,5})|(100|[1-9][0-9]?) ?%", text.strip())):
+    found = re.fullmatch(f"{_NUMBER}|{_PERCENTAGE}", text.strip())
+    if not found:
         raise BadUsage(
             f'invalid --max-unavailable "{text}"', remedy="use a number such as 3, or a percentage such as 10%"
         )
@@ -42,19 +46,18 @@ def parse_size(text: str) -> WaveSize:
 @dataclass(slots=True)
 class _OpenWave:
     nodes: list[str] = field(default_factory=list)
-    nodes_per_workload: Counter[ApplicationKey] = field(default_factory=Counter)  # on how many of `nodes` it runs
+    nodes_in_wave: Counter[ApplicationKey] = field(default_factory=Counter)  # on how many of `nodes` it runs
 
-    def can_add(self, node_count_by_workload: Mapping[ApplicationKey, int]) -> bool:
+    def can_add(self, total_nodes_by_workload: Mapping[ApplicationKey, int]) -> bool:
         """Return whether each of a node's workloads would keep a node outside this wave."""
         return all(
-            self.nodes_per_workload[workload] + 1 < nodes_in_cluster
-            for workload, nodes_in_cluster in node_count_by_workload.items()
+            self.nodes_in_wave[workload] + 1 < total_nodes for workload, total_nodes in total_nodes_by_workload.items()
         )
 
     def add(self, node: str, workloads: Iterable[ApplicationKey]) -> None:
         self.nodes.append(node)
         for workload in workloads:
-            self.nodes_per_workload[workload] += 1
+            self.nodes_in_wave[workload] += 1
 
 
 def waves(nodes: Sequence[str], size: WaveSize, pods: Iterable[Pod]) -> tuple[tuple[str, ...], ...]:
@@ -85,8 +88,8 @@ def _workloads_at_risk(drained: set[str], max_nodes: int, pods: Iterable[Pod]) -
             nodes_by_workload[workload].add(pod.node)
     at_risk_by_node: dict[str, dict[ApplicationKey, int]] = {node: {} for node in drained}
     for workload, nodes in nodes_by_workload.items():
-        # No grouping can help a workload that runs on a single node.
-        if 1 < len(nodes) <= max_nodes and nodes.issubset(drained):
+        fits_in_one_wave = len(nodes) <= max_nodes and nodes.issubset(drained)
+        if fits_in_one_wave and len(nodes) > 1:  # no grouping can help a workload that runs on a single node
             for node in nodes:
                 at_risk_by_node[node][workload] = len(nodes)
     return at_risk_by_node

@@ -32,7 +32,8 @@ NETWORK_S = 10
 SAMPLE_SIZE = AT_ONCE
 #: The statuses with which RBAC, quotas and policies reject an object.
 _REJECTED = (400, 403, 422)
-#: Why a pod may not start on a node that works: it is full, or a policy has changed the image or its pull policy.
+#: Prefixes of the reasons why a pod may not start on a working node. For example, the node is full (`OutOfpods`), or a
+#: policy has changed the image or its pull policy.
 _NOT_THE_NODES_FAULT = ("OutOf", "ErrImage", "ImagePull", "NodeAffinity")
 
 
@@ -121,9 +122,9 @@ class Prober:
         if node.labels.get("kubernetes.io/os", "linux") != "linux":
             return ProbeResult(not_checked="it is not a Linux node")
         try:
-            host = self.writer.ask_whether_up(node.name)
-            if not host.alive:
-                return ProbeResult(not_checked=host.text, unreachable=True)
+            answer = self.writer.ask_whether_up(node.name)
+            if not answer.alive:
+                return ProbeResult(not_checked=answer.text, unreachable=True)
             return self._try_pod(node, checks, targets)
         except HostError as err:
             return ProbeResult(not_checked=str(err), unreachable=True)
@@ -165,8 +166,8 @@ class Prober:
         if targets.dns is None:
             result = ProbeResult(passed=(START,), not_checked="kube-system has no DNS Service to connect to")
         else:
-            servers = pods_in(self.writer, SYSTEM_NAMESPACE, targets.dns.selector)
-            ready = [pod for pod in servers if pod.ready and pod.deleting_since is None]
+            dns_pods = pods_in(self.writer, SYSTEM_NAMESPACE, targets.dns.selector)
+            ready = [pod for pod in dns_pods if pod.ready and pod.deleting_since is None]
             possible = facts.network_requests(node, targets.dns, ready, targets.service_addresses)
             requests = [request for request in possible if request.check in checks]
             if requests and not ready:

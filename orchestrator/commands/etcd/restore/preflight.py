@@ -24,7 +24,7 @@ from orchestrator.errors import Refused
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.components.static_pod_steps import STATIC_POD_FACTS
 from orchestrator.maintenance.etcd import restore_tool
-from orchestrator.maintenance.etcd import status as etcds
+from orchestrator.maintenance.etcd import status as etcd_status
 from orchestrator.maintenance.etcd.hosts import (
     OLD_ADDRESS_HINT,
     EtcdHost,
@@ -83,11 +83,12 @@ def _refusal_as_findings(check: str, host: EtcdHost, require: Callable[[EtcdHost
     return []
 
 
-def _by_hand() -> str:
+def _manual_restore_hint() -> str:
     return f"restore by hand with `etcdutl snapshot restore`: {suggest.orchestrator('help disaster-recovery')}"
 
 
 def _is_identified(host: EtcdHost) -> bool:
+    """Return whether it is known how the member runs, where its data is, and its name and address."""
     return bool(host.is_static_pod_or_service and host.data_path and host.member_name and host.peer_urls)
 
 
@@ -96,11 +97,11 @@ def _topology_findings(situation: RestoreSituation) -> Iterator[Finding]:
     hosts = situation.hosts
     if not situation.member_hosts:
         text = f"no etcd host was found ({next(iter(hosts.values())).api_server_etcd_urls})"
-        yield _forbidden("NoEtcdHost", CLUSTER, text, f"{etcds.LIST_HOSTS_HINT}\nor {_by_hand()}")
+        yield _forbidden("NoEtcdHost", CLUSTER, text, f"{etcd_status.LIST_HOSTS_HINT}\nor {_manual_restore_hint()}")
     only_etcd_hosts = all(host.is_static_pod_or_service and not host.api_server_etcd_urls for host in hosts.values())
     if only_etcd_hosts:
         text = f"no API server was found on {', '.join(hosts)}, and a restore has to stop the API servers"
-        yield _forbidden("NoApiServer", CLUSTER, text, f"for the control plane, {etcds.LIST_HOSTS_HINT}")
+        yield _forbidden("NoApiServer", CLUSTER, text, f"for the control plane, {etcd_status.LIST_HOSTS_HINT}")
 
 
 def _component_findings(host: EtcdHost) -> Iterator[Finding]:
@@ -109,7 +110,7 @@ def _component_findings(host: EtcdHost) -> Iterator[Finding]:
     yield from _refusal_as_findings("ServiceSettings", host, require_restartable_services)
     for component in host.unmanaged_components:
         text = f"{component} is neither a static pod nor a systemd service"
-        yield _forbidden("UnmanagedComponent", host.node, text, _by_hand())
+        yield _forbidden("UnmanagedComponent", host.node, text, _manual_restore_hint())
 
 
 def _require_manifests(host: EtcdHost) -> None:
@@ -121,7 +122,7 @@ def member_findings(host: EtcdHost, storage_version: str) -> Iterator[Finding]:
     node = host.node
     if not host.is_static_pod_or_service:
         text = "etcd is neither a static pod nor a systemd service" if host.start_method else "etcd was not found"
-        yield _forbidden("UnmanagedComponent", node, text, _by_hand())
+        yield _forbidden("UnmanagedComponent", node, text, _manual_restore_hint())
         return
     if host.address_problem:
         yield _forbidden("ChangedAddress", node, host.address_problem, OLD_ADDRESS_HINT)
@@ -130,7 +131,7 @@ def member_findings(host: EtcdHost, storage_version: str) -> Iterator[Finding]:
         yield _forbidden("UnknownMember", node, text, f"check {host.config_source} on {node}")
     yield from _refusal_as_findings("ForeignData", host, refuse_foreign_data)
     if wal_dir := host.flags.get("wal-dir"):
-        yield _forbidden("SeparateWal", node, f"etcd has a separate --wal-dir {wal_dir}", _by_hand())
+        yield _forbidden("SeparateWal", node, f"etcd has a separate --wal-dir {wal_dir}", _manual_restore_hint())
     if host.service and "etcdctl" not in host.tools:
         yield _forbidden(
             "RestoreTool", node, f"{node} has no etcdctl, which a restore needs", host.install_hint("etcdctl")
@@ -149,28 +150,29 @@ def _membership_findings(reader: ClusterReader, situation: RestoreSituation) -> 
     """Check that every member is either restored or skipped, and that replacing a member would not be enough."""
     skipped = situation.options.skipped_nodes
     if any(host.stacked for host in situation.hosts.values()):
-        gone = skipped  # each control plane node has a member
+        skipped_members = skipped  # each control plane node has a member
     else:  # the list of nodes does not show all members, so ask etcd
         without_host = members_without_host(reader, situation.hosts)
         # Compare the numbers, because a skipped host need not have the name of its member.
         if len(without_host) > len(skipped):
             yield from _unknown_host_findings(without_host, skipped)
             return
-        gone = tuple(without_host)
+        skipped_members = tuple(without_host)
     if ONE_MEMBER not in situation.options.accept:
-        yield from _quorum_findings(situation.member_hosts, gone)
+        yield from _quorum_findings(situation.member_hosts, skipped_members)
 
 
 def _unknown_host_findings(peer_urls: Mapping[str, str], skipped: Sequence[str]) -> Iterator[Finding]:
     """Report the members without a host, except those that are skipped by their own name."""
     for name in sorted(peer_urls.keys() - set(skipped)):
         text = f"the host of etcd member {name} ({peer_urls[name]}) is unknown, so it would keep its old data"
-        yield _forbidden("UnknownHost", CLUSTER, text, f"{etcds.LIST_HOSTS_HINT}\n{skip_hint(name)}")
+        yield _forbidden("UnknownHost", CLUSTER, text, f"{etcd_status.LIST_HOSTS_HINT}\n{skip_hint(name)}")
 
 
-def _quorum_findings(hosts: Mapping[str, EtcdHost], gone: Sequence[str]) -> Iterator[Finding]:
-    members = len(hosts) + len(gone)
-    lost = [name for name, host in hosts.items() if not _is_healthy(host)] + list(gone)
+def _quorum_findings(hosts: Mapping[str, EtcdHost], skipped_members: Sequence[str]) -> Iterator[Finding]:
+    """Advise against a restore if only a minority of the members is unhealthy or skipped."""
+    members = len(hosts) + len(skipped_members)
+    lost = [name for name, host in hosts.items() if not _is_healthy(host)] + list(skipped_members)
     healthy = members - len(lost)
     if lost and healthy >= quorum(members):
         text = (

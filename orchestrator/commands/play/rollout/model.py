@@ -41,14 +41,14 @@ class RunState(StrEnum):
 
 
 #: A playbook exits with one of these if it cannot start, or loses the cluster. A failed step has another code.
-_REFUSALS = (BadUsage.exit_code, ApiError.exit_code, Refused.exit_code, Locked.exit_code)
+_REFUSAL_EXIT_CODES = (BadUsage.exit_code, ApiError.exit_code, Refused.exit_code, Locked.exit_code)
 
 
 def state_after(exit_code: int) -> RunState:
     """Return the state of a run whose process has exited with this code. A negative one is a signal."""
     if exit_code < 0 or exit_code in KILLED:
         return RunState.STOPPED
-    if exit_code in _REFUSALS:
+    if exit_code in _REFUSAL_EXIT_CODES:
         return RunState.REFUSED
     return {0: RunState.FINISHED, Paused.exit_code: RunState.PAUSED}.get(exit_code, RunState.FAILED)
 
@@ -118,7 +118,8 @@ def digest_of(*values: object) -> str:
 def rollout_key(playbook: str, fleet: Path, variables: Mapping[str, str], label: str) -> str:
     """Return the same key for the same playbook, fleet file, `--var` and `--rollout`, whatever the files contain."""
     digest = hashlib.sha256(json.dumps([playbook, str(fleet), sorted(variables.items()), label]).encode()).hexdigest()
-    return f"{re.sub(r'[^a-z0-9]+', '-', Path(playbook).stem.lower())[:40]}-{digest[:8]}"
+    slug = re.sub(r"[^a-z0-9]+", "-", Path(playbook).stem.lower())
+    return f"{slug[:40]}-{digest[:8]}"
 
 
 #: Shows a line of a run's output.

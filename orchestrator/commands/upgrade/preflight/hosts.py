@@ -35,16 +35,15 @@ KUBESPRAY_KUBELET_CONFIG = "/etc/kubernetes/kubelet-config.yaml"
 def unreachable_hosts(situation: Situation) -> Iterator[Finding]:
     """Find unreachable hosts."""
     control_planes = {node.name for node in situation.nodes if node.control_plane}
-    reachable = [name for name in situation.upgrading if name not in situation.unreachable]
+    can_upgrade_others = any(name not in situation.unreachable for name in situation.upgrading)
     for name, (reason, hint) in sorted(situation.unreachable.items()):
-        upgraded = name in situation.upgrading
         severity = Severity.FORBIDDEN
         remedy = hint
         text = f"cannot check the host: {reason}"
         if name in control_planes:
             text += "; all control plane nodes must be checked, because no kubelet may be newer than an API server"
-        elif upgraded:
-            if reachable:
+        elif name in situation.upgrading:
+            if can_upgrade_others:
                 remedy += f"\nor upgrade the other nodes: --skip-node {name}"
         else:
             severity = Severity.WARNING
@@ -71,17 +70,18 @@ def binaries(situation: Situation) -> Iterator[Finding]:
                 f"install kubectl {host.api_server_version} on {host.node}: https://kubernetes.io/docs/tasks/tools/"
             )
             yield Finding("MissingBinary", Severity.FORBIDDEN, host.node, text, remedy)
-        # The finding Runtime reports a control plane node without containerd.
-        pulls = upgrades_static_pods and runtimes.get(host.node, "").startswith("containerd://")
+        # With another runtime, ctr would not help, and the check `Runtime` reports the node instead.
+        pulls_with_ctr = upgrades_static_pods and runtimes.get(host.node, "").startswith("containerd://")
         imports_image_files = host.node in situation.nodes_importing_images
-        if "ctr" in host.missing_binaries and (pulls or imports_image_files):
+        needs_ctr = pulls_with_ctr or imports_image_files
+        if needs_ctr and "ctr" in host.missing_binaries:
             text = "containerd's ctr is not installed, and the upgrade needs it to list and import images"
             remedy = f"install ctr on {host.node}, from the containerd package or archive"
             yield Finding("MissingBinary", Severity.FORBIDDEN, host.node, text, remedy)
 
 
 def failing_health_checks(situation: Situation) -> Iterator[Finding]:
-    """Report later health checks that are already failing."""
+    """Report the health checks that the upgrade will wait for, if they are already failing."""
     for where, problems in situation.failing_gates.items():
         text = f"the upgrade would stop at a health check that is already failing: {'; '.join(problems)}"
         remedy = f"fix this first, unless the upgrade is meant to fix it; see `{suggest.orchestrator('status')}`"

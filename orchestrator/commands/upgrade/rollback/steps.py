@@ -55,7 +55,7 @@ from orchestrator.text import names
 from orchestrator.transport.commands import with_environment
 
 RESTORE_STATIC_PODS = script(__file__, "restore_static_pods.sh")
-_FILE_S = 60.0
+_FILE_TIMEOUT_S = 60.0
 
 
 def rollback_directory(plan: str) -> str:
@@ -144,7 +144,8 @@ class RollBackStaticPods(Converge):
 
 def _restore_command(reader: ClusterReader, step: Step[RollBackStaticPods.Params]) -> list[str]:
     params = step.params
-    # The script itself prefers a generated manifest to the backup, so only those without a backup are passed.
+    # Given a backup's path, the script looks for the generated manifest itself, and prefers it. So only components
+    # without a backup need the generated path.
     generated = [generated_manifest_path(params.plan, name) for name in params.without_backup]
     manifests = [*params.manifests, *generated]
     if not manifests:  # a plan of an earlier release only has their directory
@@ -187,12 +188,12 @@ def _write_generated_manifests(writer: ClusterWriter, step: Step[RollBackStaticP
     host = writer.host(step.node)
     for name, manifest in manifests.manifests_to_generate().items():
         path = generated_manifest_path(params.plan, name)
-        run_command(writer, step.node, ["mkdir", "-p", "-m", "700", dirname(path)], timeout_s=_FILE_S)
-        host.write(path, manifest.text.encode(), mode=0o600, owner="", timeout_s=_FILE_S)
+        run_command(writer, step.node, ["mkdir", "-p", "-m", "700", dirname(path)], timeout_s=_FILE_TIMEOUT_S)
+        host.write(path, manifest.text.encode(), mode=0o600, owner="", timeout_s=_FILE_TIMEOUT_S)
 
 
 class ReinstateStaticPods(Converge):
-    """Restore the manifests that a rollback replaced. This works without the API."""
+    """Undo a rollback: put back the newer manifests that it replaced. This works without the API."""
 
     name = "kubeadm.reinstate"
     label = "restore newer static pods"
@@ -322,13 +323,13 @@ class DowngradePackages(Converge):
         version = packages.target_version(step)
         held = packages.held_before(facts, step, history)
         problem = packages.package_problem(facts, tuple(step.params.packages), version, held)
-        # `running` is the version of the kubelet's process; `replaced` means that its binary has changed since it
-        # started.
-        kubelet_is_current = facts.running == str(version) and not facts.replaced
+        running_version = facts.running
+        binary_changed_since_start = facts.replaced
+        kubelet_is_current = running_version == str(version) and not binary_changed_since_start
         needs_restart = "kubelet" in step.params.packages and not kubelet_is_current
         if not problem and not needs_restart:
             return Done(f"{version} is installed")
-        return Needed(problem or f"kubelet {facts.running or 'not running'} to {version}")
+        return Needed(problem or f"kubelet {running_version or 'not running'} to {version}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: KubeletFacts, run: StepContext) -> None:
         source = packages.source_of(facts)
