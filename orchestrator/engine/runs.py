@@ -2,6 +2,7 @@
 
 A playbook is a run whose steps are commands, which have runs of their own. A rollout runs a playbook on many clusters.
 Journals call an undo `release`, and a run that was undone `released`.
+A run is *open* while it is running or can be resumed.
 """
 
 from __future__ import annotations
@@ -214,7 +215,7 @@ def resumable(kind: str, server: str) -> str:
 
     Runs that started no step do not count. If a playbook started the run, return the playbook's ID.
     """
-    stopped = _stopped_runs()
+    stopped = _resumable_runs()
     latest_id = next((contents.run for contents in journals_of(kind, server) if contents.history.has_started), "")
     for run in stopped:
         if run.id == latest_id:
@@ -222,7 +223,7 @@ def resumable(kind: str, server: str) -> str:
     return ""
 
 
-def _stopped_runs() -> list[RunSummary]:
+def _resumable_runs() -> list[RunSummary]:
     return [run for run in listing() if run.open and run.state != "running"]
 
 
@@ -246,8 +247,10 @@ def resolve(name: str) -> str:
     if name in ids:
         return name
     matches = [run for run in ids if name and run.startswith(name)]
-    if len(matches) == 1 or (matches and name == ROLLOUT_KIND):
+    if len(matches) == 1:
         return matches[0]
+    if matches and name == ROLLOUT_KIND:
+        return matches[0]  # the newest
     if matches:
         raise BadUsage(f'"{name}" matches {len(matches)} runs', remedy=f"use one of: {names(matches, 5)}")
     hint = did_you_mean(name, ids, otherwise=f"to list the runs: {suggest.orchestrator('runs')}")
@@ -260,9 +263,10 @@ def last(*, include_undos: bool = True) -> RunSummary | None:
     With `include_undos`, the open run can be an undo. A rollout is open for days, so being open gives it no priority.
     """
     runs = _top_level_runs()
+    if not include_undos:
+        runs = [run for run in runs if not _is_undo(run)]
     for run in runs:
-        is_eligible = include_undos or not _is_undo(run)
-        if run.open and is_eligible and kind_of(run.id) != ROLLOUT_KIND:
+        if run.open and kind_of(run.id) != ROLLOUT_KIND:
             return run
     return next((run for run in runs if not _is_undo(run)), None)
 
@@ -280,7 +284,7 @@ def _is_undo(run: RunSummary) -> bool:
 
 def unfinished(plan: Plan) -> str:
     """Return the id of the newest run that stopped while it carried out an equal plan, or ""."""
-    for run in _stopped_runs():
+    for run in _resumable_runs():
         if journal.read(directory(run.id)).plan.digest() == plan.digest():
             return run.id
     return ""
@@ -316,14 +320,14 @@ def open_journal(run: str, wall: Callable[[], float]) -> Journal:
     """
     opened = Journal.open(directory(run), wall)
     try:
-        _wait_for_commands(run)
+        _wait_for_playbook_commands(run)
     except BaseException:
         opened.close()
         raise
     return opened
 
 
-def _wait_for_commands(run: str) -> None:
+def _wait_for_playbook_commands(run: str) -> None:
     """Wait until the children of a playbook's killed commands have exited. Raise Locked if a command still runs."""
     for command in listing():
         if command.playbook == run and command.state == "running":
@@ -343,7 +347,7 @@ def owner_process_dead(run: str) -> bool:
         if journal.locked(path) is None:  # the lock file cannot be opened, so it proves nothing
             return False
         journal.wait_until_free(path)
-        _wait_for_commands(run)
+        _wait_for_playbook_commands(run)
     except (BadUsage, FactUnreadable, Locked, OSError):
         return False
     return True

@@ -107,13 +107,12 @@ class ServerInfo:
 
     def server(self) -> ServerAnswer:
         """Return the version, the response time, and the difference of the clocks."""
+        what = "read the server's version"
         begun = self._clock.now()
         sent_at = self._clock.wall()
-        answer = self._request("GET", "/version", "read the server's version")
+        answer = self._request("GET", "/version", what)
         took_s = self._clock.now() - begun
-        version = decode_answer(
-            decoder(VersionObject), answer.body, "read the server's version", self._session.server
-        ).git_version
+        version = decode_answer(decoder(VersionObject), answer.body, what, self._session.server).git_version
         midpoint = sent_at + took_s / 2
         return ServerAnswer(version, took_s, _ahead(answer.headers.get("Date"), ours=midpoint))
 
@@ -140,7 +139,9 @@ class ServerInfo:
             answer = self._session.send("GET", "/readyz", query={"verbose": ""}, timeout_s=TIMEOUT_S)
         except ApiError:
             return None
-        signs = _ETCD_CHECK.findall(answer.body.decode(errors="replace")) if answer.status in (200, 500) else []
+        if answer.status not in (200, 500):
+            return None
+        signs = _ETCD_CHECK.findall(answer.body.decode(errors="replace"))
         return all(sign == "+" for sign in signs) if signs else None
 
     def serving_certificate_expiry(self) -> float | None:
@@ -177,7 +178,9 @@ class ServerInfo:
         what = f"check whether this user can {rule}"
         answer = self._request("POST", _REVIEWS, what, body)
         review = decode_answer(decoder(Review), answer.body, what, self._session.server).status
-        return "" if review.allowed else review.evaluation_error or review.reason or "no role grants it"
+        if review.allowed:
+            return ""
+        return review.evaluation_error or review.reason or "no role grants it"
 
     def _request(
         self, method: str, path: str, what: str, body: object = None, *, query: dict[str, str] | None = None
@@ -197,8 +200,10 @@ class ServerInfo:
 
 def _ahead(date: str | None, ours: float) -> float | None:
     """Return the seconds that the server's clock is ahead of `ours`."""
+    if not date:
+        return None
     mean_truncation_s = 0.5  # the header has whole seconds
     try:
-        return parsedate_to_datetime(date).timestamp() + mean_truncation_s - ours if date else None
+        return parsedate_to_datetime(date).timestamp() + mean_truncation_s - ours
     except ValueError:
         return None

@@ -166,6 +166,14 @@ def _read_staged_ca(writer: ClusterWriter, source: str, ca: CaKind) -> issuing.I
     return issuing.load_issuer(certificate, _read_file(writer, source, key_path), f"{key_path} on {source}")
 
 
+def _read_staged_files(writer: ClusterWriter, source: str) -> dict[str, bytes]:
+    """Return name -> content of the staged files. The query only reports hashes of private keys, so read those."""
+    staged = read_replacement(writer, source)
+    public_files = {name: text.encode() for name, text in staged.pems.items()}
+    private_keys = {name: _read_file(writer, source, f"{STAGE_DIRECTORY}/{name}") for name in staged.key_hashes}
+    return public_files | private_keys
+
+
 class BeginPhase(Converge):
     """Record on a control plane node that a phase begins. The first phase also stages the new CAs there."""
 
@@ -205,13 +213,13 @@ class BeginPhase(Converge):
             )
         if phase in facts.begun_phases:
             return Done(_GOALS[phase])
-        if history.has_started and not facts.source_has_new_cas and not create:
+        new_cas_are_available = facts.source_has_new_cas or bool(create)
+        if history.has_started and not new_cas_are_available:
             return superseded()
         return Needed(f"create {', '.join(create)}" if create else _GOALS[phase])
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
-        source = step.params.source
         files = {}
         if not facts.source_has_new_cas:
             if not step.params.create:
@@ -219,9 +227,7 @@ class BeginPhase(Converge):
                 raise Refused(blocked.why, remedy=blocked.remedy)
             files = self._create_cas(writer, step.params, run.clock.wall())
         elif not facts.begun_phases:  # this node's first phase: copy the CAs from the source
-            staged = read_replacement(writer, source)
-            files = {name: text.encode() for name, text in staged.pems.items()}
-            files |= {name: _read_file(writer, source, f"{STAGE_DIRECTORY}/{name}") for name in staged.key_hashes}
+            files = _read_staged_files(writer, step.params.source)
         lines = (f"{name} {base64.b64encode(content).decode()}" for name, content in files.items())
         run_script(writer, step.node, "create_stage.sh", phase=str(step.params.phase), lines=lines)
 
@@ -344,7 +350,8 @@ class _Reissuer:
     def _chain_for(self, file: CertificateFile, ca_path_or_kind: str) -> str:
         if self._params.is_renewal:  # a renewal keeps the CA, and so the rest of the chain
             return "".join(link.pem for link in file.chain[1:])
-        if self._params.phase is Phase.SWITCH and ca_path_or_kind == CaKind.CLUSTER and file.first.is_serving:
+        switches_cluster_ca = self._params.phase is Phase.SWITCH and ca_path_or_kind == CaKind.CLUSTER
+        if switches_cluster_ca and file.first.is_serving:
             return self._cross_signed_pem  # for clients that only trust the old CA
         return ""
 
@@ -526,7 +533,7 @@ class UpdateKubeconfig(Converge):
         """Copy them from the new admin.conf for kubeadm's admin. Reissue them for any other user."""
         params = step.params
         admin_conf = read_host(writer, step.node).file(ADMIN_CONF)
-        if old.name == ADMIN and admin_conf and admin_conf.embedded and admin_conf.first.name == ADMIN:
+        if admin_conf and _can_copy_admin_credentials(admin_conf, old):
             return admin_conf.first.pem.encode(), embedded_key(_read_file(writer, step.node, ADMIN_CONF))
         source = read_host(writer, params.source)
         if params.is_renewal:
@@ -544,6 +551,11 @@ class UpdateKubeconfig(Converge):
         trusted = user_config.ca.certificates
         wanted = trust_bundle_for(trusted, read_replacement(reader, params.source), params.phase)
         return "" if wanted == "".join(certificate.pem for certificate in trusted) else wanted
+
+
+def _can_copy_admin_credentials(admin_conf: CertificateFile, user_certificate: PemCertificate) -> bool:
+    embeds_admin_certificate = bool(admin_conf.embedded) and admin_conf.first.name == ADMIN
+    return user_certificate.name == ADMIN and embeds_admin_certificate
 
 
 class FinishReplacement(Converge):

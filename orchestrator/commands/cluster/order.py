@@ -286,7 +286,7 @@ def next_to_delete(application: StagedApplication, pods: Iterable[Pod]) -> list[
 
 
 def _ordinal_sort_key(pod: Pod) -> tuple[int, str]:
-    """Sort the pods of a StatefulSet. Their names differ only in a number at the end."""
+    """Sort the pods of a StatefulSet. Comparing the length first puts `db-9` before `db-10`."""
     return len(pod.name), pod.name
 
 
@@ -332,8 +332,9 @@ def application_states(
     nodes: Collection[str],
 ) -> tuple[ApplicationState, ...]:
     """Compare applications with their state before the stop. Only pods on the started `nodes` have a current status."""
-    current = [pod for pod in pods if not pod.finished and (not pod.node or pod.node in nodes)]
-    groups = group_pods(current, workloads)
+    unfinished = (pod for pod in pods if not pod.finished)
+    unscheduled_or_on_started_node = [pod for pod in unfinished if not pod.node or pod.node in nodes]
+    groups = group_pods(unscheduled_or_on_started_node, workloads)
     controllers = {ApplicationKey(w.namespace, w.kind, w.name): w for w in workloads if w.kind != "Job"}
     states = []
     for application in applications:
@@ -371,7 +372,8 @@ def desired_applications(
     applications = []
     for workload in listed:
         is_owned = workload.controller is not None and workload.controller.uid in uids
-        if not workload.wanted or workload.kind == "Job" or is_owned:
+        is_long_running_application = workload.kind != "Job" and not is_owned
+        if not is_long_running_application or not workload.wanted:
             continue
         replicas = workload.wanted
         if workload.kind == "DaemonSet":

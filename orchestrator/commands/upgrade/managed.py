@@ -26,7 +26,7 @@ from orchestrator.output.bodies import build
 from orchestrator.output.text import bullets
 
 _CHECKS = (cluster.nodes, cluster.pods, settings.apis, *applications.CHECKS)
-_NEED_HOSTS = (
+_UNCHECKED_WITHOUT_HOSTS = (
     "whether the new version is available",
     "the control plane: etcd, certificates, flags and feature gates",
     "the hosts: disk space, packages, the container runtime and the kubelet's configuration",
@@ -72,17 +72,21 @@ def check_through_api(app: Connection, options: UpgradeOptions) -> ApiOnlyPlan:
     nodes = app.reader.nodes()
     managed = managed_cluster(nodes)
     managed_by = managed.name if managed else ""
-    reported = app.server_info().version()
-    current = versions.parse(reported)
+    server_version_text = app.server_info().version()
+    current = versions.parse(server_version_text)
     if current is None:
         return ApiOnlyPlan(
-            managed_by, reported, target=None, findings=(), unchecked=("anything: the API server's version is unknown",)
+            managed_by,
+            server_version_text,
+            target=None,
+            findings=(),
+            unchecked=("anything: the API server's version is unknown",),
         )
     wanted = parse_target(options.to, current)
     is_downgrade = wanted.major_minor < current.major_minor
     target = None if is_downgrade else wanted
     findings = list(_skew(nodes, current, target))
-    unchecked = list(_NEED_HOSTS)
+    unchecked = list(_UNCHECKED_WITHOUT_HOSTS)
     if managed:
         unchecked.append("extra nodes that a provider adds during its upgrade")
     requested = [node.name for node in nodes if not options.nodes or node.name in options.nodes]
@@ -98,7 +102,7 @@ def check_through_api(app: Connection, options: UpgradeOptions) -> ApiOnlyPlan:
         findings += read_safeguards(app.reader, options.settings, nodes, max_unavailable=1).findings
     except ApiError as err:
         unchecked.insert(0, f"removed APIs, and what the drains would do: {err}")
-    return ApiOnlyPlan(managed_by, reported, target, worst_first(findings), tuple(unchecked))
+    return ApiOnlyPlan(managed_by, server_version_text, target, worst_first(findings), tuple(unchecked))
 
 
 def _skew(nodes: Sequence[Node], current: Version, target: Version | None) -> Iterator[Finding]:

@@ -19,7 +19,7 @@ from orchestrator.maintenance.backup_store import encryption
 from orchestrator.maintenance.backup_store.destinations.base import PIECE_BYTES, save
 from orchestrator.maintenance.backup_store.keys import AGE_HEADERS
 
-#: No database is larger. Source: etcd, "System limits": 8 GiB is the suggested maximum.
+#: Stops a decompression bomb, and is far above any real database. Source: etcd, "System limits", suggests 8 GiB.
 LIMIT_BYTES = 64 << 30
 _ZSTD_MAGIC = b"\x28\xb5\x2f\xfd"
 _Opener = Callable[[Path], gzip.GzipFile | bz2.BZ2File | lzma.LZMAFile]

@@ -34,7 +34,7 @@ def cordon(nodes: Iterable[str], *, owner: str, reason: str) -> Plan:
     """Cordon all nodes together."""
     names = tuple(nodes)
     build = PlanBuilder()
-    _cordon(build, names, Cordon.Params(owner=owner, reason=reason))
+    _add_cordon_wave(build, names, Cordon.Params(owner=owner, reason=reason))
     return build.plan("cordon", _title("cordon", names))
 
 
@@ -54,7 +54,7 @@ def uncordon(
     params = Uncordon.Params(owner=owner, force_owner=force_owner)
     build = PlanBuilder()
     _add_wave(build, names, params, PATCH_TIMEOUT_S)
-    _end_moves(build, moving)
+    _add_end_moves_wave(build, moving)
     rejoin_balancers(build, excluded or {})
     return build.plan("uncordon", _title("uncordon", names))
 
@@ -77,9 +77,9 @@ def drain(
     """
     names = tuple(nodes)
     build = PlanBuilder()
-    params = Cordon.Params(owner=owner, reason=reason)
+    cordon_params = Cordon.Params(owner=owner, reason=reason)
     if cordon_first:
-        _cordon(build, names, params)
+        _add_cordon_wave(build, names, cordon_params)
 
     def lane(node: str) -> list[Step[Any]]:
         steps = empty_node(build, node, flags, timeout_s) + wait_for_interrupted_pods(build, node, flags, cordoned=True)
@@ -90,7 +90,7 @@ def drain(
         groups = [(name,) for name in names]
     for wave in groups:
         if not cordon_first:
-            _cordon(build, wave, params)
+            _add_cordon_wave(build, wave, cordon_params)
         build.wave(*map(lane, wave))
     return build.plan("drain", _title("drain", names))
 
@@ -156,17 +156,17 @@ def end_drains(build: PlanBuilder, plan: Plan, history: History) -> None:
         if facts.moves or facts.relabels:
             with_moves.append(drain_step.node)
     _add_wave(build, with_requests, WithdrawRequests.Params(), END_MOVES_TIMEOUT_S)
-    _end_moves(build, with_moves)
+    _add_end_moves_wave(build, with_moves)
     started_exclusions = (step for step in plan.steps_of(LeaveBalancers.Params) if step.id in history)
     # An exclusion identifies its run by the name of the run's plan.
     rejoin_balancers(build, {step.node: step.params.plan for step in started_exclusions})
 
 
-def _end_moves(build: PlanBuilder, nodes: Iterable[str]) -> None:
+def _add_end_moves_wave(build: PlanBuilder, nodes: Iterable[str]) -> None:
     _add_wave(build, nodes, EndMoves.Params(), END_MOVES_TIMEOUT_S)
 
 
-def _cordon(build: PlanBuilder, nodes: Iterable[str], params: Cordon.Params) -> None:
+def _add_cordon_wave(build: PlanBuilder, nodes: Iterable[str], params: Cordon.Params) -> None:
     _add_wave(build, nodes, params, PATCH_TIMEOUT_S)
 
 

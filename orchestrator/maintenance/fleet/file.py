@@ -101,11 +101,11 @@ class _FleetReader:
         self._report_overindented_keys(fields, variables)
         window_text = self._text(fields.get("window"))
         secret = self._text(fields.get("secret"))
-        try:
-            if window_text:
+        if window_text:
+            try:
                 window.check(window_text)
-        except BadUsage as err:
-            self._report(fields["window"], str(err))
+            except BadUsage as err:
+                self._report(fields["window"], str(err))
         if secret and not pod.DNS_SUBDOMAIN.fullmatch(secret):  # never quote the value: it may be a credential
             self._report(fields["secret"], "`secret` must be the name of a Secret")
         return FleetCluster(
@@ -139,14 +139,13 @@ class _FleetReader:
             self._report(node, "`stages` must be a list, such as `- clusters: [staging]`")
             return ()
         stages: list[FleetStage] = []
-        stage_of: dict[str, str] = {}
+        stage_by_cluster: dict[str, str] = {}
         for number, item in enumerate(node.value, start=1):
             fields = self._mapping(item, "a stage", STAGE_KEYS)
             name = self._text(fields.get("name")) or str(number)
             if any(stage.name == name for stage in stages):
                 self._report(item, f"there is already a stage named `{name}`")
-            listed = fields.get("clusters")
-            members = _as_list(listed)
+            members = _as_list(fields.get("clusters"))
             if not members:
                 self._report(item, "this stage has no `clusters`")
             for member in members:
@@ -155,11 +154,11 @@ class _FleetReader:
                 cluster = self._text(member)
                 if cluster not in clusters:
                     self._report(member, f"`{cluster}` is not listed under `clusters`{near(cluster, clusters)}")
-                elif cluster in stage_of:
-                    self._report(member, f"`{cluster}` is already in stage {stage_of[cluster]}")
-                stage_of.setdefault(cluster, name)
+                elif cluster in stage_by_cluster:
+                    self._report(member, f"`{cluster}` is already in stage {stage_by_cluster[cluster]}")
+                stage_by_cluster.setdefault(cluster, name)
             stages.append(self._stage(name, tuple(map(self._text, members)), fields))
-        for cluster in clusters.keys() - stage_of.keys():
+        for cluster in clusters.keys() - stage_by_cluster.keys():
             self._report(clusters[cluster], f"`{cluster}` is in no stage")
         return tuple(stages)
 
@@ -171,13 +170,15 @@ class _FleetReader:
             parallel = "1"
         if "approval" in fields and approval.lower() not in BOOLEANS:
             self._report(fields["approval"], "`approval` must be true or false")
-        soak_s = 0.0
-        try:
-            if "soak" in fields:
-                soak_s = duration(self._text(fields["soak"]), "soak")
-        except BadUsage as err:
-            self._report(fields["soak"], f"{err}; {err.remedy}")
+        soak_s = self._soak_s(fields["soak"]) if "soak" in fields else 0.0
         return FleetStage(name, clusters, int(parallel), soak_s, BOOLEANS.get(approval.lower(), False))
+
+    def _soak_s(self, node: yaml.Node) -> float:
+        try:
+            return duration(self._text(node), "soak")
+        except BadUsage as err:
+            self._report(node, f"{err}; {err.remedy}")
+            return 0.0
 
     def _jobs(self, node: yaml.Node | None) -> JobSettings:
         fields = self._mapping(node, "`jobs`", JOB_KEYS)
@@ -222,11 +223,16 @@ class _FleetReader:
         if not isinstance(node, yaml.MappingNode):
             self._report(node, f"{what} must consist of lines such as `{known[0] if known else 'NAME'}: …`")
             return {}
+        if known:
+            self._report_unknown_keys(node, known)
+        return {self._text(key): value for key, value in node.value}
+
+    def _report_unknown_keys(self, node: yaml.MappingNode, known: Sequence[str]) -> None:
         for key, _ in node.value:
-            if known and (name := self._text(key)) not in known:
+            name = self._text(key)
+            if name not in known:
                 hint = near(name, known) or ": use " + ", ".join(known)
                 self._report(key, f"unknown key `{name}`{hint}")
-        return {self._text(key): value for key, value in node.value}
 
     def _report(self, node: yaml.Node | None, why: str) -> None:
         self.mistakes.append((node.start_mark.line if node else 0, why))

@@ -1,6 +1,7 @@
 """Find the hosts of a restore, with or without the API, and refuse if a member's host is unknown.
 
-A snapshot's record is the .json file next to it, which describes its cluster.
+A snapshot's record is the .json file next to it, which describes its cluster. A service host runs etcd or an API
+server as a systemd service, and need not be a Node.
 """
 
 from __future__ import annotations
@@ -68,8 +69,8 @@ def _read_hosts_with_api(
     with contextlib.suppress(ApiError):  # no other run can continue without the API either
         cluster.app.check_not_locked()
     # `cluster.control_planes` would include hosts that are not Nodes. `_add_service_hosts` finds those.
-    labeled_nodes = [node for node in cluster.nodes if node.control_plane]
-    found = _read_unskipped_hosts(cluster, labeled_nodes, verified.record, skipped, say)
+    control_plane_nodes = [node for node in cluster.nodes if node.control_plane]
+    found = _read_unskipped_hosts(cluster, control_plane_nodes, verified.record, skipped, say)
     _check_skipped_names(skipped, found.skippable)
     _require_a_host(found)
     return RestoreHosts(found.hosts, is_api_up=True)
@@ -288,7 +289,8 @@ def _members_on_unknown_hosts(
     snapshot_members_without_host = [m for m in snapshot.members if not _has_host(m.name, m.peer_urls, hosts)]
     some_member_has_host = len(snapshot_members_without_host) < len(snapshot.members)
     names: list[str] = []
-    if some_member_has_host:  # otherwise the snapshot is from another cluster, which `origin_findings` reports
+    # If no member matches, the snapshot is from another cluster. `origin_findings` reports that instead.
+    if some_member_has_host:
         names += [member.name or member.id for member in snapshot_members_without_host]
     names += members_without_host(reader, hosts).keys()
     remedy = f"use a snapshot with a record: {suggest.orchestrator('etcd list')}"

@@ -55,11 +55,11 @@ def requested_api_finding(request: str, target: Version) -> Finding:
     since = removed[0].since if removed else release
     instead = removed[0].instead if removed else ""
     remedy = f"use {instead or 'its newer version'}; to find the clients, search the audit log for k8s.io/deprecated"
-    version = parse(since)
-    if version is None:
+    removed_in = parse(since)
+    if removed_in is None:
         text = f"clients request {name}, which is deprecated; its removal is not scheduled yet"
         return Finding("DeprecatedApis", Severity.NOTE, CLUSTER, text, remedy)
-    if version.major_minor <= target.major_minor:
+    if removed_in.major_minor <= target.major_minor:
         text = f"clients request {name}, which was removed in {since}"
         return Finding("RemovedApis", Severity.ERROR, CLUSTER, text, remedy)
     text = f"clients request {name}, which will be removed in {since}; {minor(target)} still serves it"

@@ -65,7 +65,8 @@ def open_store(url: str, *, resolve_host: HostResolver | None) -> Store:
     if match := match_node_path(url):
         node = match["node"]
         path = match["path"]
-        if not path.startswith("/") or path.startswith("//") or not path.strip("/"):
+        has_one_leading_slash = path.startswith("/") and not path.startswith("//")
+        if not has_one_leading_slash or path == "/":
             raise BadUsage(
                 f"{url} is not a valid NODE:/DIR or URL",
                 remedy=f"use {node}:/DIR for a directory on node {node}, or ./{url} for a local one",
@@ -82,7 +83,10 @@ def validate_destination(text: str) -> None:
 
 def match_node_path(text: str) -> re.Match[str] | None:
     """Match `NODE:PATH`; the groups are `node` and `path`."""
-    return None if _SCHEME.match(text) or text.startswith(("/", ".", "~")) else _ON_A_NODE.fullmatch(text)
+    is_local_path = text.startswith(("/", ".", "~"))
+    if is_local_path or _SCHEME.match(text):
+        return None
+    return _ON_A_NODE.fullmatch(text)
 
 
 def is_remote_file(text: str) -> bool:
@@ -150,7 +154,7 @@ def _has_credentials(url: str, scheme: str) -> bool:
         allows_user = scheme in ("sftp", "az", "abfs")  # Azure has the container before the `@`
         return has_password or not allows_user
     if scheme == "sftp" and _HOST_AND_PORT.fullmatch(authority):
-        return False
+        return False  # in `sftp://host:22/a@b`, the colon introduces a port
     # A slash in a password, as in `KEY:ab/cd@bucket`, moves the `@` into the path.
     return ":" in authority.partition("?")[0] and "@" in path
 
@@ -164,7 +168,8 @@ def _check_syntax(url: str) -> None:
 
 def _file_url_path(url: str) -> Path:
     parts = urlsplit(url)
-    if parts.netloc not in ("", "localhost") or not parts.path.strip("/") or parts.query or parts.fragment:
+    is_local_directory = parts.netloc in ("", "localhost") and bool(parts.path.strip("/"))
+    if not is_local_directory or _has_query_or_fragment(parts):
         raise BadUsage(f"{url} is not a local directory", remedy="use file:///DIR, or just the directory")
     return Path(unquote(parts.path))
 
@@ -173,11 +178,16 @@ def _sftp_store(url: str, resolve_host: HostResolver | None) -> Store:
     parts = urlsplit(url)
     path = unquote(parts.path)
     directory = f"./{path.removeprefix('/~/')}" if path.startswith("/~/") else path
-    if not parts.hostname or not directory.strip("/.") or parts.query or parts.fragment:
+    has_host_and_directory = bool(parts.hostname and directory.strip("/."))
+    if not has_host_and_directory or _has_query_or_fragment(parts):
         raise BadUsage(f"{url} needs a host and a directory", remedy=f"use {_SFTP_FORM}")
     if not _has_valid_port(parts):
         raise BadUsage(f"{url} has an invalid port", remedy=f"use {_SFTP_FORM}")
     return AccountStore(_find_host(resolve_host, f"sftp://{parts.netloc}", url), directory, url)
+
+
+def _has_query_or_fragment(parts: SplitResult) -> bool:
+    return bool(parts.query or parts.fragment)
 
 
 def _has_valid_port(parts: SplitResult) -> bool:

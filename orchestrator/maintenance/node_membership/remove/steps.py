@@ -55,6 +55,8 @@ STOP_API_SERVER = script(__file__, "stop_api_server.sh")
 START_KUBELET = ("systemctl", "start", "kubelet")
 RESET = script(__file__, "reset_host.sh")
 DELETE_FILES = script(__file__, "delete_files.sh")
+#: Captures the flag's value, on a line that is not commented out.
+_CRI_SOCKET_FLAG = re.compile(r"""^[^#\n]*--container-runtime-endpoint[= ]([^\s"']+)""", re.MULTILINE)
 
 
 def repair_api_hint() -> str:
@@ -73,8 +75,7 @@ def check_api_servers(reader: ClusterReader, names: Sequence[str]) -> ApiServers
     """Check that at least one of these nodes has a working API server."""
 
     def read_problem(name: str) -> str:
-        keep_checking_s = 0
-        problem, _version = parse_api(reader.ask(name, queries.API, str(keep_checking_s)))
+        problem, _version = parse_api(reader.ask(name, queries.API, queries.CHECK_ONCE))
         return problem
 
     outcomes = attempt_all(names, read_problem)
@@ -124,14 +125,14 @@ class LeaveEtcd(MemberListStep):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         step = _with_current_control_planes(reader, step)
-        planned_ids = step.params.old_ids
+        ids_to_remove = step.params.old_ids
         _, etcd = first_responding_member_list(reader, step.params.others)
         return self.Facts(
             **msgspec.structs.asdict(read_member_list(reader, step)),
-            quorum_problem=why_removal_loses_quorum(etcd, planned_ids) if etcd.members else "",
+            quorum_problem=why_removal_loses_quorum(etcd, ids_to_remove) if etcd.members else "",
             api_problem=check_api_servers(reader, step.params.others).problem,
-            is_leader=any(f"{status.leader:x}" in planned_ids for status in etcd.statuses),
-            next_leader=_next_leader(etcd, planned_ids),
+            is_leader=any(f"{status.leader:x}" in ids_to_remove for status in etcd.statuses),
+            next_leader=_next_leader(etcd, ids_to_remove),
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -158,10 +159,7 @@ class LeaveEtcd(MemberListStep):
         step = _with_current_control_planes(writer, step)
         if facts.is_leader:
             run.guard()
-            # Only the leader can transfer leadership.
-            argv = invocation(ETCDCTL, timeout="20s", arguments=["move-leader", facts.next_leader])
-            remedy = f"check `{suggest.orchestrator('etcd status')}`, then resume"
-            run_command(writer, step.node, argv, timeout_s=60.0, remedy=remedy, repeatable=False)
+            _transfer_leadership(writer, step.node, facts.next_leader)
         drop_cached_facts(writer, *step.params.others)
         facts = self.probe(writer, step)
         if facts.is_leader:
@@ -176,9 +174,16 @@ class LeaveEtcd(MemberListStep):
             change_members(writer, step, facts, run, "remove", member_id)
 
 
-def _next_leader(etcd: EtcdFacts, removed_ids: Sequence[str]) -> str:
+def _transfer_leadership(writer: ClusterWriter, leader_node: str, next_leader_id: str) -> None:
+    """Run etcdctl on the leader's node, because only the leader can transfer leadership."""
+    argv = invocation(ETCDCTL, timeout="20s", arguments=["move-leader", next_leader_id])
+    remedy = f"check `{suggest.orchestrator('etcd status')}`, then resume"
+    run_command(writer, leader_node, argv, timeout_s=60.0, remedy=remedy, repeatable=False)
+
+
+def _next_leader(etcd: EtcdFacts, ids_to_remove: Sequence[str]) -> str:
     """Return the hex ID of the remaining voter that is most up to date; "" if none responds."""
-    voters = {member.id: member for member in etcd.members if not member.learner and member.hex_id not in removed_ids}
+    voters = {member.id: member for member in etcd.members if not member.learner and member.hex_id not in ids_to_remove}
     statuses = [status for status in etcd.statuses if status.id in voters]
     if not statuses:
         return ""
@@ -273,7 +278,7 @@ def cri_socket(output: Sections) -> str:
     """Return the socket of the kubelet's container runtime from the answer to `LEFTOVERS`; "" if it is not set."""
     # Source: kubeadm, `DetectCRISocket`. Old versions write a flag of the kubelet, new ones its configuration.
     flags = "\n".join(section.text for section in output.get("kubelet-flags", ()))
-    sockets = re.findall(r"""^[^#\n]*--container-runtime-endpoint[= ]([^\s"']+)""", flags, re.MULTILINE)
+    sockets = _CRI_SOCKET_FLAG.findall(flags)
     for section in output.get("kubelet-config", ()):
         sockets.append((load_yaml_mapping(section.text) or {}).get("containerRuntimeEndpoint"))
     return str(next(filter(None, sockets), ""))
