@@ -1,7 +1,8 @@
 """Store the operator's decision to hold, continue or abandon a rollout.
 
 A rollout runs a playbook on a fleet of clusters, so a decision about it is stored in each of them, under the rollout's
-key: its name and a hash. The rollout itself leaves marks of its progress in the same `Records`.
+key: its name and a hash. A cluster's `Records` contain these decisions, and the marks with which a rollout records
+its progress there.
 """
 
 from __future__ import annotations
@@ -57,7 +58,8 @@ class _ClusterReads:
 def decide_for_rollout(app: App, decision: OperatorDecision, fleet_flags: FleetFlags, common: Common) -> list[str]:
     """Store a decision about a rollout, and return the lines to show."""
     key = decision.subject
-    if decision.state is HoldState.ABANDONED and not fleet_flags.given and _has_left_fleet(app, key, common):
+    abandons_without_fleet = decision.state is HoldState.ABANDONED and not fleet_flags.given
+    if abandons_without_fleet and _has_left_fleet(app, key, common):
         return _abandon_in_removed_cluster(app, decision)
 
     clusters = _clusters_to_tell(key, fleet_flags, common)
@@ -71,7 +73,8 @@ def decide_for_rollout(app: App, decision: OperatorDecision, fleet_flags: FleetF
         _refuse_finished_rollout(key, [cluster.name for cluster in clusters], reads.records)
 
     updated = _store(superseding(decision, earlier), clusters, reads, runs_here=runs_here)
-    return _describe_rollout_decision(decision, updated, may_have_other_clusters=not runs_here and len(clusters) == 1)
+    may_have_other_clusters = not runs_here and len(clusters) == 1
+    return _describe_rollout_decision(decision, updated, may_have_other_clusters=may_have_other_clusters)
 
 
 def _local_rollouts() -> list[runs.RunSummary]:
@@ -122,12 +125,12 @@ def _current_cluster(common: Common) -> FleetCluster:
 def _clusters_in_fleet_file(key: str, common: Common) -> list[FleetCluster]:
     """Return the clusters that the rollout's fleet file lists now; [] if this machine has never run it."""
     local_run = next(runs.journals(run for run in _local_rollouts() if run.rollout == key), None)
-    typed = command_line.parse(command_line.root_command(), local_run.meta["command"]) if local_run else None
-    if typed is None:
+    original_command = command_line.parse(command_line.root_command(), local_run.meta["command"]) if local_run else None
+    if original_command is None:
         return []
-    if kubeconfig := typed.value_of("--kubeconfig"):
+    if kubeconfig := original_command.value_of("--kubeconfig"):
         common = replace(common, kubeconfig=common.kubeconfig or Path(kubeconfig))
-    fleet = read_fleet_with_defaults(Path(typed.value_of("--fleet")), common)
+    fleet = read_fleet_with_defaults(Path(original_command.value_of("--fleet")), common)
     return list(fleet.clusters.values())
 
 
@@ -164,7 +167,7 @@ def _store(
     """Store a decision in the rollout's clusters, and on this machine if it runs here. Return the updated clusters."""
     key = decision.subject
     targets = [cluster for cluster in clusters if cluster.name in reads.records]
-    if runs_here:  # it is known to exist, even where it has left no progress mark yet
+    if runs_here:  # the key is valid, so also update the clusters that the rollout has not reached yet
         save_local_hold(decision)
     else:
         targets = [cluster for cluster in targets if _includes_rollout(reads.records[cluster.name], key)]

@@ -55,9 +55,11 @@ def run_all(items: Iterable[K], work: Callable[[K], T], *, at_once: int = AT_ONC
 
 def merge_errors(errors: Sequence[E]) -> E:
     """Return the first error, with a note for each different message of the others."""
-    for text in dict.fromkeys(str(err) for err in errors if str(err) != str(errors[0])):
-        errors[0].add_note(text)
-    return errors[0]
+    first = errors[0]
+    other_messages = dict.fromkeys(str(err) for err in errors if str(err) != str(first))
+    for message in other_messages:
+        first.add_note(message)
+    return first
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,9 +81,9 @@ class Workers:
 
     def __init__(self, size: int) -> None:
         self._size = size
-        self._arrived: queue.SimpleQueue[tuple[Literal["function", "iterator"], Any]] = queue.SimpleQueue()
-        self._work: queue.SimpleQueue[tuple[str, Callable[[], Any]] | None] = queue.SimpleQueue()
-        self._threads = 0
+        self._results: queue.SimpleQueue[tuple[Literal["function", "iterator"], Any]] = queue.SimpleQueue()
+        self._jobs: queue.SimpleQueue[tuple[str, Callable[[], Any]] | None] = queue.SimpleQueue()
+        self._thread_count = 0
         self._outstanding = 0  # submitted functions whose result has not been taken yet
         self._sources = ExitStack()
 
@@ -90,26 +92,26 @@ class Workers:
 
     def __exit__(self, *_error: object) -> None:
         self._sources.close()
-        for _ in range(self._threads):
-            self._work.put(None)  # tells one thread to exit
+        for _ in range(self._thread_count):
+            self._jobs.put(None)  # tells one thread to exit
 
     def submit(self, name: str, work: Callable[[], Any]) -> None:
         """Run `work` in a thread. `take` returns its result, or TaskFailed."""
         self._outstanding += 1
-        if self._threads < min(self._size, self._outstanding):
-            self._threads += 1
-            threading.Thread(target=self._run_submitted, name=f"worker-{self._threads}", daemon=True).start()
-        self._work.put((name, work))
+        if self._thread_count < min(self._size, self._outstanding):
+            self._thread_count += 1
+            threading.Thread(target=self._run_submitted, name=f"worker-{self._thread_count}", daemon=True).start()
+        self._jobs.put((name, work))
 
     def follow(self, name: str, source: AbstractContextManager[Iterator[Any]]) -> None:
         """Read `source` in a thread. `take` returns its items."""
         items = self._sources.enter_context(source)
-        threading.Thread(target=self._read, args=(name, items), name=name, daemon=True).start()
+        threading.Thread(target=self._forward_items, args=(name, items), name=name, daemon=True).start()
 
     def take(self, timeout_s: float) -> Any | None:
         """Return the next result or item; None after `timeout_s` seconds. 0 does not wait."""
         try:
-            origin, item = self._arrived.get(timeout=timeout_s) if timeout_s > 0 else self._arrived.get_nowait()
+            origin, item = self._results.get(timeout=timeout_s) if timeout_s > 0 else self._results.get_nowait()
         except queue.Empty:
             return None
         if origin == "function":
@@ -117,17 +119,17 @@ class Workers:
         return item
 
     def _run_submitted(self) -> None:
-        while (job := self._work.get()) is not None:
+        while (job := self._jobs.get()) is not None:
             name, work = job
             try:
                 result = work()
             except Exception as err:  # noqa: BLE001  the caller of `take` handles it
                 result = TaskFailed(name, err)
-            self._arrived.put(("function", result))
+            self._results.put(("function", result))
 
-    def _read(self, name: str, items: Iterator[Any]) -> None:
+    def _forward_items(self, name: str, items: Iterator[Any]) -> None:
         try:
             for item in items:
-                self._arrived.put(("iterator", item))
+                self._results.put(("iterator", item))
         except Exception as err:  # noqa: BLE001  the caller of `take` handles it
-            self._arrived.put(("iterator", TaskFailed(name, err)))
+            self._results.put(("iterator", TaskFailed(name, err)))

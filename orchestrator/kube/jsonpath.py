@@ -18,17 +18,18 @@ MAX_CHARACTERS = 1000
 _Selector = Callable[[Any], Iterable[Any]]
 
 _QUOTED = r"""(?:"[^"]*"|'[^']*')"""
+#: A field name: escaped characters, and any others except whitespace and JSONPath's punctuation.
 _NAME = r"(?:\\.|[^\s.,\[\]$@{}\\])+"
-#: One step. In order: `..`, `[?(FILTER)]`, `[0]`, `[1:3]`, `.*` or `[*]`, `['name']`, `.name`.
+#: One step of a path. A dot before a bracket is optional.
 _PART = re.compile(
     rf"""
-    (?P<descent>\.(?=\.))
-    | \.?\[\?\((?P<filter>(?:{_QUOTED}|[^"'()])+)\)\]
-    | \.?\[(?P<index>-?\d+)\]
-    | \.?\[(?P<slice>-?\d*:-?\d*)\]
-    | (?P<all>\.\*|\.?\[\*\])
-    | \.?\['(?P<quoted>[^']+)'\]
-    | \.(?P<name>{_NAME})
+    (?P<descent>\.(?=\.))                               # the first dot of ..name
+    | \.?\[\?\((?P<filter>(?:{_QUOTED}|[^"'()])+)\)\]   # [?(@.type=="Ready")]
+    | \.?\[(?P<index>-?\d+)\]                           # [0]
+    | \.?\[(?P<slice>-?\d*:-?\d*)\]                     # [1:3]
+    | (?P<all>\.\*|\.?\[\*\])                           # .* or [*]
+    | \.?\['(?P<quoted>[^']+)'\]                        # ['name']
+    | \.(?P<name>{_NAME})                               # .name
     """,
     re.VERBOSE,
 )

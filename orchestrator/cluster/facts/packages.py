@@ -28,12 +28,15 @@ GLOBAL_KEYRING_PREFIX = "/etc/apt/trusted.gpg"
 SWITCHED_OFF = "lists a Kubernetes repository that is disabled or no longer exists"
 
 #: Source: dpkg-query(1), `db:Status-Status`: packages of which at most configuration files are left.
-_GONE = ("not-installed", "config-files")
-_APT_FAILED = ("E:", "Err:", "Error:")
+_UNINSTALLED_STATES = ("not-installed", "config-files")
+_APT_ERROR_PREFIXES = ("E:", "Err:", "Error:")
 #: Warnings that mean that the update failed. Others are about future problems, or a repository in two files.
 #: Source: apt-secure(8), and apt 2.6, seen.
-_APT_WARNED = re.compile(r"(?:W|Warning): .*(?:Failed to fetch|GPG error|failed to download|signature verification)")
+_APT_FATAL_WARNING = re.compile(
+    r"(?:W|Warning): .*(?:Failed to fetch|GPG error|failed to download|signature verification)"
+)
 _NO_RELEASE = "does not have a Release file"
+#: The indented reason below an `Err:` line, if the server failed or was not reached: `  503  Service Unavailable`.
 _SERVER_TROUBLE = re.compile(r"\s+(?:5\d\d|Could not|Connection|Temporary)\b")
 
 
@@ -59,13 +62,13 @@ def version_of(revision: str) -> Version | None:
 
 
 def pattern(version: Version) -> str:
-    """Return the pattern for all package versions of a version, as apt takes it after `=`."""
+    """Return apt's pattern for all packages of a Kubernetes version: `1.36.3-*` in `kubeadm=1.36.3-*`."""
     return f"{str(version).removeprefix('v').replace('-', '~')}-*"
 
 
 def parse_installed(stdout: str) -> Mapping[str, Package]:
     """Parse the packages that dpkg-query printed, by name."""
-    lines = [line for line in stdout.splitlines() if not line.endswith(_GONE)]
+    lines = [line for line in stdout.splitlines() if not line.endswith(_UNINSTALLED_STATES)]
     return {package.name: package for package in map(_parse_package, lines)}
 
 
@@ -189,7 +192,7 @@ def _split_by_completeness(madison: str) -> tuple[dict[Version, str], dict[Versi
 def _update_errors(output: list[str], exit_code: str) -> list[str]:
     """Return the errors from updating the package lists."""
     # `apt-get update` exits with 0 even if a repository is missing. Source: apt 2.6, seen; apt 3 writes whole words.
-    errors = [line for line in output if line.startswith(_APT_FAILED) or _APT_WARNED.match(line)]
+    errors = [line for line in output if line.startswith(_APT_ERROR_PREFIXES) or _APT_FATAL_WARNING.match(line)]
     if exit_code != "0" and not errors:
         return output[-1:] or [f"updating the package lists failed with exit code {exit_code or '?'}"]
     return errors

@@ -73,7 +73,7 @@ def prepare_replacement(app: Connection, survey: Survey, options: ReplacementOpt
     phases = _choose_phases(app, survey, source, rollout, keep_old=options.keep_old)
     # If invalid CAs have taken the API down, this run only repairs the hosts. Clients are checked in the next one.
     only_repairs_hosts = phases == REPAIR_ONLY_PHASES
-    _check_can_verify(app, source, repairs_api=only_repairs_hosts or rollout.api_is_down, is_new=is_new)
+    _check_heartbeats(app, source, repairs_api=only_repairs_hosts or rollout.api_is_down, is_new=is_new)
 
     settings = read_settings(app, survey, notes)
     if settings.policy.ca_validity_s and is_new:
@@ -97,7 +97,7 @@ def prepare_replacement(app: Connection, survey: Survey, options: ReplacementOpt
     return PreparedRun(plan, summary, tuple(notes.warnings), pod_restarts.not_restarted)
 
 
-def _check_can_verify(app: Connection, source: HostCertificates, *, repairs_api: bool, is_new: bool) -> None:
+def _check_heartbeats(app: Connection, source: HostCertificates, *, repairs_api: bool, is_new: bool) -> None:
     """Refuse if the heartbeats that each phase waits for could not be read, or would not come."""
     preflight.check_can_verify_nodes(app.reader, source, run_repairs_api_access=repairs_api, offers_accept=False)
     if is_new and not repairs_api:
@@ -203,7 +203,9 @@ def _plan_kubeconfig_update(
     depends_on_old_ca = old.shares_key_with_any(user_config.ca.certificates) or client_to_replace is not None
     if not depends_on_old_ca:
         return rollout
-    will_update = wanted and user_config.ca.is_writable and (not client_to_replace or user_config.can_replace_key)
+    will_update = wanted and user_config.ca.is_writable
+    if will_update and client_to_replace:
+        will_update = user_config.can_replace_key
     if will_update:
         what = "the CA and your certificate" if client_to_replace else "the CA"
         notes.summary.append(f"Update {what} in {user_config.ca.path} (a backup is kept)")
@@ -220,8 +222,8 @@ def _plan_and_check_pod_restarts(
         app, source, cas, restart=options.restart_pods, delete_emptydir_data=options.delete_emptydir_data
     )
     removes_ca = CaKind.CLUSTER in cas and not options.keep_old
-    leaves_stale_infrastructure = bool(pods.infrastructure)
-    if removes_ca and leaves_stale_infrastructure and preflight.STALE_PODS not in options.accept:
+    breaks_system_workloads = removes_ca and bool(pods.infrastructure)
+    if breaks_system_workloads and preflight.STALE_PODS not in options.accept:
         _refuse_stale_infrastructure(pods, source.replacement.phase_starts)
     return pods
 
@@ -261,7 +263,7 @@ def _refuse_stale_infrastructure(pods: clients.PodRestarts, phase_starts: Mappin
     steps = [] if new_pods_get_new_cas else [f"pause while both CAs work: {hints.replace_ca('--keep-old')}"]
     steps += [f"restart each of them: {hints.delete_pod()}", f"finish: {hints.replace_ca()}"]
     remedies = [f"{number}. {step}" for number, step in enumerate(steps, start=1)]
-    if not set(pods.with_empty_dir).isdisjoint(pods.infrastructure):
+    if any(name in pods.with_empty_dir for name in pods.infrastructure):
         remedies.append(f"or use --delete-emptydir-data, which deletes that data in {names(pods.with_empty_dir, 10)}")
     remedies.append(f"or, if they do not need the API, use {accept_flag(preflight.STALE_PODS)}")
     raise Refused(

@@ -110,7 +110,7 @@ def _details(overview: Overview, max_rows: int | None, *, wide: bool) -> dict[st
     return {
         "UNSCHEDULABLE NODES": bullets(limited(unschedulable, max_rows)),
         "EMPTY NODES": bullets(limited(empty, max_rows)),
-        "PODS ON CONTROL PLANE NODES": bullets(limited(list(_placements(overview.nodes)), max_rows)),
+        "PODS ON CONTROL PLANE NODES": bullets(limited(list(_control_plane_pod_lines(overview.nodes)), max_rows)),
         "APPLICATIONS": applications_table(overview.applications, max_rows, wide=wide),
     }
 
@@ -160,7 +160,7 @@ def _applications_line(overview: Overview) -> str:
     return text
 
 
-_ETCD = {
+_ETCD_HEALTH_TEXTS = {
     EtcdHealth.HEALTHY: "healthy",
     EtcdHealth.DEGRADED: "degraded",
     EtcdHealth.FAILING: "failing",
@@ -182,15 +182,15 @@ def _etcd_line(etcd: EtcdOverview) -> str:
         details.append("the API server's etcd check cannot be read")
     elif not etcd.api_check_passes:
         details.append("the API server's etcd check fails")
-    return f"{_ETCD[etcd.health]} ({', '.join(details)})"
+    return f"{_ETCD_HEALTH_TEXTS[etcd.health]} ({', '.join(details)})"
 
 
 def _expiry(expires: float | None, at: float) -> str:
     if expires is None:
         return "expiry unknown"
-    return (
-        f"expires in {short_duration(expires - at)}" if expires > at else f"EXPIRED {short_duration(at - expires)} ago"
-    )
+    if expires > at:
+        return f"expires in {short_duration(expires - at)}"
+    return f"EXPIRED {short_duration(at - expires)} ago"
 
 
 def _credentials(credentials: Credentials, at: float) -> str:
@@ -213,7 +213,7 @@ def _reboots(reboots: Mapping[str, RebootNeed] | None) -> list[str]:
     return [*due, *unknown] or ["no node needs a reboot"]
 
 
-_PLACEMENTS = {
+_PLACEMENT_TEXTS = {
     PlacementReason.STATIC: "static, run by the kubelet",
     PlacementReason.DAEMON_SET: "DaemonSet that tolerates the taint",
     PlacementReason.TOLERATES: "toleration for the taint",
@@ -222,11 +222,11 @@ _PLACEMENTS = {
 }
 
 
-def _placements(nodes: Iterable[NodeState]) -> Iterator[str]:
+def _control_plane_pod_lines(nodes: Iterable[NodeState]) -> Iterator[str]:
     for state in nodes:
         for placement in state.placements:
             pods = count(len(placement.pods), "pod")
-            yield f"{state.node.name}: {pods} ({_PLACEMENTS[placement.why]}): {names(placement.pods)}"
+            yield f"{state.node.name}: {pods} ({_PLACEMENT_TEXTS[placement.why]}): {names(placement.pods)}"
 
 
 # ---- documents ------------------------------------------------------------------------------------------------

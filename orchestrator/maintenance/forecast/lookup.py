@@ -252,7 +252,8 @@ class Lookup:
             return ""
         # A zonal cloud disk is not local, even if its zone has only one node.
         keys = (each.key.lower() for term in volume.node_terms for each in term.expressions)
-        if not volume.directory and any("zone" in key or "region" in key for key in keys):
+        is_cloud_disk = not volume.directory and any("zone" in key or "region" in key for key in keys)
+        if is_cloud_disk:
             return ""
         nodes = [name for name in self.candidate_nodes(volume.node_terms) if self.node_matches(volume.node_terms, name)]
         return nodes[0] if len(nodes) == 1 else ""
@@ -270,7 +271,7 @@ class Lookup:
         return min(grouped(self.facts.pods, _priority_if_active), default=0)
 
     @cached_property
-    def _in_namespace(self) -> Mapping[str, Collection[Pod]]:
+    def _pods_by_namespace(self) -> Mapping[str, Collection[Pod]]:
         return by_namespace(self.facts.pods)
 
     def _pods_where(self, key_of: Callable[[Pod], object], equals: object) -> Collection[Pod]:
@@ -288,7 +289,7 @@ class Lookup:
             namespace_and_value = _pod_label_getter(key, namespaced=bool(namespace))
             return self._pods_where(namespace_and_value, equals=(namespace, value))
 
-        pods = self._in_namespace.get(namespace, ()) if namespace else self.facts.pods
+        pods = self._pods_by_namespace.get(namespace, ()) if namespace else self.facts.pods
         if len(pods) > _FEW_PODS:
             pods = possible_matches(selector, with_label, pods)
         return [pod for pod in pods if selector.holds(pod.labels) and _is_active(pod)]
@@ -356,10 +357,13 @@ class Lookup:
 
     def policies_about(self, key: str, namespace: str) -> list[PolicySelector]:
         """Return the selectors of NetworkPolicies that use this label, and can select pods of the namespace."""
-        return [*self._policies.get((key, namespace), ()), *self._policies.get((key, ANY_NAMESPACE), ())]
+        return [
+            *self._policies_by_label.get((key, namespace), ()),
+            *self._policies_by_label.get((key, ANY_NAMESPACE), ()),
+        ]
 
     @cached_property
-    def _policies(self) -> Mapping[tuple[str, str], list[PolicySelector]]:
+    def _policies_by_label(self) -> Mapping[tuple[str, str], list[PolicySelector]]:
         index = defaultdict(list)
         for each in self.facts.policies:
             for key in each.selector.keys:
@@ -380,8 +384,9 @@ class Lookup:
         for webhook in self.facts.webhooks:
             for service in services.get((webhook.namespace, webhook.service), ()):
                 pods = self.selected_pods(Selector(service.selector), webhook.namespace)
-                if len(serving := {workload_key_of(pod) for pod in pods if pod.ready}) == 1:
-                    index.setdefault(serving.pop(), []).append(webhook)
+                backends = {workload_key_of(pod) for pod in pods if pod.ready}
+                if len(backends) == 1:
+                    index.setdefault(backends.pop(), []).append(webhook)
         return index
 
     def workload(self, pod: Pod) -> Workload | None:

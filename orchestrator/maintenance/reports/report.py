@@ -37,7 +37,7 @@ OUTPUT_CHARACTERS = 4000
 #: Shorter waits are left out.
 MIN_WAIT_S = 1.0
 #: Kinds of records that end one attempt of a run. `ended` means success. An attempt begins with `plan` or `resumed`.
-_ENDS = ("ended", "failed", "stopped")
+_END_KINDS = ("ended", "failed", "stopped")
 
 
 def load(run: str) -> RunDetails:
@@ -50,8 +50,9 @@ def load(run: str) -> RunDetails:
     details.commands = [_with_output(command, directory) for command in details.commands]
     details.runs = [load(child.id) for child in reversed(_child_runs(run, contents))]
     is_rollout = contents.plan.kind == runs.ROLLOUT_KIND
-    causes = [f"{child.title}: {child.error}" for child in details.runs if child.state == "failed"]
-    if details.error and not is_rollout:  # a playbook's error only names the command that failed
+    if details.error and not is_rollout:
+        # A playbook's error only says which command failed, so add that command's own error.
+        causes = [f"{child.title}: {child.error}" for child in details.runs if child.state == "failed"]
         details.error = "\n".join([*causes, details.error])
     return printable_run(details)
 
@@ -121,8 +122,8 @@ def build(
 
 def _end_record(records: Sequence[Record]) -> Record:
     """Return the record with which the run's latest attempt ended; an empty one if its process was killed."""
-    latest = next(record for record in reversed(records) if record["kind"] in (*_ENDS, "resumed", "plan"))
-    return latest if latest["kind"] in _ENDS else {}
+    latest = next(record for record in reversed(records) if record["kind"] in (*_END_KINDS, "resumed", "plan"))
+    return latest if latest["kind"] in _END_KINDS else {}
 
 
 def _last_activity(records: Sequence[Record]) -> float:
@@ -135,7 +136,7 @@ def _interruptions(records: Sequence[Record]) -> Iterator[RunInterruption]:
     """Yield when the run stopped, why, and when it was resumed."""
     for before, record in pairwise(records):
         if record["kind"] == "resumed":
-            why = before["message"].partition("\n")[0] if before["kind"] in _ENDS else "its process was killed"
+            why = before["message"].partition("\n")[0] if before["kind"] in _END_KINDS else "its process was killed"
             yield RunInterruption(at=utc(before["at"]), why=why, resumed=utc(record["at"]))
 
 
@@ -253,7 +254,7 @@ def collect_waits(events: Iterable[Mapping[str, Any]], started: float) -> list[R
         name = event["event"]
         elapsed_s = _timestamp(event["at"]) - started
         blockers = event_log.parse_waits(name, event) if event_log.is_wait(name) else []
-        if name == "step.started":  # again, after a stop
+        if name == "step.started":  # a resumed step does not continue the waits of its earlier attempt
             tracker.ongoing.clear()
         elif blockers or name in ("drain.progress", "step.finished", "step.failed"):
             # Such an event lists all that the step still waits for.

@@ -31,7 +31,8 @@ _CERTIFICATE = re.compile(
     r"(ca|ca-signer|sa|apiserver(-kubelet-client|-etcd-client)?|front-proxy-(ca|client)"
     r"|etcd/(ca|server|peer|healthcheck-client))\.(crt|key|pub)"
 )
-#: Each host has its own. Source: kubeadm, `phases/controlplane/volumes.go`, for the directories with CAs.
+#: Never copied: each host has its own.
+#: Source: kubeadm, `phases/controlplane/volumes.go`, for the directories with CAs.
 _SYSTEM_DIRECTORIES = (
     "/etc/ssl",
     "/etc/pki",
@@ -44,7 +45,7 @@ _SYSTEM_DIRECTORIES = (
     "/var/run",
 )
 _HOST_FILES = ("/etc/hosts", "/etc/hostname", "/etc/resolv.conf", "/etc/localtime", "/etc/machine-id", "/etc/passwd")
-#: The flags of kubeadm's components whose value is a file that they read.
+#: The flags of kubeadm's components whose value is a file that they read: `*file` and `*config`, except `log-file`.
 _FILE_FLAG = re.compile(r"(?!log-file$).*(file|config)")
 #: An absolute path at the start of a text, or after whitespace, `=`, a comma or a quote.
 _PATH = re.compile(r"(?:^|(?<=[\s=,\"']))/[^\s=,\"']+")
@@ -103,11 +104,11 @@ def _site_paths(paths: Iterable[str], pki: str) -> tuple[str, ...]:
 
 def site_pods(manifests: Iterable[Manifest]) -> tuple[Manifest, ...]:
     """Return the static pods that are not kubeadm's. A stray copy of one of kubeadm's manifests is not the site's."""
-    return tuple(
-        each
-        for each in manifests
-        if each.pod_name and each.pod_name not in STATIC_PODS and each.name not in STATIC_PODS
-    )
+    return tuple(each for each in manifests if each.pod_name and not _is_kubeadm_pod(each))
+
+
+def _is_kubeadm_pod(manifest: Manifest) -> bool:
+    return manifest.pod_name in STATIC_PODS or manifest.name in STATIC_PODS
 
 
 def _is_site_path(path: str, pki: str) -> bool:
@@ -151,11 +152,9 @@ def certificate_readers(manifests: Iterable[Manifest], pki: str) -> tuple[Manife
 
     def is_credential(path: str) -> bool:
         in_pki = is_below(path, pki) or is_below(path, f"{KUBERNETES_DIRECTORY}/pki")
-        return (
-            in_pki
-            or path.rstrip("/") == KUBERNETES_DIRECTORY
-            or (is_below(path, KUBERNETES_DIRECTORY) and path.endswith(".conf"))
-        )
+        is_whole_directory = path.rstrip("/") == KUBERNETES_DIRECTORY
+        is_kubeconfig = is_below(path, KUBERNETES_DIRECTORY) and path.endswith(".conf")
+        return in_pki or is_whole_directory or is_kubeconfig
 
     return tuple(pod for pod in site_pods(manifests) if any(map(is_credential, paths_in(pod))))
 
@@ -194,7 +193,8 @@ def replace_address(text: str, old_address: str, new_address: str) -> str:
     if not old_address:
         return text
     # Match only the complete address: 10.0.0.1 must not match in 10.0.0.12.
-    ending = r"(?![\w:])" if ":" in old_address else r"(?!\w|\.\d)"
+    is_ipv6 = ":" in old_address
+    ending = r"(?![\w:])" if is_ipv6 else r"(?!\w|\.\d)"
     return re.sub(rf"(?<![\w.]){re.escape(old_address)}{ending}", new_address, text)
 
 

@@ -22,7 +22,8 @@ DISK_DELETED = "whose disks were deleted with them"
 TAKES_SNAPSHOT = "that would take snapshots of today's data"
 SHARED_EXTERNAL_RESOURCE = "whose deletion here would delete what another cluster uses"
 RECREATED_BY_OWNER = "whose volume is gone, and that their owner recreates"
-#: Kinds that hold others, or data.
+
+#: Kinds whose deletion also deletes other objects or data.
 _KINDS_WITH_CONTENTS = {"customresourcedefinitions.apiextensions.k8s.io", "namespaces", "persistentvolumes"}
 CLAIMS = "persistentvolumeclaims"
 
@@ -35,7 +36,7 @@ class Origin(StrEnum):
 
 
 def why_left_out(resource: ResourceType, manifest: Mapping[str, Any], facts: Mapping[str, Any]) -> str:
-    """Return which harm an object would do, or "".
+    """Return why restoring an object would do harm, or "".
 
     `facts` is what the export recorded next to the manifest, plus `origin`: an `Origin`, or None if the manifest is
     handwritten.
@@ -47,9 +48,10 @@ def why_left_out(resource: ResourceType, manifest: Mapping[str, Any], facts: Map
     if resource.full_name == "persistentvolumes" and origin:
         if origin == Origin.OTHER_CLUSTER:
             return DISK_IN_USE
-        was_reclaimed = facts.get("reclaimPolicy")  # only recorded if the policy was not Retain
-        return DISK_DELETED if was_reclaimed else ""
-    if origin and is_custom(resource.group) and isinstance(spec, dict):
+        retains_disk = not facts.get("reclaimPolicy")  # the export only records policies other than Retain
+        return "" if retains_disk else DISK_DELETED
+    is_exported_custom_resource = origin and is_custom(resource.group)
+    if is_exported_custom_resource and isinstance(spec, dict):
         return _harm_of_custom_resource(resource, manifest, facts)
     return ""
 

@@ -73,7 +73,10 @@ def prepare(
     choice: SettingsChoice = _DEFAULT_CHOICE,
     say: Callable[[str], None],
 ) -> PreparedRollback:
-    """Check that a node can be rolled back, and build the plan. Without a `node`, roll back the whole trial."""
+    """Check that a node can be rolled back, and build the plan. Without a `node`, roll back the whole trial.
+
+    `detour` only applies to trials: it redirects new connections while an API server restarts.
+    """
     reader = app.reader
 
     def options_with(api_address: ApiAddress | None) -> MaintenanceOptions:
@@ -97,8 +100,8 @@ def prepare(
     api_address = find_address(reader, control_planes, app.session.server) if len(control_planes) > 1 else None
     options = options_with(api_address)
 
-    rolls_back_trial = not node or (node in control_planes and configured_trial(reader.kubeadm_configuration()))
-    if rolls_back_trial:
+    node_is_in_trial = node in control_planes and configured_trial(reader.kubeadm_configuration())
+    if not node or node_is_in_trial:
         return trials.prepare(app, nodes, node, options, detour=detour, choice=choice, say=say)
     if service_rollback := services.prepare(app, node, nodes, options, say):
         return _without_losses(service_rollback)
