@@ -23,7 +23,7 @@ def main() -> None:
     """Run the command line and exit with its code."""
     install_exception_hooks()
     _collect_garbage_less_often()
-    from orchestrator.cli import main as command_line  # noqa: PLC0415  its import can fail, too
+    from orchestrator.cli import main as command_line  # noqa: PLC0415  after the hooks, in case it fails
 
     command_line.main()
 
@@ -67,11 +67,9 @@ def _show_unexpected_error(
         sys.__excepthook__(kind, err, traceback)
         return
     with contextlib.suppress(Exception):
-        locations = list(_code_locations(traceback))
-        our_location = next(
-            (location for location in reversed(locations) if location.startswith("orchestrator")), "orchestrator"
-        )
-        sys.stderr.write(f"error: unexpected {kind.__name__} in {our_location}\n")
+        our_locations = [location for location in _code_locations(traceback) if location.startswith("orchestrator")]
+        innermost = our_locations[-1] if our_locations else "orchestrator"
+        sys.stderr.write(f"error: unexpected {kind.__name__} in {innermost}\n")
         report = "\n".join([f"orchestrator {__version__}, Python {sys.version.split()[0]}", *_stack_lines(err), ""])
         try:
             file = user_directory("XDG_STATE_HOME", ".local", "state") / "last-error.txt"

@@ -99,7 +99,7 @@ def parse_arguments(command: Any, args: Sequence[str]) -> list[Argument] | None:
             arguments.append(Argument(option="", value=arg))
             continue
         name, *attached = _split_option(arg, options)
-        remaining = attached + remaining
+        remaining = attached + remaining  # parsed next: the option's value, or more short flags
         option = options.get(name)
         if option is None:
             return None
@@ -124,7 +124,10 @@ def _options_by_name(command: Any) -> dict[str, Any]:
 
 
 def _split_option(arg: str, options: dict[str, Any]) -> list[str]:
-    """Separate an option from what is attached to it, as in `--to=1.37`, `-ojson` and `-vy`."""
+    """Separate an option from what is attached to it, as if they were typed as two words.
+
+    `--to=1.37` becomes `--to 1.37`, `-ojson` becomes `-o json`, and `-vy` becomes `-v -y`.
+    """
     if arg == "--dry-run":
         return [arg, "client"]
     if arg.startswith("--"):

@@ -84,7 +84,9 @@ class _PowerBuilder(PlanBuilder):
 
     def per_host(self, params_by_host: Mapping[str, StepParams], id_suffix: str = "") -> None:
         """Add a wave in which each host has its own parameters."""
-        lanes = [self._lane(name, params, id_suffix, _longest_grace(params)) for name, params in params_by_host.items()]
+        lanes = [
+            self._lane(name, params, id_suffix, _longest_grace_s(params)) for name, params in params_by_host.items()
+        ]
         if lanes:
             self.wave(*lanes)
 
@@ -132,7 +134,7 @@ class _PowerBuilder(PlanBuilder):
         return [self.step(node, params, timeout_s, f":{id_suffix}" if id_suffix else "")]
 
 
-def _longest_grace(params: StepParams) -> float:
+def _longest_grace_s(params: StepParams) -> float:
     if not isinstance(params, Halt.Params):
         return 0.0
     grace_by_pod = dict(params.pods)
@@ -147,24 +149,27 @@ def stop(request: StopRequest) -> Plan:
         build.waves += request.backup.waves
     build.on_hosts(build.control_plane_hosts, host_steps.WriteRecord.Params(record=record))
 
-    staying: dict[str, list[Pod]] = {stage: [] for stage in STAGES}
+    pods_to_halt: dict[str, list[Pod]] = {stage: [] for stage in STAGES}
     if request.running:
         build.on_cluster(api_steps.TaintNodes.Params())
         pods = _ApplicationPods(request.running)
         _add_pod_deletions(build, record.applications, pods)
         for stage in STAGES:
-            staying[stage] = pods.of(each for each in record.applications if each.stage == stage and each.stay_reason)
+            pods_to_halt[stage] = pods.of(
+                each for each in record.applications if each.stage == stage and each.stay_reason
+            )
 
-    # From here on nothing starts a container again, marks a node as lost, or evicts its pods.
+    # After this wave, nothing starts a container again, marks a node as lost, or evicts its pods.
     build.halt_components(request.hosts, [KUBELET, CONTROLLER_MANAGER, SCHEDULER], id_suffix="controllers")
     if request.running:
         build.on_cluster(api_steps.ReleaseLeaderLease.Params())  # releases the controller manager's leader lease
+    # Volumes are unmounted after their users have stopped, but while the storage system still runs.
     for stage in _STAGES_BEFORE_STORAGE:
-        build.halt_pods(staying[stage], stage)
+        build.halt_pods(pods_to_halt[stage], stage)
     build.on_hosts(build.nodes, host_steps.Unmount.Params())
-    build.halt_pods(staying[STORAGE], STORAGE)
-    build.halt_remaining_pods(build.workers, staying[SYSTEM])
-    build.halt_remaining_pods(build.control_plane_hosts, staying[SYSTEM])
+    build.halt_pods(pods_to_halt[STORAGE], STORAGE)
+    build.halt_remaining_pods(build.workers, pods_to_halt[SYSTEM])
+    build.halt_remaining_pods(build.control_plane_hosts, pods_to_halt[SYSTEM])
     build.halt_components(
         build.control_plane_hosts, [API_SERVER], id_suffix=API_SERVER, wait_limit_s=API_SERVER_GRACE_S
     )

@@ -23,7 +23,7 @@ _TIMESTAMP = re.compile(r"(\d{4}-\d\d-\d\d)[Tt ](\d\d:\d\d:\d\d(?:\.\d+)?) ?(Z|[
 
 def normalize(manifest: dict[str, Any]) -> dict[str, Any]:
     """Return a copy with the API server's types and defaults. Raise ValueError if it is nested too deeply."""
-    normalized: dict[str, Any] = _normalize(manifest, field="", depth=0)
+    normalized: dict[str, Any] = _normalize_value(manifest, field="", depth=0)
     spec = normalized.get("spec")
     if not isinstance(spec, dict):
         return normalized
@@ -39,33 +39,33 @@ def normalize(manifest: dict[str, Any]) -> dict[str, Any]:
     return normalized
 
 
-def _normalize(value: Any, field: str, depth: int) -> Any:
+def _normalize_value(value: Any, field: str, depth: int) -> Any:
     if isinstance(value, str):
-        return _timestamp(value) if field in _TIME_FIELDS else value
+        return _as_rfc3339(value) if field in _TIME_FIELDS else value
     if depth > MAX_DEPTH:
         raise ValueError(TOO_DEEP)
     if isinstance(value, list):
-        return [_normalize(item, field, depth + 1) for item in value]
+        return [_normalize_value(item, field, depth + 1) for item in value]
     if isinstance(value, dict):
         # A `selector` is either a map of strings, as in a Service, or a LabelSelector.
         if field in _STRING_MAPS and not _is_label_selector(value):
-            return {key: _text(item) for key, item in value.items()}
+            return {key: _as_string(item) for key, item in value.items()}
         # Source: Go, `encoding/json`: null leaves a field unset.
-        return {key: _normalize(item, key, depth + 1) for key, item in value.items() if item is not None}
-    return _text(value) if field in TEXT_FIELDS else value  # a number, a boolean or null
+        return {key: _normalize_value(item, key, depth + 1) for key, item in value.items() if item is not None}
+    return _as_string(value) if field in TEXT_FIELDS else value  # a number, a boolean or null
 
 
 def _is_label_selector(value: dict[str, Any]) -> bool:
     return "matchLabels" in value or "matchExpressions" in value
 
 
-def _text(value: Any) -> Any:
+def _as_string(value: Any) -> Any:
     """Return a scalar as a string. Floats are left for the decoder to refuse: 1.1 may have been `1.10`."""
     if value is None:
         return ""
     return json.dumps(value) if isinstance(value, int) else value  # a bool is an int too: True becomes "true"
 
 
-def _timestamp(text: str) -> str:
+def _as_rfc3339(text: str) -> str:
     match = _TIMESTAMP.fullmatch(text)
     return f"{match[1]}T{match[2]}{match[3] or 'Z'}" if match else text

@@ -54,15 +54,16 @@ def with_hosts(
 def _interrupted_restores(app: Connection) -> Iterator[UnfinishedWork]:
     """Yield the unfinished runs that stopped components after the last successful restore.
 
-    Someone may have repaired the hosts by hand, and `resume` would then restore an old snapshot. So `resume` is only
-    suggested once the hosts confirm the state.
+    Someone may have repaired the hosts by hand, and `resume` would then restore an old snapshot. So the hint is to
+    check the hosts first.
     """
     etcd_repairs = [contents for kind in _STOP_ACTION_BY_KIND for contents in _runs_of_cluster(app, kind)]
     last_restored_at = max(
         (contents.started for contents in etcd_repairs if _is_successful_restore(contents)), default=0.0
     )
-    for contents in etcd_repairs:
-        if _has_stopped_components(contents) and contents.started > last_restored_at and _is_interrupted(contents):
+    later_repairs = [contents for contents in etcd_repairs if contents.started > last_restored_at]
+    for contents in later_repairs:
+        if _has_stopped_components(contents) and _is_interrupted(contents):
             check = f"{suggest.orchestrator('status --hosts')}    # shows whether they are still stopped"
             yield replace(facts.restoring(contents.run), remedies=(check,))
 

@@ -24,7 +24,7 @@ from orchestrator.text import names
 HAND_OVER = script(__file__, "hand_over.sh")
 START_KEEPALIVED = script(__file__, "start_keepalived.sh")
 DISABLE_KEEPALIVED = script(__file__, "disable_keepalived.sh")
-#: After this time, the host itself starts keepalived again. Longer work continues as it would without a handover.
+#: After this time, the host's timer starts keepalived again, even if the node's maintenance is not finished.
 PAUSE_S = 900
 _COMMAND_S = 60.0
 
@@ -50,7 +50,7 @@ class HandOverAddress(Converge):
         required: bool = False  # the node never comes back, so the run stops if no other can take the address
 
     class Facts(StepFacts, frozen=True, kw_only=True):
-        holds: bool = False
+        holds: bool = False  # the step's node has the address
         interface: str = ""  # the one that has the address
         other_holders: list[str] = []
         ready: list[str] = []  # the successors that can take the address, and have a working API server

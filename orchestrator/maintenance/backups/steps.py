@@ -71,9 +71,9 @@ class CollectRecoverySet(Converge):
         return self.Facts(is_staged=reader.local_file(step.params.file) is not None)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        return (
-            Done("collected") if facts.is_staged else Needed("collect certificates, keys, manifests and configuration")
-        )
+        if facts.is_staged:
+            return Done("collected")
+        return Needed("collect certificates, keys, manifests and configuration")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Pack the set on the host, check it as a rebuild would, and encrypt it before any of it is on a disk here."""
@@ -131,8 +131,8 @@ def _stage_recovery_set(
 class ReportDeferredFailure(Converge):
     """Fail, once everything is stored, if the recovery set is not enough for a rebuild, or the drill failed.
 
-    Those steps leave a problem file (`save_problem`). This one fails once and deletes that file, so that a resume can
-    finish: a resumed run does not collect a new set.
+    `CollectRecoverySet` and `DrillSnapshot` only leave a problem file (`save_problem`). This step fails once and
+    deletes that file, so that a resume can finish: a resumed run does not collect a new set.
     """
 
     name = "etcd.complete"
@@ -258,12 +258,7 @@ class StoreSnapshot(Converge):
             except OrchestratorError as err:
                 failed.append((url, err))
         if failed:
-            _, first_error = failed[0]
-            for url, other in failed[1:]:
-                first_error.add_note(f"{url}: {other}")
-            nowhere = "no destination has it; the snapshot is still on this machine"
-            first_error.add_note(f"stored at {', '.join(done)}" if done else nowhere)
-            raise first_error
+            raise _combine_upload_errors(failed, stored_at=done)
 
     def _put(
         self, writer: ClusterWriter, step: Step[Params], path: Path, record: Record, url: str, run: StepContext
@@ -303,6 +298,16 @@ class StoreSnapshot(Converge):
         if step.id not in self._packed:
             self._packed[step.id] = pack_snapshot(path, record, step.params.level, step.params.recipients)
         return self._packed[step.id]
+
+
+def _combine_upload_errors(failed: list[tuple[str, OrchestratorError]], stored_at: list[str]) -> OrchestratorError:
+    """Return the first destination's error, with notes about the other errors and about where the snapshot is."""
+    _, first_error = failed[0]
+    for url, other in failed[1:]:
+        first_error.add_note(f"{url}: {other}")
+    nowhere = "no destination has it; the snapshot is still on this machine"
+    first_error.add_note(f"stored at {', '.join(stored_at)}" if stored_at else nowhere)
+    return first_error
 
 
 # ---- retention --------------------------------------------------------------------------------------------------
@@ -419,12 +424,11 @@ class UnstageFiles(_StagedFilesStep):
         """The files are those of `plan`."""
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> _StagedFilesStep.Facts:
-        """List the files. Only `undo` deletes the saved problems, because `ReportDeferredFailure` reads them."""
         staged = staged_files(reader.local_path(STAGING), step.params.plan)
-        return self.Facts(
-            files=sorted(path.name for path in staged if step.params.is_undo or path.suffix != _PROBLEM_SUFFIX)
-        )
+        if not step.params.is_undo:  # keep the problem files for `ReportDeferredFailure`
+            staged = [path for path in staged if path.suffix != _PROBLEM_SUFFIX]
+        return self.Facts(files=sorted(path.name for path in staged))
 
     def decide(self, facts: _StagedFilesStep.Facts, step: Step[Params], history: History) -> Decision:
-        """Done when there are none. Before the first step, files are still to come."""
-        return Needed("the staged snapshot") if facts.files or not history.has_started else Done("no temporary files")
+        is_preview = not history.has_started  # nothing is staged yet, but it will be
+        return Needed("the staged snapshot") if facts.files or is_preview else Done("no temporary files")

@@ -39,11 +39,11 @@ def obstacles_to_new_member(facts: EtcdFacts, removed: Iterable[str]) -> tuple[s
     # member only while every voter has been connected for five seconds. Since 3.5.30, 3.6.11 and 3.7.0 a quorum is
     # enough, in which the new member counts as a voter that is down.
     remaining = [m for m in facts.members if m.hex_id not in set(removed)]
-    answered = facts.status_by_id
+    status_by_id = facts.status_by_id
     voters = [m for m in remaining if not m.learner]
-    member_problems = _problems(remaining, facts)  # one for each learner and each unhealthy voter
+    member_problems = _quorum_problems(remaining, facts)  # one for each learner and each unhealthy voter
     healthy = len(remaining) - len(member_problems)
-    version_requires_all_voters = any(_needs_all_voters(status) for status in answered.values())
+    version_requires_all_voters = any(_needs_all_voters(status) for status in status_by_id.values())
     has_learners = len(voters) < len(remaining)  # then another membership change is in progress
     new_member_breaks_quorum = healthy < quorum(len(voters) + 1)
     all_must_be_healthy_voters = version_requires_all_voters or new_member_breaks_quorum or has_learners
@@ -51,7 +51,7 @@ def obstacles_to_new_member(facts: EtcdFacts, removed: Iterable[str]) -> tuple[s
     obstacles: list[str] = []
     if all_must_be_healthy_voters:
         obstacles += member_problems
-    leaders = {answered[m.id].leader for m in remaining if m.id in answered}
+    leaders = {status_by_id[m.id].leader for m in remaining if m.id in status_by_id}
     if NO_LEADER in leaders or len(leaders) > 1:
         obstacles.append("the other members do not agree on a leader")
     if not voters:
@@ -80,7 +80,7 @@ def why_restart_loses_quorum(facts: EtcdFacts, member_ids: Iterable[int]) -> str
         return ""
 
     others = [m for m in voters if m.id not in ids]
-    problems = _problems(others, facts)
+    problems = _quorum_problems(others, facts)
     remaining = len(others) - len(problems)
     if not ids:
         remaining -= 1  # the node's member is unknown, so assume that it is one of the healthy ones
@@ -94,7 +94,7 @@ def why_restart_loses_quorum(facts: EtcdFacts, member_ids: Iterable[int]) -> str
 def why_removal_loses_quorum(facts: EtcdFacts, removed: Iterable[str]) -> str:
     """Return why members must not be removed: the rest would have no healthy majority. Otherwise ""."""
     remaining = [m for m in facts.members if m.hex_id not in set(removed) and not m.learner]
-    problems = _problems(remaining, facts)
+    problems = _quorum_problems(remaining, facts)
     healthy = len(remaining) - len(problems)
     needed = quorum(len(remaining))
     if remaining and healthy >= needed:
@@ -105,20 +105,20 @@ def why_removal_loses_quorum(facts: EtcdFacts, removed: Iterable[str]) -> str:
     )
 
 
-def _problems(members: Iterable[Member], facts: EtcdFacts) -> list[str]:
+def _quorum_problems(members: Iterable[Member], facts: EtcdFacts) -> list[str]:
     """Return one message for each of these members that does not count toward a quorum."""
-    problems = (_problem(member, facts) for member in members)
+    problems = (_why_not_in_quorum(member, facts) for member in members)
     return [problem for problem in problems if problem]
 
 
-def _problem(member: Member, facts: EtcdFacts) -> str:
+def _why_not_in_quorum(member: Member, facts: EtcdFacts) -> str:
     name = member.name or f"{member.id:x} ({', '.join(member.peer_urls)})"
     if not member.started:
         return f"member {name} has never started"
     if member.learner:
         return f"member {name} is a learner: another membership change is in progress"
-    # A stray has no status either, but it does respond: as a different cluster. `problem_of` reports that.
-    if member.id not in facts.status_by_id and member not in facts.strays:
+    responds_as_other_cluster = member in facts.strays  # it has no status then; `problem_of` reports it below
+    if member.id not in facts.status_by_id and not responds_as_other_cluster:
         return f"member {name} does not respond"
     why = facts.problem_of(member)
     return "" if serves_reads_despite(why) else f"member {name} is not healthy: {why}"
@@ -171,6 +171,7 @@ def _with_edited_lines(manifest: str, initial_cluster_value: str) -> str:
     carriage_return = "\r" if "\r\n" in manifest else ""
 
     def in_matched_style(flag: str) -> str:
+        """Return a template for `re.sub` that keeps the line's indentation, quotes and line ending."""
         return rf"\g<dash>\g<quote>{flag}\g<quote>{carriage_return}"
 
     new_cluster_line = in_matched_style(f"--initial-cluster={initial_cluster_value}")
@@ -208,7 +209,8 @@ def _without_flags(args: Iterable[object], names: Collection[str]) -> list[objec
     unread = iter(args)
     for arg in unread:
         name, equals, _ = str(arg).partition("=")
-        if not name.startswith("-") or name.lstrip("-") not in names:
+        is_removed = name.startswith("-") and name.lstrip("-") in names
+        if not is_removed:
             kept.append(arg)
         elif not equals:
             next(unread, None)  # skip its value

@@ -98,14 +98,18 @@ def availability_summary(run: RunDetails) -> str:
 
 
 def shortage(row: RunShortage) -> tuple[str, str, str, str, str]:
-    """Describe a workload with too few Ready pods: how far, how long, its kind, its name, and notes."""
-    notes = [f"PDB {row.budget}" if row.budget else "", "already low before the run" if row.before else ""]
+    """Describe a workload with too few Ready pods: a cell for each of `SHORTAGE_COLUMNS`, and then notes."""
+    notes = []
+    if row.budget:
+        notes.append(f"PDB {row.budget}")
+    if row.before:
+        notes.append("already low before the run")
     return (
         f"{row.lowest} of {row.wanted}",
         format_duration(row.below_s),
         "PDB" if row.kind == BUDGET else row.kind,
         row.name,
-        ", ".join(note for note in notes if note),
+        ", ".join(notes),
     )
 
 
@@ -164,11 +168,11 @@ def step_times(run: RunDetails, step: RunStep) -> tuple[str, str]:
 def describe_wait(waited: RunWait) -> str:
     """Describe what a step waited for: `waited 2m3s for PDB shop/web to allow an eviction (shop/web-1)`."""
     pods = names(waited.pods, _MAX_PODS, waited.count)
-    text = f"waited {format_duration(waited.took_s)}{_reason(waited.why)}"
+    text = f"waited {format_duration(waited.took_s)}{_reason_suffix(waited.why)}"
     return f"{text} ({pods})" if pods else text
 
 
-def _reason(why: str) -> str:
+def _reason_suffix(why: str) -> str:
     """Return what follows `waited 2m`: ` for X` if the reason is `waiting for X`, or else `: REASON`."""
     return why.removeprefix("waiting") if why.startswith("waiting for ") else f": {why}"
 
@@ -179,7 +183,7 @@ def wait_summary(waits: Sequence[RunWait]) -> list[str]:
         return []
     longest = max(waits, key=lambda each: each.took_s)
     why, _, _details = longest.why.partition(";")
-    line = f"{format_duration(longest.took_s)}{_reason(why)}"
+    line = f"{format_duration(longest.took_s)}{_reason_suffix(why)}"
     if len(waits) == 1:
         return [f"waited {line}"]
     return [
@@ -220,5 +224,6 @@ def command_outcome(executed: RunCommand) -> str:
 def failed_commands(run: RunDetails) -> list[RunCommand]:
     """Return the last command that failed on each host where a step failed."""
     hosts = {node.name for node in run.nodes if any(step.state == "failed" for step in node.steps)}
-    last = {executed.host: executed for executed in run.commands if executed.host in hosts and executed.exit_code != 0}
-    return list(last.values())
+    failed = [executed for executed in run.commands if executed.host in hosts and executed.exit_code != 0]
+    last_by_host = {executed.host: executed for executed in failed}
+    return list(last_by_host.values())

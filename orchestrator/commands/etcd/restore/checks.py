@@ -31,7 +31,7 @@ class RestoredCluster:
     unresponsive: frozenset[str] = frozenset()  # nodes whose kubelet has not renewed its Lease since the restore
     leaderless: tuple[str, ...] = ()  # components whose Lease nobody has renewed since the restore
     skipped_nodes: tuple[str, ...] = ()  # control plane nodes that the operator declared permanently gone
-    # What the restore did to Nodes and PersistentVolumes that were created or deleted after the snapshot.
+    # The restore removes the Nodes and PersistentVolumes created after the snapshot, and recreates those deleted since.
     nodes_removed: tuple[str, ...] = ()
     nodes_recreated: tuple[str, ...] = ()
     volumes_removed: tuple[str, ...] = ()
@@ -44,10 +44,10 @@ class RestoredCluster:
 
 def findings(cluster: RestoredCluster) -> tuple[Finding, ...]:
     """Return what is wrong, nodes first."""
-    return (*_nodes(cluster), *_volumes(cluster), *_pods(cluster))
+    return (*_node_findings(cluster), *_volume_findings(cluster), *_pod_findings(cluster))
 
 
-def _nodes(cluster: RestoredCluster) -> Iterator[Finding]:
+def _node_findings(cluster: RestoredCluster) -> Iterator[Finding]:
     if cluster.leaderless:
         yield _problem(
             "NoLeader",
@@ -85,7 +85,7 @@ def _nodes(cluster: RestoredCluster) -> Iterator[Finding]:
         )
 
 
-def _volumes(cluster: RestoredCluster) -> Iterator[Finding]:
+def _volume_findings(cluster: RestoredCluster) -> Iterator[Finding]:
     if cluster.volumes_recreated:
         yield _problem(
             "VolumesBack",
@@ -100,7 +100,7 @@ def _volumes(cluster: RestoredCluster) -> Iterator[Finding]:
         )
 
 
-def _pods(cluster: RestoredCluster) -> Iterator[Finding]:
+def _pod_findings(cluster: RestoredCluster) -> Iterator[Finding]:
     live = [pod for pod in cluster.pods if not pod.finished]
     node_names = cluster.node_names
     orphans = [pod for pod in live if pod.node and pod.node not in node_names]
@@ -109,7 +109,7 @@ def _pods(cluster: RestoredCluster) -> Iterator[Finding]:
 
     down_nodes = cluster.unresponsive.union(cluster.skipped_nodes)
     owners = Owners(cluster.workloads)
-    degraded = [app for app in applications(live, cluster.workloads, owners) if _missing_pods(app) > 0]
+    degraded = [app for app in applications(live, cluster.workloads, owners) if _count_missing_pods(app) > 0]
     if degraded:
         yield _degraded_workloads(degraded, down_nodes)
 
@@ -120,8 +120,9 @@ def _pods(cluster: RestoredCluster) -> Iterator[Finding]:
         is_reported = pod in orphans or workload in reported_workloads
         return not is_reported and workload.kind != "Job"  # a Job's pods are not ready once they are done
 
-    if unready := [pod for pod in live if not pod.ready and not pod.mirror and needs_own_finding(pod)]:
-        yield _unready_pods(unready, down_nodes)
+    unready = [pod for pod in live if not pod.ready and not pod.mirror]
+    if unreported := [pod for pod in unready if needs_own_finding(pod)]:
+        yield _unready_pods(unreported, down_nodes)
 
 
 def _orphaned_pods(pods: Sequence[Pod]) -> Finding:
@@ -134,7 +135,7 @@ def _orphaned_pods(pods: Sequence[Pod]) -> Finding:
 
 
 def _degraded_workloads(degraded: Sequence[Application], down_nodes: frozenset[str]) -> Finding:
-    waiting_may_help = any(_missing_pods(app) > _count_pods_on(app, down_nodes) for app in degraded)
+    waiting_may_help = any(_count_missing_pods(app) > _count_pods_on(app, down_nodes) for app in degraded)
     return _problem(
         "NotBack",
         f"workloads are missing ready pods: {names([_describe_readiness(app, down_nodes) for app in degraded])}",
@@ -156,7 +157,7 @@ def _unready_pods(pods: Sequence[Pod], down_nodes: frozenset[str]) -> Finding:
     )
 
 
-def _missing_pods(application: Application) -> int:
+def _count_missing_pods(application: Application) -> int:
     return 0 if application.wanted is None else application.wanted - application.ready
 
 

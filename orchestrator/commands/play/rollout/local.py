@@ -42,7 +42,7 @@ class LocalExecutor:
         self._flags = flags
 
     def states(self) -> Mapping[str, ClusterRun]:
-        """Read the journals."""
+        """Return each cluster's newest run, from the journals."""
         oldest_first = runs.listing()[::-1]
         # The rollout also has a run of its own, which has no cluster.
         cluster_runs = [run for run in oldest_first if run.rollout == self._rollout.key and run.cluster]
@@ -50,7 +50,7 @@ class LocalExecutor:
         partly_undone = _partly_undone_playbooks(oldest_first)
         states = {}
         for cluster, summary in newest_by_cluster.items():
-            run = _state_of(summary)
+            run = _as_cluster_run(summary)
             if run.state is RunState.FINISHED and run.id in partly_undone:
                 run = replace(run, undone=True)
             states[cluster] = run
@@ -68,11 +68,12 @@ class LocalExecutor:
         exit_state = state_after(code)
         if newest is None:
             return ClusterRun(exit_state)
-        journal_run = _state_of(newest)
+        journal_run = _as_cluster_run(newest)
         if journal_run.state in (RunState.RUNNING, RunState.FINISHED):  # perhaps in another process
             return journal_run
-        # Otherwise, the exit code wins: the journal may be from an earlier start.
-        return journal_run if journal_run.state is exit_state else ClusterRun(exit_state, journal_run.id)
+        if journal_run.state is not exit_state:  # the exit code wins: the journal may be from an earlier start
+            return ClusterRun(exit_state, journal_run.id)
+        return journal_run
 
     def _play(self, cluster: RolloutCluster, identity: str, mode: str, show: Show, stop: Stop) -> int:
         window = [f"--window={cluster.window}"] if cluster.window else []
@@ -89,7 +90,8 @@ class LocalExecutor:
                 # The terminal sends Ctrl-C to the child too. Forward only an earlier request, or SIGTERM.
                 stopped_before_child_started = stop.soft
                 while child.returncode is None:
-                    if (stopped_before_child_started or stop.terminated) and not stop_forwarded:
+                    child_missed_stop = stopped_before_child_started or stop.terminated
+                    if child_missed_stop and not stop_forwarded:
                         child.stop()
                         stop_forwarded = True
                     with suppress(subprocess.TimeoutExpired):
@@ -105,7 +107,7 @@ def _partly_undone_playbooks(oldest_first: Sequence[runs.RunSummary]) -> set[str
     return {run.playbook for run in newest_by_step.values() if run.state == _UNDONE}
 
 
-def _state_of(run: runs.RunSummary) -> ClusterRun:
+def _as_cluster_run(run: runs.RunSummary) -> ClusterRun:
     if run.state in (RunState.RUNNING, RunState.FINISHED):
         return ClusterRun(RunState(run.state), run.id)
     if run.state == _UNDONE:

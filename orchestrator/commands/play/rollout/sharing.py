@@ -1,6 +1,7 @@
-"""Keep the record of each cluster in that cluster too, where a colleague or a fresh CI runner finds it.
+"""Share a rollout's progress through its clusters, where a colleague or a fresh CI runner finds it.
 
-Each side writes only the fields that it has changed, so an approval on one machine survives a sample on another.
+A `ClusterRecord` is the progress in one cluster. It is kept in a local file, and in that cluster. Each machine writes
+only the fields that it has changed, so a health sample on one machine does not overwrite an approval on another.
 
 A cluster stores named entries: operators' holds, and one `RolloutMark` for each rollout, which carries the compressed
 `ClusterRecord`. A mark only counts if it has the cluster's `identity`, the UID of kube-system.
@@ -109,13 +110,12 @@ class SharedRecords:
     def hold(self) -> OperatorDecision | None:
         """Return the latest `hold`, `continue` or `abandon` of the rollout."""
         key = self._rollout.key
-        return latest(
-            [local_hold(key), *(decision_for(entries, key) for entries in list(self._entries_by_cluster.values()))]
-        )
+        all_entries = list(self._entries_by_cluster.values())  # a copy, because other threads add clusters
+        return latest([local_hold(key), *(decision_for(entries, key) for entries in all_entries)])
 
     def unrepaired_baseline(self, name: str) -> ClusterHealth | None:
         """Return the cluster's health before the previous rollout, if that never finished and may have left damage."""
-        newest_first = self._other_marks(name)
+        newest_first = self._marks_of_other_rollouts(name)
         previous = next((mark for mark in newest_first if mark.state != "pending"), None)
         if previous is None or previous.rollout_state == "finished":
             return None
@@ -127,18 +127,15 @@ class SharedRecords:
         playbook = _playbook_of(self._rollout.key)
         if abandonment := blocking_decision(self.entries_of(name), cluster_record.run):
             return f"its run was {abandonment}"
-        for mark in self._other_marks(name):
+        for mark in self._marks_of_other_rollouts(name):
             if _playbook_of(mark.key) == playbook:
                 other = record_in(mark)
-                if (
-                    other.is_claimed
-                    and other.started_at > cluster_record.started_at
-                    and other.steps_digest != cluster_record.steps_digest
-                ):
+                started_later = other.is_claimed and other.started_at > cluster_record.started_at
+                if started_later and other.steps_digest != cluster_record.steps_digest:
                     return f"rollout {mark.key} has changed it since"
         return ""
 
-    def _other_marks(self, name: str) -> list[RolloutMark]:
+    def _marks_of_other_rollouts(self, name: str) -> list[RolloutMark]:
         identity = self._file.record.clusters[name].identity
         return [
             mark
@@ -156,7 +153,7 @@ class SharedRecords:
         self._file.save()
 
     def exchange_with_synced_clusters(self) -> None:
-        """Exchange records only with the clusters that this call could read, and that already store one."""
+        """Exchange records only with the clusters that this process has read, and that already store one."""
         self.exchange(self._entries_by_cluster.keys() & self._file.record.last_synced.keys())
 
     def publish(self) -> None:
@@ -168,12 +165,13 @@ class SharedRecords:
             for name in self._rollout.clusters
             if rollout_record.clusters.get(name) != rollout_record.last_synced.get(name)
         ]
-        unaware = [
+        with_outdated_hold = [
             name
             for name, entries in list(self._entries_by_cluster.items())
             if decision_for(entries, self._rollout.key) != hold
         ]
-        self.exchange({*changed, *unaware} - self.forbidden - self.errors.keys())
+        unavailable = self.forbidden | self.errors.keys()
+        self.exchange({*changed, *with_outdated_hold} - unavailable)
 
     def _exchange_all(self, names: Iterable[str], *, writes: bool) -> None:
         with self._mutex:

@@ -60,9 +60,8 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
 
 
 def _check_reversible(run: str, plan: Plan, history: History) -> None:
-    reasons = [
-        _IRREVERSIBLE[step.action] for step in plan.steps() if step.id in history and step.action in _IRREVERSIBLE
-    ]
+    begun_actions = [step.action for step in plan.steps() if step.id in history]
+    reasons = [_IRREVERSIBLE[action] for action in begun_actions if action in _IRREVERSIBLE]
     if any(step.params.restores_etcd_data and step.id in history for step in plan.steps_of(RollBackStaticPods.Params)):
         reasons.append("it has begun to replace etcd's data")
     if not reasons:
@@ -124,7 +123,7 @@ def _reinstall_packages(build: PlanBuilder, plan: Plan, history: History, node: 
     for step in reversed(downgrades):
         package = step.params.packages[0]
         installed = read_facts(history[step.id], PackageFacts).installed.get(package, step.params.version)
-        # Despite its name, the same kind of step installs the newer version again.
+        # Despite its name, `DowngradePackages` also installs the newer version again.
         params = msgspec.structs.replace(step.params, version=installed, plan=_undo_plan_name(step))
         yield build.step(node, params, PACKAGE_S, f":{package}")
     if downgrades:
@@ -141,10 +140,8 @@ def _repository_minor_before(step: Step[SetPackageRepository.Params], history: H
 def _add_uncordons(build: PlanBuilder, drain_undo: Plan, reinstate_step_id: str) -> None:
     """Append the waves that undo the drain.
 
-    The API may be down until the manifests are back, so the preview must not probe these steps.
-
-    A step with `only_if=X` is not probed in the preview, and is only skipped if step X records `needed=False`.
-    `ReinstateStaticPods` never records that, so these steps always run.
+    The API may be down until the manifests are back, so the preview must not probe these steps. `only_if` is set
+    just for that effect. It skips nothing here, because `ReinstateStaticPods` never records `needed=False`.
     """
 
     def without_preview(step: Step[Any]) -> Step[Any]:

@@ -61,9 +61,8 @@ class ManualEdits:
         planned = {target: readdressed(pod) for target, pod in self.comparison.planned.items()}
         if "etcd" in planned:
             _add_cluster_state(planned["etcd"])
-        return patch_files(
-            (replace(edit, value=readdressed(edit.value)) for edit in self.kept), planned, user_patches={}
-        )
+        edits = [replace(edit, value=readdressed(edit.value)) for edit in self.kept]
+        return patch_files(edits, planned, user_patches={})
 
 
 def list_edits(edits: tuple[Edit, ...]) -> str:
@@ -79,7 +78,7 @@ def read_manual_edits(reader: ClusterReader, node: str, version: str) -> ManualE
     except FactUnreadable as err:
         comparison = FoundEdits(problem=str(err))
     encrypts = _API_SERVER in files.manifests and files.manifests[_API_SERVER].flag(ENCRYPTION_FLAG)
-    if encrypts and not _will_encrypt(reader, comparison):
+    if encrypts and not _new_server_will_encrypt(reader, comparison):
         edit = suggest.kubectl("-n kube-system edit configmap kubeadm-config")
         raise Refused(
             f"--{ENCRYPTION_FLAG} is only set in the manifest on {node}, so a new API server could not read Secrets",
@@ -88,12 +87,13 @@ def read_manual_edits(reader: ClusterReader, node: str, version: str) -> ManualE
     return ManualEdits(comparison, node)
 
 
-def _will_encrypt(reader: ClusterReader, comparison: FoundEdits) -> bool:
+def _new_server_will_encrypt(reader: ClusterReader, comparison: FoundEdits) -> bool:
     if _API_SERVER in comparison.with_edits:
         return bool(as_manifest(_API_SERVER, comparison.with_edits[_API_SERVER]).flag(ENCRYPTION_FLAG))
     # Without a patched manifest, kubeadm's configuration decides.
     # Source: kubeadm.k8s.io: `extraArgs` is a mapping in v1beta3, and a list in v1beta4.
-    server = (load_yaml_mapping(reader.kubeadm_configuration()) or {}).get("apiServer") or {}
+    configuration = load_yaml_mapping(reader.kubeadm_configuration()) or {}
+    server = configuration.get("apiServer") or {}
     extra_args = server.get("extraArgs") or ()
     if isinstance(extra_args, Mapping):
         return ENCRYPTION_FLAG in extra_args

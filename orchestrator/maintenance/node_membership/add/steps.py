@@ -194,7 +194,7 @@ def _read_cluster(reader: ClusterReader, step: Step[Any]) -> ClusterToJoin:
 
 def read_machine(reader: ClusterReader, host: str, plan: str, needs: NodeRequirements) -> HostState:
     """Read a host's state, and wait until it has finished booting."""
-    # A load balancer may use the port on another address. The user then accepts kubeadm's check of that port.
+    # The API's port must be free, unless the user passes `--accept Port-N`: a load balancer may use it on another IP.
     is_accepted = f"port-{needs.api_port}" in map(str.lower, needs.accept)
     extra_ports_to_check = [str(needs.api_port)] if needs.control_plane and not is_accepted else []
     for _ in range(MAX_BOOT_CHECKS):
@@ -252,7 +252,7 @@ class JoinCluster(Converge):
         params = step.params
         machine = parse_machine(step.node, reader.ask(step.node, MACHINE, params.plan))
         cluster = _read_cluster(reader, step)
-        etcd_problems = _read_membership(reader, step).problems if params.control_plane else ()
+        etcd_problems = _read_etcd_membership(reader, step).problems if params.control_plane else ()
         return self.Facts(
             joining=machine.joining,
             joined=machine.joined,
@@ -268,7 +268,8 @@ class JoinCluster(Converge):
             return Needed("delete its token", again=True) if facts.token_exists else Done("joined")
         if facts.joined:
             return Needed("its kubelet has not registered yet")
-        if facts.node_exists and not facts.joining:
+        name_is_taken = facts.node_exists and not facts.joining
+        if name_is_taken:
             return Blocked(f"a node named {step.node} already exists", _FRESH_HOST_HINT)
         if facts.etcd_problems and facts.job_state != "running":
             why = f"etcd cannot accept a new member: {'; '.join(facts.etcd_problems)}"
@@ -295,7 +296,7 @@ class JoinCluster(Converge):
         is_retry = facts.joining
         _claim(writer, step)
         if is_retry:  # kubeadm starts over, and the member's data is gone
-            _remove_members(writer, step)
+            _remove_etcd_members(writer, step)
         drop_cached_facts(writer, params.source_node)
         cluster = _read_cluster(writer, step)
         token = _create_token(writer, step, delete_leftover_node=is_retry)
@@ -455,7 +456,8 @@ class UndoMachine(Converge):
         """Blocked while the node runs workloads."""
         initial_facts = recorded(history, step.id, self.Facts) or facts
         owns_node = _owns_node(facts, initial_facts)
-        has_leftovers = facts.claimed or facts.token_exists or (owns_node and facts.node_exists)
+        own_node_exists = owns_node and facts.node_exists
+        has_leftovers = facts.claimed or facts.token_exists or own_node_exists
         if not has_leftovers:
             return Done("the host is clean")
         if owns_node and facts.pods:
@@ -471,7 +473,7 @@ class UndoMachine(Converge):
         run.guard()
         _delete_token(writer, step)
         if owns_node:  # otherwise, a member with this name belongs to another machine
-            _remove_members(writer, step)
+            _remove_etcd_members(writer, step)
         timeout_s = step.timeout_s or 0.0  # never None in practice: the undo plan sets one
         argv = invocation(UNDO, plan=step.params.plan)
         remedy = f"fix that on {step.node}, then try again"
@@ -495,29 +497,29 @@ def _needs_eviction(pod: Pod) -> bool:
     return not pod.finished and not is_node_bound
 
 
-class _Membership(NamedTuple):
+class _EtcdMembership(NamedTuple):
     """The etcd cluster, as it concerns a joining node."""
 
     member_ids: tuple[int, ...]  # of the node's members, such as those from an earlier attempt
     problems: tuple[str, ...]  # why etcd would reject a new member
 
 
-def _read_membership(reader: ClusterReader, step: Step[Any]) -> _Membership:
+def _read_etcd_membership(reader: ClusterReader, step: Step[Any]) -> _EtcdMembership:
     facts = read_members(reader, step.params.control_planes)
     if not facts.members:
         # With an external etcd, no member is expected on the control plane nodes.
-        return _Membership(member_ids=(), problems=("no member responds",) if facts.stacked else ())
+        return _EtcdMembership(member_ids=(), problems=("no member responds",) if facts.stacked else ())
     peer = f"https://{join_host_port(step.params.address, 2380)}"
     member_ids = tuple(member.id for member in members_of_node(facts.members, step.node, [peer]))
     ignored_ids = [f"{member_id:x}" for member_id in member_ids]
-    return _Membership(member_ids, obstacles_to_new_member(facts, ignored_ids))
+    return _EtcdMembership(member_ids, obstacles_to_new_member(facts, ignored_ids))
 
 
-def _remove_members(writer: ClusterWriter, step: Step[Any]) -> None:
+def _remove_etcd_members(writer: ClusterWriter, step: Step[Any]) -> None:
     """Remove what an attempt to join left in the list of etcd's members."""
     if not step.params.control_plane:
         return
-    for member in _read_membership(writer, step).member_ids:
+    for member in _read_etcd_membership(writer, step).member_ids:
         argv = invocation(ETCDCTL, timeout="20s", arguments=["member", "remove", f"{member:x}"])
         remedy = f"check `{suggest.orchestrator('etcd status')}`, then try again"
         run_command(writer, step.params.source_node, argv, timeout_s=SHORT_S, remedy=remedy, repeatable=False)
