@@ -131,10 +131,15 @@ def explicit_settings_path(context: typer.Context) -> Path | None:
     return path
 
 
+def _needs_settings(context: typer.Context) -> bool:
+    """Return whether a settings file is still to be applied. Shell completion uses none."""
+    is_shell_completion = context.resilient_parsing
+    return not is_shell_completion and explicit_settings_path(context) is None
+
+
 def _apply_explicit_settings(context: typer.Context, value: str | None) -> None:
     """Apply the settings file that the user chose, unless `--config` or `--inventory` has applied one already."""
-    is_shell_completion = context.resilient_parsing
-    if value and not is_shell_completion and explicit_settings_path(context) is None:
+    if value and _needs_settings(context):
         path = Path(value)
         context.meta[_EXPLICIT_SETTINGS_KEY] = path
         _apply_settings(context, path)
@@ -152,8 +157,7 @@ def _apply_inventory_or_default_settings(context: typer.Context, value: str | No
 def _apply_default_settings(context: typer.Context) -> None:
     """Apply the default settings file, if it exists and the user chose no other."""
     default_path = settings_path()
-    is_shell_completion = context.resilient_parsing
-    if not is_shell_completion and explicit_settings_path(context) is None and default_path.exists():
+    if _needs_settings(context) and default_path.exists():
         _apply_settings(context, default_path)
 
 

@@ -57,9 +57,10 @@ def stopping(log: Callable[[Stop], None]) -> Iterator[Stop]:
     is_child = bool(playbook_run or rollout_key)
 
     def handle(number: int, _frame: object) -> None:
-        if number == signal.SIGTERM and stop.terminated and is_child:
-            return
         if number == signal.SIGTERM:
+            is_duplicate = is_child and stop.terminated
+            if is_duplicate:
+                return
             stop.terminated = True
         stop.request()
         log(stop)

@@ -191,7 +191,7 @@ def manifests(command: str) -> list[dict[str, Any]]:
     """
     name, *flags_or_subcommands = command.split()
     wanted = _of_command_line([name, *flags_or_subcommands])
-    if flags_or_subcommands:  # all that need extra permissions also change the cluster, which needs the run lock
+    if flags_or_subcommands:  # each of these changes the cluster, so it also needs the run lock
         wanted = list(dict.fromkeys((*LEASE, *wanted)))
     role = f"orchestrator-{re.sub('[^a-z]+', '-', command.lower())}"
     namespaces = sorted({rule.namespace for rule in wanted})
@@ -207,8 +207,8 @@ def _role(name: str, namespace: str, wanted: Iterable[Rule]) -> dict[str, Any]:
     }
 
 
-#: The usual order.
-_VERBS = ("get", "list", "watch", "create", "update", "patch", "delete", "bind", "escalate")
+#: The order in which Kubernetes roles usually list their verbs.
+_VERB_ORDER = ("get", "list", "watch", "create", "update", "patch", "delete", "bind", "escalate")
 
 
 class _Target(NamedTuple):
@@ -245,5 +245,5 @@ def _policy_rule(grant: _Grant, resources: list[str]) -> dict[str, Any]:
     rule = {"apiGroups": [grant.group], "resources": resources}
     if grant.object_name:
         rule["resourceNames"] = [grant.object_name]
-    rule["verbs"] = sorted(grant.verbs, key=_VERBS.index)
+    rule["verbs"] = sorted(grant.verbs, key=_VERB_ORDER.index)
     return rule

@@ -22,7 +22,7 @@ _MEMBERSHIP = re.compile(
 )
 _COMMA_OUTSIDE_PARENTHESES = re.compile(r",(?![^(]*\))")
 _OPERATORS = {"=": "In", "==": "In", "in": "In", "!=": "NotIn", "notin": "NotIn"}
-_NUMBER = re.compile(r"[+-]?[0-9]+")
+_INTEGER = re.compile(r"[+-]?[0-9]+")
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,7 @@ class Requirement:
                 return self.key in labels
             case "DoesNotExist":
                 return self.key not in labels
-            case "Gt" | "Lt" if all(_NUMBER.fullmatch(text) for text in (labels.get(self.key, ""), *self.values)):
+            case "Gt" | "Lt" if _are_integers(labels.get(self.key, ""), *self.values):
                 compare = gt if self.operator == "Gt" else lt
                 return all(compare(int(labels[self.key]), int(value)) for value in self.values)
             case _:
@@ -80,6 +80,10 @@ class Selector:
     def __str__(self) -> str:
         """Return the selector in the format of `labelSelector`."""
         return ",".join([*(f"{k}={v}" for k, v in self.labels.items()), *(str(e) for e in self.expressions)])
+
+
+def _are_integers(*texts: str) -> bool:
+    return all(_INTEGER.fullmatch(text) for text in texts)
 
 
 def parse_selector(flag: str, text: str) -> Selector:

@@ -43,7 +43,7 @@ _MAX_ERROR_LENGTH = 512
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 #: Such as `[ERROR Port-6443]: Port 6443 is in use`. A check's name can include a file name, such as `ca.crt`.
 _PREFLIGHT_LINE = re.compile(r"^\s*\[(?P<level>ERROR|WARNING) (?P<check>\w[\w.-]*)\]: (?P<text>.*)$")
-_REPLACED = re.compile(
+_MANIFEST_REPLACED = re.compile(
     r'^\[upgrade/staticpods\] Moving new manifest to "([^"]+)" and backing up old manifest to "([^"]+)"'
 )
 _RECOVERED = "kubeadm has tried to recover everything into the earlier state"
@@ -134,7 +134,7 @@ def parse_failed_checks(output: str) -> tuple[PreflightError, ...]:
 
 
 def parse_preflight(answer: str) -> tuple[tuple[PreflightError, ...], str]:
-    """Parse the answer of `preflight.sh`: the failed checks, and why kubeadm did not run its checks."""
+    """Parse the answer of `preflight.sh`: the failed checks, and why kubeadm could not run any ("" if it could)."""
     parts = sections(answer)
     if failed := parts.get("failed"):
         return (), failed[0].text.strip()[-_MAX_ERROR_LENGTH:]
@@ -224,7 +224,7 @@ def parse_progress(output: str) -> UpgradeProgress:
     """Parse what `kubeadm upgrade apply` or `upgrade node` has printed so far."""
     lines = [_COLOUR.sub("", line) for line in output.splitlines()]
     return UpgradeProgress(
-        {match[1]: match[2] for line in lines if (match := _REPLACED.match(line))},
+        {match[1]: match[2] for line in lines if (match := _MANIFEST_REPLACED.match(line))},
         recovered=any(_RECOVERED in line for line in lines),
     )
 
@@ -233,7 +233,7 @@ def parse_progress(output: str) -> UpgradeProgress:
 
 
 def load_yaml_mapping(configuration: str) -> dict[str, Any] | None:
-    """Load a ClusterConfiguration; None if the text is not valid."""
+    """Load a YAML document, such as a ClusterConfiguration; None if it is invalid or not a mapping."""
     try:
         loaded = yaml.safe_load(configuration)
     except yaml.YAMLError:
@@ -255,7 +255,8 @@ def disables(configuration: str, section: str) -> bool:
 def control_plane_endpoint(configuration: str) -> str:
     """Return the host that all nodes use to reach the API, from a ClusterConfiguration; "" if it sets none."""
     endpoint = str((load_yaml_mapping(configuration) or {}).get("controlPlaneEndpoint") or "")
-    without_port = re.sub(r"(^[^:]*|\]):\d+$", r"\1", endpoint)  # `HOST:PORT` or `[IPV6]:PORT`, not a bare IPv6 address
+    # Remove the port of `HOST:PORT` or `[IPV6]:PORT`. The `:1` of a bare IPv6 address such as `fd00::1` stays.
+    without_port = re.sub(r"(^[^:]*|\]):\d+$", r"\1", endpoint)
     return without_port.strip("[]")
 
 
@@ -270,7 +271,7 @@ def data_dir(configuration: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class DataDirMismatch:
-    """A different data directory on which a new manifest would start the etcd member."""
+    """kubeadm's new manifest would start the etcd member on a different data directory than it uses now."""
 
     current_dir: str  # the current data directory
     new_dir: str  # the directory in the new manifest

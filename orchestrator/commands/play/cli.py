@@ -101,6 +101,11 @@ class RolloutFlags:
         ),
     ] = ""
 
+    @property
+    def needs_fleet(self) -> bool:
+        """Whether an option is given that only applies with --fleet."""
+        return any((self.approve, self.accept, self.retry, self.label, self.on))
+
 
 @command(
     "orchestrator play",
@@ -176,7 +181,7 @@ def play(
             metrics_file=metrics_file,
         )
         raise typer.Exit(roll_out(request, common, RolloutPorts()))
-    if rollout.approve or rollout.accept or rollout.retry or rollout.label or rollout.on:
+    if rollout.needs_fleet:
         raise BadUsage("--approve, --accept, --retry, --rollout and --on need a fleet file", remedy="add --fleet FILE")
     _play_on_one_cluster(playbooks.playbook_path(playbook), variables, common, metrics_file, wait=wait, quiet=quiet)
 
@@ -190,7 +195,7 @@ def _play_on_one_cluster(
     if not rollout_key:
         _start_new_run(path, variables, common, metadata, wait=wait, quiet=quiet)
         return
-    # As the first process of a pod, it would otherwise ignore SIGTERM until its run has started.
+    # A rollout may run this process as PID 1 of a pod, which ignores SIGTERM unless it has a handler.
     with interrupted_by_sigterm():
         earlier = member.earlier_run() if common.dry_run is DryRunChoice.NONE else None
         if earlier:
@@ -231,7 +236,9 @@ def _start_new_run(
     app = create_app(common, quiet=quiet, live=False)
     playbooks.check_cluster(app.session.choice, playbook, path)
     member.check_identity(app)
-    commands = {number: _command(app, playbook, playbook.tasks[number - 1], args) for number, args in step_args.items()}
+    commands = {
+        number: _command_params(app, playbook, playbook.tasks[number - 1], args) for number, args in step_args.items()
+    }
     title = f"play {playbook.name or path.stem}"
     plan = plan_of(playbook, commands, name=runs.plan_name("play", app.clock.wall()), title=title)
     if app.settings.dry_run is not DryRun.NONE:
@@ -322,7 +329,7 @@ def _cluster_name(app: App) -> str:
     return choice.context or choice.cluster or app.session.server
 
 
-def _command(app: App, playbook: Playbook, task: Task, args: tuple[str, ...]) -> PlayCommand.Params:
+def _command_params(app: App, playbook: Playbook, task: Task, args: tuple[str, ...]) -> PlayCommand.Params:
     """Return a step's command, which goes to the same cluster as this one."""
     supported_flags = options_of(args)
     settings = app.settings

@@ -98,7 +98,7 @@ def manifests(job: PodJob) -> tuple[dict[str, Any], ...]:
     return (
         {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata},
         *_roles(job),
-        {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": _files(job)},
+        {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": _config_map_data(job)},
         {
             "apiVersion": "v1",
             "kind": "PersistentVolumeClaim",
@@ -132,7 +132,8 @@ def _refuse_self_eviction(args: tuple[str, ...]) -> None:
     if command := _matching_command(args, _KILL_THEIR_POD):
         raise Refused(f"`{' '.join(command)}` cannot run in the cluster: it {_KILL_THEIR_POD[command]}", remedy=remedy)
     command = _matching_command(args, _DRAIN_SELECTED_NODES)
-    if command and any(arg == "--all" or arg.startswith("--selector") for arg in args):
+    may_select_any_node = any(arg == "--all" or arg.startswith("--selector") for arg in args)
+    if command and may_select_any_node:
         raise Refused(
             f"`{' '.join(command)}` with --all or a selector could evict its own pod",
             remedy=f"name the nodes, or {remedy}",
@@ -176,8 +177,8 @@ def _roles(job: PodJob) -> Iterator[dict[str, Any]]:
         }
 
 
-def _files(job: PodJob) -> dict[str, str]:
-    """Return the playbook, the settings, and a kubeconfig, in which the cluster has the name that it has here."""
+def _config_map_data(job: PodJob) -> dict[str, str]:
+    """Return the playbook, the settings, and a kubeconfig with the user's names for the context and the cluster."""
     context, cluster = job.cluster
     kubeconfig = {
         "apiVersion": "v1",

@@ -18,6 +18,10 @@ from orchestrator.maintenance.backup_store.records import Part, Record
 
 
 def pack_snapshot(path: Path, record: Record, level: int | None, recipients: tuple[str, ...]) -> tuple[Path, Part]:
+    """Compress a snapshot at this zstd `level` unless it is None, and encrypt it if there are `recipients`.
+
+    Return the local file to upload, and its entry in the snapshot's record.
+    """
     stored_name = record.name + records.DATA_SUFFIX
     if level is None and not recipients:
         return path, msgspec.structs.replace(record.data, file=stored_name)

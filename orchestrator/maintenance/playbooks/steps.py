@@ -36,6 +36,7 @@ from orchestrator.maintenance.undo import has_only_irreversible_changes
 
 #: Seconds between two checks on a running command.
 _POLL_S = 0.2
+_CLUSTER_FLAGS = ("--kubeconfig=", "--context=")
 
 
 class TaskParams(StepParams, frozen=True):
@@ -136,11 +137,11 @@ class PlayCommand(_Task):
         args = step.params.args_without_prompt(quiet=self.tools.quiet)
         if facts.resumable_run:
             # The run recorded its other flags, such as its owner and window. `resume` accepts none of them.
-            cluster = [flag for flag in step.params.connection if flag.startswith(("--kubeconfig=", "--context="))]
-            args = ["resume", facts.resumable_run, *cluster]
+            cluster_flags = [flag for flag in step.params.connection if flag.startswith(_CLUSTER_FLAGS)]
+            args = ["resume", facts.resumable_run, *cluster_flags]
             if self.tools.quiet:
                 args.append("--quiet")
-        # A command that has its own --quiet then only prints what must be seen, such as a check that it ignores.
+        # A command with its own --quiet stays visible: it only prints what matters, such as an ignored check.
         hide_output = self.tools.quiet and not step.params.can_be_quiet
         argv = own_command(*args)
         self._run_here(writer, argv, step, run, hide_output=hide_output, save_report=False, may_pause=True)
@@ -257,6 +258,7 @@ def check_exit(code: int, what: str, run: StepContext, *, may_pause: bool = True
 def _run_program(
     tools: Tools, argv: Sequence[str], env: Mapping[str, str], run: StepContext, output: Mapping[str, Any]
 ) -> int:
+    """Return the program's exit code. Pass SIGTERM on to it, and stop it if the run cannot continue."""
     stop_forwarded = False
     with tools.start_process(argv, env=env, **output) as program:
         try:

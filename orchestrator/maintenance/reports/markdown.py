@@ -13,8 +13,12 @@ from orchestrator.engine.plan import display_title
 from orchestrator.maintenance.reports import formatting
 from orchestrator.maintenance.reports.schema import RunDetails
 
-#: Characters that can begin something other than text within a line. Colons begin URLs and emojis, but not in times.
-_SPECIAL = re.compile(r"([\\`*_\[\]<>#!|~&$@]|:(?![\s\d])|(?<!\d):(?=\d))")
+#: Characters that can begin something other than text within a line. Colons can begin URLs and emojis.
+_SPECIAL = re.compile(
+    r"([\\`*_\[\]<>#!|~&$@]"
+    r"|:(?![\s\d])"  # the colons of `:smile:`, but not that of `error: text`
+    r"|(?<!\d):(?=\d))"  # the first colon of `:100:`, but not that of `12:30`
+)
 
 _USER_OR_URL = re.compile(r"\w@\w|\w://")
 
@@ -27,10 +31,11 @@ def render(run: RunDetails) -> str:
 def escaped(text: str) -> str:
     """Return text for a line or a table cell.
 
-    URLs and user names become code spans, because chat tools would show the backslashes of escaped text.
+    Text with a URL or `user@host` becomes a code span, because chat tools would show the backslashes of escaped text.
     """
     line = " ".join(text.split())
-    if _USER_OR_URL.search(line) and not re.search("[`|]", line):
+    fits_in_code_span = "`" not in line and "|" not in line
+    if _USER_OR_URL.search(line) and fits_in_code_span:
         return f"`{line}`"
     return _SPECIAL.sub(r"\\\1", line)
 

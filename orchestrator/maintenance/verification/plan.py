@@ -30,7 +30,7 @@ _PAUSE = "run.pause"
 _CHANGE_COMPONENTS = frozenset({"kubeadm.upgrade", "kubeadm.rollback", "kubelet.upgrade", "service.switch"})
 #: The health condition that waits for the step's own node.
 _NODE_READY = "node"
-#: The first of these sends requests or pods to a node again.
+#: Whichever of these comes first in a lane lets requests or pods reach the node again.
 _BACK_IN_SERVICE = (RejoinBalancers.name, UncordonAfterMaintenance.name)
 
 
@@ -92,9 +92,9 @@ def _check_earlier_run(plan: Plan, request: VerificationRequest) -> Iterator[Wav
     first_batch = next(iter(_batches(plan).values()), ())
     starts_with_changed_nodes = set(first_batch) <= set(changed)
     if changed and not starts_with_changed_nodes:
-        yield _single_step_wave(
-            _step_next_to(next(plan.steps()), VerifyCluster.Params(changed=changed), request, id_suffix=":earlier")
-        )
+        first_step = next(plan.steps())
+        check = _step_next_to(first_step, VerifyCluster.Params(changed=changed), request, id_suffix=":earlier")
+        yield _single_step_wave(check)
 
 
 def _waves_with_checks(plan: Plan, request: VerificationRequest) -> Iterator[Wave]:
@@ -109,7 +109,7 @@ def _waves_with_checks(plan: Plan, request: VerificationRequest) -> Iterator[Wav
 
 
 def _with_timeouts_and_probes(wave: Wave, request: VerificationRequest) -> Wave:
-    lanes = [_with_timeouts(lane, request) for lane in wave.lanes]
+    lanes = [_with_lane_timeouts(lane, request) for lane in wave.lanes]
     return Wave(tuple(_with_probe(lane, request) for lane in lanes))
 
 
@@ -184,11 +184,11 @@ def _with_probe(lane: Lane, request: VerificationRequest) -> Lane:
     return Lane(lane.node, tuple(steps))
 
 
-def _with_timeouts(lane: Lane, request: VerificationRequest) -> Lane:
-    return Lane(lane.node, tuple(_with_timeout(step, request) for step in lane.steps))
+def _with_lane_timeouts(lane: Lane, request: VerificationRequest) -> Lane:
+    return Lane(lane.node, tuple(_with_step_timeout(step, request) for step in lane.steps))
 
 
-def _with_timeout(step: Step[Any], request: VerificationRequest) -> Step[Any]:
+def _with_step_timeout(step: Step[Any], request: VerificationRequest) -> Step[Any]:
     """Give the lane's own health checks the request's timeout. The user's checks have their own timeout."""
     if step.action == Soak.name:
         params = msgspec.structs.replace(step.params, recovery_s=request.timeout_s)

@@ -12,8 +12,8 @@ from orchestrator.cli.declare import command
 from orchestrator.cli.options import Common, From, Identity
 from orchestrator.cli.output import show
 from orchestrator.commands.resources import repository
-from orchestrator.commands.resources.diff import command as diffs
-from orchestrator.commands.resources.diff import output as differences
+from orchestrator.commands.resources.diff import command as diff_command
+from orchestrator.commands.resources.diff import output as diff_output
 from orchestrator.errors import BadUsage
 
 #: Exit code of a comparison that finds differences.
@@ -46,7 +46,8 @@ def diff(
 
     Secret values are never shown.
     """
-    if (live and after is not None) or (not live and after is None):
+    has_second_export = after is not None
+    if has_second_export == live:  # both or neither
         raise BadUsage(
             "pass either a second export or --live", remedy=suggest.orchestrator("resources diff", before, "--live")
         )
@@ -55,10 +56,10 @@ def diff(
     identities = identity or ()
     with repository.open_export(app, before, destinations, identities) as old:
         if after is None:
-            difference = diffs.diff_live(app, old)
+            difference = diff_command.diff_live(app, old)
         else:
             with repository.open_export(app, after, destinations, identities) as new:
-                difference = diffs.diff(old, new)
-    show(common.output, differences.document(difference), differences.difference(difference), verbatim=True)
+                difference = diff_command.diff(old, new)
+    show(common.output, diff_output.document(difference), diff_output.difference(difference), verbatim=True)
     if not difference.same:
         raise typer.Exit(DIFFERENT)

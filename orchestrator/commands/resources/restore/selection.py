@@ -15,22 +15,22 @@ from orchestrator.spelling import did_you_mean
 
 _SYSTEM = "kube-system"
 #: API group and resource -> its description in the note about skipping it.
-_SENSITIVE = {
+_OPT_IN_CATEGORIES = {
     ("rbac.authorization.k8s.io", "clusterroles"): "cluster-wide roles",
     ("rbac.authorization.k8s.io", "clusterrolebindings"): "cluster-wide roles",
     ("apiregistration.k8s.io", "apiservices"): "aggregated APIs",
 }
-_ADMISSION = "admissionregistration.k8s.io"
+_ADMISSION_GROUP = "admissionregistration.k8s.io"
 
 
 @dataclass(frozen=True, slots=True)
 class RestoreSelection:
-    """What to restore. Empty fields select everything except what must be selected explicitly."""
+    """What to restore. Empty fields select everything except the opt-in objects."""
 
     namespaces: tuple[str, ...] = ()
     kinds: tuple[str, ...] = ()  # as kubectl accepts them, or API groups
-    excluded: tuple[str, ...] = ()  # likewise
-    everything: bool = False  # also what must otherwise be selected explicitly
+    excluded: tuple[str, ...] = ()  # in the same form as `kinds`
+    everything: bool = False  # --all: include the opt-in objects
 
 
 def is_named(resource: ResourceType, names: tuple[str, ...]) -> bool:
@@ -51,7 +51,8 @@ def is_selected(selection: RestoreSelection, resource: ResourceType, namespace: 
     if not selection.namespaces:
         return True
     # With --namespace, cluster-scoped objects are only restored if --kind selects them.
-    return namespace in selection.namespaces if namespace else is_kind_named
+    is_cluster_scoped = not namespace
+    return is_kind_named if is_cluster_scoped else namespace in selection.namespaces
 
 
 def opt_in_category(selection: RestoreSelection, resource: ResourceType, namespace: str) -> str:
@@ -62,14 +63,14 @@ def opt_in_category(selection: RestoreSelection, resource: ResourceType, namespa
         return "" if _SYSTEM in selection.namespaces else _SYSTEM
     if is_named(resource, selection.kinds):
         return ""
-    if resource.group == _ADMISSION:
+    if resource.group == _ADMISSION_GROUP:
         return "webhooks and admission policies"
-    return _SENSITIVE.get((resource.group, resource.name), "")
+    return _OPT_IN_CATEGORIES.get((resource.group, resource.name), "")
 
 
 def check_names(
     selection: RestoreSelection,
-    renamed: Iterable[str],
+    renamed: Collection[str],
     namespaces: Collection[str],
     kinds: Collection[ResourceType],
     served: Collection[ResourceType],

@@ -1,12 +1,13 @@
 """The moves of one node: which pod leaves its ReplicaSet next, and which may be evicted now. Pure.
 
-`drain.moves.mover` reports events and the time to the queue, and sends the requests. A pod that only leaves its
-Services also leaves its ReplicaSet, so it takes its turn here too. A Deployment's `maxSurge` limits how many of its
-pods do so at once.
+The queue only decides. `drain.moves.mover` reports events and the time to it, and sends the requests.
 
-To *move* a pod is to detach it from its ReplicaSet, wait for the replacement, and then evict it. `pod.move_record` is
-the record on a detached pod. In a pod's strategy, `move_required` stands for `--move-first always`: the pod is never
-evicted before its replacement serves. `FAILURES` are the delays that an eviction would not fix, such as a crash loop.
+- To *move* a pod is to detach it from its ReplicaSet by changing its labels, wait for the replacement, and evict it.
+  Its states are WAITING, DETACHING, REPLACING, EVICTABLE and DONE.
+- To *disconnect* a pod is to take it out of its Services, and evict it without waiting for a replacement. That also
+  detaches it, so it counts against its Deployment's `maxSurge` like a move.
+- `move_required` stands for `--move-first always`: the pod is never evicted before its replacement serves.
+- A *delay* is why a replacement is not ready. `FAILURES` are those that an eviction cannot fix, such as a crash loop.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
 
 #: From the moment at which a new pod is listed in an EndpointSlice until every kube-proxy sends it connections.
 PROPAGATION_S = 1.0
-#: A pod that has been ready since this time counts immediately.
+#: The time recorded for pods that were ready all along, so that they count as serving without a wait.
 _LONG_AGO = -math.inf
 
 WorkloadKey = tuple[str, str]  # the namespace and the name of a Deployment
@@ -67,7 +68,7 @@ class MoveQueue:
         waits_end_at: float,  # when all stop waiting, to leave time for the evictions
         keep_pods_deadline: float = math.inf,  # when those with failing replacements stop waiting
         now: float,
-        deployment_locks: MutableMapping[WorkloadKey, object],  # the queue that holds each; drains share them
+        deployment_locks: MutableMapping[WorkloadKey, object],  # Deployment -> its queue; shared by all drains
     ) -> None:
         self._max_starting = max_starting
         self._replacement_timeout_s = replacement_timeout_s
@@ -120,7 +121,10 @@ class MoveQueue:
         in_progress = workload.moves_in(*IN_PROGRESS)
         free_surge = max(0, workload.surge_limit - len(in_progress))
         due = waiting[:free_surge]
-        if not due or not self._try_lock(workload):
+        if not due:
+            return []
+        has_lock = self._try_lock(workload)
+        if not has_lock:
             return []
         if not in_progress:
             workload.begin_round()
@@ -212,7 +216,7 @@ class MoveQueue:
     def pod_changed(self, change: PodChange, now: float) -> bool:
         """Record a change of any pod. Return True if one of this queue's pods does not serve any more."""
         pod = change.pod
-        # By UID first: a pod that was given back may not show its Deployment for a moment.
+        # By UID first: a pod that was returned to its ReplicaSet may not show its Deployment for a moment.
         workload = self._workload_by_pod_uid.get(pod.uid) or self._workloads.get(workload_key(pod))
         if workload is None:
             return False
