@@ -98,7 +98,10 @@ def _objects(source: Export) -> Iterator[dict[str, Any]]:
             yield exported.manifest
         ref = parse_path(path)
         if ref and path.endswith(OMITTED_SECRET_SUFFIX):
-            type_and_keys = yaml.safe_load(content)
+            try:
+                type_and_keys = yaml.safe_load(content)
+            except yaml.YAMLError as err:
+                raise BadUsage(f"{source.name_of(path)}: not valid YAML", remedy="fix or remove the file") from err
             yield _placeholder_secret(ref, type_and_keys)
         elif ref and path.endswith(ENCRYPTED_SECRET_SUFFIX):
             # Ciphertext differs each time. The fingerprint changes with the Secret's resourceVersion or recipients.

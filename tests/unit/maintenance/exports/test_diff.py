@@ -7,6 +7,7 @@ import pytest
 
 from orchestrator.cli.main import main
 from orchestrator.commands.resources.diff.command import diff
+from orchestrator.errors import BadUsage
 from orchestrator.maintenance.exports.compare import LEFT_OUT, FieldChange, ObjectKey, compare
 from orchestrator.maintenance.exports.files import as_file
 from orchestrator.maintenance.exports.layout import INDEX
@@ -218,3 +219,11 @@ def test_health_check_node_port_is_compared_if_both_exports_have_it():
 
     assert compare(service(), service(healthCheckNodePort=31000)).same
     assert not compare(service(healthCheckNodePort=31001), service(healthCheckNodePort=31000)).same
+
+
+def test_merge_conflict_in_omitted_secret_reports_the_file(tmp_path):
+    file = tmp_path / "shop/secrets/db.left-out"
+    file.parent.mkdir(parents=True)
+    file.write_text("type: Opaque\n<<<<<<< HEAD\nkeys: [a]\n=======\nkeys: [b]\n>>>>>>> main\n")
+    with pytest.raises(BadUsage, match=re.escape(str(file))):
+        diff(tmp_path, tmp_path)
