@@ -151,10 +151,11 @@ def _errors_since_resume(
             errors[record["step"]] = (record["at"], record["message"])
         elif record["kind"] == "resumed":
             resumed_at = record["at"]
+            errors.clear()
     for event in events:
-        if event["event"] == "step.failed":
+        if event["event"] == "step.failed" and _timestamp(event["at"]) >= resumed_at:
             errors.setdefault(event["step"], (_timestamp(event["at"]), event["why"]))
-    return {step: (at, error) for step, (at, error) in errors.items() if at >= resumed_at}
+    return errors
 
 
 class _Steps:

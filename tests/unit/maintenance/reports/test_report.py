@@ -190,6 +190,22 @@ def test_each_lane_that_failed_reports_its_own_error(begin):
     assert text.render(found).splitlines()[-1] == "    n2 is gone"
 
 
+def test_lane_that_fails_again_after_a_resume_reports_its_new_error(begin):
+    lanes = tuple(Lane(node, (steps.step("node.cordon", node),)) for node in ("n1", "n2"))
+    work = begin("cordon-1", Plan("cordon", "cordon", (Wave(lanes),)))
+    work.emit("step.failed", "0/n2/node.cordon", why="n2 is slow", outcome="failed")
+    work.journal.failed(Refused("n2 is slow", remedy=""), "0/n2/node.cordon")
+    work.clock.sleep(60)
+    work.journal.mark("resumed")
+    work.emit("step.failed", "0/n2/node.cordon", why="n2 is gone", outcome="failed")
+    work.journal.failed(Refused("n1 is gone", remedy=""), "0/n1/node.cordon")
+    work.journal.close()
+
+    found = report.load("cordon-1")
+
+    assert [node.steps[0].error for node in found.nodes] == ["n1 is gone", "n2 is gone"]
+
+
 # ---- commands on hosts ------------------------------------------------------------------------------------------
 
 
