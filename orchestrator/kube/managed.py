@@ -39,8 +39,8 @@ class _Signs:
     labels: tuple[str, ...] = ()  # prefixes of label keys
     version: str = ""  # a pattern in the kubelet's version
     image: str = ""  # a prefix of the OS image
-    #: For products such as EKS Anywhere, which share their kubelet build with a cloud service: the prefixes of that
-    #: cloud's provider IDs. `version` then counts only on a node that has a different provider ID.
+    #: If set, `version` only counts on a node whose provider ID starts with none of these. For example, EKS Anywhere
+    #: has the same kubelet build as EKS, but its provider IDs do not start with `aws:`.
     excluded_provider_prefixes: tuple[str, ...] = ()
 
 
@@ -242,14 +242,16 @@ def _evidence(signs: _Signs, node: Node) -> str:
     for key, value in sorted(node.labels.items()):
         if key.startswith(signs.labels):
             return f"{node.name} has the label {key}={value}"
-    if signs.version and re.search(signs.version, node.kubelet_version) and not _may_be_in_excluded_cloud(signs, node):
+    version_matches = signs.version and re.search(signs.version, node.kubelet_version)
+    if version_matches and _provider_matches(signs, node):
         return f"{node.name} runs kubelet {node.kubelet_version}"
     if signs.image and node.os_image.startswith(signs.image):
         return f"{node.name} runs {node.os_image}"
     return ""
 
 
-def _may_be_in_excluded_cloud(signs: _Signs, node: Node) -> bool:
+def _provider_matches(signs: _Signs, node: Node) -> bool:
     if not signs.excluded_provider_prefixes:
-        return False
-    return not node.provider_id or node.provider_id.startswith(signs.excluded_provider_prefixes)
+        return True
+    provider_is_known = bool(node.provider_id)
+    return provider_is_known and not node.provider_id.startswith(signs.excluded_provider_prefixes)

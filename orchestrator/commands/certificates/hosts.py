@@ -80,7 +80,10 @@ def _read_and_verify(app: Connection, node: Node) -> HostCertificates:
 
 
 def _without_boot_ids(nodes: Iterable[Node]) -> tuple[Node, ...]:
-    """Drop the boot IDs, which locked-out kubelets cannot update. Hosts are then identified by their certificates."""
+    """Make `_read_and_verify` identify these hosts by their certificates.
+
+    Their boot IDs may be stale: a kubelet that the API server rejects cannot report a reboot.
+    """
     return tuple(replace(node, boot_id="") for node in nodes)
 
 
@@ -198,9 +201,11 @@ def _find_etcd_members(app: Connection, survey: Survey) -> list[Node]:
 def _refuse_other_cluster(app: Connection, survey: Survey) -> None:
     """Raise unless all nodes trust the kubeconfig's CA or, without one, the CA of the first control plane node."""
     cluster_cas, ca_origin = _expected_cas(app, survey)
+    if not cluster_cas:
+        return
     for host in survey.hosts.values():
         is_node = host.kubelet_name or host.is_control_plane  # an external etcd host need not trust the cluster CA
-        if cluster_cas and is_node and not host.trusts(cluster_cas):
+        if is_node and not host.trusts(cluster_cas):
             raise Refused(
                 f"{host.node} does not trust the CA of {ca_origin}: it belongs to a different cluster, or the CA was "
                 "replaced",
@@ -219,9 +224,16 @@ def _expected_cas(app: Connection, survey: Survey) -> tuple[tuple[PemCertificate
         if file := first.file(first.in_pki(CaKind.CLUSTER.public_file)):
             cluster_cas = file.chain
             ca_origin = first.node
-    for host in survey.control_planes:  # during a replacement, the cluster has two
+    return _with_staged_cas(cluster_cas, survey.control_planes), ca_origin
+
+
+def _with_staged_cas(
+    cluster_cas: tuple[PemCertificate, ...], control_planes: Iterable[HostCertificates]
+) -> tuple[PemCertificate, ...]:
+    """While one of these CAs is part of a CA replacement, add both the old and the new CA: a host may trust either."""
+    for host in control_planes:
         staged_pems = host.replacement.pems
         staged_cas = parse_certificates(staged_pems.get("cluster.old", "") + staged_pems.get("cluster.new", ""))
         if any(certificate.shares_key_with_any(cluster_cas) for certificate in staged_cas):
             cluster_cas += staged_cas
-    return cluster_cas, ca_origin
+    return cluster_cas

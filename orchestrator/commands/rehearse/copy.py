@@ -1,6 +1,7 @@
 """Turn a kind cluster into a copy: the same versions, labels, taints, flags, PDBs and workloads.
 
-"Production" is the real cluster. `plan.nodes` maps the name of each node of the copy to the real node it represents.
+The real cluster is called "production" or `original`; the module `production` parses and converts its objects.
+`plan.nodes` maps the name of each node of the copy to the real node it represents.
 """
 
 from __future__ import annotations
@@ -62,18 +63,18 @@ class ClusterCopy:
 
         def install_on(name: str) -> None:
             version = self._plan.nodes[name].version
-            self._cluster.install(name, repository.replace("{minor}", version.rpartition(".")[0]), version)
+            minor = version.rpartition(".")[0]
+            self._cluster.install(name, repository.replace("{minor}", minor), version)
 
         run_all(self._plan.nodes, install_on)
 
     def mismatched_versions(self) -> dict[str, str]:
-        """Return the control plane nodes whose API server does not have production's version, with the version."""
+        """Return node of the copy -> the version of its API server, where that differs from production's."""
         versions = {}
         for name, node in self._plan.nodes.items():
             if node.control_plane:
-                version = production.manifest_version(
-                    self._cluster.read(name, f"{STATIC_POD_DIRECTORY}/kube-apiserver.yaml")
-                )
+                manifest = self._cluster.read(name, f"{STATIC_POD_DIRECTORY}/kube-apiserver.yaml")
+                version = production.manifest_version(manifest)
                 if version and version != node.version:
                     versions[name] = version
         return versions
@@ -92,20 +93,26 @@ class ClusterCopy:
 
     def set_flags(self) -> None:
         """Copy the control plane flags: those in kubeadm's configuration, and manual edits of the manifests."""
+        self._copy_kubeadm_extra_args()
+        self._copy_manifest_flags()
+
+    def _copy_kubeadm_extra_args(self) -> None:
         config_map = self._api.get_or_none(KUBEADM_CONFIG)
         assert config_map is not None  # noqa: S101  kind runs kubeadm, and its kubeconfig has admin rights
         configuration = config_map["data"]["ClusterConfiguration"]
         changed = production.with_kubeadm_extra_args(configuration, self._original.kubeadm_extra_args)
         self._api.merge(KUBEADM_CONFIG, {"data": {"ClusterConfiguration": changed}})
-        for name, node in self._plan.nodes.items():
-            for component, flags in node.flags.items():
+
+    def _copy_manifest_flags(self) -> None:
+        for name, real_node in self._plan.nodes.items():
+            for component, flags in real_node.flags.items():
                 path = f"{STATIC_POD_DIRECTORY}/{component}.yaml"
                 manifest = self._cluster.read(name, path)
                 new = production.with_manifest_flags(manifest, flags)
                 if new != manifest:
                     self._cluster.write(name, path, new)
                     restarted = partial(self._is_ready_with_flags, name, component, flags)
-                    self._wait_until(f"{component} on {name} (with the flags of {node.name})", restarted)
+                    self._wait_until(f"{component} on {name} (with the flags of {real_node.name})", restarted)
 
     def _is_ready_with_flags(self, node: str, component: str, flags: Mapping[str, str]) -> bool:
         pod = self._api.get_or_none(f"/api/v1/namespaces/kube-system/pods/{component}-{node}") or {}
@@ -149,9 +156,11 @@ class ClusterCopy:
 
     def _placeholder_image(self) -> str:
         """Return an image that every node has, and that runs until it is stopped: the pause image."""
-        node = self._api.get_or_none(f"/api/v1/nodes/{next(iter(self._plan.nodes))}") or {}
+        any_node_name = next(iter(self._plan.nodes))
+        node = self._api.get_or_none(f"/api/v1/nodes/{any_node_name}") or {}
         images = [name for each in node["status"].get("images", []) for name in each.get("names", [])]
-        return next((name for name in images if "/pause" in name and "@" not in name), "registry.k8s.io/pause:3.10")
+        tagged_pause_images = (name for name in images if "/pause" in name and "@" not in name)
+        return next(tagged_pause_images, "registry.k8s.io/pause:3.10")
 
     def _wait_until(self, what: str, ready: Callable[[], bool]) -> None:
         deadline = self._clock.now() + READY_S

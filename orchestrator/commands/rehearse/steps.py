@@ -1,10 +1,10 @@
 """Rewrite the steps of a playbook so that they only touch the copy. Pure.
 
-Flags are matched by their primary name, so aliases need no entry. A unit test fails if a flag
-here is renamed, or if a new command or a new flag that takes a host or a destination is not covered.
-
 The copy is the disposable kind cluster on which `rehearse` runs a playbook that was written for a real cluster.
 `copy_by_node` maps the name of each real node to the node that represents it there.
+
+Flags are listed here by their primary names, so aliases need no entry. A unit test fails if one is renamed, or if
+these lists miss a new command, or a new flag that takes a host or a destination.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ DROPPED_FLAGS = frozenset({
 HOST_FLAGS = frozenset({"via"})
 #: Flags that take the location of binaries. A node name in such a path is not replaced.
 BINARY_PATH_FLAGS = frozenset({"files", "binaries"})
-#: Flags that take a backup destination, and the commands for which they do.
+#: Flags that take a backup destination, if the command starts with one of these prefixes.
 DESTINATION_FLAGS = ("to", "from")
-_BACKUP_COMMANDS = ("etcd ", "resources ", "cluster ")
+_BACKUP_COMMAND_PREFIXES = ("etcd ", "resources ", "cluster ")
 #: The commands that never run on the copy, and why.
 _NOT_ON_COPY = {
     **dict.fromkeys(("hosts check", "hosts trust", "node add"), "it connects to real hosts over SSH"),
@@ -87,8 +87,10 @@ def _rename_nodes(text: str, copy_by_node: Mapping[str, str]) -> str:
 
 def _uses_destination(task: Task, flag: str, flags_of: Callable[[str], frozenset[str]]) -> bool:
     """Whether the step sets this flag to a backup destination, or is an etcd command that has a default for it."""
-    is_explicit = flag in task.flags and task.command.startswith(_BACKUP_COMMANDS)
-    return is_explicit or (task.command.startswith("etcd ") and f"--{flag}" in flags_of(task.command))
+    is_explicit = flag in task.flags and task.command.startswith(_BACKUP_COMMAND_PREFIXES)
+    if is_explicit:
+        return True
+    return task.command.startswith("etcd ") and f"--{flag}" in flags_of(task.command)
 
 
 def _dropped_flags(task: Task, copy_by_node: Mapping[str, str]) -> list[str]:
@@ -96,9 +98,9 @@ def _dropped_flags(task: Task, copy_by_node: Mapping[str, str]) -> list[str]:
     dropped = []
     for flag, values in task.flags.items():
         texts = {value.text for value in values}
-        is_other_host = flag in HOST_FLAGS and bool(texts.difference(copy_by_node))
+        has_host_without_copy = flag in HOST_FLAGS and bool(texts.difference(copy_by_node))
         needs_machines = flag == "strategy" and "replace" in texts  # the copy's workers are upgraded in place
-        if flag in DROPPED_FLAGS or is_other_host or needs_machines:
+        if flag in DROPPED_FLAGS or has_host_without_copy or needs_machines:
             dropped.append(flag)
     return dropped
 
@@ -107,15 +109,17 @@ def _why_left_out(task: Task, copy_by_node: Mapping[str, str]) -> str:
     """Return why a step cannot run on the copy, or ""."""
     if task.shell:
         return "it runs a shell command"
-    if "confirm" in task.flags:  # `etcd restore|replace-member --confirm RUN` is the old `etcd cleanup RUN`
+    # `--confirm RUN`, of `etcd restore` and `etcd replace-member`, is an older spelling of `etcd cleanup RUN`.
+    if "confirm" in task.flags:
         return _NOT_ON_COPY["etcd cleanup"]
     return _NOT_ON_COPY.get(task.command) or _why_uses_real_backup(task, copy_by_node)
 
 
 def _why_uses_real_backup(task: Task, copy_by_node: Mapping[str, str]) -> str:
     arguments = [value.text for value in task.flags.get(_POSITIONAL, ())]
-    # On the copy, `last` is a backup that the rehearsal itself has made. --onto rebuilds nodes on real machines.
-    stays_on_copy = arguments == ["last"] and "onto" not in task.flags
+    uses_backup_of_copy = arguments == ["last"]  # the rehearsal itself has made that one
+    rebuilds_real_machines = "onto" in task.flags
+    stays_on_copy = uses_backup_of_copy and not rebuilds_real_machines
     # A real backup would give the copy the real nodes with their addresses, and the real workloads with their Secrets.
     if task.command in ("etcd restore", "resources restore") and not stays_on_copy:
         return "it restores a backup of the real cluster"
@@ -123,6 +127,6 @@ def _why_uses_real_backup(task: Task, copy_by_node: Mapping[str, str]) -> str:
         return "it would overwrite an export of the real cluster"
     hosts = {argument.partition(":")[0] for argument in arguments if ":" in argument}  # HOST:/path, or a URL
     hosts_without_copy = hosts.difference(copy_by_node)
-    if task.command.startswith(_BACKUP_COMMANDS) and hosts_without_copy:
+    if task.command.startswith(_BACKUP_COMMAND_PREFIXES) and hosts_without_copy:
         return "it reads a backup from another machine"
     return ""

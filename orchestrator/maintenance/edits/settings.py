@@ -1,7 +1,13 @@
 """Find the manual edits of static pods, kubelet configurations and addons by comparing parsed settings. Pure.
 
-A setting is a manual edit if kubeadm would neither write it by default, nor with the cluster's configuration and
-patches. So a change that is only in the configuration so far is not an edit, and the upgrade applies it.
+A `target` is the component that a document configures, such as `etcd`. Each setting has three values:
+
+    current   what the node or addon has now
+    planned   what kubeadm would write, with the cluster's configuration and patches
+    default   what kubeadm would write without them
+
+It is a manual edit if `current` differs from both others. If `current` is still the default, only the configuration has
+changed, and the upgrade is meant to apply that.
 """
 
 from __future__ import annotations
@@ -43,7 +49,7 @@ _SYSTEMD_RESOLV_CONF = "/run/systemd/resolve/resolv.conf"
 #: Such as `[HTTP_PROXY]`, which kubeadm passes on from its own environment. Source: kubeadm 1.34, `GetProxyEnvVars`.
 _PROXY_VARIABLE = re.compile(r"\[\w+_proxy]", re.IGNORECASE)
 #: Left by `kubectl rollout restart`, and by this tool's trial of an upgrade with an emulated version.
-_NOT_SETTINGS = {"kubectl.kubernetes.io/restartedAt", f"--{emulation.FLAG}", f"[{emulation.TRIAL_START_VARIABLE}]"}
+_BOOKKEEPING_KEYS = {"kubectl.kubernetes.io/restartedAt", f"--{emulation.FLAG}", f"[{emulation.TRIAL_START_VARIABLE}]"}
 #: kubeadm leaves these fields out if they are false. Source: Kubernetes' API, core/v1: booleans that are not pointers.
 _FALSE_BY_DEFAULT = {"readOnly", "hostNetwork", "hostPID", "hostIPC", "stdin", "stdinOnce", "tty"}
 #: In these mappings, an empty text is a value.
@@ -89,7 +95,7 @@ def setting_name(target: str, path: SettingPath) -> str:
     is_inside_own_container = len(keys) > 2 and keys[:2] == ["containers", f"[{target}]"]
     if is_inside_own_container:
         keys = keys[2:]
-    return "".join(key if key.startswith("[") else f".{key}" for key in keys).removeprefix(".")
+    return "".join(key if _is_item_key(key) else f".{key}" for key in keys).removeprefix(".")
 
 
 def setting_in(target: str, path: SettingPath, document: Document) -> Edit:
@@ -106,7 +112,8 @@ def find_edits(target: str, current: Document, planned: Document, default: Docum
         if not _are_equivalent(target, edit.path, edit.value, default_value):
             edits.append(edit)
     # Behind a wrapper such as `sh -c`, the flags are unknown, so only the changed command is reported.
-    return [edit for edit in edits if edit.path == COMMAND] or edits
+    command_edits = [edit for edit in edits if edit.path == COMMAND]
+    return command_edits or edits
 
 
 def etcd_variable(flag: str) -> SettingPath:
@@ -207,7 +214,8 @@ def _is_reported_whole(target: str, path: SettingPath, current: Any, planned: An
     if current is None:  # a removed probe is one edit, but a removed list is one edit for each item
         return not isinstance(planned, list)
     # An added list item, such as a volume, is one edit. Any other added mapping is one edit for each key.
-    return planned is None and path[-1].startswith("[")
+    is_added = planned is None
+    return is_added and _is_item_key(path[-1])
 
 
 def _is_divisible(target: str, value: Any) -> bool:
@@ -221,10 +229,9 @@ def _is_ignored(target: str, path: SettingPath, current_value: Any) -> bool:
     if not path:
         return False
     key = path[-1]
-    if key in _NOT_SETTINGS or _PROXY_VARIABLE.fullmatch(key):
+    if key in _BOOKKEEPING_KEYS or _PROXY_VARIABLE.fullmatch(key):
         return True
-    is_data_volume = isinstance(current_value, dict) and current_value.get("name") == _ETCD_DATA
-    if target == "etcd" and (_IGNORED_ETCD_FLAGS.fullmatch(key) or is_data_volume):
+    if target == "etcd" and _is_ignored_for_etcd(key, current_value):
         return True
     # A kubelet setting or a volume that the node lacks is not a manual removal. For example, kubeadm mounts only the CA
     # directories that exist at the time. Source: kubeadm 1.34, `getHostPathVolumesForTheControlPlane`.
@@ -233,10 +240,19 @@ def _is_ignored(target: str, path: SettingPath, current_value: Any) -> bool:
     return is_missing_on_node and (target == KUBELET or is_volume)
 
 
+def _is_ignored_for_etcd(key: str, value: Any) -> bool:
+    is_data_volume = isinstance(value, dict) and value.get("name") == _ETCD_DATA
+    return is_data_volume or bool(_IGNORED_ETCD_FLAGS.fullmatch(key))
+
+
 def item_key(item: Mapping[str, Any]) -> str:
     """Return what identifies an item of a list: its mount path, its name, or else all that it contains."""
     contents = ",".join(f"{key}={value}" for key, value in sorted(item.items()))
     return f"[{item.get('mountPath') or item.get('name') or contents}]"
+
+
+def _is_item_key(key: str) -> bool:
+    return key.startswith("[")
 
 
 def _is_list_of_objects(value: Any) -> bool:
@@ -286,7 +302,9 @@ def _normalized_scalar(target: str, path: SettingPath, value: Any) -> Any:
     is_default_false = value is False and path[-1] in _FALSE_BY_DEFAULT
     if is_empty or is_default_false:
         return None
-    if target == KUBELET and isinstance(value, str) and (seconds := parse_duration(value)) is not None:
+    may_be_duration = target == KUBELET and isinstance(value, str)
+    seconds = parse_duration(value) if may_be_duration else None
+    if seconds is not None:
         return seconds or None  # kubeadm writes `0s` for durations that are not set
     parent_path = path[:-1]
     is_resource_quantity = parent_path[-2:] in (("resources", "limits"), ("resources", "requests"))

@@ -45,7 +45,8 @@ def survey(app: Connection) -> Etcd:
     if not hosts:
         raise no_control_plane_error(unreached)
     if not any(host.has_etcd for host in hosts.values()):
-        workers, unreached_workers = read_hosts(reader, [n.name for n in nodes if n.name not in (*hosts, *unreached)])
+        already_tried = {*hosts, *unreached}
+        workers, unreached_workers = read_hosts(reader, [n.name for n in nodes if n.name not in already_tried])
         hosts |= {name: host for name, host in workers.items() if host.has_etcd}
         unreached |= unreached_workers
     return read_etcd(reader, kubeadm.cluster_name(reader.kubeadm_configuration()), app.clock.wall(), hosts, unreached)
@@ -64,7 +65,7 @@ def read_nodes(app: Connection) -> tuple[Node, ...]:
 
 
 def _had_control_plane_nodes(app: Connection) -> bool:
-    # A control plane that runs as services may have no Node objects. Only hosts that had one are saved with a boot ID.
+    # A saved boot ID shows that the host had a Node object. Hosts that run the control plane as services may not.
     return any(host.control_plane and host.boot_id for host in saved_hosts(app).values())
 
 
@@ -170,9 +171,11 @@ def describe_stray(etcd: Etcd, node: str) -> str:
             f"{node} serves a different etcd cluster with more writes, so the other members may be the ones that lost "
             f"their data. Before you replace any, see: {guide}"
         )
-    repair = f"To repair it: {suggest.orchestrator('etcd replace-member', node)}"
     voters = [member for member in etcd.facts.members if not member.learner]
-    if len(etcd.facts.status_by_id) < quorum(len(voters)):
+    has_quorum = len(etcd.facts.status_by_id) >= quorum(len(voters))
+    if has_quorum:
+        repair = f"To repair it: {suggest.orchestrator('etcd replace-member', node)}"
+    else:
         repair = f"Too few members are left to replace it; see: {guide}"
     return (
         f"{node} serves a different etcd cluster, probably because it lost its data; writes that go there will be "
@@ -183,17 +186,16 @@ def describe_stray(etcd: Etcd, node: str) -> str:
 def read_etcd(
     reader: ClusterReader, cluster_name: str, at: float, hosts: dict[str, EtcdHost], unreached: dict[str, str]
 ) -> Etcd:
-    """Add the members that these hosts report. If none lists any, use the API servers' etcd endpoints."""
+    """Ask the etcd hosts for the members. If none lists any, ask the external etcd from the API server hosts."""
     hosts = mark_strays(hosts)
-    clients = _external_etcd_clients(hosts)
-    endpoints = hosts[clients[0]].api_server_etcd_urls if clients else ""
-    facts = read_members(
-        reader, [name for name, host in hosts.items() if host.is_running and host.problem != STRAY_MESSAGE]
-    )
-    etcd = Etcd(cluster_name, at, hosts, facts, external=endpoints, unreached=unreached)
+    member_hosts = [name for name, host in hosts.items() if host.is_running and host.problem != STRAY_MESSAGE]
+    facts = read_members(reader, member_hosts)
+    api_server_hosts = _external_etcd_clients(hosts)
+    external_urls = hosts[api_server_hosts[0]].api_server_etcd_urls if api_server_hosts else ""
+    etcd = Etcd(cluster_name, at, hosts, facts, external=external_urls, unreached=unreached)
     if facts.members:
         return etcd
-    for name in clients:
+    for name in api_server_hosts:
         external_facts = read_external_members(reader, name)
         if external_facts.members:
             return replace(etcd, facts=external_facts, queried_from=name)

@@ -36,9 +36,9 @@ def _operator_can_release(lookup: Lookup, pod: Pod, budget: Budget) -> bool:
     # Source: CloudNativePG, `docs/src/kubernetes_upgrade.md`: the operator reacts to the cordon by promoting a replica,
     # and a single instance blocks the drain.
     # Source: Rook, `design/ceph/ceph-managed-disruptionbudgets.md`: Rook deletes the OSD PDB once an OSD is down.
-    has_own_disk = not all(volume.shared for volume in lookup.volumes_of(pod))
-    is_only_instance = budget.expected <= 1 and not _siblings(lookup, pod)
-    can_fail_over = not (is_only_instance and has_own_disk)
+    has_only_shared_volumes = all(volume.shared for volume in lookup.volumes_of(pod))
+    has_other_instances = budget.expected > 1 or bool(_siblings(lookup, pod))
+    can_fail_over = has_other_instances or has_only_shared_volumes
     return can_fail_over or has_trait(pod, Trait.RESTARTED_BY_OPERATOR)
 
 
@@ -78,7 +78,8 @@ def _cordon_unblocks_pod(lookup: Lookup, pod: Pod, budget: Budget, *, covered_co
         return False
     if _may_be_sole_stateful_instance(lookup, pod, covered_count) and not has_trait(pod, Trait.RESTARTED_BY_OPERATOR):
         return False
-    return workload_key_of(pod).kind != "Job" and bool(opening_condition(lookup, pod, budget))
+    is_job = workload_key_of(pod).kind == "Job"  # a cordon does not make it finish
+    return not is_job and bool(opening_condition(lookup, pod, budget))
 
 
 def _operator_only_owns_workload(lookup: Lookup, pod: Pod) -> bool:
@@ -87,6 +88,6 @@ def _operator_only_owns_workload(lookup: Lookup, pod: Pod) -> bool:
 
 
 def _may_be_sole_stateful_instance(lookup: Lookup, pod: Pod, covered_count: int) -> bool:
-    """Unlike `_operator_can_release`, count any PVC as the pod's own disk: some callers read no PersistentVolumes."""
     is_only_instance = covered_count == 1 and len(lookup.pods_of(workload_key_of(pod))) == 1
+    # Any PVC counts, even a shared one: some callers read no PersistentVolumes, and so cannot tell the difference.
     return is_only_instance and bool(pod.claims)

@@ -32,7 +32,7 @@ from orchestrator.shell import script
 from orchestrator.text import names
 
 HOLDS = define("holds", script(__file__, "list_holds.sh"), 30.0)
-_HOLD_S = 60.0
+_TIMEOUT_S = 60.0
 
 
 class HoldPackages(Converge):
@@ -66,11 +66,11 @@ class HoldPackages(Converge):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
         remedy = f"check `dpkg --audit` on {step.node}, then resume the run"
-        run_command(writer, step.node, ["apt-mark", "hold", *step.params.held], timeout_s=_HOLD_S, remedy=remedy)
+        run_command(writer, step.node, ["apt-mark", "hold", *step.params.held], timeout_s=_TIMEOUT_S, remedy=remedy)
 
 
 class _Holds(StepFacts, frozen=True, kw_only=True):
-    """The facts about holds that every step that installs packages records."""
+    """The part of an installation step's recorded facts that concerns holds."""
 
     held: list[str] = []
     source: str = "apt"
@@ -78,19 +78,19 @@ class _Holds(StepFacts, frozen=True, kw_only=True):
 
 def hold_again(run: str, plan: Plan, history: History) -> tuple[Wave, ...]:
     """Return the wave that restores the holds of nodes whose last step in `run` was an installation."""
-    last_started: dict[str, Step[Any]] = {}
-    for step in plan.steps():
-        if step.id in history:
-            last_started[step.node] = step  # a node's later steps overwrite its earlier ones
     build = PlanBuilder(undone_run=run)
     lanes = []
-    for node, step in last_started.items():
+    for node, step in _last_started_step_by_node(plan, history).items():
         before = read_facts(history[step.id], _Holds)  # other kinds of steps record no holds
         if before.held and before.source == "apt":  # only apt lifts holds
             # A new machine may not be a node yet: then only the plan knows where it is.
             location = step.with_typed_params(StepParams).params
             params = HoldPackages.Params(held=tuple(before.held), address=location.address, provider=location.provider)
-            lanes.append([build.step(node, params, _HOLD_S)])
+            lanes.append([build.step(node, params, _TIMEOUT_S)])
     if lanes:
         build.wave(*lanes)
     return tuple(build.waves)
+
+
+def _last_started_step_by_node(plan: Plan, history: History) -> dict[str, Step[Any]]:
+    return {step.node: step for step in plan.steps() if step.id in history}  # later steps overwrite earlier ones

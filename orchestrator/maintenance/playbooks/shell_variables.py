@@ -23,14 +23,20 @@ SHELL_FLAGS = frozenset({"before-node", "after-node", "command", "prepare", "cre
 _REFERENCE = re.compile(r"\$\{\s*(\w+)\s*\}")
 #: The name in any parameter expansion, such as `${NAME:-default}` or `${#NAME}`.
 _EXPANDED_NAME = re.compile(r"\$\{[\s#]*([A-Za-z_]\w*)")
-#: Variables that the script sets itself: `NAME=`, or the words after a keyword such as `for` or `read`.
-_ASSIGNMENT = re.compile(r"(?<![\w-])(\w+)=|\b(?:for|read|local|unset|getopts)[ \t]([^\n;|&<]*)")
+#: Variables that the script sets itself.
+_ASSIGNMENT = re.compile(
+    r"(?<![\w-])(\w+)="  # `NAME=`, but not `--name=`
+    r"|\b(?:for|read|local|unset|getopts)[ \t]([^\n;|&<]*)"  # all words up to the end of such a command
+)
 #: A value that can be pasted into the path of a program.
 _SAFE_PATH = re.compile(r"[\w./+@ -]+")
 #: Characters that are ambiguous in the value of an unquoted variable: the author may mean syntax or text.
-#: An `&` directly before a word, as in a URL's `?a=1&b=2`, counts as text.
-_SHELL_SYNTAX = re.compile(r"""[`$;|<>"'\\\n]|&(?!\w)|(?:^| )~""")
-#: Text in a plain program call, but syntax to a shell.
+_SHELL_SYNTAX = re.compile(
+    r"""[`$;|<>"'\\\n]"""
+    r"|&(?!\w)"  # `&`, except directly before a word, as in a URL's `?a=1&b=2`
+    r"|(?:^| )~"  # `~` at the start of a word
+)
+#: These are ordinary text in a program call that runs without a shell, so they are escaped once it needs one.
 _ESCAPED_IN_PLAIN_CALL = frozenset("#&()?*")
 #: Replaces the quoted delimiter of a here-document, which may not be valid without its quotes.
 _UNQUOTED_DELIMITER = "ORCHESTRATOR_END_OF_DOCUMENT"
@@ -79,11 +85,14 @@ def _describe_unknown_variables(script: str, variables: Mapping[str, str], assig
 def _fill_in_program_path(text: str, variables: Mapping[str, str]) -> str:
     """Fill in the path of the program, which `node run` may have to copy."""
 
-    def path(reference: re.Match[str]) -> str:
+    def value_if_safe(reference: re.Match[str]) -> str:
         value = variables.get(reference.group(1), "")
         return value if _SAFE_PATH.fullmatch(value) else reference.group()
 
-    return FIRST_WORD.sub(lambda word: _REFERENCE.sub(path, word.group()), text, count=1)
+    def fill_in(program: re.Match[str]) -> str:
+        return _REFERENCE.sub(value_if_safe, program.group())
+
+    return FIRST_WORD.sub(fill_in, text, count=1)
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,7 +123,8 @@ class _Rewriter:
             if scanner.at_end:
                 return "".join(pieces)
             token = scanner.read_token(allow_comments=not is_plain_call)
-            if is_plain_call and scanner.in_code and token.group() in _ESCAPED_IN_PLAIN_CALL:
+            would_become_syntax = scanner.in_code and token.group() in _ESCAPED_IN_PLAIN_CALL
+            if is_plain_call and would_become_syntax:
                 pieces.append("\\" + token.group())
                 continue
             if token.lastgroup == "here_document":
@@ -169,8 +179,9 @@ class _Rewriter:
 
     def _reference(self, name: str) -> str:
         """Return `${NAME}`, or the prefixed copy that the playbook also exports if the name is shadowed."""
-        prefix = VARIABLE_PREFIX if name in self.variables and name in self.shadowed else ""
-        return f"${{{prefix}{name}}}"
+        is_shadowed = name in self.variables and name in self.shadowed
+        exported_name = VARIABLE_PREFIX + name if is_shadowed else name
+        return "${" + exported_name + "}"
 
     def _rewrite_here_document(self, document: HereDocument) -> HereDocument:
         if not document.is_quoted:

@@ -34,8 +34,8 @@ from orchestrator.maintenance.verification.notes import HealthSummary, NodeProbe
 from orchestrator.maintenance.verification.reading import check_problems, read_health
 from orchestrator.text import elapsed
 
-#: Without a baseline, requests that still fail after this long are put down to the cluster's network policies, if it
-#: has any. Source: client-go's reflectors, such as kube-proxy's, take up to a minute to return to an API server.
+#: If no probes ran before the run, a network policy may always have blocked them. Assume that only after this long.
+#: Source: client-go's reflectors, such as kube-proxy's, take up to a minute to return to an API server.
 POLICY_AFTER_S = 90.0
 #: Probes use this timeout if their step has none.
 _DEFAULT_TIMEOUT_S = 3600.0
@@ -73,7 +73,7 @@ def _pod_start_timeout_s(step_timeout_s: float) -> float:
 
 
 class Verifier:
-    """The checks of one step. Each method looks once, and returns what must stop the run if it lasts."""
+    """The checks of one step. `compare` and `probe` check once; `wait_until_healthy` repeats such a check."""
 
     def __init__(self, writer: ClusterWriter, run: StepContext, tools: Tools, *, affects_all: bool = False) -> None:
         """With `affects_all`, the latest change may have broken any node, as a new control plane or CA can."""
@@ -92,7 +92,7 @@ class Verifier:
         )
         self.summary = HealthSummary(not_compared=self.baseline.why_unreadable)
         self.passed_nodes: set[str] = set()  # they are not probed again
-        self._checks_passed_on_any_node: set[str] = set()  # no policy blocks these: all probe pods are alike
+        self._checks_passed_on_any_node: set[str] = set()
 
     def compare(self) -> list[Regression]:
         """Compare the whole cluster with the baseline, and update `self.summary` with what was compared."""
@@ -127,6 +127,7 @@ class Verifier:
         self._pass_exempt_nodes(nodes)
         pending_nodes = [node for node in nodes if node.name not in self.passed_nodes]
         checks_by_node = {node.name: self._required_checks(node.name) for node in pending_nodes}
+        # Even without pending nodes, this removes what an earlier attempt has left behind.
         results = run_probes(self._writer, self._run, pending_nodes, checks_by_node)
         for result in results.values():
             self._checks_passed_on_any_node.update(result.passed)
@@ -143,9 +144,8 @@ class Verifier:
             elif not result.failed:  # it passed, or could not be probed
                 self._record_pass(name, result)
             elif self._policy_explains(result):
-                self._record_pass(
-                    name, replace(result, not_checked=f"{result.problem}; a network policy may be the reason")
-                )
+                excuse = f"{result.problem}; a network policy may be the reason"
+                self._record_pass(name, replace(result, not_checked=excuse))
             else:
                 regressions.append(Regression(name, f"{name}: {result.problem}"))
         return regressions
@@ -171,9 +171,10 @@ class Verifier:
         if has_other_cause:
             return False
         if any(check in self._checks_passed_on_any_node for check in result.failed):
-            return False
+            return False  # all probe pods are alike, so a policy would block the check on every node
         policy_after_s = min(POLICY_AFTER_S, self._run.step.timeout_s or POLICY_AFTER_S)
-        return self._run.clock.now() - self._began >= policy_after_s and may_be_blocked_by_policy(self._writer)
+        waited_s = self._run.clock.now() - self._began
+        return waited_s >= policy_after_s and may_be_blocked_by_policy(self._writer)
 
     def _record_pass(self, node: str, result: ProbeResult) -> None:
         why = result.not_checked or self._baseline_skip_reason(node)
@@ -209,7 +210,8 @@ class Verifier:
             waited_s = clock.now() - self._began
             if deadline is not None and clock.now() >= deadline:
                 raise self.failure(f"the cluster is still not healthy after {elapsed(waited_s)}", problems)
-            self.pause(min(10.0, max(1.0, waited_s / 10)))
+            backoff_s = min(10.0, max(1.0, waited_s / 10))
+            self.pause(backoff_s)
 
     def pause(self, seconds: float) -> None:
         """Sleep, but stop at the first Ctrl-C."""

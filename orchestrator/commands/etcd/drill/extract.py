@@ -99,19 +99,16 @@ def extract(
         # Check the keys first, so that no server starts for something that cannot exist.
         if wanted.name:
             _check_name(verified, wanted)
-            stored = _get_object(app, verified, wanted, _choose_location(app, location, verified, say))
+        else:
+            _check_namespace(verified, wanted.namespace)
+
+        location = server.resolve_location(app, location, verified, say)
+        say(f"starting a temporary API server on {location.where}")
+        if wanted.name:
+            stored = _get_object(app, verified, wanted, location)
             return Extracted((stored,)) if keep_server_fields else _clean_object(stored)
-        _check_namespace(verified, wanted.namespace)
-        extracted = _get_namespace(app, verified, wanted, _choose_location(app, location, verified, say))
+        extracted = _get_namespace(app, verified, wanted, location)
         return extracted if keep_server_fields else _clean_namespace(extracted)
-
-
-def _choose_location(
-    app: Connection, requested: server.ServerLocation, verified: VerifiedSnapshot, say: Callable[[str], None]
-) -> server.ServerLocation:
-    location = server.resolve_location(app, requested, verified, say)
-    say(f"starting a temporary API server on {location.where}")
-    return location
 
 
 def _get_object(
@@ -184,13 +181,14 @@ def _not_found_error(verified: VerifiedSnapshot, wanted: Selection, search: Name
     )
 
 
-# ---- references and output ------------------------------------------------------------------------------------
+# ---- arguments ------------------------------------------------------------------------------------------------
 
 
 def parse_selection(kind: str, object_name: str, namespace: str = "") -> Selection:
     """Parse the arguments KIND and `[NAMESPACE/]NAME`, and `--namespace`."""
     if namespace and not object_name:
-        if not _NAME.fullmatch(namespace) or (kind and not _KIND.fullmatch(kind)):
+        has_invalid_kind = kind and not _KIND.fullmatch(kind)
+        if has_invalid_kind or not _NAME.fullmatch(namespace):
             raise BadUsage(f"invalid --namespace={namespace} {kind}", remedy="pass a valid namespace name")
         return Selection(kind, namespace, name="")
     if namespace and "/" in object_name:
@@ -205,6 +203,9 @@ def parse_selection(kind: str, object_name: str, namespace: str = "") -> Selecti
             remedy="pass KIND NAMESPACE/NAME, such as `deployment shop/web`, or KIND NAME if cluster-scoped",
         )
     return Selection(kind, match["namespace"] or "", match["name"])
+
+
+# ---- suggestions for a misspelled name --------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
@@ -297,6 +298,9 @@ def _unknown_kind_error(kind: str, api_resources: str) -> BadUsage:
     return BadUsage(f"the snapshot has no kind {kind!r}", remedy=remedy)
 
 
+# ---- the output of the scripts ----------------------------------------------------------------------------------
+
+
 def parse_object(output: str, wanted: Selection, where: str) -> dict[str, Any] | NotFound:
     """Parse the output of `get_object.sh` into the object's manifest."""
     parts = sections(output)
@@ -356,9 +360,9 @@ def parse_namespace(output: str, wanted: Selection, where: str) -> Extracted:
     if not has_list:
         _check_binaries_and_decryption(parts, where)
         _check_script_finished(parts, where)
-        if not _parse_not_found(parts, wanted):
+        has_other_error = _parse_not_found(parts, wanted) is None
+        if has_other_error:  # for NotFound, `_decode_namespace` raises below
             raise _kubectl_failure(parts, wanted, where)
-        # After NotFound, `_decode_namespace` reports the missing list.
     error = _kubectl_error(parts)[:_MAX_ERROR_LENGTH]
     return Extracted(
         manifests=_decode_namespace(parts, wanted),

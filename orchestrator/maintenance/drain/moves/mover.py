@@ -4,8 +4,8 @@ A move removes a pod's pod-template-hash label, so that its ReplicaSet starts a 
 `pod.move_record` stores that on the pod. The pod is then `Released` for eviction, or `Kept` on the node if the
 replacement fails. With `--move-first always`, `move_required` is set: the pod is never evicted without it.
 
-`MoveQueue` decides which pod is next, and `Disconnector` takes a released pod out of its Services. Some pods need no
-replacement first, and only do the latter.
+`MoveQueue` decides which pod is next, and `Disconnector` takes a released pod out of its Services. A pod whose strategy
+is not `moves_first` gets no replacement in advance: it only waits for its turn to be disconnected.
 
 The `…_in_worker` methods send the requests. Each returns a callback, which the loop runs in its own thread.
 """
@@ -52,10 +52,10 @@ if TYPE_CHECKING:
 #: How long a ReplicaSet and the disruption controller take to react to a change of pods.
 SETTLED_S = 2.0
 #: Between two reads of a Deployment whose pod is moving: it may be scaled, changed or deleted in the meantime.
-READ_S = 2.0
+_READ_INTERVAL_S = 2.0
 #: Failing moves end this long before the drain's deadline, so that it reports the failure instead of a timeout.
 _KEEP_PODS_MARGIN_S = 2.0
-#: What a drain does without if pods may not leave their ReplicaSets.
+#: The name of this feature, for the warning that a drain continues without it.
 MOVES_DESCRIPTION = "starting replacements before eviction"
 
 
@@ -80,8 +80,8 @@ class Mover:
         self._notify = notify
         self._uids = {pod.uid for pod in pods}
         #: By UID, for the pods that have left their ReplicaSets, including those of an interrupted run.
-        self._records = {pod.uid: record_without_service_labels(pod) for pod in pods if pod.move_record}
-        self._read_at: dict[WorkloadKey, float] = {}  # when to read each Deployment again
+        self._move_records = {pod.uid: record_without_service_labels(pod) for pod in pods if pod.move_record}
+        self._next_read_at: dict[WorkloadKey, float] = {}  # by Deployment
         self._warned_namespaces: set[str] = set()
         self._relabels_in_flight = 0  # requests in progress that change labels outside of an eviction
         self._reported_as_moving: set[str] = set()  # UIDs of the pods that serve without their ReplicaSets
@@ -95,7 +95,7 @@ class Mover:
     @property
     def has_relabeled(self) -> bool:
         """Whether a pod has left its ReplicaSet, and may still be on the node."""
-        return bool(self._records) or self.disconnector.has_relabeled
+        return bool(self._move_records) or self.disconnector.has_relabeled
 
     @property
     def is_relabeling(self) -> bool:
@@ -138,7 +138,7 @@ class Mover:
         for pod in self._moves.pop_unstarted_after_deadline(now):
             self._release(pod)
         for pod in self._moves.begin_moves(now):
-            self._leave_replica_set(pod)
+            self._detach_from_replica_set(pod)
         for pod in self._moves.begin_disconnects(now):
             self.disconnector.mark_for_disconnect(pod)
             self._release(pod)
@@ -164,14 +164,14 @@ class Mover:
         """Return the replacements that moving pods wait for."""
         return self._moves.unready_replacements()
 
-    def _leave_replica_set(self, pod: Pod) -> None:
+    def _detach_from_replica_set(self, pod: Pod) -> None:
         record = record_of_move(
             pod, self._moves.serving_before(pod), self._drain.run.run_id, self._drain.run.clock.wall()
         )
         self._drain.run.guard()
         self._drain.run.emit("pod.moving", level="debug", pod=pod.key, deployment=deployment_key_of(pod))
         self._report_move_started(pod)
-        self._records[pod.uid] = record  # the request may take effect even if it fails
+        self._move_records[pod.uid] = record  # the request may take effect even if it fails
         self._submit_relabel(pod, partial(self._detach_in_worker, pod, record))
 
     def _detach_in_worker(self, pod: Pod, record: MoveRecord) -> LoopCallback:
@@ -181,9 +181,9 @@ class Mover:
             if not is_refusal(err) or self._drain.strategy(pod).move_required:
                 raise
             return partial(self._on_move_refused, pod, describe_error(err))
-        return partial(self._on_left_replica_set, detached)
+        return partial(self._on_detached, detached)
 
-    def _on_left_replica_set(self, pod: Pod | None) -> None:
+    def _on_detached(self, pod: Pod | None) -> None:
         if pod:  # otherwise, the watch reports that it is gone
             self._moves.left_replica_set(pod, self._drain.run.clock.now())
 
@@ -192,7 +192,7 @@ class Mover:
         if pod.namespace not in self._warned_namespaces:
             self._warned_namespaces.add(pod.namespace)
             self._drain.warn_continuing_without(MOVES_DESCRIPTION, why)
-        del self._records[pod.uid]
+        del self._move_records[pod.uid]
         self._report_move_ended(pod)
         unstarted = self._moves.abandon(pod)
         for each in (pod, *unstarted):
@@ -225,9 +225,9 @@ class Mover:
 
         due_by_namespace: dict[str, list[_DeploymentToRead]] = defaultdict(list)
         for key in keys:
-            read_at = self._read_at.setdefault(key, now + READ_S)
+            read_at = self._next_read_at.setdefault(key, now + _READ_INTERVAL_S)
             if read_at <= now:
-                self._read_at[key] = math.inf  # not again until this read has finished
+                self._next_read_at[key] = math.inf  # not again until this read has finished
                 namespace, name = key
                 due_by_namespace[namespace].append(_DeploymentToRead(name, stalled_replica_set_by_deployment.get(key)))
         return due_by_namespace
@@ -254,22 +254,23 @@ class Mover:
 
     def _on_deployment_read(self, key: WorkloadKey, deployment: Deployment | None, refusal: Refusal | None) -> None:
         now = self._drain.run.clock.now()
-        self._read_at[key] = now + READ_S
+        self._next_read_at[key] = now + _READ_INTERVAL_S
         cancelled = self._moves.update_deployment(key, deployment, refusal, now)
         if deployment is not None and deployment.replicas == 0:
             # Return the pods, so that the ReplicaSet deletes them. Their PDB would block an eviction.
             queued_for_eviction = [pod for pod in self._detached_pods_awaiting_eviction() if workload_key(pod) == key]
             for pod in (*cancelled, *queued_for_eviction):
                 self.disconnector.unmark(pod)
-                self._return_to_replica_set(pod)
+                self._reattach_to_replica_set(pod)
         else:
             for pod in cancelled:
                 self._end_move_unreplaced(pod)
 
     def _give_up(self, overdue: Overdue) -> None:
-        """Keep the working pods of a Deployment whose replacement fails; evict them in all other cases."""
+        """Stop waiting for a Deployment's replacements. Keep its old pods if the new ones fail, or else evict them."""
         stranded = self._stranded_dependencies(overdue)
-        # Stranded workloads only return after the drain, so keeping pods until their replacement works would deadlock.
+        # The replacement may need a "stranded" workload: one that is down until the uncordon, such as its database.
+        # Keeping the old pods would then block the drain, and so the uncordon, forever.
         evicts_to_break_deadlock = bool(stranded) and self._pdbs_allow_evicting(overdue.pods)
         keep = overdue.keep and not evicts_to_break_deadlock
 
@@ -289,9 +290,9 @@ class Mover:
         if not self._drain.strategy(pod).moves_first:  # it has only waited for its turn to leave its Services
             self._release(pod)
         elif keep:
-            self._notify(Kept(pod))  # `finish_or_revert_moves` follows at the end of the drain
+            self._notify(Kept(pod))  # `finish_or_revert_moves` ends its move after the drain
         elif delay in NOT_CREATED:  # without a new pod, the PDB needs the old one to have a controller
-            self._return_to_replica_set(pod)
+            self._reattach_to_replica_set(pod)
         else:
             self._end_move_unreplaced(pod)
 
@@ -339,19 +340,21 @@ class Mover:
             self.disconnector.mark_for_disconnect(pod)
         self._release(pod, skip_replacement_wait=True)
 
-    def _return_to_replica_set(self, pod: Pod) -> None:
+    def _reattach_to_replica_set(self, pod: Pod) -> None:
         """Give a pod without a replacement back to its ReplicaSet, and evict it like any other.
 
         Source: `pkg/controller/disruption`: a PDB whose pods have no controller may allow no eviction.
         """
-        record = pod.move_record or self._records.get(pod.uid)
+        record = pod.move_record or self._move_records.get(pod.uid)
         self._report_move_ended(pod)
         self._drain.run.guard()
         self._submit_relabel(pod, partial(self._reattach_in_worker, pod, record))
 
     def _reattach_in_worker(self, pod: Pod, record: MoveRecord | None) -> LoopCallback:
-        if record and self._drain.writer.relabel(pod, record.labels, record=None):
-            self._drain.run.clock.sleep(SETTLED_S)
+        if record:
+            reattached = self._drain.writer.relabel(pod, record.labels, record=None)
+            if reattached:  # otherwise, the pod is gone
+                self._drain.run.clock.sleep(SETTLED_S)
         return partial(self._release, pod)
 
     def answered(self, pod: Pod, answer: EvictionAnswer, now: float) -> None:
@@ -360,8 +363,10 @@ class Mover:
             return
         if isinstance(answer, Evicted | Gone):
             self._moves.finish(pod, now)
-        elif isinstance(answer, Denied):  # it keeps its share of `maxSurge`, so the others cannot move
-            for other in self._moves.abandon(pod):
+        elif isinstance(answer, Denied):
+            # The pod stays and still counts against `maxSurge`, so the Deployment's other pods cannot move.
+            unstarted = self._moves.abandon(pod)
+            for other in unstarted:
                 if self._drain.strategy(other).move_required:
                     self._notify(Kept(other))
                 else:

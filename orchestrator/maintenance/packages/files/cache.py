@@ -75,10 +75,17 @@ def unpack(archive: Path, shown_as: str, into: Path) -> None:
                     text = f"{shown_as} contains more than {MAX_BYTES >> 30} GiB or {MAX_FILES} files"
                     raise BadUsage(text, remedy=remedy)
                 path = PurePosixPath(member.name.lstrip("/"))
-                wanted = path.name in (*BINARIES, "version") or path.suffix == ".tar"
-                if wanted and member.isfile() and ".." not in path.parts and (content := tar.extractfile(member)):
-                    (into / path).parent.mkdir(parents=True, exist_ok=True)
-                    with (into / path).open("wb") as file:
-                        shutil.copyfileobj(content, file, 1 << 20)
+                is_wanted = path.name in (*BINARIES, "version") or path.suffix == ".tar"
+                is_safe = member.isfile() and ".." not in path.parts
+                if is_wanted and is_safe:
+                    _extract_file(tar, member, into / path)
     except (tarfile.TarError, EOFError, zlib.error) as err:
         raise BadUsage(f"{shown_as} is damaged, or is not a tar archive: {err}", remedy=remedy) from err
+
+
+def _extract_file(tar: tarfile.TarFile, member: tarfile.TarInfo, destination: Path) -> None:
+    content = tar.extractfile(member)
+    if content is not None:
+        destination.parent.mkdir(parents=True, exist_ok=True)
+        with destination.open("wb") as file:
+            shutil.copyfileobj(content, file, length=1 << 20)
