@@ -33,7 +33,8 @@ def explain_validation_error(message: str, known_keys: Collection[str]) -> tuple
     if types := re.fullmatch(r"Expected `(\w+)`, got `(\w+)`", problem):
         expected, actual = types.groups()
         advice = "it has no value" if actual == "null" else _ADVICE_BY_TYPE.get(expected, "")
-        problem += f": {advice}" if advice else ""
+        if advice:
+            problem += f": {advice}"
     name = ".".join(str(segment) for segment in key_path)
     explanation = f"{name}: {problem}" if name else problem
     return explanation, key_path
@@ -55,8 +56,12 @@ def line_number(node: yaml.Node | None, key_path: list[str | int]) -> int:
                 break
             key_node, node = entries[0]
             line = key_node.start_mark.line
-        elif isinstance(node, yaml.SequenceNode) and isinstance(segment, int) and segment < len(node.value):
+        elif isinstance(node, yaml.SequenceNode) and _is_valid_index(segment, node):
             item = node.value[segment]
             line = item.start_mark.line
             node = item
     return line
+
+
+def _is_valid_index(segment: str | int, sequence: yaml.SequenceNode) -> bool:
+    return isinstance(segment, int) and segment < len(sequence.value)

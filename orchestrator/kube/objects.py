@@ -20,10 +20,10 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _JsonObject = dict[str, Any]
-_DECODER = decoder(_JsonObject)
-_PAGES = decoder(ListObject[_JsonObject])
+_OBJECT_DECODER = decoder(_JsonObject)
+_PAGE_DECODER = decoder(ListObject[_JsonObject])
 #: The limit of the first page, when object sizes are still unknown. One object can exceed 1 MB.
-_FIRST_PAGE = 20
+_FIRST_PAGE_ITEMS = 20
 #: The size of the other pages. Decoded, a page takes up to ten times as much memory.
 _PAGE_BYTES = 1 << 20
 #: The reason of a 409 for a name that is taken. Other 409s, such as one about the namespace's quota, are temporary.
@@ -44,14 +44,14 @@ class ApiObjects(ApiReader):
         # Source: API concepts, "Retrieving large results sets in chunks": if the list expires in between, the response
         # is 410 with a token for the remaining objects in their current state.
         what = f"list {path.rpartition('/')[2]}"
-        limit = _FIRST_PAGE
+        limit = _FIRST_PAGE_ITEMS
         token = ""
         while True:
             paging = {"limit": str(limit)}
             if token:
                 paging["continue"] = token
             answer = self._get(path, {**query, **paging}, what, allow_status=GONE if token else None)
-            page = self._parse(_PAGES, answer, what)  # the Status of a 410 decodes as an empty page with a token
+            page = self._parse(_PAGE_DECODER, answer, what)  # the Status of a 410 decodes as an empty page with a token
             items = page.items or []
             expired = answer.status == GONE
             has_new_token = page.metadata.continue_ not in ("", token)
@@ -108,7 +108,8 @@ class ApiObjects(ApiReader):
         if not skip_create:
             collection_path, _, _ = path.rpartition("/")
             post = partial(self._send_until_answered, "POST", collection_path, what, query=query, body=manifest)
-            if _try_create(post):
+            created = _try_create(post)
+            if created:
                 return
         metadata = {key: value for key, value in manifest["metadata"].items() if key != "finalizers"}
         changes = {**manifest, "metadata": metadata}
@@ -128,7 +129,7 @@ class ApiObjects(ApiReader):
     def _json(self, method: str, path: str, **request: Any) -> _JsonObject:
         what = f"{'read' if method == 'GET' else 'write'} {path}"
         answer = self._retried(retry.API_READ, lambda: self._attempt(method, path, what, **request))
-        return self._parse(_DECODER, answer, what)
+        return self._parse(_OBJECT_DECODER, answer, what)
 
 
 def _try_create(post: Callable[[], Response]) -> bool:

@@ -35,7 +35,7 @@ _FILE_FLAGS = frozenset({
 })  # fmt: skip
 
 
-class _ManifestValue(NamedTuple):
+class _Row(NamedTuple):
     """A value for scripts, such as `etcd data-dir /var/lib/etcd`."""
 
     subject: str  # a component, with or without MOVED_PREFIX, or the path of a manifest
@@ -65,47 +65,47 @@ class HostManifests:
 
     def script_values(self) -> str:
         """Return the lines `SUBJECT KEY VALUE` for `manifest_values.sh`."""
-        rows: list[_ManifestValue] = []
+        rows: list[_Row] = []
         for component in STATIC_PODS:
             rows += self._component_rows(component)
             rows += self._moved_by_hand_rows(component)
         lines = [" ".join(row) for row in rows if row.value]
         return "\n".join(line for line in lines if line.isprintable())
 
-    def _component_rows(self, component: str) -> Iterator[_ManifestValue]:
-        """Describe a component. `uid` and `similar-pod` let scripts tell its pod from others."""
+    def _component_rows(self, component: str) -> Iterator[_Row]:
+        """Describe a component. With `uid` and `similar-pod`, scripts can tell `etcd` from, say, `etcd-backup`."""
         if manifest := self.of(component):
             yield from _manifest_rows(component, manifest)
         for each in (*self.active, *self.moved_by_run):
             if each.path.endswith(f"/{component}.yaml"):
-                yield _ManifestValue(component, "uid", str(each.metadata.get("uid") or ""))
-                if component == "etcd":  # by path, because the active manifest and one that is aside may differ
-                    yield _ManifestValue(each.path, "data-dir", each.data_dir)
+                yield _Row(component, "uid", str(each.metadata.get("uid") or ""))
+                if component == "etcd":  # by path, because the active manifest and one that a run moved may differ
+                    yield _Row(each.path, "data-dir", each.data_dir)
             elif each.pod_name.startswith(f"{component}-"):
-                yield _ManifestValue(component, "similar-pod", each.pod_name)
+                yield _Row(component, "similar-pod", each.pod_name)
         for each in self.duplicates(component):
-            yield _ManifestValue(component, "duplicate", each.path)
+            yield _Row(component, "duplicate", each.path)
 
-    def _moved_by_hand_rows(self, component: str) -> Iterator[_ManifestValue]:
+    def _moved_by_hand_rows(self, component: str) -> Iterator[_Row]:
         """List the files that may be the component's manifest. Their values are only reliable if they all agree."""
         subject = MOVED_PREFIX + component
         candidates = self.moved_by_hand.get(component, ())
         for each in candidates:
-            yield _ManifestValue(subject, "candidate", each.path)
+            yield _Row(subject, "candidate", each.path)
         are_identical = len({each.text for each in candidates}) == 1
         if are_identical:
             yield from _manifest_rows(subject, candidates[0])
 
 
-def _manifest_rows(subject: str, manifest: Manifest) -> Iterator[_ManifestValue]:
-    yield _ManifestValue(subject, "path", manifest.path)
-    yield _ManifestValue(subject, "image", manifest.image)
-    yield _ManifestValue(subject, "data-dir", manifest.data_dir)
+def _manifest_rows(subject: str, manifest: Manifest) -> Iterator[_Row]:
+    yield _Row(subject, "path", manifest.path)
+    yield _Row(subject, "image", manifest.image)
+    yield _Row(subject, "data-dir", manifest.data_dir)
     for name, value in manifest.flags:
         if name in _FLAGS:
-            yield _ManifestValue(subject, f"--{name}", value)
+            yield _Row(subject, f"--{name}", value)
         elif name in _FILE_FLAGS:
-            yield _ManifestValue(subject, f"--{name}", manifest.host_path(value) or value)
+            yield _Row(subject, f"--{name}", manifest.host_path(value) or value)
 
 
 def parse_host_manifests(answer: str) -> HostManifests:
@@ -141,14 +141,15 @@ def script_environment(argv: Sequence[str], ask: Callable[..., str]) -> dict[str
         manifests = parse_host_manifests(answer)
         variables[MANIFEST_VALUES_VARIABLE] = manifests.script_values()
         etcd_manifest = manifests.of("etcd")
-    # Without etcd's manifest, assume that there is a config file.
-    may_have_config_file = (
-        etcd_manifest is None or etcd_manifest.flag("config-file") or "ETCD_CONFIG_FILE" in etcd_manifest.variables
-    )
+    may_have_config_file = etcd_manifest is None or _uses_config_file(etcd_manifest)
     if script_uses(etcd_config.CONFIG_VALUES_VARIABLE) and may_have_config_file:
         configs = etcd_config.parse_etcd_configs(ask(etcd_config.ETCD_CONFIGS))
         variables[etcd_config.CONFIG_VALUES_VARIABLE] = etcd_config.script_values(configs)
     return variables
+
+
+def _uses_config_file(etcd: Manifest) -> bool:
+    return bool(etcd.flag("config-file")) or "ETCD_CONFIG_FILE" in etcd.variables
 
 
 def _manifest(section: Section) -> Manifest:

@@ -23,7 +23,8 @@ from orchestrator.maintenance.in_cluster.jobs import Jobs
 from orchestrator.maintenance.reports import formatting, report
 from orchestrator.output.console import Lines
 
-_POLL_S = 0.2
+_LOG_POLL_S = 0.2
+_EVENTS_POLL_S = 1.0
 #: The exit code for a run whose process was killed.
 _KILLED = 130
 
@@ -54,7 +55,7 @@ def _follow_log(path: Path) -> None:
             write(decode(log.read()))
             if has_ended:
                 return
-            time.sleep(_POLL_S)
+            time.sleep(_LOG_POLL_S)
 
 
 def _try_lock(log: BinaryIO) -> bool:
@@ -77,7 +78,7 @@ def _follow_events(directory: Path) -> None:
         shown_count = len(events)
         if has_ended:
             return
-        time.sleep(1.0)
+        time.sleep(_EVENTS_POLL_S)
 
 
 def follow_job(cluster: Connection, namespace: str, name: str) -> int:

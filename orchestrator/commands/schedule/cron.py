@@ -148,8 +148,9 @@ def _zone(name: str) -> tzinfo | None:
 
 def cron_times(times: Window) -> str:
     """Return the beginning of a window as the five fields of cron. Source: crontab(5): Sunday is 0."""
-    days = ",".join(str(day) for day in sorted((day + 1) % 7 for day in times.days))  # in a Window, Monday is 0
-    return f"{times.opens.minute} {times.opens.hour} * * {days if len(times.days) < len(DAYS) else '*'}"
+    cron_days = sorted((day + 1) % 7 for day in times.days)  # in a Window, Monday is 0
+    days = ",".join(map(str, cron_days)) if len(times.days) < len(DAYS) else "*"
+    return f"{times.opens.minute} {times.opens.hour} * * {days}"
 
 
 def _line_suffix(playbook: str) -> str:

@@ -18,7 +18,7 @@ from orchestrator.paths import replace_file, user_directory
 from orchestrator.suggest import ORCHESTRATOR
 
 _PREFIX = "orchestrator-schedule-"
-#: The first line of each file. Files without it are not ours, so never change it.
+#: The first line of each file. Installed files are recognized by it, so this text can never change.
 _MARK = f"# Written by `{ORCHESTRATOR} schedule install`. `{ORCHESTRATOR} schedule remove` deletes it.\n"
 #: The start of a unit's description, before its playbook. Units are recognized by it, so never change it either.
 _DESCRIPTION = f"{ORCHESTRATOR} play "
@@ -124,9 +124,11 @@ class Systemd:
             run(*self._systemctl, "disable", "--now", timer.name)
         self._write(old_files)
         run(*self._systemctl, "daemon-reload")
-        start = (*self._systemctl, "enable", "--now", timer.name)
-        if had_timer and run(*start).returncode != 0:
-            err.add_note(f"the old schedule may be inactive; to start it, run `{' '.join(start)}`")
+        if had_timer:
+            start = (*self._systemctl, "enable", "--now", timer.name)
+            result = run(*start)
+            if result.returncode != 0:
+                err.add_note(f"the old schedule may be inactive; to start it, run `{' '.join(start)}`")
 
     def _write(self, files: Mapping[Path, bytes | None]) -> None:
         """Write the files, and delete those whose content is None."""
@@ -196,9 +198,13 @@ def home_hint(program: Path, enforce: Path = Path("/sys/fs/selinux/enforce")) ->
     """Return a hint if SELinux keeps the system's services from starting a program in a home directory, or ""."""
     # Source: the targeted policy of Fedora and Red Hat, where init_t may not execute user_home_t: status 203/EXEC.
     at_home = program.is_relative_to("/home") or program.is_relative_to("/root")
-    if not at_home or not enforce.exists() or enforce.read_text(encoding="utf-8").strip() != "1":
-        return ""
-    return f"SELinux may keep systemd from starting {program} (203/EXEC). Install it under /opt instead."
+    if at_home and _selinux_is_enforcing(enforce):
+        return f"SELinux may keep systemd from starting {program} (203/EXEC). Install it under /opt instead."
+    return ""
+
+
+def _selinux_is_enforcing(enforce: Path) -> bool:
+    return enforce.exists() and enforce.read_text(encoding="utf-8").strip() == "1"
 
 
 def _format_service(job: Job, description: str) -> str:

@@ -1,6 +1,7 @@
 """Which hosts have the API's address, and which can take it over. Pure.
 
 The address is usually a virtual IP. Its manager is the program that assigns it to a host: keepalived or kube-vip.
+In a *handover*, a run makes a node pass the address on to another node.
 """
 
 from __future__ import annotations
@@ -56,7 +57,7 @@ class HostAddresses:
     keepalived_addresses: frozenset[str]  # those in its configuration, even if it is stopped
     keepalived_runs: bool  # as a service
     keepalived_enabled: bool  # it starts at a boot
-    keepalived_paused: bool  # this program has stopped keepalived, and a timer will start it
+    keepalived_paused: bool  # a handover has stopped keepalived, and a timer will start it
     #: keepalived would take the address after a boot, whether or not the API server is up.
     preempts_without_health_check: bool
     priority: VrrpPriority | None  # None unless the priority alone decides whether keepalived takes the address
@@ -163,7 +164,9 @@ def _priority(tokens: Sequence[str]) -> VrrpPriority | None:
     weights = [int(token.partition("=")[2]) for token in tokens if token.startswith("weight=")]
     all_have_weights = len(weights) == tokens.count("vrrp_script") and all(weights)
     has_other_criteria = any(token in ("nopreempt", "track_process", "track_file") for token in tokens)
-    if len(priorities) != 1 or not all_have_weights or has_other_criteria:
+    priority_alone_decides = all_have_weights and not has_other_criteria
+    has_one_instance = len(priorities) == 1
+    if not (has_one_instance and priority_alone_decides):
         return None
     return VrrpPriority(
         healthy=priorities[0] + sum(weight for weight in weights if weight > 0),
@@ -220,7 +223,8 @@ def find_api_address(hosts: Mapping[str, HostAddresses]) -> ApiAddress | None:
     candidates = [_locate_address(address, port, hosts) for address, port in endpoints.items()]
     managed = [candidate for candidate in candidates if candidate.manager_by_node]
     held = [candidate for candidate in candidates if candidate.holders and _is_shared(candidate.address, hosts)]
-    return next(iter(managed or held), None)
+    best_first = managed + held
+    return best_first[0] if best_first else None
 
 
 def _is_shared(address: str, hosts: Mapping[str, HostAddresses]) -> bool:

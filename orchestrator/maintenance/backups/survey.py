@@ -27,17 +27,22 @@ def survey_etcd(app: Connection, request: BackupRequest, log: Callable[[str], No
     try:
         return _EtcdSurvey(etcd_status.survey(app), api_is_up=True)
     except ApiError as err:
-        if not _may_continue_offline(app, request, err):
+        if not _may_continue_offline(request, err):
+            raise
+        is_identified = go_offline_and_identify_cluster(app, err)
+        if not is_identified:  # the kubeconfig must at least say which cluster is meant
             raise
         return _EtcdSurvey(_read_etcd_offline(app, request, log, err), api_is_up=False)
 
 
-def _may_continue_offline(app: Connection, request: BackupRequest, err: ApiError) -> bool:
+def _may_continue_offline(request: BackupRequest, err: ApiError) -> bool:
     if isinstance(err, ApiForbidden):
         return False  # the API is up
-    if isinstance(err, ApiUnauthorized) and request.reason == "scheduled":
-        return False  # otherwise the expired credentials go unnoticed, and all later runs ignore the cluster's lock
-    return go_offline_and_identify_cluster(app, err)  # the kubeconfig must at least say which cluster is meant
+    if isinstance(err, ApiUnauthorized):
+        # A scheduled backup must fail. Otherwise nobody notices the expired credentials, and all later backups run
+        # offline too, without the cluster's lock.
+        return request.reason != "scheduled"
+    return True
 
 
 def _read_etcd_offline(app: Connection, request: BackupRequest, log: Callable[[str], None], err: ApiError) -> Etcd:

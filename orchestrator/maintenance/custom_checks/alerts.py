@@ -2,6 +2,9 @@
 
 Source: Alertmanager, `api/v2/openapi.yaml`. An alert that is silenced or inhibited has the state `suppressed`, and one
 that is still pending in Prometheus is not listed.
+
+An alert's *subject* is the key by which a run recognizes it again. Unlike Alertmanager's fingerprint, it stays the same
+when a drain moves the exporter, the pod that reports the metric.
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ NO_WATCHDOG = f"{WATCHDOG} has stopped firing, so Prometheus may be down"
 #: Alerts that a run has to cause, and that only finishing it clears.
 #: Source: kube-prometheus, `kubernetesControlPlane-prometheusRule.yaml`: it fires after 15 minutes of mixed minors.
 _UNAVOIDABLE = ("KubeVersionMismatch",)
-_EXPORTER = "kube-state-metrics"
+_KUBE_STATE_METRICS = "kube-state-metrics"
 #: Labels of objects that belong to no node.
 _WORKLOAD_LABELS = ("job_name", "cronjob", "deployment", "statefulset", "daemonset", "persistentvolumeclaim")
 #: The labels that say what an alert is about, best first.
@@ -84,7 +87,7 @@ def evaluate(check: HealthCheck, alerts_response: WebAnswer, status_response: We
     problems = {}
     subject_by_fingerprint = {}
     for alert in _selected_alerts(check, alerts):
-        # A subject identifies a problem throughout a run. Runs of older releases always use the fingerprint.
+        # Runs of older releases lack `by_subject`, and always use the fingerprint.
         subject = _subject(alert) if check.by_subject else alert.fingerprint
         subject_by_fingerprint[alert.fingerprint] = subject
         problems[subject] = f"{_describe(alert)} is firing"
@@ -94,7 +97,8 @@ def evaluate(check: HealthCheck, alerts_response: WebAnswer, status_response: We
     incomplete = f"Alertmanager started less than {elapsed(REFILL_S)} ago, and may lack alerts" if just_started else ""
 
     has_watchdog = any(alert.labels.get("alertname") == WATCHDOG for alert in alerts)
-    if check.needs_watchdog and not has_watchdog and not just_started:
+    expects_watchdog = check.needs_watchdog and not just_started
+    if expects_watchdog and not has_watchdog:
         problems[f"no {WATCHDOG}"] = NO_WATCHDOG
     return CheckResult(
         check, problems, why_incomplete=incomplete, fingerprints=subject_by_fingerprint, has_watchdog=has_watchdog
@@ -125,9 +129,9 @@ def _stable_labels(alert: _Alert) -> dict[str, str]:
         exporter_labels = {"instance", "node"}  # a workload belongs to no node, so these locate the exporter
     # Source: kube-prometheus, `kubeStateMetrics-serviceMonitor.yaml`: `instance` is the address of the exporter's pod,
     # and rules such as KubeJobFailed keep it.
-    if any(_EXPORTER in labels.get(label, "") for label in ("job", "service")):
+    if any(_KUBE_STATE_METRICS in labels.get(label, "") for label in ("job", "service")):
         exporter_labels.add("instance")
-    if _EXPORTER in labels.get("pod", ""):
+    if _KUBE_STATE_METRICS in labels.get("pod", ""):
         exporter_labels.add("pod")
     return {label: value for label, value in labels.items() if label not in exporter_labels}
 

@@ -5,9 +5,10 @@
 
 A pod takes these steps; the first and the third only apply to some pods:
 
-1. It is held back during a move: a label change takes it out of its ReplicaSet, so that its replacement starts first.
-   A pod whose eviction causes downtime is held back for the moves of others. The event `Released` ends this step.
-   If a replacement fails, `Kept` leaves the pod on the node instead.
+1. It is held back until the event `Released`, for one of two reasons:
+   - It *moves*: a label change takes it out of its ReplicaSet, so that its replacement starts first.
+   - It is *deferred*: its eviction causes downtime, so it waits for the moves of other pods.
+   If a replacement fails, the event `Kept` leaves the pod on the node instead.
 2. It is queued until its PDB or its workload can spare it.
 3. It is disconnected from its Services, also by a label change.
 4. It is evicted, through the eviction API or by the `Requester`, which creates an EvictionRequest.
@@ -92,7 +93,7 @@ class NodeDrain:
         self._evict_disconnected(now)
         self._update_watches()
         self._reporter.report_if_due(now)
-        self._process_results(self._idle_s(now))
+        self._await_and_handle_results(self._idle_s(now))
         self._skip_overdue_pods()
 
     def _update_watches(self) -> None:
@@ -101,7 +102,7 @@ class NodeDrain:
         else:
             self._watches.watch_node_pods()
 
-    def _process_results(self, timeout_s: float) -> None:
+    def _await_and_handle_results(self, timeout_s: float) -> None:
         """Wait for one result, and then handle all that have arrived."""
         self._handle_result(self._drain.workers.take(timeout_s))
         while (result := self._drain.workers.take(timeout_s=0)) is not None:
@@ -112,12 +113,12 @@ class NodeDrain:
             self._drain.warn_continuing_without(f"waiting for {key} to be deleted", why)
 
     def _deadline(self) -> float:
-        """Return when the drain times out. Evicted pods get as long to stop as they would with kubectl."""
+        """Return when the drain times out. The deadline is extended once all remaining pods are terminating."""
         deadline = self._drain.run.deadline
         if deadline is None:
             return math.inf
         if self._queue.only_terminating:
-            # kubectl does not wait for replacements before it evicts, so the time spent on that does not count.
+            # Give them as long to stop as `kubectl drain` would, which spends no time waiting for replacements.
             replacement_wait_s = self._queue.last_delayed_at - self._drain.started_at
             return deadline + replacement_wait_s
         return deadline
@@ -300,9 +301,14 @@ class NodeDrain:
 
     def _await_in_flight_calls(self) -> None:
         """Wait for the answers to label changes and evictions, and evict the pods that have left their Services."""
-        # Evictions in flight only matter if they could race with restoring labels or withdrawing EvictionRequests.
         needs_clean_up = self._mover.has_relabeled or self._requester is not None
-        while self._mover.is_relabeling or (needs_clean_up and self._queue.is_evicting):
+
+        def must_wait() -> bool:
+            # An eviction only matters if it could race with restoring labels or withdrawing EvictionRequests.
+            eviction_could_race = needs_clean_up and self._queue.is_evicting
+            return self._mover.is_relabeling or eviction_could_race
+
+        while must_wait():
             self._drain.run.guard()
             now = self._drain.run.clock.now()
             self._evict_disconnected(now)

@@ -38,12 +38,14 @@ def deployment_of(pod: Pod) -> str:
     Source: the Deployment controller names a ReplicaSet NAME-HASH.
     """
     if pod.move_record:
-        return pod.move_record.replica_set.removesuffix(f"-{pod.move_record.labels.get(HASH_LABEL, '')}")
+        original_hash = pod.move_record.labels.get(HASH_LABEL, "")
+        return pod.move_record.replica_set.removesuffix(f"-{original_hash}")
     owner = pod.controller
-    label = pod.labels.get(HASH_LABEL, "")
-    if owner is None or (owner.kind, owner.api_version) != ("ReplicaSet", "apps/v1") or not label:
+    if owner is None or (owner.kind, owner.api_version) != ("ReplicaSet", "apps/v1"):
         return ""
-    return owner.name.removesuffix(f"-{label}") if owner.name.endswith(f"-{label}") else ""
+    template_hash = pod.labels.get(HASH_LABEL, "")
+    name_ends_with_hash = bool(template_hash) and owner.name.endswith(f"-{template_hash}")
+    return owner.name.removesuffix(f"-{template_hash}") if name_ends_with_hash else ""
 
 
 def deployment_key_of(pod: Pod) -> str:
@@ -75,7 +77,8 @@ def without_hash(pod: Pod) -> dict[str, str]:
 
 def lost_service_labels(pod: Pod) -> dict[str, str]:
     """Return the labels that were changed to take the pod out of its Services, with their original values."""
-    return {key: value for key, value in pod.move_record.labels.items() if key != HASH_LABEL} if pod.move_record else {}
+    changed_labels = pod.move_record.labels if pod.move_record else {}
+    return {key: value for key, value in changed_labels.items() if key != HASH_LABEL}
 
 
 def record_of_move(pod: Pod, serving: int, run: str, now: float) -> MoveRecord:

@@ -18,12 +18,13 @@ MANIFEST = ".yaml"
 ENCRYPTED_SECRET_SUFFIX = ".yaml.age"  # noqa: S105  part of a file name
 #: A Secret without its values. `kubectl apply -R` must not apply it, or it would empty the real Secret.
 OMITTED_SECRET_SUFFIX = ".left-out"  # noqa: S105  part of a file name
+_SUFFIXES = (ENCRYPTED_SECRET_SUFFIX, MANIFEST, OMITTED_SECRET_SUFFIX)
 
 #: The directory of objects without a namespace. No namespace has this name (RFC 1123 labels).
 _CLUSTER = "_cluster"
 #: The length of a name that all file systems allow, leaving room for a suffix.
 _MAX_BYTES = 200
-#: Separates the parts of a longer name.
+#: A longer name continues in a subdirectory: `FIRST-200-BYTES%/REST.yaml`.
 _CONTINUATION = "%/"
 _UNSAFE = re.compile(r"[^a-z0-9._-]")
 _ESCAPED = re.compile(r"(?:%[0-9A-F]{2})+")
@@ -49,9 +50,7 @@ def path_of(ref: ObjectPath, suffix: str = MANIFEST) -> str:
 
 def parse_path(path: str) -> ObjectPath | None:
     """Return the object of a file, or None if an export does not write such a path."""
-    suffix = next(
-        (suffix for suffix in (ENCRYPTED_SECRET_SUFFIX, MANIFEST, OMITTED_SECRET_SUFFIX) if path.endswith(suffix)), ""
-    )
+    suffix = next(filter(path.endswith, _SUFFIXES), "")
     parts = path.removesuffix(suffix).replace(_CONTINUATION, "").split("/")
     if not suffix or len(parts) != 3:
         return None

@@ -1,4 +1,6 @@
-"""The sources of a host's binaries. Each has a directory of scripts with the same names and arguments.
+"""The sources of a host's Kubernetes binaries: apt, dnf or plain files.
+
+Each has a subdirectory, such as `apt/`, whose scripts have the same names and arguments:
 
 | script          | does |
 |-----------------|------|
@@ -19,7 +21,8 @@ from dataclasses import dataclass
 from orchestrator.cluster.facts.sections import Query, define
 from orchestrator.shell import script
 
-#: Only calls `install_packages`. This file is next to this module; `SOURCE/install.sh` defines the function.
+# These two scripts are next to this module, and all sources share them.
+#: Only calls `install_packages`. Not to be confused with a source's own `install.sh`, which defines that function.
 _INSTALL_ONLY = "install.sh"
 #: Installs packages, and restarts the kubelet if it is one of them.
 INSTALL_AND_RESTART = "install_and_restart.sh"

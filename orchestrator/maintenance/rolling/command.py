@@ -44,23 +44,31 @@ def read_safeguards(
     findings = list(preflight.findings(results))
     if unfinished:
         findings += broken_since(unfinished, results)
-    if max_unavailable > 1 and (storage := [check for check in checks if check.storage]):
+
+    storage_checks = [check for check in checks if check.storage]
+    if max_unavailable > 1 and storage_checks:
         text = f"up to {max_unavailable} nodes go down at once, and may hold all replicas of a volume"
-        remedy = f"unless the replicas ({check_names(storage)}) allow that, take down one node at a time"
+        remedy = f"unless the replicas ({check_names(storage_checks)}) allow that, take down one node at a time"
         findings.append(Finding("StorageAtRisk", Severity.WARNING, CLUSTER, text, remedy))
-    delay_s = settings.balancer_delay_s or 0.0  # 0 leaves the nodes in their load balancers
+
     try:
-        if delay_s and not reader.load_balancers():
-            delay_s = 0.0
+        balancer_delay_s = _read_balancer_delay_s(reader, settings)
     except ApiForbidden:
-        delay_s = 0.0
+        balancer_delay_s = 0.0
         text = "nodes stay in load balancers, if there are any, because Services cannot be listed"
         findings.append(Finding("LoadBalancersUnknown", Severity.WARNING, CLUSTER, text, "grant `list services`"))
-    detach = any(node.attached_volumes for node in nodes)
+
     return Safeguards(
         checks=checks,
         timeout_s=settings.timeout_s or None,
-        balancer_delay_s=delay_s,
-        detach=detach,
+        balancer_delay_s=balancer_delay_s,
+        detach=any(node.attached_volumes for node in nodes),
         findings=tuple(findings),
     )
+
+
+def _read_balancer_delay_s(reader: ClusterReader, settings: RollSettings) -> float:
+    """Return the configured delay if the cluster has load balancers. With 0, nodes are not taken out of any."""
+    if not settings.balancer_delay_s:
+        return 0.0
+    return settings.balancer_delay_s if reader.load_balancers() else 0.0

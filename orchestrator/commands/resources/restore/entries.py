@@ -1,6 +1,7 @@
 """Turn the selected objects of an export into the entries of a restore, and leave out those that would do harm.
 
 For example, a finished Job would run again. An object is identified by its title, such as `deployments.apps shop/web`.
+Its `restore_metadata` holds what the export keeps outside its manifest, such as its owner references.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ class EntryBuilder:
 
     file_by_title: dict[str, str] = field(default_factory=dict)  # every object so far, to detect duplicates
     new_namespaces: set[str] = field(default_factory=set)
-    converted: Counter[str] = field(default_factory=Counter)  # a change of API versions -> objects
+    converted: Counter[str] = field(default_factory=Counter)  # the number of objects for each "OLD → NEW" apiVersion
 
     def selected_entries(self) -> Iterator[Entry]:
         """Yield the selected objects. PVCs come last, because they may get any of the restored volumes."""
@@ -64,7 +65,7 @@ class EntryBuilder:
         yield from self.dependencies.assign_volumes(claims)
 
     def missing_namespaces(self) -> Iterator[Entry]:
-        """Yield the Namespaces that are not selected, but that the selected entries need."""
+        """Yield the Namespaces that are not selected, but needed. Exhaust `selected_entries` first: it finds them."""
         for name in sorted(self.new_namespaces):
             resource = self.cluster.kinds["", "Namespace"]
             if cluster_scoped_title(resource, name) not in self.file_by_title:
@@ -73,7 +74,8 @@ class EntryBuilder:
                 yield self._register_entry(SourceObject(resource, manifest, restore_metadata={}))
 
     def _refuse_if_terminating(self, namespace: str) -> None:
-        if "deletionTimestamp" in self.cluster.namespaces.get(namespace, ()):
+        live_metadata = self.cluster.namespaces.get(namespace, {})
+        if "deletionTimestamp" in live_metadata:
             wait = suggest.kubectl("wait --for=delete", f"namespace/{namespace}", "--timeout=5m")
             raise Refused(
                 f"namespace {namespace} is being deleted; nothing was changed",
