@@ -72,7 +72,7 @@ class ChildProcess(subprocess.Popen[AnyStr]):
             self._notify_watcher(b"%d\n" % self.pid)
             os.write(gate_write_fd, b"start\n")
         except BaseException:
-            self._watcher.communicate()
+            self._watcher.communicate()  # closes its stdin, and waits for it to exit
             raise
         finally:
             os.close(gate_read_fd)
@@ -102,7 +102,7 @@ class ChildProcess(subprocess.Popen[AnyStr]):
         if self._is_orchestrator:
             self.terminate()
         elif self._watcher.stdin:
-            self._watcher.stdin.close()  # as if this process had exited
+            self._watcher.stdin.close()  # the watcher then sends the signals, as if this process had exited
 
     def _end_watcher(self) -> None:
         if self._watcher.returncode is None:
@@ -134,7 +134,7 @@ def run(
 
 
 def keep_locked(fd: int) -> None:
-    """Let a lock of flock(2) outlive this process until the programs that it starts from now on have exited."""
+    """If this process dies, keep this flock(2) held until all children started after this call have exited."""
     # Source: flock(2): the lock belongs to the open file, and is released when all copies of the descriptor are closed.
     _lock_fds.add(fd)
 

@@ -31,7 +31,8 @@ class Suggestion:
     def keeping_options(self, *, without: tuple[str, ...] = ()) -> Suggestion:
         """Return the suggestion with the user's other options too, if the user ran this command on these arguments.
 
-        `drain n1 --force` must not do more than the `drain n1 --pod-selector app=web` that failed.
+        For example, after `drain n1 --pod-selector app=web` has failed, the suggestion `drain n1 --force` keeps the
+        selector. Without it, the suggestion would evict more pods than the user asked for.
         """
         return replace(self, keeps_options=True, dropped_options=without)
 

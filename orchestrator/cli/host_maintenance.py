@@ -103,18 +103,18 @@ class _Wording:
     json_outcome: str
 
 
-_UPDATES = _Wording(
+_OS_UPGRADE = _Wording(
     "os-upgrade", kind="os-upgrade", reason="operating system updates", noun="the OS upgrade", json_outcome="updated"
 )
 _REBOOT = _Wording("reboot", kind="reboot", reason="reboot", noun="the reboot", json_outcome="rebooted")
-_COMMAND = _Wording("node run", kind=KIND, reason="node run", noun="the command", json_outcome="finished")
+_NODE_RUN = _Wording("node run", kind=KIND, reason="node run", noun="the command", json_outcome="finished")
 
 
 def _wording_for(host_options: HostOptions) -> _Wording:
     if host_options.command:
-        return _COMMAND
+        return _NODE_RUN
     installs_updates = bool(host_options.selection)
-    return _UPDATES if installs_updates else _REBOOT
+    return _OS_UPGRADE if installs_updates else _REBOOT
 
 
 def maintain_hosts(
@@ -132,7 +132,7 @@ def maintain_hosts(
     soak_s = duration(flags.soak, "--soak")
     if soak_s and not flags.canary:
         raise BadUsage("--soak requires --canary", remedy="choose how many nodes go first", with_flags=("--canary 1",))
-    accept = _accepted(flags.accept)
+    accept = _parse_accept(flags.accept)
     wording = _wording_for(host_options)
     node_hooks = read_hooks(hook_flags)
     health_settings = roll_settings()
@@ -225,18 +225,19 @@ def _show_preparation(
         for warning in host_output.release_warnings(prepared.work):
             log(warning)
     if findings := findings_to_show(app, prepared.findings, options.accept):
-        say(findings)
+        say(findings)  # even with --quiet
     if strategy_reason := prepared.strategy_reason:
         log(f"Using strategy {prepared.strategy}: {strategy_reason}")
 
 
-def _accepted(values: list[str] | None) -> tuple[str, ...]:
+def _parse_accept(values: list[str] | None) -> tuple[str, ...]:
     """Return the checks that `--accept` overrides, except for AT_RISK, which `drain_params` reads.
 
     Any well-formed name is valid, because it may be one of the checks that kubeadm runs on new machines.
     """
-    # An item with a slash is another subject, as in `NAME=shop/db,shop/web`.
-    typed_checks = [name for name in split_commas(values) if "=" not in name and "/" not in name and name != AT_RISK]
+    # `NAME=shop/db,shop/web` splits into `NAME=shop/db` and `shop/web`. Neither is the plain name of a check.
+    plain_names = [item for item in split_commas(values) if "=" not in item and "/" not in item]
+    typed_checks = [name for name in plain_names if name != AT_RISK]
     check_accepted(typed_checks)  # rejects malformed names
     own_checks = (*ACCEPTABLE, *safeguards.ACCEPTABLE, VERSION_SKEW)
     kubeadm_checks = [name for name in typed_checks if not is_among(name, own_checks)]

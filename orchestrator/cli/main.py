@@ -163,7 +163,9 @@ def _add_outage_cause(err: OrchestratorError) -> None:
     run_has_started = bool(err.run)
     if run_has_started or not isinstance(err, ApiUnreachable):
         return
-    if line and line.typed and line.app and line.app.connected:
+    if line is None or not line.typed:
+        return
+    if line.app and line.app.connected:
         from orchestrator.cli.outage import explain_outage  # noqa: PLC0415  only for this error
 
         with contextlib.suppress(KeyboardInterrupt):  # the error is still worth printing
@@ -209,7 +211,7 @@ def explain(err: OrchestratorError) -> str:
 
     lines = [f"{_error_label(err)}{err}"]
     lines += [f"  {describe_failure_location(note)}" for note in getattr(err, "__notes__", ())]
-    lines += [f"hint: {line}" for line in _remedy(err)]
+    lines += [f"hint: {line}" for line in _hint_lines(err)]
     next_steps = _resume_and_undo_lines(err, already_shown=lines)
     retry = command_line.retry_command(err)
     retry_hint = [f"hint: {retry}"] if retry else []
@@ -227,7 +229,8 @@ def _resume_and_undo_lines(err: OrchestratorError, already_shown: Sequence[str])
     from orchestrator.engine import runs  # noqa: PLC0415  not for help
 
     playbook_run, _ = runs.playbook_step()  # a playbook resumes and undoes its commands itself
-    if not err.run or playbook_run or isinstance(err, Abandoned):
+    has_resumable_run = bool(err.run) and not isinstance(err, Abandoned)
+    if playbook_run or not has_resumable_run:
         return []
     from orchestrator.maintenance import undo  # noqa: PLC0415  only after a run
 
@@ -240,8 +243,8 @@ def _is_offered(command: str, lines: Sequence[str]) -> bool:
     return any(line.startswith(f"hint: {command}") and " && " not in line for line in lines)
 
 
-def _remedy(err: OrchestratorError) -> list[str]:
-    """Return the lines of the hint. After an interruption, the last lines already say how to resume."""
+def _hint_lines(err: OrchestratorError) -> list[str]:
+    """Return the lines of the remedy. After an interruption, leave `resume` to `_resume_and_undo_lines`."""
     lines = err.remedy.splitlines()
     if err.run and isinstance(err, Interrupted):
         resume = str(suggest.orchestrator("resume", err.run))

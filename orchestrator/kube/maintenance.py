@@ -32,7 +32,7 @@ NO_TUNNEL = "proxy error from "
 _TLS_ERRORS = ("tls: ", "x509: ")
 _KUBE_SYSTEM = "/api/v1/namespaces/kube-system"
 #: Component -> the ConfigMap with its configuration, and the key in it.
-_COMPONENTS = {"kubelet": ("kubelet-config", "kubelet"), "kube-proxy": ("kube-proxy", "config.conf")}
+_CONFIG_MAP_BY_COMPONENT = {"kubelet": ("kubelet-config", "kubelet"), "kube-proxy": ("kube-proxy", "config.conf")}
 
 
 class _LeaseSpec(Wire):
@@ -47,12 +47,12 @@ class _ConfigMap(Wire):
     data: dict[str, str] = msgspec.field(default_factory=dict)
 
 
-class _Preferred(Wire):
+class _PreferredVersion(Wire):
     group_version: str = ""
 
 
 class _ApiGroup(Wire):
-    preferred_version: _Preferred = msgspec.field(default_factory=_Preferred)
+    preferred_version: _PreferredVersion = msgspec.field(default_factory=_PreferredVersion)
 
 
 class _ApiResource(Wire):
@@ -64,7 +64,7 @@ class _ApiResources(Wire):
     resources: list[_ApiResource] = msgspec.field(default_factory=list)
 
 
-class _Manager(Wire):
+class _ManagedFieldsEntry(Wire):
     manager: str = ""
     api_version: str = ""
 
@@ -72,7 +72,7 @@ class _Manager(Wire):
 class _Meta(Wire):
     name: str = ""
     namespace: str = ""
-    managed_fields: list[_Manager] | None = None
+    managed_fields: list[_ManagedFieldsEntry] | None = None
 
 
 class _Object(Wire):
@@ -80,17 +80,19 @@ class _Object(Wire):
 
 
 class _ApiClient(NamedTuple):
+    """A field manager, such as `helm`, and the API that it has used."""
+
     api: str  # `GROUP/VERSION/RESOURCE`
     manager: str
 
 
 #: Source: API concepts, "Metadata-only fetches": the same type for all kinds of objects.
-_METADATA = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
+_ACCEPT_METADATA_ONLY = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
 _GROUP = decoder(_ApiGroup)
 _RESOURCES = decoder(_ApiResources)
 _LEASE = decoder(_Lease)
 _CONFIG_MAP = decoder(_ConfigMap)
-_RUNNING = decoder(ListObject[_Object])
+_RUNNING_PODS = decoder(ListObject[_Object])
 
 
 class KubeMaintenance(ApiReader):
@@ -126,9 +128,9 @@ class KubeMaintenance(ApiReader):
             return ""
         if any(text in api_server_error.message for text in _TLS_ERRORS):
             return ""
-        # This also turns the 403 of an API server that is still starting into ApiUnreachable.
+        # Convert the response to an error. While the API server is starting, even a 403 becomes ApiUnreachable.
         err = self._startup.failure(answer, f"reach the kubelet of {node}")
-        if not isinstance(err, ApiUnreachable):  # such as a 403, which says nothing about the kubelet
+        if not isinstance(err, ApiUnreachable):  # such as a missing permission, which says nothing about the kubelet
             raise err
         return str(err)
 
@@ -136,7 +138,7 @@ class KubeMaintenance(ApiReader):
         # Source: `pkg/kubelet/server/server.go`: `/runningpods/` lists what the container runtime has.
         what = f"list the running pods of the kubelet on {node}"
         answer = self._get(f"/api/v1/nodes/{quote(node)}/proxy/runningpods/", {}, what)
-        items = self._parse(_RUNNING, answer, what).items or ()
+        items = self._parse(_RUNNING_PODS, answer, what).items or ()
         return tuple(f"{item.metadata.namespace}/{item.metadata.name}" for item in items)
 
     def leader_lease(self, component: str) -> LeaseRenewal | None:
@@ -175,7 +177,7 @@ class KubeMaintenance(ApiReader):
     def component_configuration(self, component: str) -> str | None:
         # Source: kubeadm keeps them in kube-system/kubelet-config and kube-system/kube-proxy.
         try:
-            return self._config_map_value(*_COMPONENTS[component])
+            return self._config_map_value(*_CONFIG_MAP_BY_COMPONENT[component])
         except ApiForbidden:
             return None
 
@@ -248,7 +250,7 @@ class KubeMaintenance(ApiReader):
             wanted_versions = set(_api_versions_for(resource, apis))
             if not wanted_versions:
                 continue
-            items, _ = self._list(path, _Object, {}, f"list {resource}.{group}", accept=_METADATA)
+            items, _ = self._list(path, _Object, {}, f"list {resource}.{group}", accept=_ACCEPT_METADATA_ONLY)
             for item in items:
                 meta = item.metadata
                 key = f"{meta.namespace}/{meta.name}" if meta.namespace else meta.name

@@ -117,7 +117,7 @@ def _new_record(
     # An interrupted stop has already deleted pods, and the start has to wait for those too.
     before_interrupted_stop = survey.record.applications if survey.record else ()
     applications = order.with_earlier_ready_pods(applications, before_interrupted_stop)
-    # The start rejects a clock that shows a time before the stop. One that was slow all along must pass.
+    # `cluster start` rejects a clock that is earlier than the recorded time, so record that of the slowest host.
     slowest_clock = min(facts.clock for facts in survey.facts_by_host.values())
     return StopRecord(
         plan=plan_name,
@@ -149,7 +149,7 @@ def _check_api_is_down(app: Connection, hosts: Sequence[ClusterHost], api_error:
 
 
 def _read_cluster(app: Connection, nodes: Sequence[Node], skipped_hosts: Sequence[str]) -> RunningCluster:
-    """Read what the order of the applications is derived from."""
+    """Read the objects that determine the order in which applications stop."""
     reader = app.reader
     # Source: kube-controller-manager, `podgc`: the pods of a deleted node stay in the API for up to a minute.
     stopping = {node.name for node in nodes} - set(skipped_hosts)
@@ -214,7 +214,8 @@ def check_not_superseded(app: Connection, run: str) -> None:
     plan = run_journal.plan
     finished_writes = [step for step in plan.steps_of(WriteRecord.Params) if step.id in run_journal.done]
     began_to_remove_record = any(step.id in run_journal.history for step in plan.steps_of(ForgetRecord.Params))
-    if run_journal.ended or not finished_writes or began_to_remove_record:
+    expects_own_record = bool(finished_writes) and not began_to_remove_record
+    if run_journal.ended or not expects_own_record:
         return
     write_step = min(finished_writes, key=lambda step: step.node)
     app.use_cluster_of_run(run_journal)
@@ -237,12 +238,12 @@ def find_matching_stop(start: Plan, server: str) -> Contents | None:
     """Return the journal of the run that stopped the cluster, if this machine has it, and if all nodes are started.
 
     The start has to restore the health that this journal recorded before the stop.
-    A start writes the stop's record again and keeps its time, so that time identifies the stop.
     """
     skips_nodes = any(step.params.skipped_hosts for step in start.steps_of(UntaintNodes.Params))
     if skips_nodes:
         return None
 
+    # A start rewrites the stop's record with the same timestamp, so the timestamp links the two runs.
     def stop_times(plan: Plan) -> set[float]:
         return {step.params.record.at for step in plan.steps_of(WriteRecord.Params)}
 

@@ -56,13 +56,13 @@ def read_offers(
     versions_to_look_for = [*minors, to] if to else minors
     versions_in_files = files.versions("kubelet", versions_to_look_for)  # the kubelet stands for the whole release
 
-    source_by_node = {host.node: host.install_method for host in hosts}
+    install_methods = {host.node: host.install_method for host in hosts}
 
     def read_offer(node_and_minor: tuple[str, str]) -> AvailablePackages:
         node, minor_version = node_and_minor
-        if source_by_node[node] == FILES.name:
+        if install_methods[node] == FILES.name:
             return _offer_of_files(versions_in_files, minor_version)
-        return _ask_repository(reader, node, SOURCES[source_by_node[node]], minor_version)
+        return _ask_repository(reader, node, SOURCES[install_methods[node]], minor_version)
 
     nodes_with_source = [host.node for host in hosts if host.repository_files or host.install_method == FILES.name]
     answers = run_all(list(product(nodes_with_source, minors)), read_offer)
@@ -93,8 +93,8 @@ def files_to_send(
         return {}
     staged = {}
     for hop in path:
-        installs_hop = is_selected and (host.control_plane or hop.workers)
-        binary_names = KUBERNETES_BINARIES if installs_hop else ()
+        hop_includes_host = host.control_plane or hop.workers  # workers may skip an intermediate version
+        binary_names = KUBERNETES_BINARIES if is_selected and hop_includes_host else ()
         binaries = tuple(files.binary(name, hop.to, host.architecture) for name in binary_names)
         # kubeadm upgrades kube-proxy and CoreDNS for the whole cluster, so unselected nodes need their images, too.
         images = files.images_of_node(hop.to, host.architecture, control_plane=host.control_plane)

@@ -21,8 +21,8 @@ from orchestrator.spelling import closest
 from orchestrator.text import elapsed
 
 FLAG = "--keep"
-#: The rules that count periods, and the name of a period, in UTC. Weeks follow ISO 8601: 2027-01-01 is in
-#: 2026-W53 only.
+#: Each periodic rule, with the strftime format that identifies one of its periods in UTC.
+#: Weeks follow ISO 8601, so 2027-01-01 is in 2026-W53.
 PERIODS = (
     ("hourly", "%Y-%m-%d %H:00"),
     ("daily", "%Y-%m-%d"),
@@ -32,8 +32,8 @@ PERIODS = (
 )
 _COUNTING_RULES = ("last", *(rule for rule, _ in PERIODS))
 _RULES = (*_COUNTING_RULES, "min", "max-age", "max-size")
-_AGES_S = {"d": 86400, "h": 3600, "m": 60}
-_SIZES = {
+_SECONDS_BY_UNIT = {"d": 86400, "h": 3600, "m": 60}
+_BYTES_BY_UNIT = {
     "B": 1,
     "kB": 10**3,
     "kiB": 2**10,
@@ -129,8 +129,7 @@ def evaluate(
         unfinished: Runs that have not completed. The snapshots taken before their changes are kept.
         complete_names: The names of the snapshots whose files are all present.
     """
-    # Of two snapshots at the same time, the higher revision is the newer.
-    newest_first = sorted(records, key=_age_order, reverse=True)
+    newest_first = sorted(records, key=_chronological_key, reverse=True)
     groups: dict[tuple[str, str], list[Record]] = {}
     for record in newest_first:
         groups.setdefault(_cluster_key(record), []).append(record)
@@ -150,7 +149,8 @@ def _cluster_key(record: Record) -> tuple[str, str]:
     return record.cluster, record.ca_sha256
 
 
-def _age_order(record: Record) -> tuple[float, int, str]:
+def _chronological_key(record: Record) -> tuple[float, int, str]:
+    # Of two snapshots at the same time, the higher revision is the newer.
     return record.at, record.revision, record.name
 
 
@@ -190,6 +190,7 @@ def _reasons_to_keep(
 ) -> dict[str, tuple[str, ...]]:
     """Return, for every snapshot, its protections followed by the counting rules that keep it."""
     # Good snapshots compete only with each other, so that a damaged one cannot displace them.
+    # A damaged one competes with all, so that it expires when a good one in its place would.
     kept_among_good = _kept_by_rules(snapshots.past_good, policy)
     kept_among_all = _kept_by_rules(snapshots.past, policy)
     reasons = {}
@@ -240,7 +241,7 @@ def _protected(snapshots: _ClusterSnapshots, unfinished: Collection[str]) -> dic
 def _highest_revision(records: Sequence[Record], cluster_id: str) -> Record:
     """Return the snapshot with the highest revision. Revisions are only comparable within one etcd cluster ID."""
     comparable = [record for record in records if record.cluster_id == cluster_id]
-    return max(comparable, key=lambda record: (record.revision, *_age_order(record)))
+    return max(comparable, key=lambda record: (record.revision, *_chronological_key(record)))
 
 
 def _kept_by_rules(records: Sequence[Record], policy: RetentionPolicy) -> dict[str, tuple[str, ...]]:
@@ -365,12 +366,12 @@ def _parse_age(text: str) -> float:
 
 
 def _parse_size(text: str) -> int:
-    known: dict[str, int] = {unit.lower(): size for unit, size in _SIZES.items()}
+    known: dict[str, int] = {unit.lower(): size for unit, size in _BYTES_BY_UNIT.items()}
     parts = re.fullmatch(r"(-?[0-9]+) ?([A-Za-z]+)", text)
     if parts is None or parts[2].lower() not in known:
         raise BadUsage(
             f"{FLAG}: max-size={text} is not a whole number with a unit",
-            remedy=f"use one of the units {', '.join(_SIZES)}, such as max-size=50GB",
+            remedy=f"use one of the units {', '.join(_BYTES_BY_UNIT)}, such as max-size=50GB",
         )
     size_bytes = _parse_count("max-size", parts[1]) * known[parts[2].lower()]
     if not size_bytes:
@@ -384,12 +385,12 @@ def _keeps_nothing(rule: str, text: str) -> BadUsage:
 
 def format_age(seconds: float) -> str:
     """Format an age limit in the largest unit that divides it, such as `400d` or `26h`."""
-    for unit, unit_s in _AGES_S.items():
+    for unit, unit_s in _SECONDS_BY_UNIT.items():
         if seconds % unit_s == 0:
             return f"{seconds / unit_s:.15g}{unit}"
     return f"{seconds:.15g}s"
 
 
 def _format_size(size_bytes: int) -> str:
-    largest_first = sorted(_SIZES.items(), key=lambda unit: unit[1], reverse=True)
+    largest_first = sorted(_BYTES_BY_UNIT.items(), key=lambda unit: unit[1], reverse=True)
     return next(f"{size_bytes // size} {unit}" for unit, size in largest_first if size_bytes % size == 0)

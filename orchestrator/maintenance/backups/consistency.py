@@ -22,7 +22,8 @@ def refuse_lone_member(etcd: Etcd) -> None:
     node = etcd.node_of(etcd.facts.members[0])
     unresponsive = [name for name, host in etcd.hosts.items() if host.stacked and not host.status]
     others = [*unresponsive, *etcd.unreached]
-    if node and etcd.hosts[node].stacked and others:
+    is_stacked_member = bool(node) and etcd.hosts[node].stacked
+    if is_stacked_member and others:
         raise Refused(
             f"etcd on {node} does not list {', '.join(others)} as members: it may have lost its data, and started a "
             "new cluster",
@@ -40,9 +41,8 @@ def check_hashes(reader: ClusterReader, etcd: Etcd, corrupt: Sequence[str]) -> N
     if len(comparable_nodes) < 2 or not revisions:
         return
     revision = min(revisions)
-    hashes = {
-        name: response for name, response in etcd_status.hashes(reader, comparable_nodes, revision).items() if response
-    }
+    responses = etcd_status.hashes(reader, comparable_nodes, revision)
+    hashes = {name: response for name, response in responses.items() if response}
     if keys_differ(hashes.values()):
         listed = ", ".join(f"{name} {response.hash:x}" for name, response in sorted(hashes.items()))
         raise Refused(

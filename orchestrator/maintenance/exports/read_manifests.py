@@ -31,7 +31,7 @@ _OCTAL = re.compile(r"[-+]?0[0-7]+")
 _FLOAT = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?")
 _INFINITY_OR_NAN = re.compile(r"[-+]?\.(?:inf|Inf|INF)|\.(?:nan|NaN|NAN)")
 _NON_SPACE = re.compile(r"\S")
-_TAG = "tag:yaml.org,2002:"
+_TAG_PREFIX = "tag:yaml.org,2002:"
 #: The tag that `_Composer` gives to unquoted scalars.
 _UNTAGGED = ""
 _NULL_OR_MERGE_KEY = ("", "~", "null", "<<")
@@ -46,7 +46,7 @@ TOO_DEEP = f"the data is nested more than {MAX_DEPTH} levels deep"
 #: The limit for the values that YAML aliases add to a file.
 _MAX_ALIASED_VALUES = 5_000_000
 #: Shorter texts cannot nest deeply enough to overflow the stack of libyaml.
-_SHORT_TEXT = 5_000
+_SAFE_TEXT_LENGTH = 5_000
 
 
 def read_documents(text: str, *, text_fields: Collection[str] = (), split_appended: bool = False) -> list[Any]:
@@ -64,7 +64,7 @@ def read_documents(text: str, *, text_fields: Collection[str] = (), split_append
     except json.JSONDecodeError as err:
         json_error = err
 
-    # YAML has braces, too. If it fails as well, report the error of the format that the text looks like.
+    # The text may be YAML, as in `{kind: Pod}`. If it is neither, report the error of the format that it resembles.
     looks_like_json = _JSON_START.match(text)
     if not looks_like_json:
         return read_as_yaml()
@@ -83,7 +83,7 @@ def _is_truncated(error: json.JSONDecodeError) -> bool:
 def _yaml_documents(text: str, text_fields: Collection[str], *, split_appended: bool) -> list[Any]:
     # The check parses the text a second time, so skip it where no limit can matter.
     may_have_anchors = "&" in text
-    if len(text) > _SHORT_TEXT or may_have_anchors:
+    if len(text) > _SAFE_TEXT_LENGTH or may_have_anchors:
         _check_limits(text)
     documents = []
     for root in yaml.compose_all(text, Loader=_Composer):
@@ -97,7 +97,7 @@ def _yaml_documents(text: str, text_fields: Collection[str], *, split_appended: 
 def _check_limits(text: str) -> None:
     """Refuse deep nesting, which crashes the recursive composer of libyaml, and aliases that multiply the data."""
     open_collections: list[tuple[str | None, int]] = []  # the anchor of each, and the number of values before it
-    sizes: dict[str | None, int] = {}  # anchor -> the number of values that an alias of it adds
+    size_by_anchor: dict[str | None, int] = {}  # the number of values that an alias of it adds
     value_count = 0
     aliased_count = 0
     for event in yaml.parse(text, Loader=_Composer):
@@ -107,9 +107,9 @@ def _check_limits(text: str) -> None:
                 raise ValueError(TOO_DEEP)
         elif isinstance(event, yaml.CollectionEndEvent):
             anchor, count_at_start = open_collections.pop()
-            sizes[anchor] = value_count - count_at_start
+            size_by_anchor[anchor] = value_count - count_at_start
         elif isinstance(event, yaml.AliasEvent):
-            alias_size = sizes.get(event.anchor, 0)
+            alias_size = size_by_anchor.get(event.anchor, 0)
             value_count += alias_size
             aliased_count += alias_size
             if aliased_count > _MAX_ALIASED_VALUES:
@@ -136,7 +136,7 @@ def _tag_as_strings(value: yaml.Node) -> None:
     """Tag a scalar, the items of a sequence, or the keys and values of a mapping, such as labels."""
     for part in _children_or_scalar(value):
         if part.tag == _UNTAGGED and part.value not in _NULL_OR_MERGE_KEY:
-            part.tag = f"{_TAG}str"
+            part.tag = f"{_TAG_PREFIX}str"
 
 
 def _children_or_scalar(node: yaml.Node) -> list[yaml.Node]:
@@ -174,7 +174,7 @@ class _Composer(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[
     def resolve(self, kind: type[yaml.Node], value: Any, implicit: Any) -> str:
         if kind is yaml.ScalarNode:
             is_unquoted = implicit[0]
-            return _UNTAGGED if is_unquoted else f"{_TAG}str"
+            return _UNTAGGED if is_unquoted else f"{_TAG_PREFIX}str"
         return str(super().resolve(kind, value, implicit))
 
 
@@ -192,7 +192,7 @@ def _convert(node: yaml.Node, cache: dict[int, Any]) -> Any:
     else:
         value = {}
         for key, item in node.value:
-            if key.value == "<<" and key.tag in (_UNTAGGED, f"{_TAG}merge"):
+            if key.value == "<<" and key.tag in (_UNTAGGED, f"{_TAG_PREFIX}merge"):
                 value |= _merged_mappings(item, cache)
             else:
                 value[_key(key)] = _convert(item, cache)
@@ -213,7 +213,7 @@ def _merged_mappings(node: yaml.Node, cache: dict[int, Any]) -> dict[str, Any]:
 
 def _scalar(node: yaml.ScalarNode) -> Any:
     text = str(node.value)
-    kind = node.tag.removeprefix(_TAG)
+    kind = node.tag.removeprefix(_TAG_PREFIX)
     if kind == "binary":
         return base64.b64decode(text).decode()
     if kind not in (_UNTAGGED, "int", "float", "bool", "null"):

@@ -74,10 +74,10 @@ def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParam
     staying = [pod for pod in pods if pod.key not in leaving.removals]
     for pod, impact in _unsimulated_impacts(lookup, nodes, staying, selector, flags):
         by_workload[workload_key_of(pod)].append(impact)
-    # A simulated replacement node copies the old node's labels, so a local PV could match both and seem to survive.
+    # Leave out the simulated replacement nodes: they have the old nodes' labels, so a local PV would seem to survive.
     has_new_nodes = any(stage.replaced for stage in stages)
-    original_lookup = Lookup(facts) if has_new_nodes else lookup
-    _add_lost_volumes(original_lookup, removed_nodes, by_workload)
+    lookup_without_new_nodes = Lookup(facts) if has_new_nodes else lookup
+    _add_lost_volumes(lookup_without_new_nodes, removed_nodes, by_workload)
 
     applications = (_workload_forecast(key, impacts, flags.accepted_risks) for key, impacts in by_workload.items())
     result = NodeForecast.of(nodes, applications, notes=[*unread_notes(facts), *_unmatched_interrupts(facts, flags)])
@@ -99,7 +99,7 @@ def _leaving_pods(lookup: Lookup, pods: Iterable[Pod], flags: DrainParams, move_
             continue
         removal = _removal(lookup, pod, flags, move_rules)
         if removal is Removal.FINISHES:
-            # Clear its refusals: a pod that finishes by itself needs none of kubectl's flags.
+            # A pod that finishes by itself needs no flag such as --delete-emptydir-data, so clear its refusals.
             verdict = PodVerdict(verdict.pod, PodAction.EVICT)
         leaving.removals[pod.key] = removal
         leaving.kubectl_verdicts[pod.key] = verdict

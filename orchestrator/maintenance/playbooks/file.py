@@ -77,7 +77,7 @@ class Playbook:
     @property
     def environment(self) -> dict[str, str]:
         """The variables that its steps get in their environment."""
-        # By these copies, a step's command can tell the playbook's variables from the rest of its environment.
+        # Each is also set with a prefix, so that a command can distinguish them from other environment variables.
         prefixed = {VARIABLE_PREFIX + name: value for name, value in self.variables.items()}
         environment = {**self.variables, **prefixed}
         if self.settings != RollSettings():
@@ -166,7 +166,10 @@ class _Reader:
                 self._report(node, f"the variables are larger than {MAX_VARIABLES_BYTES // 1000} kB in total")
 
     def _enforce_limits(self, node: yaml.Node, text: str, added_bytes: int = 0) -> str:
-        """Return the text, or report that no program can receive it. `added_bytes` is what its variables will add."""
+        """Return the text. If it cannot be passed to a program, report that and return a placeholder.
+
+        `added_bytes` is how much it will grow when its variables are filled in.
+        """
         if _size(text) + added_bytes > MAX_VALUE_BYTES:
             self._report(node, f"the value is larger than {MAX_VALUE_BYTES // 1000} kB: put it in a file instead")
         elif "\0" in text:
@@ -207,7 +210,8 @@ class _Reader:
             self._report(step, "this step has no command")
             return
         first, second = commands[:2]
-        if keys[first].value:
+        first_has_arguments = bool(keys[first].value)
+        if first_has_arguments:
             hints = "".join(map(foreign_keyword_hint, commands))
             self._report(step, f"a step must have one command, but this one has {', '.join(commands)}{hints}")
         else:  # the second key is probably a flag of the first
@@ -220,7 +224,7 @@ class _Reader:
             self._report(node, "`run` must be a string: write several lines below `run: |`")
         elif not script.strip():
             self._report(node, "`run` has no command")
-        # Other names in braces belong to the templates of kubectl, docker and the like.
+        # Report `{{ name }}` only for the playbook's variables: kubectl and docker use such templates, too.
         for why in foreign_variables(script, form="$NAME", only=self._variables):
             self._report(node, why)
         return script
@@ -342,7 +346,7 @@ def _is_ansible(plays: yaml.SequenceNode) -> bool:
 def _unquoted_template(node: yaml.Node) -> str:
     """YAML parses an unquoted `{{ name }}` as nested mappings. Return its original text; "" for any other node."""
     name = _first_key(_first_key(node))
-    return "" if name is None else f"{{{{ {name.value} }}}}"
+    return "" if name is None else "{{ " + str(name.value) + " }}"
 
 
 def _first_key(node: yaml.Node | None) -> yaml.Node | None:

@@ -26,8 +26,8 @@ SERVICE = "new Service"
 UPSTREAM = "upstream DNS"
 _IPV4_SUFFIX = ""
 _IPV6_SUFFIX = " (IPv6)"
-#: In this order, a failure explains the later ones.
-_FAILURES = {
+#: Causes come before their symptoms, because only the first failure is reported.
+_FAILURE_MESSAGES = {
     START: "a new pod does not start",
     OTHER_NODES: "a new pod cannot reach pods on other nodes",
     DNS: "a new pod cannot resolve names",
@@ -44,13 +44,13 @@ class ProbeResult(StepFacts, frozen=True, kw_only=True):
     passed: tuple[str, ...] = ()
     failed: dict[str, str] = {}  # check -> its error
     not_checked: str = ""  # why the other checks could not run
-    unreachable: bool = False  # they could not run because the host or its runtime did not respond
+    unreachable: bool = False  # `not_checked` is due to a host or container runtime that did not respond
     needs_workloads: bool = False  # DNS or webhook pods are down; they may be Pending until a node is uncordoned
 
     @property
     def problem(self) -> str:
         """The first failure, as a sentence; "" without one."""
-        for check, text in _FAILURES.items():
+        for check, text in _FAILURE_MESSAGES.items():
             if error := self.failed.get(check) or self.failed.get(check + _IPV6_SUFFIX):
                 return f"{text} ({error})"
         return ""
@@ -74,7 +74,7 @@ class NetworkRequest:
 def network_requests(
     node: str, dns: DnsService, dns_pods: Iterable[Pod], service_addresses: Sequence[str]
 ) -> Iterator[NetworkRequest]:
-    """Yield the requests of a pod on `node`. They all go to DNS servers, which no NetworkPolicy should hide."""
+    """Yield the requests of a pod on `node`. They all go to DNS servers, which no NetworkPolicy should block."""
     yield NetworkRequest(DNS, "dns")
     yield NetworkRequest(UPSTREAM, "upstream")
     peers = sorted({address for pod in dns_pods if pod.node != node for address, _ in pod.endpoints})
@@ -107,7 +107,7 @@ def parse_network(requests: Sequence[NetworkRequest], answer: str) -> ProbeResul
     )
 
 
-ALL_CHECKS = frozenset(check + suffix for check in _FAILURES for suffix in (_IPV4_SUFFIX, _IPV6_SUFFIX))
+ALL_CHECKS = frozenset(check + suffix for check in _FAILURE_MESSAGES for suffix in (_IPV4_SUFFIX, _IPV6_SUFFIX))
 #: What every working cluster passes, even without internet access.
 BASIC_CHECKS = ALL_CHECKS - {UPSTREAM}
 

@@ -28,9 +28,9 @@ def plan_version(
     reader: ClusterReader, hosts: Mapping[str, EtcdHost], configuration: str
 ) -> tuple[KeepKubeadmVersion.Params | None, list[str]]:
     """Return the step that a snapshot with this ClusterConfiguration needs, if any, and warnings."""
-    static_pod_hosts = [
-        host for host in hosts.values() if host.api_server_etcd_urls and "kube-apiserver" not in host.units
-    ]
+    api_server_hosts = [host for host in hosts.values() if host.api_server_etcd_urls]
+    # An API server with a systemd unit is not managed by kubeadm.
+    static_pod_hosts = [host for host in api_server_hosts if "kube-apiserver" not in host.units]
     step_params = _params_for_running_version(static_pod_hosts)
     if step_params is None or not step_params.differs_from(configuration):
         return None, []

@@ -80,12 +80,13 @@ class SwitchService(Converge):
         tools: tuple[str, ...] = ()  # the paths of clients that get the same version
         #: Host -> the unit of its API server, for the version skew policy.
         api_server_units: dict[str, str] | None = msgspec.field(default=None, name="servers")
-        api_server_step_ids: dict[str, str] | None = msgspec.field(default=None, name="after")  # by host
+        #: Host -> the ID of the step that upgrades its API server.
+        api_server_step_ids: dict[str, str] | None = msgspec.field(default=None, name="after")
         #: The hosts of etcd, if the step restarts a member.
         etcd_hosts: tuple[str, ...] = msgspec.field(default=(), name="members")
-        has_leader_election: bool = msgspec.field(default=False, name="elected")  # the component has a leader
+        has_leader_election: bool = msgspec.field(default=False, name="elected")
         drain: DrainParams | None = None  # the parameters of the node's drain, if the step needs one
-        drain_step_id: str = msgspec.field(default="", name="drained")  # the id of the drain's step
+        drain_step_id: str = msgspec.field(default="", name="drained")
         close_connections: bool = True  # close the connections of a server that stops
         rollback: bool = False
 
@@ -137,12 +138,7 @@ class SwitchService(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         if not facts.switched:
-            is_etcd = step.params.component == ETCD
-            restarts_etcd_pod = not is_etcd and bool(step.params.etcd_hosts)  # as a new kubelet does
-            if restarts_etcd_pod:
-                wait_until_member_may_restart(writer, step, facts.job_state, run)
-            elif is_etcd and facts.job_state != "running":
-                _wait_for_other_members(writer, step, run)
+            _wait_until_safe_for_etcd(writer, step, facts.job_state, run)
             run.guard()
             if step.params.component in (ETCD, API_SERVER):
                 run.emit("step.progress", doing=f"restarting {step.params.component}", api_down=True)
@@ -199,6 +195,17 @@ def _check_drained(facts: SwitchService.Facts, step: Step[SwitchService.Params],
         unblocked_by=step.params.drain_step_id,
         preview_reason=work,
     )
+
+
+def _wait_until_safe_for_etcd(
+    writer: ClusterWriter, step: Step[SwitchService.Params], job_state: str, run: StepContext
+) -> None:
+    """If the switch restarts an etcd member, wait until the other members can do without it."""
+    if step.params.component == ETCD:
+        if job_state != "running":  # otherwise, the restart has already begun
+            _wait_for_other_members(writer, step, run)
+    elif step.params.etcd_hosts:  # a new kubelet restarts the static pod of etcd
+        wait_until_member_may_restart(writer, step, job_state, run)
 
 
 def _wait_for_other_members(reader: ClusterReader, step: Step[SwitchService.Params], run: StepContext) -> None:

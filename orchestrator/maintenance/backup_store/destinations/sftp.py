@@ -91,6 +91,7 @@ class SftpStore(StoreBase):
             try:
                 listed = files.list_directory(self._directory)
             except FileRefused as err:
+                # OpenSSH also reports "no such file" when listing a regular file.
                 if err.missing and not self._directory_exists(files):
                     return []  # the first upload creates the directory
                 raise
@@ -107,7 +108,7 @@ class SftpStore(StoreBase):
         return self._with_sftp(work, "cannot list files")
 
     def _directory_exists(self, files: Files) -> bool:
-        """Check whether the directory exists. OpenSSH also reports "no such file" when listing a regular file."""
+        """Return whether the directory exists. Raise StoreError if something else is in its place."""
         status = files.stat(self._directory, follow=True)
         if status and status.mode is not None and not stat.S_ISDIR(status.mode):
             raise StoreError(f"{self.url} is not a directory", remedy="move it away, or choose another destination")
@@ -124,12 +125,7 @@ class SftpStore(StoreBase):
                 raise StoreError(f"{self.url}: {name} is a directory", remedy="move it away, and try again")
             files.remove(part)  # left by an earlier attempt, if the connection was lost
             files.write(part, read_pieces(source))
-            digest = hashlib.sha256()
-            written = files.stat(part)
-            written_bytes = self._require_attribute(written.size_bytes if written else None, part)
-            for piece in files.read(part, written_bytes):
-                digest.update(piece)
-            self._verify_checksum(name, digest.hexdigest(), sha256)
+            self._verify_checksum(name, self._download_and_hash(files, part), sha256)
             files.rename(part, self._path_of(name))
 
         try:
@@ -138,6 +134,14 @@ class SftpStore(StoreBase):
             with contextlib.suppress(Exception):  # report the first error; `tidy` deletes the file later
                 self._with_sftp(lambda files: files.remove(part), f"cannot remove {part}")
             raise
+
+    def _download_and_hash(self, files: Files, path: str) -> str:
+        status = files.stat(path)
+        size_bytes = self._require_attribute(status.size_bytes if status else None, path)
+        digest = hashlib.sha256()
+        for piece in files.read(path, size_bytes):
+            digest.update(piece)
+        return digest.hexdigest()
 
     def _pieces(self, files: Files, name: str, limit_bytes: int | None) -> Generator[bytes, None, None]:
         status = files.stat(self._path_of(name))
