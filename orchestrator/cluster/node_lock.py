@@ -6,9 +6,9 @@ Runs normally hold the cluster's Lease. That is impossible while etcd is full or
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import secrets
 from collections.abc import Iterator
-from dataclasses import replace
 
 import msgspec
 
@@ -34,7 +34,7 @@ _SCRIPT = script(__file__, "node_lock.sh")
 
 
 class NodeLock:
-    """A lease in a file of `host`, the same one for all runs that exclude each other. See `engine.lease.LeaseStore`."""
+    """A `LeaseStore` in a file on `host`. Runs only exclude each other if they use the same host."""
 
     def __init__(self, host: Host, clock: Clock, directory: str = "") -> None:
         self._host = host
@@ -56,13 +56,13 @@ class NodeLock:
 
     def create(self, record: LeaseRecord) -> LeaseRecord:
         """Create the record, and return the stored version. Raise ApiConflict if there is a record."""
-        stored = replace(record, uid=secrets.token_hex(8), resource_version=secrets.token_hex(8))
+        stored = dataclasses.replace(record, uid=secrets.token_hex(8), resource_version=secrets.token_hex(8))
         self._run("create", content=_file_content(stored))
         return stored
 
     def replace(self, record: LeaseRecord) -> LeaseRecord:
         """Replace the record if it was not changed since `record` was read, and return the stored version."""
-        stored = replace(record, resource_version=secrets.token_hex(8))
+        stored = dataclasses.replace(record, resource_version=secrets.token_hex(8))
         self._run("replace", expected_version=_version(record), content=_file_content(stored))
         return stored
 

@@ -67,15 +67,20 @@ def known_content(volume: str, labels: Mapping[str, str]) -> EmptyDirContent | N
     component = f"{app}/{labels.get('app.kubernetes.io/component', '')}"
     tables = {EmptyDirContent.SCRATCH: products.scratch, EmptyDirContent.REPLICATED: products.replicated}
     for content, table in tables.items():
-        if any(fnmatchcase(volume, pattern) for key in (app, component) for pattern in table.get(key, ())):
+        patterns = [*table.get(app, ()), *table.get(component, ())]
+        if any(fnmatchcase(volume, pattern) for pattern in patterns):
             return content
     return None
 
 
 def read_trait_overrides(annotations: Mapping[str, str]) -> tuple[tuple[str, bool], ...]:
     """Return the traits that the annotations set or clear. Values other than `true` and `false` are ignored."""
-    values = ((trait, annotations[key].lower()) for key, trait in _TRAIT_ANNOTATIONS.items() if key in annotations)
-    return tuple((trait, value == "true") for trait, value in values if value in ("true", "false"))
+    overrides = []
+    for key, trait in _TRAIT_ANNOTATIONS.items():
+        value = annotations.get(key, "").lower()
+        if value in ("true", "false"):
+            overrides.append((trait, value == "true"))
+    return tuple(overrides)
 
 
 def has_trait(pod: Pod, trait: Trait) -> bool:

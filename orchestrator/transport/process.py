@@ -22,9 +22,10 @@ from orchestrator.transport.output import CommandOutput
 READ_BYTES = 1 << 16
 #: A background process can keep the output open after its command exits. Stop reading after this long without output.
 QUIET_S = 0.5
-_CHECK_S = 0.2
+_EXIT_POLL_S = 0.2
 #: Errors of container runtimes that a retry does not solve.
-_PERMANENT = ("no such file or directory", "permission denied")
+_PERMANENT_ERRORS = ("no such file or directory", "permission denied")
+#: The path in `Cannot connect to the Docker daemon at unix:///run/docker.sock.`, without the final punctuation.
 _SOCKET = re.compile(r"unix://(/[^\s;,]*[^\s;,.:])")
 
 
@@ -95,18 +96,19 @@ class ContainerTransport(ProcessTransport):
 
     user = "root"
 
-    @property
-    def description(self) -> str:
-        return f"{self._engine} exec {self._name}"
-
     def __init__(self, container: str, engine: str = "docker", env: Mapping[str, str] | None = None) -> None:
         super().__init__(container, env)
         self._engine = engine
 
+    @property
+    def description(self) -> str:
+        return f"{self._engine} exec {self._name}"
+
     def execute(
         self, argv: Sequence[str], *, stdin: Iterator[bytes], output: CommandOutput, deadline_s: float, repeatable: bool
     ) -> int:
-        if shutil.which(self._engine, path=(os.environ if self._env is None else self._env).get("PATH")) is None:
+        env = os.environ if self._env is None else self._env
+        if shutil.which(self._engine, path=env.get("PATH")) is None:
             raise self._error(f"{self._engine} is not installed on this machine", not_installed=True)
         exec_argv = (self._engine, "exec", "-i", "--user=0", self._name, *argv)
         rc = super().execute(exec_argv, stdin=stdin, output=output, deadline_s=deadline_s, repeatable=repeatable)
@@ -118,7 +120,9 @@ class ContainerTransport(ProcessTransport):
         """Return the error for a command that the container runtime did not start."""
         socket = _SOCKET.search(message)
         socket_is_missing = socket is not None and not Path(socket[1]).exists()
-        is_permanent = not_installed or socket_is_missing or any(phrase in message.lower() for phrase in _PERMANENT)
+        is_permanent = (
+            not_installed or socket_is_missing or any(phrase in message.lower() for phrase in _PERMANENT_ERRORS)
+        )
         daemon_unreachable = "connect" in message.lower()
         remedy = f"{self._engine} ps --all --filter name={self._name}"
         if is_permanent or daemon_unreachable:
@@ -143,11 +147,11 @@ class _Pump:
         self._stdin = stdin
         self._unsent = b""
         self._deadline = deadline
-        self._readers: dict[IO[bytes], Callable[[bytes], None]] = {}
+        self._open_outputs: dict[IO[bytes], Callable[[bytes], None]] = {}
         self._selector = selectors.DefaultSelector()
         for stream, reader in ((process.stdout, output.feed_stdout), (process.stderr, output.feed_stderr)):
             assert stream is not None  # noqa: S101  it is a pipe
-            self._readers[stream] = reader
+            self._open_outputs[stream] = reader
             self._selector.register(stream, selectors.EVENT_READ)
         assert process.stdin is not None  # noqa: S101
         os.set_blocking(process.stdin.fileno(), False)
@@ -157,13 +161,13 @@ class _Pump:
         """Move all bytes. Raise TimeoutError at the deadline."""
         with self._selector:
             last_output = time.monotonic()
-            while self._readers:
+            while self._open_outputs:
                 now = time.monotonic()
                 if now >= self._deadline:
                     raise TimeoutError
                 # Poll before reading, so that output written just before the exit is not missed.
                 ended = self._process.poll() is not None
-                had_output = self._move_ready_streams(timeout_s=min(_CHECK_S, self._deadline - now))
+                had_output = self._move_ready_streams(timeout_s=min(_EXIT_POLL_S, self._deadline - now))
                 if had_output:
                     last_output = time.monotonic()
                 elif ended and time.monotonic() - last_output >= self._quiet_s:
@@ -178,20 +182,20 @@ class _Pump:
         had_output = False
         for key, _ in self._selector.select(timeout_s):
             if key.events == selectors.EVENT_WRITE:
-                self._feed(key.fileobj)
+                self._write_stdin(key.fileobj)
             else:
-                self._read(key.fileobj)
+                self._read_output(key.fileobj)
                 had_output = True
         return had_output
 
-    def _read(self, stream: Any) -> None:
+    def _read_output(self, stream: Any) -> None:
         if chunk := os.read(stream.fileno(), READ_BYTES):
-            self._readers[stream](chunk)
+            self._open_outputs[stream](chunk)
         else:
             self._selector.unregister(stream)
-            del self._readers[stream]
+            del self._open_outputs[stream]
 
-    def _feed(self, stream: Any) -> None:
+    def _write_stdin(self, stream: Any) -> None:
         """Write as much input as the pipe accepts. Close the pipe once there is nothing more to send."""
         try:
             self._unsent = self._unsent or next(self._stdin, b"")

@@ -17,7 +17,7 @@ from orchestrator.transport.output import private_file
 #: Longer arguments are truncated in events and in the journal. The log file has them in full.
 MAX_ARGUMENT_LENGTH = 200
 _MAX_LOGGED_COMMAND_LENGTH = 1 << 20
-#: The directory of the files, in the run's directory.
+#: The directory of the log files, in the run's directory.
 FOLDER = "hosts"
 
 
@@ -56,12 +56,7 @@ class RecordingHost:
         on_line: Callable[[str], None] | None = None,
     ) -> Completed:
         """Record a command that `work` runs. `work` gets the function to call with each line of output."""
-        self._log_directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with self._mutex:
-            # A resumed run already has log files, so skip their numbers.
-            candidates = (self._log_directory / f"{number:04d}.log" for number in self._numbers)
-            path = next(candidate for candidate in candidates if not candidate.exists())
-            file = private_file(path)
+        path, file = self._create_log()
         with file:
             file.write(f"$ {format_command(argv, _MAX_LOGGED_COMMAND_LENGTH)}\n".encode())
 
@@ -76,15 +71,23 @@ class RecordingHost:
                 needs_lines = on_line or not private
                 done = work(write_line if needs_lines else None)
             except Exception as err:
-                self._record(
+                self._record_command(
                     argv, file, path, rc=None, took_s=self.clock.now() - began, outcome=f"{type(err).__name__}: {err}"
                 )
                 err.add_note(f"full output: {path}")
                 raise
-            self._record(argv, file, path, done.rc, done.took_s, f"rc={done.rc}")
+            self._record_command(argv, file, path, done.rc, done.took_s, f"rc={done.rc}")
             return replace(done, log=str(path))
 
-    def _record(
+    def _create_log(self) -> tuple[Path, IO[bytes]]:
+        """Open the next numbered log file, skipping those that a resumed run already has."""
+        self._log_directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with self._mutex:
+            candidates = (self._log_directory / f"{number:04d}.log" for number in self._numbers)
+            path = next(candidate for candidate in candidates if not candidate.exists())
+            return path, private_file(path)
+
+    def _record_command(
         self, argv: Sequence[str], file: IO[bytes], path: Path, rc: int | None, took_s: float, outcome: str
     ) -> None:
         took_s = round(took_s, 3)

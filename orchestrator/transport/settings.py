@@ -46,9 +46,7 @@ _HOST_BLOCK_EXCLUDES = re.compile(r"line \d+: Skipping Host block because of neg
 #:     config line 3: matched 'host "cp-1"'
 _MATCH_LINE = re.compile(r"checking match for '(?P<criteria>.*)", re.IGNORECASE)
 _HOST_CRITERION = re.compile(r"""\bhost[\s=]+"?(?P<patterns>[^"'\s]+)""", re.IGNORECASE)
-_MATCH_RESULT = re.compile(r"line \d+: (?P<result>(?:not )?matched '!?)(?:original)?host\b", re.IGNORECASE)
-#: The two results which mean that the name fits the patterns: `host` matched, or `!host` did not.
-_NAME_FITS = ("matched '", "not matched '!")
+_MATCH_RESULT = re.compile(r"line \d+: (?P<failed>not )?matched '(?P<negated>!)?(?:original)?host\b", re.IGNORECASE)
 #: Debug messages, the version, and the count of bad options.
 _NOT_AN_ERROR = re.compile(r"debug\d: |OpenSSH_|.*: terminating, ")
 
@@ -131,7 +129,10 @@ class SettingsReader:
 
     @contextlib.contextmanager
     def _file_options(self) -> Iterator[list[str]]:
-        """Yield the options that name the files. Here `~` is $HOME; for ssh it is the account's home directory."""
+        """Yield the options that make ssh read `user_file` and `system_file`.
+
+        ssh ignores $HOME, so it only finds the user's file by itself if $HOME is the account's home directory.
+        """
         user_file = self.user_file.expanduser().absolute()
         uses_default_files = self.user_file == USER_FILE and self.system_file == SYSTEM_FILE
         if self.system_file is None:
@@ -237,7 +238,9 @@ def _host_criteria(debug_lines: Sequence[str]) -> Iterator[_HostCriterion]:
             criterion = _HOST_CRITERION.search(match_line["criteria"])
             patterns = criterion["patterns"].split(",") if criterion else ["*"]
         if logged := _MATCH_RESULT.search(line):
-            yield _HostCriterion(patterns, name_fits=logged["result"].lower() in _NAME_FITS)
+            matched = not logged["failed"]
+            name_fits = not matched if logged["negated"] else matched  # `!host` matches names that do not fit
+            yield _HostCriterion(patterns, name_fits)
 
 
 def _is_only_wildcards(pattern: str) -> bool:

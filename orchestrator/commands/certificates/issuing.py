@@ -72,7 +72,7 @@ class Issuer:
         builder = _builder(template.subject, ca.subject, key, now, min(expires, self.certificate.expires))
         # The template's key identifiers are only right for its own key and issuer. The issuer's is added below.
         same_key = key == template.public_key()
-        for extension in _with_names(template, added_sans):
+        for extension in _extensions_with_sans(template, added_sans):
             is_old_subject_key_id = isinstance(extension.value, x509.SubjectKeyIdentifier) and not same_key
             is_old_authority_key_id = isinstance(extension.value, x509.AuthorityKeyIdentifier)
             if not (is_old_subject_key_id or is_old_authority_key_id):
@@ -122,11 +122,7 @@ def next_ca(ca: CaKind, old: Issuer, now: float, policy: IssuingPolicy) -> dict[
     that clients that know only the old CA still trust them. Source: RFC 4210, 4.4, "NewWithOld".
     """
     key = new_key(old.key.public_key(), policy.algorithm)
-    # A different name, for clients that look up an issuer by its name alone.
-    base_name = old.certificate.name.partition("@")[0]
-    common_name = f"{base_name[:50]}@{now:.0f}"  # a common name has at most 64 characters
-    others = [part for part in old.certificate.parsed.subject if part.oid != x509.NameOID.COMMON_NAME]
-    name = x509.Name([*others, x509.NameAttribute(x509.NameOID.COMMON_NAME, common_name)])
+    name = _next_ca_subject(old.certificate, now)
     usage = x509.KeyUsage(
         digital_signature=True,
         key_cert_sign=True,
@@ -151,6 +147,17 @@ def next_ca(ca: CaKind, old: Issuer, now: float, policy: IssuingPolicy) -> dict[
     return {f"{ca}.{which}": content for which, content in files.items()}
 
 
+def _next_ca_subject(old: PemCertificate, now: float) -> x509.Name:
+    """Return the old subject with a timestamp, as in `CN=kubernetes@1767225600`.
+
+    It has to differ, because some clients look up an issuer by its name alone.
+    """
+    base_name, _, _old_timestamp = old.name.partition("@")
+    common_name = f"{base_name[:50]}@{now:.0f}"  # a common name has at most 64 characters
+    other_attributes = [part for part in old.parsed.subject if part.oid != x509.NameOID.COMMON_NAME]
+    return x509.Name([*other_attributes, x509.NameAttribute(x509.NameOID.COMMON_NAME, common_name)])
+
+
 def next_token_key(old: str, policy: IssuingPolicy) -> dict[str, bytes]:
     """Return the files to stage for a new service account key. `old` contains the current public keys."""
     key = new_key(serialization.load_pem_public_key(old.encode()), policy.algorithm)
@@ -159,7 +166,7 @@ def next_token_key(old: str, policy: IssuingPolicy) -> dict[str, bytes]:
     return {f"{CaKind.SERVICE_ACCOUNTS}.{which}": content for which, content in files.items()}
 
 
-def _with_names(template: x509.Certificate, added: Sequence[str]) -> list[x509.Extension[x509.ExtensionType]]:
+def _extensions_with_sans(template: x509.Certificate, added: Sequence[str]) -> list[x509.Extension[x509.ExtensionType]]:
     """Return the extensions of a certificate, with more subject alternative names."""
     extensions = {extension.oid: extension for extension in template.extensions}
     if added:

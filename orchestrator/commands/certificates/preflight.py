@@ -84,7 +84,7 @@ def check_can_verify_nodes(
 
 
 def check_leaders(reader: ClusterReader, source: HostCertificates) -> None:
-    """Refuse if the controller manager or the scheduler is down. Not for a renewal, whose restart may repair them."""
+    """Refuse if the controller manager or the scheduler is down. `renew` skips this: it may repair them."""
     leases = parse_pairs(sections(reader.ask(source.node, queries.HEARTBEATS)), "leaders")
     for component in LEADERS:
         renewed = leases.get(component, "")

@@ -70,13 +70,13 @@ def read(store: ReadOnlyStore) -> Catalogue:
         results = list(pool.map(lambda name: _read_record(store, name), record_files))
     snapshots = []
     invalid_records = []
-    recorded: set[str] = set()
     for name, result in zip(record_files, results, strict=True):
-        if isinstance(result, SnapshotInvalid):
-            invalid_records.append((name, str(result)))
-        elif result is not None:
+        if isinstance(result, Record):
             snapshots.append(StoredSnapshot(result, store.url, name, _problem(result, sizes)))
-            recorded.update(part.file for part in result.files)
+        elif isinstance(result, SnapshotInvalid):
+            invalid_records.append((name, str(result)))
+
+    recorded = {part.file for snapshot in snapshots for part in snapshot.record.files}
     unrecorded = [file for file in files if file.name not in recorded]
     files_without_record = [file.name for file in unrecorded if _has_backup_suffix(file.name)]
     foreign = [file for file in unrecorded if _is_foreign_snapshot(file.name)]

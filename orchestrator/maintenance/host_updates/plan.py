@@ -119,14 +119,14 @@ def build_plan(
     options: SystemOptions,
     new_workers: NewWorkers | None = None,
 ) -> Plan:
-    """Plan the maintenance of `hosts`; `control_planes` has all of the cluster's."""
+    """Plan the maintenance of `hosts`; `control_planes` lists all control plane nodes, even those not in `hosts`."""
     maintenance = MaintenanceSteps(PlanBuilder(plan=options.name), tuple(control_planes), options, options.reason)
-    todo = [host for host in hosts if not host.idle]
-    queue = in_order(todo)
+    hosts_with_work = [host for host in hosts if not host.idle]
+    queue = in_order(hosts_with_work)
     canaries = queue[: options.canary]
     others = queue[options.canary :]
     last_node = queue[-1].name if queue else ""
-    updated_in_place = [host for host in todo if not _is_replaced(host, new_workers)]
+    updated_in_place = [host for host in hosts_with_work if not _is_replaced(host, new_workers)]
     # If there are canaries, the first batch contains no other node.
     add_download_wave(maintenance, updated_in_place, order=canaries or others)
     add_maintenance_waves(maintenance, canaries, last_node, new_workers)
@@ -206,6 +206,11 @@ def add_maintenance_waves(
             maintenance.build.wave(*lanes)
         is_first = False
 
+    _add_tidy_wave(maintenance, hosts, new_workers)
+
+
+def _add_tidy_wave(maintenance: MaintenanceSteps, hosts: Sequence[HostTask], new_workers: NewWorkers | None) -> None:
+    """Clean up the hosts that ran a command or were updated in place."""
     to_tidy = [host for host in hosts if host.command or (host.updates and not _is_replaced(host, new_workers))]
     if to_tidy:
         tidy_lanes = [[maintenance.build.step(host.name, TidyHost.Params(), QUICK_STEP_S)] for host in to_tidy]
@@ -387,11 +392,11 @@ def undo_command(run: str, plan: Plan, history: History) -> Plan:
     uncordon_plan = cordons.undo(run, plan, history)
     build = PlanBuilder(undone_run=run)
     build.waves += uncordon_plan.waves
-    begun = {step.node for step in plan.steps() if step.id in history}
+    started_nodes = {step.node for step in plan.steps() if step.id in history}
     preparations: dict[str, Step[Any]] = {step.node: step for step in plan.steps_of(RunPreparation.Params)}
     lanes = []
     for command in plan.steps_of(RunHostCommand.Params):
-        if command.node in begun:
+        if command.node in started_nodes:
             # Until a node's command starts, it is the preparation, if any, that may still be running.
             may_be_preparing = command.id not in history and command.node in preparations
             job = preparations[command.node] if may_be_preparing else command

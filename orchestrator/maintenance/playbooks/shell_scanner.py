@@ -55,9 +55,10 @@ class ShellScanner:
     """Reads a script token by token, and tracks the open quotes, substitutions and parentheses."""
 
     def __init__(self, text: str, inside: str) -> None:
+        """`inside` is the construct that encloses the whole text, such as `HERE_DOCUMENT` for the body of one."""
         self._text = text
         self._position = 0
-        self._nesting = [inside]
+        self._nesting = [inside]  # the opening token of each open construct, innermost last
 
     @property
     def at_end(self) -> bool:

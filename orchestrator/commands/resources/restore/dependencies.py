@@ -54,15 +54,13 @@ class RestoreDependencies:
             self.class_users |= dict.fromkeys(needed_classes(manifest), entry.title)
 
     def assign_volumes(self, claims: list[Entry]) -> Iterator[Entry]:
-        """Yield the PVCs; new ones with the volume that they will get."""
+        """Yield the PVCs, each new one with the volume that it will get.
+
+        A new PVC that cannot get its old volume back is left out if it has a controller, which recreates it.
+        """
         if not claims:
             return
-        try:
-            volumes = {**self.cluster.full_objects("", "PersistentVolume"), **self.volumes}
-            classes = {**self.cluster.full_objects("storage.k8s.io", "StorageClass"), **self.storage_classes}
-            storage = Storage(volumes, classes)
-        except ApiForbidden:  # a user of a single namespace
-            storage = None
+        storage = self._storage_after_restore()
         for entry in claims:
             if entry.existed:
                 self._report_if_unbound(entry, storage)
@@ -74,6 +72,15 @@ class RestoreDependencies:
                 self.notes.leave_out(entry.title, RECREATED_BY_OWNER)
             else:
                 yield self._with_volume(entry, outcome)
+
+    def _storage_after_restore(self) -> Storage | None:
+        """Return the cluster's volumes and classes plus the restored ones; None if this user may not list them."""
+        try:
+            volumes = {**self.cluster.full_objects("", "PersistentVolume"), **self.volumes}
+            classes = {**self.cluster.full_objects("storage.k8s.io", "StorageClass"), **self.storage_classes}
+        except ApiForbidden:  # a user of a single namespace
+            return None
+        return Storage(volumes, classes)
 
     def _report_if_unbound(self, claim: Entry, storage: Storage | None) -> None:
         live_claim = self.api.get_or_none(claim.path) or {}

@@ -65,7 +65,8 @@ def why_unbound(claim: Mapping[str, Any], storage: Storage | None) -> str:
     if phase != "Pending":
         return ""
     outcome = choose_volume(claim, storage)
-    if outcome.claim_ref_uid and outcome.claim_ref_uid != claim["metadata"]["uid"]:
+    is_bound_to_predecessor = outcome.claim_ref_uid and outcome.claim_ref_uid != claim["metadata"]["uid"]
+    if is_bound_to_predecessor:
         return f"volume {outcome.volume} is still bound to a deleted PVC{_RECREATE_HINT}"
     return f"{outcome.why_lost}{_RECREATE_HINT}" if outcome.why_lost else outcome.why_pending
 
@@ -82,7 +83,8 @@ def _why_lost(name: str, volume: Mapping[str, Any] | None, metadata: Mapping[str
     # This PVC is not bound, so a UID in claimRef still points to a deleted PVC with the same name. Unless the policy
     # is Retain, the PV controller will delete the volume.
     is_reclaimed = claim_ref.get("uid") and spec.get("persistentVolumeReclaimPolicy") != "Retain"
-    return f"volume {name} is being deleted" if is_reclaimed or "deletionTimestamp" in volume["metadata"] else ""
+    is_terminating = "deletionTimestamp" in volume["metadata"]
+    return f"volume {name} is being deleted" if is_reclaimed or is_terminating else ""
 
 
 def _is_default(storage_class: Mapping[str, Any]) -> bool:

@@ -19,8 +19,9 @@ if TYPE_CHECKING:
     from orchestrator.engine.actions import StepContext
     from orchestrator.kube.protocols import KubeReader, KubeWriter
 
-#: Only for looking up the pods' eviction strategies. Without `move_first`, no further pod starts to move.
-_FLAGS = DrainParams(
+#: `survey_node` requires the flags of a drain, although this step only looks up the pods' eviction strategies.
+#: `move_first` is left out, so that no further pod starts to move.
+_SURVEY_FLAGS = DrainParams(
     force=False,
     ignore_daemonsets=True,
     delete_emptydir_data=False,
@@ -57,7 +58,7 @@ class EndMoves(Converge):
 
     def apply(self, writer: KubeWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         try:
-            strategies = survey_node(writer, step.node, _FLAGS, run.clock.wall()).strategies_on(step.node)
+            strategies = survey_node(writer, step.node, _SURVEY_FLAGS, run.clock.wall()).strategies_on(step.node)
         except (ApiError, FactUnreadable):  # without strategies, none is evicted: all go back to their ReplicaSets
             strategies = {}
         finish_or_revert_moves(writer, step.node, strategies, run)
