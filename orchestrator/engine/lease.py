@@ -186,14 +186,15 @@ class Lease:
         """Create the lease, or take it over from a run that no longer renews it."""
         while not self._try_create():
             old = retry.call(retry.API_READ, self.store.read, clock=self.clock)
-            if old is None:
+            if old is None:  # its holder has just released it
                 continue
             holder_has_exited = old.run == self.run or self.has_process_exited(old.run)
             if not holder_has_exited:
                 outcome = self._confirm_abandoned(old)  # raises Locked if the other run is still active
                 if outcome == "deleted":
                     continue
-            if self._try_take_over(old):
+            took_over = self._try_take_over(old)
+            if took_over:
                 if old.run != self.run:
                     self._emit("lease.taken_over", holder=old.holder, from_run=old.run)
                 return

@@ -66,7 +66,7 @@ class Version:
 
 
 def minor(version: Version) -> str:
-    """`1.37`."""
+    """Return the version without its patch, such as `1.37`."""
     return f"{version.major}.{version.minor}"
 
 
@@ -132,7 +132,7 @@ class Component:
 class Violation:
     """A violation of the policy."""
 
-    part: Component  # the component
+    part: Component
     rule: str  # the rule in words
     allowed: str  # the allowed minor versions, such as `1.34 to 1.36`
 
@@ -155,14 +155,14 @@ def violations(parts: Iterable[Component]) -> tuple[Violation, ...]:
     Without an API server there are none. With API servers of two minors, no component may be newer than the older one,
     nor too old for the newer one.
     """
-    everything = tuple(parts)
-    servers = [part.version for part in everything if part.name == "kube-apiserver"]
+    components = tuple(parts)
+    servers = [part.version for part in components if part.name == "kube-apiserver"]
     if not servers:
         return ()
     oldest = min(servers)
     newest = max(servers)
-    against_servers = (_api_server_skew(part, oldest, newest) for part in everything)
-    against_kubelets = (_proxy_kubelet_skew(part, everything) for part in everything if part.name == "kube-proxy")
+    against_servers = (_api_server_skew(part, oldest, newest) for part in components)
+    against_kubelets = (_proxy_kubelet_skew(part, components) for part in components if part.name == "kube-proxy")
     return tuple(v for v in (*against_servers, *against_kubelets) if v is not None)
 
 

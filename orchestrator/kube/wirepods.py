@@ -277,9 +277,14 @@ class PodObject(Wire):
     def fact(self) -> Pod:
         """Convert to the model."""
         meta, status = self.metadata, self.status
+        labels = meta.labels or {}
+        annotations = meta.annotations or {}
         ready = next((c for c in status.conditions or () if c.type == "Ready"), None)
-        grace = float(meta.deletion_grace_period_seconds or 0)
-        spec_grace = self.spec.termination_grace_period_seconds
+        deletion_grace_s = float(meta.deletion_grace_period_seconds or 0)
+        deleting_since = None
+        if meta.deletion_timestamp is not None:  # it is the end of the grace period, not its start
+            deleting_since = meta.deletion_timestamp.timestamp() - deletion_grace_s
+        spec_grace_s = self.spec.termination_grace_period_seconds
         reason, message = self._why_not_ready()
         return Pod(
             namespace=meta.namespace,
@@ -290,19 +295,16 @@ class PodObject(Wire):
             ready=ready is not None and ready.status == "True",
             ready_since=epoch(ready.last_transition_time) if ready else None,
             controller=meta.controller(),
-            labels=meta.labels or {},
-            # deletionTimestamp is the end of the grace period, not its start.
-            deleting_since=None if meta.deletion_timestamp is None else meta.deletion_timestamp.timestamp() - grace,
-            deletion_grace_s=grace,
-            grace_s=_DEFAULT_GRACE_S if spec_grace is None else float(spec_grace),
-            mirror="kubernetes.io/config.mirror" in (meta.annotations or {}),
+            labels=labels,
+            deleting_since=deleting_since,
+            deletion_grace_s=deletion_grace_s,
+            grace_s=_DEFAULT_GRACE_S if spec_grace_s is None else float(spec_grace_s),
+            mirror="kubernetes.io/config.mirror" in annotations,
             empty_dir=any(v.empty_dir is not None for v in self.spec.volumes or ()),
             empty_dir_mounts=self._empty_dir_mounts(),
-            in_istio=is_in_istio(meta.labels or {}, meta.annotations or {}),
-            manual_step=manual_step(
-                meta.labels or {}, meta.annotations or {}, self.spec.container_and_variable_names()
-            ),
-            trait_overrides=read_trait_overrides(meta.annotations) if meta.annotations else (),
+            in_istio=is_in_istio(labels, annotations),
+            manual_step=manual_step(labels, annotations, self.spec.container_and_variable_names()),
+            trait_overrides=read_trait_overrides(annotations) if annotations else (),
             waiting_reason=reason,
             waiting_message=message,
             created=epoch(meta.creation_timestamp) or 0.0,

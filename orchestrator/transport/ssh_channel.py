@@ -17,9 +17,9 @@ from orchestrator.transport.process import QUIET_S, READ_BYTES
 
 #: What paramiko raises if a connection breaks.
 BROKEN = (paramiko.SSHException, EOFError, OSError)
-_CHECK_S = 0.25
+_EXIT_POLL_S = 0.25
 #: After a command exits, the reader of stderr needs this long to see that the stream is quiet.
-_STDERR_DRAIN_S = QUIET_S + 2 * _CHECK_S
+_STDERR_DRAIN_S = QUIET_S + 2 * _EXIT_POLL_S
 _CLOSE = bytes([97])  # Source: RFC 4254, 9: SSH_MSG_CHANNEL_CLOSE
 
 
@@ -112,11 +112,12 @@ class ChannelStream:
     def receive(self, max_bytes: int) -> bytes:
         """Return the next bytes; b"" only if the server ended the stream, not if the connection broke."""
         try:
-            if (chunk := self._channel.recv(max_bytes)) or self._channel.eof_received:
-                return bytes(chunk)
+            chunk = self._channel.recv(max_bytes)
         except BROKEN as err:
             raise self._lost(err) from err
-        raise self._lost(EOFError())
+        if not chunk and not self._channel.eof_received:
+            raise self._lost(EOFError())
+        return bytes(chunk)
 
 
 @dataclass(eq=False, repr=False)
@@ -142,7 +143,7 @@ class Exchange:
             HostError: The local file with the input cannot be read.
         """
         channel = self.channel
-        channel.settimeout(_CHECK_S)
+        channel.settimeout(_EXIT_POLL_S)
         stderr_reader = threading.Thread(target=self._read_stderr, name="ssh-stderr", daemon=True)
         stderr_reader.start()  # also enforces the deadline, because paramiko has no timeout for the answer to `exec`
         try:

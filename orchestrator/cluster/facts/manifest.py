@@ -183,7 +183,9 @@ class Manifest:
 
 def _replace_path(text: str, old: str, new: str) -> str:
     """Replace `old` where it is a complete path, not a part of a longer one."""
-    return re.sub(rf"(?<![\w/.-]){re.escape(old)}/?(?![\w/.-])", lambda _: new, text)
+    path_character = r"[\w/.-]"
+    complete_path = rf"(?<!{path_character}){re.escape(old)}/?(?!{path_character})"
+    return re.sub(complete_path, lambda _: new, text)  # a function, so that backslashes in `new` stay literal
 
 
 def parse_flags(args: Iterable[str]) -> tuple[tuple[str, str], ...]:

@@ -106,8 +106,6 @@ def _subcommands(root: Any, group: str) -> Iterable[str]:
 
 
 def _topic_rows(pages: Iterable[manual.ManualPage]) -> list[str]:
-    longest = max(map(len, manual.pages()))
-    return [
-        f"  {line}"
-        for line in format_two_columns([(page.topic.ljust(longest), page.title) for page in pages], _width() - 2)
-    ]
+    topic_width = max(len(topic) for topic in manual.pages())  # of all pages, so that separate lists line up
+    rows = [(page.topic.ljust(topic_width), page.title) for page in pages]
+    return [f"  {line}" for line in format_two_columns(rows, _width() - 2)]

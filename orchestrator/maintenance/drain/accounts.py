@@ -185,7 +185,8 @@ class WorkloadAllowance:
 
     def pod_changed(self, pod: Pod, now: float, *, gone: bool) -> None:
         """Record the state of another pod of the workload. Pods of other workloads are ignored."""
-        if self.staying_pods is None or pod.uid in self.uids_to_evict or replicated_application(pod) != self.identity:
+        is_other_replica = not self.covers(pod) and replicated_application(pod) == self.identity
+        if self.staying_pods is None or not is_other_replica:
             return
         self.staying_pods.pop(pod.uid, None)  # if it is added again below, it moves to the end
         if gone or pod.deleting_since is not None or pod.finished:
@@ -218,7 +219,7 @@ class ReplacementWaits:
 
 
 def workload_allowances(
-    pods: Iterable[Pod], budgets: Iterable[PdbAllowance], replacing: ReplacementWaits, now: float
+    pods: Iterable[Pod], budgets: Collection[PdbAllowance], replacing: ReplacementWaits, now: float
 ) -> dict[str, WorkloadAllowance]:
     """Return an allowance for each workload that waits for replacements and that no PDB covers."""
     by_workload: dict[ApplicationKey, list[Pod]] = defaultdict(list)

@@ -21,9 +21,12 @@ def held_back_pods(drain: DrainContext) -> dict[str, State]:
     """
     states = {}
     for pod in drain.pods_to_relabel:
-        # The others are only taken out of their Services. That detaches them from their ReplicaSet too, which then
-        # creates a pod, so they have to wait for maxSurge.
-        states[pod.uid] = State.MOVING if drain.strategy(pod).moves_first else State.AWAITING_SURGE
+        if drain.strategy(pod).moves_first:
+            states[pod.uid] = State.MOVING
+        else:
+            # It is only taken out of its Services. But that also detaches it from its ReplicaSet, which then creates
+            # a pod, so it has to wait for maxSurge.
+            states[pod.uid] = State.AWAITING_SURGE
     for pod in _pods_to_defer(drain):
         states[pod.uid] = State.AWAITING_MOVES
     return states

@@ -8,6 +8,8 @@ soon as possible. A workload's allowance comes from a list of the pods in its na
 from a watch if pods have to wait for replacements.
 
 An allowance may be stale, so an eviction is eventually tried even if the allowance is used up.
+
+To *move* a pod is to detach it from its ReplicaSet, so that its replacement starts before the eviction.
 """
 
 from __future__ import annotations
@@ -103,8 +105,8 @@ class _Item:
         # PDB is met, whatever it allows.
         return self.allowance_keys if is_serving(self.pod) else ()
 
-    def update_allowance(self) -> None:
-        """Tell the workload whether this pod is ready and stays."""
+    def report_readiness(self) -> None:
+        """Tell the workload whether this pod is ready and still queued. Call it after each change of pod or state."""
         if self.workload is None:
             return
         if self.state is State.QUEUED and self.pod.ready and self.pod.deleting_since is None:
@@ -209,7 +211,7 @@ class EvictionQueue:
         self._budgets = {budget.key: PdbAllowance(budget) for budget in budgets}
         self._workloads = workload_allowances(pods, self._budgets.values(), replacing or ReplacementWaits(), now)
         self._read_namespace_at = {allowance.identity.namespace: now for allowance in self._workloads.values()}
-        self._unreplaced: list[WorkloadAllowance] = []
+        self._unreplaced: list[WorkloadAllowance] = []  # those that gave up waiting for replacements
 
         self._max_parallel = parallel
         self._current_parallel = parallel  # lower while the API server is overloaded
@@ -233,7 +235,7 @@ class EvictionQueue:
         item = _Item(pod, state, now, workload)
         self._items[pod.uid] = item
         self._count[state] += 1
-        item.update_allowance()
+        item.report_readiness()
         self._track_finalizers(item)
         if state is State.QUEUED:
             self._enqueue(item)
@@ -294,7 +296,8 @@ class EvictionQueue:
                 if queue[0].state is not State.QUEUED:  # it was deleted while it waited
                     queue.popleft()
                     continue
-                if not self._try_acquire(queue_key, now):
+                may_evict = self._try_acquire(queue_key, now)
+                if not may_evict:
                     break
                 item = queue.popleft()
                 self._mark_evicting(item, queue_key)
@@ -400,7 +403,7 @@ class EvictionQueue:
             self._on_other_pod_changed(change, now)
             return False
         item.pod = change.pod
-        item.update_allowance()
+        item.report_readiness()
         self._track_finalizers(item)
         if change.gone:
             self._release_pdb_reservation(item)
@@ -510,7 +513,7 @@ class EvictionQueue:
         self._count[item.state] -= 1
         self._count[state] += 1
         item.state = state
-        item.update_allowance()
+        item.report_readiness()
         if restart_wait_at is not None:
             item.since = restart_wait_at
 

@@ -22,12 +22,6 @@ def restore_summary(
 ) -> str:
     """Describe a restore: which snapshot, what is lost, and what happens in which order."""
     params = next(plan.steps_of(CompareStates.Params)).params
-    if verified.record:
-        taken = _time(verified.record.at, now)
-    elif (heartbeat := last_heartbeat(verified.path, has_checksum=verified.has_checksum)) is not None:
-        taken = f"about {_time(heartbeat, now)}, judging by its Leases"
-    else:
-        taken = "unknown"
     steps = [f"Back up the current state from {step.node}" for step in plan.steps_of(TakeSnapshot.Params)]
     swap = f"Switch etcd to {params.new_data_dir}" if params.new_data_dir else "Replace etcd's data"
     steps += [
@@ -37,13 +31,22 @@ def restore_summary(
     ]
     head = [
         f"restore etcd from {params.snapshot_name}",
-        f"Taken:     {taken}",
+        f"Taken:     {_when_taken(verified, now)}",
         _DATA_LOSS,
         "Downtime:  the API, usually less than a minute",
         *wrap_to_terminal(f"Workload downtime: {downtime}", 2),
         *_data_directories(plan),
     ]
     return layout(head, steps, accepted)
+
+
+def _when_taken(verified: VerifiedSnapshot, now: float) -> str:
+    if verified.record:
+        return _time(verified.record.at, now)
+    heartbeat = last_heartbeat(verified.path, has_checksum=verified.has_checksum)
+    if heartbeat is None:
+        return "unknown"
+    return f"about {_time(heartbeat, now)}, judging by its Leases"
 
 
 def _data_directories(plan: Plan) -> list[str]:

@@ -91,14 +91,17 @@ class RunAdmission:
             status.to_approve = obstacle.stage_to_approve
 
     def _obstacle_to_start(self, stage: FleetStage, name: str) -> _StartObstacle | None:
-        return (
+        obstacle = (
             self._obstacle_in_other_runs(stage, name)
             or self._obstacle_in_stages(stage, name)
             or self._approval_obstacle(stage, name)
             or self._window_obstacle(self._round.rollout.clusters[name])
-            or self._settle_target(stage, name)
-            or self._obstacle_in_other_runs(stage, name)  # again: one may have failed during the samples
         )
+        if obstacle:
+            return obstacle
+        target_obstacle = self._record_target(stage, name)
+        # Check the other runs again: one may have failed while the clusters were sampled.
+        return target_obstacle or self._obstacle_in_other_runs(stage, name)
 
     def _obstacle_to_resume(self, name: str) -> _StartObstacle | None:
         """Check a run that has begun. It needs no approval or open window, because a node may be out of service."""
@@ -119,7 +122,8 @@ class RunAdmission:
         status = self._round.status
         # A cluster that starts over must not wait for the later stages, which are waiting for it.
         starts_over = self._round.record(name).attempt > 0
-        for other in stage.clusters if starts_over else self._round.rollout.clusters:
+        possible_blockers = stage.clusters if starts_over else self._round.rollout.clusters
+        for other in possible_blockers:
             if other in status.owned_elsewhere or status.runs[other].state is RunState.FAILED:
                 return _SHOWN_ELSEWHERE
         # Refused and stopped runs only block new runs in their own stage.
@@ -202,8 +206,12 @@ class RunAdmission:
 
     # ---- what a new run gets ------------------------------------------------------------------------------------
 
-    def _settle_target(self, stage: FleetStage, name: str) -> _StartObstacle | None:
-        """Decide what a new run is to install, unless no earlier cluster has tried that, or it depends on a peer."""
+    def _record_target(self, stage: FleetStage, name: str) -> _StartObstacle | None:
+        """Write what a new run is to install into the cluster's record.
+
+        Return an obstacle if no earlier cluster has tried that, or if another cluster of this stage (a peer) is still
+        choosing the patch release.
+        """
         record = self._round.record(name)
         if not record.run_exists and (obstacle := self._prepare_new_run(stage, name)):
             return obstacle

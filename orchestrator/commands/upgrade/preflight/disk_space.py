@@ -49,13 +49,13 @@ def disks(situation: Situation) -> Iterator[Finding]:
             if free_bytes[mount] < total_bytes:
                 listed = ", ".join(f"{size(need.size_bytes)} for {need.purpose}" for need in needs)
                 text = f"{mount} has {size(free_bytes[mount])} free, but needs {size(total_bytes)}: {listed}"
-                clean = (
-                    f"`{_CLEAN_COMMANDS[host.install_method]}` and " if host.install_method in _CLEAN_COMMANDS else ""
-                )
-                remedy = (
-                    f"free up space with {clean}`journalctl --vacuum-size=200M`, or delete old backups in {BACKUPS}"
-                )
-                yield Finding("DiskSpace", Severity.ERROR, host.node, text, remedy)
+                yield Finding("DiskSpace", Severity.ERROR, host.node, text, _remedy(host))
+
+
+def _remedy(host: HostFacts) -> str:
+    clean_command = _CLEAN_COMMANDS.get(host.install_method)
+    clean = f"`{clean_command}` and " if clean_command else ""
+    return f"free up space with {clean}`journalctl --vacuum-size=200M`, or delete old backups in {BACKUPS}"
 
 
 def _space_needs(situation: Situation, host: HostFacts) -> Iterator[_SpaceNeed]:

@@ -89,7 +89,7 @@ class ServicesMethod(UpgradeMethod):
         self.etcd_path = etcd
         self.files = files
         self._api_server_step_ids: dict[str, str] = {}  # host -> the latest step that switches its API server
-        self._touched: dict[str, None] = {}  # the hosts that have steps, as an ordered set
+        self._hosts_to_tidy: dict[str, None] = {}  # the hosts that have steps, as an ordered set
         self._node_services_by_version: dict[Version, Mapping[str, list[HostService]]] = {}
 
     def title(self, path: Sequence[Stage]) -> str:
@@ -104,9 +104,9 @@ class ServicesMethod(UpgradeMethod):
         """Upgrade the etcd members one by one, the leader last. Each waits until the others have a quorum."""
         for to in self.etcd_path:
             members = self.layout.behind(to, ETCD)
-            self._snapshot_and_upload(members, to)
+            self._snapshot_and_stage(members, to)
             for member in members:
-                self.build.wave(self._member_steps(member, to))
+                self.build.wave(self._etcd_member_steps(member, to))
 
     def workers_behind(self, to: Version) -> list[str]:
         """Return the hosts without an API server whose kubelet or kube-proxy is older."""
@@ -118,7 +118,7 @@ class ServicesMethod(UpgradeMethod):
         services = [*self.layout.behind(to, API_SERVER), *self.layout.behind(to, *MANAGERS)]
         for name in (*self._outdated_control_plane_nodes(to), *workers):
             services += node_services[name]
-        self._snapshot_and_upload(services, to)
+        self._snapshot_and_stage(services, to)
 
     def upgrade_control_plane(self, to: Version, first_workers: Sequence[str]) -> None:
         """Upgrade all API servers, then the controller managers and schedulers, then the kubelets next to them."""
@@ -126,10 +126,10 @@ class ServicesMethod(UpgradeMethod):
         managers = _by_host(self.layout.behind(to, *MANAGERS))
         nodes = self._outdated_control_plane_nodes(to)
         for server in servers:
-            self.build.wave(self._server_steps(server, to))
+            self.build.wave(self._api_server_steps(server, to))
             self.pause_if_requested("first-control-plane", server.host)
         for name, services in managers.items():
-            self.build.wave(self._with_hooks(name, self._switches(services, to)))
+            self.build.wave(self._with_hooks(name, self._switch_steps(services, to)))
         if servers and (nodes or first_workers):
             # A kubelet that lost its watch with an API server's restart stops no pods, so a drain would stall.
             self.build.wave([self._health_gate(servers[0].host, name="followed", checks=["api", "watches"])])
@@ -148,13 +148,13 @@ class ServicesMethod(UpgradeMethod):
 
     def tidy_hosts(self) -> None:
         """Remove the output files of detached commands from the hosts."""
-        if self._touched:
-            self.build.wave(*([self.build.step(name, TidyHost.Params(), QUICK_STEP_S)] for name in self._touched))
+        if self._hosts_to_tidy:
+            self.build.wave(*([self.build.step(name, TidyHost.Params(), QUICK_STEP_S)] for name in self._hosts_to_tidy))
 
     def snapshot(self, before: Version) -> None:
         """Take a snapshot of etcd, if a host can."""
         if host := self.layout.snapshot_host:
-            self._touched[host] = None
+            self._hosts_to_tidy[host] = None
             params = TakeSnapshot.Params(
                 file=f"{self.options.name}-{before}.db",
                 reason="pre-upgrade",
@@ -172,38 +172,40 @@ class ServicesMethod(UpgradeMethod):
     def _outdated_control_plane_nodes(self, to: Version) -> list[str]:
         return [name for name in self._outdated_node_services(to) if name in self.layout.control_planes]
 
-    def _snapshot_and_upload(self, services: Sequence[HostService], to: Version) -> None:
+    def _snapshot_and_stage(self, services: Sequence[HostService], to: Version) -> None:
         """Take a snapshot of etcd, and stage the new binaries next to the old ones, without disruption."""
         if not services:
             return
         self.snapshot(to)
         lanes = []
         for name, host_services in _by_host(services).items():
-            self._touched[name] = None
+            self._hosts_to_tidy[name] = None
             binaries = tuple(file for instance in host_services for file in self.files(instance, to))
             lanes.append([self.build.step(name, StageFiles.Params(programs=binaries), STAGE_FILES_S)])
         self.build.wave(*lanes)
 
-    def _member_steps(self, member: HostService, to: Version) -> Steps:
+    def _etcd_member_steps(self, member: HostService, to: Version) -> Steps:
         """Restart an etcd member. systemd also restarts an API server whose unit has `Requires=etcd.service`."""
         host = member.host
         if not self.layout.control_planes:  # a kubeadm cluster: no API server is a service
-            return self._with_hooks(host, self._switches([member], to))
-        restart = self._with_hooks(host, [*self.maintenance.release_virtual_ip(host), *self._switches([member], to)])
+            return self._with_hooks(host, self._switch_steps([member], to))
+        restart = self._with_hooks(
+            host, [*self.maintenance.release_virtual_ip(host), *self._switch_steps([member], to)]
+        )
         return [
             *restart,
             self._health_gate(host, name="served", checks=["api"]),
             *self.maintenance.restore_virtual_ip(host),
         ]
 
-    def _server_steps(self, server: HostService, to: Version) -> Steps:
+    def _api_server_steps(self, server: HostService, to: Version) -> Steps:
         """Restart an API server while the others serve. The next one waits until load balancers use it again."""
         lane: Steps = [self.maintenance.baseline(server.host)]
         if all(instance.service.is_running for instance in self.layout.of(API_SERVER)):
             lane.append(self._health_gate(server.host, name="before", checks=["api"]))
         restart = [
             *self.maintenance.release_virtual_ip(server.host),
-            *self._switches([server], to),
+            *self._switch_steps([server], to),
             self._health_gate(server.host, name="upgraded", checks=["api"], require_stable_api=True),
             *self.maintenance.restore_virtual_ip(server.host),
         ]
@@ -213,12 +215,12 @@ class ServicesMethod(UpgradeMethod):
         """Upgrade kubelet and kube-proxy on a drained node. A host that is not a node has nothing to drain."""
         services = self._outdated_node_services(to)[host]
         if host not in self.layout.nodes:
-            return self._with_hooks(host, self._switches(services, to))
+            return self._with_hooks(host, self._switch_steps(services, to))
 
         def work(drain: Step[DrainParams]) -> Steps:
             version = _expected_node_version(services, to)
             upgraded = self._health_gate(host, name="upgraded", checks=["node", "daemons"], version=version)
-            return [*self._switches(services, to, drain), upgraded]
+            return [*self._switch_steps(services, to, drain), upgraded]
 
         return [
             self.maintenance.baseline(host),
@@ -227,7 +229,9 @@ class ServicesMethod(UpgradeMethod):
             *self.maintenance.end_node(host, self._health_gate(host, name="settled", checks=["owners", "budgets"])),
         ]
 
-    def _switches(self, services: Iterable[HostService], to: Version, drain: Step[DrainParams] | None = None) -> Steps:
+    def _switch_steps(
+        self, services: Iterable[HostService], to: Version, drain: Step[DrainParams] | None = None
+    ) -> Steps:
         """Switch services of one host, one after another."""
         servers = {instance.host: instance.service.unit for instance in self.layout.of(API_SERVER)}
         steps: Steps = []
@@ -312,13 +316,13 @@ def rollback(
     build = PlanBuilder(plan=options.name, without_api=api_down)
     maintenance = MaintenanceSteps(build, layout.control_planes, options, reason=f"back to {to}")
     node_services = [instance for instance in services if instance.component in NODE_COMPONENTS]
-    checks_node = bool(node_services) and name in layout.nodes and not api_down
+    can_verify_node = bool(node_services) and name in layout.nodes and not api_down
     # A kubelet that is not running stops no pods, so a drain would wait forever.
-    can_drain = checks_node and all(instance.service.is_running for instance in node_services)
+    can_drain = can_verify_node and all(instance.service.is_running for instance in node_services)
 
     def work(drain: Step[DrainParams] | None) -> Steps:
         steps = _switch_back(maintenance, layout, services, to, tools, drain)
-        if checks_node:
+        if can_verify_node:
             version = _expected_node_version(node_services, to)
             checks = ("node", "daemons")
             steps.append(maintenance.gate(name, "back", *checks, version=version, rollback=True))

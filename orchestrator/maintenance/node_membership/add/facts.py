@@ -1,4 +1,7 @@
-"""Queries about a host that becomes a node, and about the cluster that it joins. Pure."""
+"""Queries about a host that becomes a node, and about the cluster that it joins. Pure.
+
+The cluster's facts are read on one of its control plane nodes, the source.
+"""
 
 from __future__ import annotations
 
@@ -62,7 +65,7 @@ class Route(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class HostState:
-    """The state of a host."""
+    """The answer to `MACHINE`. "This plan" is the one whose name was passed to that query."""
 
     name: str  # the hostname, in lower case as kubeadm uses it
     package_manager: str  # `apt` or `dnf`; "" for other systems
