@@ -319,27 +319,29 @@ class _Run:
         if self.resumed:
             self._recheck_before_next_wave()
         for wave_number, wave in enumerate(self.plan.waves, start=1):
-            steps = {step.id for step in wave.steps()}
-            if all(map(self.journal.is_done, steps)):
+            if self._is_finished(wave):
                 continue
             self.emit("wave.started", wave=wave_number)
             self.lease.progress = progress.get(wave_number, self.lease.progress)
             self._run_lanes(wave_number, wave)
             self._raise_if_failed()
-            if not all(map(self.journal.is_done, steps)):
+            if not self._is_finished(wave):
                 raise self._interruption("stopped on request between two steps")
             self.emit("wave.finished", wave=wave_number)
+
+    def _is_finished(self, wave: Wave) -> bool:
+        return all(self.journal.is_done(step.id) for step in wave.steps())
 
     def _recheck_before_next_wave(self) -> None:
         """Repeat the health checks that precede the next wave, unless it has begun. Their result may be days old."""
         done = self.journal.done
         for wave_number, (wave, next_wave) in enumerate(pairwise(self.plan.waves), start=1):
-            resumes_at_next_wave = any(step.id not in done for step in next_wave.steps())
-            if resumes_at_next_wave:
-                has_begun = any(self._is_in_maintenance(lane) for lane in next_wave.lanes)
-                if not has_begun:
-                    self._repeat_checks(wave_number, [step for step in wave.steps() if step.id in done])
-                return
+            if all(step.id in done for step in next_wave.steps()):
+                continue
+            has_begun = any(self._is_in_maintenance(lane) for lane in next_wave.lanes)
+            if not has_begun:
+                self._repeat_checks(wave_number, [step for step in wave.steps() if step.id in done])
+            return
 
     def _repeat_checks(self, wave_number: int, finished_steps: list[Step[Any]]) -> None:
         for step in finished_steps:
@@ -449,7 +451,8 @@ class _Run:
             return True
         # A lane whose node is out of service continues, to bring the node back. Exception: if another lane failed with
         # its node out of service, the same could happen here.
-        return self._was_taken_out_of_service(lane) and not any(failure.out_of_service for failure in self.failures)
+        another_node_is_stuck = any(failure.out_of_service for failure in self.failures)
+        return self._was_taken_out_of_service(lane) and not another_node_is_stuck
 
     def _was_taken_out_of_service(self, lane: Lane) -> bool:
         return any(step.params.takes_node_out_of_service and step.id in self.journal.history for step in lane.steps)

@@ -20,7 +20,7 @@ _BUDGET_NAME = re.compile(r"disruption budget (\S+) ")
 #: Who denied a request although the user has the permission. Source: apiserver, admission
 #: `webhook/errors/statuserror.go` and `policy/validating/dispatcher.go`.
 _DENIED_BY = re.compile(r"""(admission webhook "[^"]+"|ValidatingAdmissionPolicy '[^']+').* denied (the )?request""")
-#: Source: `eviction.go`, checkAndDecrement: the disruption controller has not seen more than 2000 evictions yet.
+#: Source: `eviction.go`, checkAndDecrement: the disruption controller is more than 2000 evictions behind.
 _UNSEEN_EVICTIONS = "DisruptedPods map too big"
 
 
@@ -49,11 +49,11 @@ def read(  # noqa: PLR0911  a table with one row for each outcome
     status: int, headers: Mapping[str, str], body: bytes, pod: Pod
 ) -> EvictionAnswer:
     """Interpret the response to an eviction or a deletion of `pod`."""
-    # Source: `pkg/registry/core/pod/storage/eviction.go` of Kubernetes 1.37: for an exhausted PDB, and for one that its
-    # controller has not processed (`Retry-After: 10`), the response is 429 with the cause `DisruptionBudget`. A
-    # conflict on the PDB object is 409. Priority and fairness responds with 429 in plain text
-    # (`priority-and-fairness.go`, tooManyRequests). A Status with 429 and another cause comes from a webhook that needs
-    # more time for this pod.
+    # Source: `pkg/registry/core/pod/storage/eviction.go` of Kubernetes 1.37:
+    # - 409: a conflict on the PDB object
+    # - 429 with the cause `DisruptionBudget`: the PDB is exhausted, or not processed yet (`Retry-After: 10`)
+    # - 429 with another cause: a webhook needs more time for this pod
+    # - 429 in plain text: priority and fairness (`priority-and-fairness.go`, tooManyRequests)
     if status < 300:
         return Evicted()
     status_object = read_status(body)

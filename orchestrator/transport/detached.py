@@ -51,8 +51,8 @@ PIECE_BYTES = 1 << 20
 KEEP_BYTES = 2 << 20
 
 # Exit statuses of the scripts.
-_OTHER_COMMAND = 73
-_RUNNING = 76
+_RC_OTHER_COMMAND = 73
+_RC_RUNNING = 76
 
 _TIMED_OUT = "late"
 
@@ -128,10 +128,10 @@ def run_detached(
             if status.state == "ended":
                 return Completed(tuple(argv), status.rc, output.stdout, output.stderr, clock.now() - began)
             if status.state in (_TIMED_OUT, "vanished", "absent") or clock.now() >= deadline:
-                raise _without_result(host, unit, status.state)
+                raise _no_result_error(host, unit, status.state)
 
 
-def _without_result(host: Host, unit: Unit, state: str) -> HostError:
+def _no_result_error(host: Host, unit: Unit, state: str) -> HostError:
     """Return the error for a command that was killed, has vanished, or is still running after its timeout."""
     if state == _TIMED_OUT:
         return CommandTimedOut(
@@ -176,7 +176,7 @@ def _start(host: Host, argv: Sequence[str], unit: Unit, timeout_s: float) -> Com
     ]
     start = command_line(script(__file__, "detached_start.sh"), args)
     done = host.run(start, stdin=run_script, timeout_s=ASK_S, repeatable=True)
-    if done.rc == _OTHER_COMMAND:
+    if done.rc == _RC_OTHER_COMMAND:
         raise Refused(
             f"{host.name}: {unit.directory} belongs to a command other than {describe_command(argv)}",
             remedy=f"see {unit.directory}/argv on {host.name}, and remove the directory if it is not needed",
@@ -191,7 +191,7 @@ def _start(host: Host, argv: Sequence[str], unit: Unit, timeout_s: float) -> Com
 
 
 @dataclass(frozen=True, slots=True)
-class _JobStatus:
+class _CommandStatus:
     """The state of a command (running, ended, late, vanished or absent), and the new bytes of both streams."""
 
     state: str
@@ -218,16 +218,18 @@ def _read(
     return check_result(host, host.run(argv, timeout_s=ASK_S + wait_s, repeatable=True, private=True))
 
 
-def _parse(host: Host, unit: Unit, answer: bytes) -> _JobStatus:
+def _parse(host: Host, unit: Unit, answer: bytes) -> _CommandStatus:
     """Parse the line `STATE RC STDOUT_BYTES STDERR_BYTES`, which is followed by the bytes of both streams."""
     head, _, rest = answer.partition(b"\n")
     try:
-        state, rc, out_bytes, err_bytes = head.decode().split()
-        out = int(out_bytes)
-        err = int(err_bytes)
-        if out + err != len(rest):
-            raise ValueError(f"{len(rest)} bytes instead of {out} and {err}")
-        return _JobStatus(state, int(rc) if state == "ended" else -1, rest[:out], rest[out:])
+        state, rc, stdout_field, stderr_field = head.decode().split()
+        stdout_bytes = int(stdout_field)
+        stderr_bytes = int(stderr_field)
+        if stdout_bytes + stderr_bytes != len(rest):
+            raise ValueError(f"{len(rest)} bytes instead of {stdout_bytes} and {stderr_bytes}")
+        return _CommandStatus(
+            state, int(rc) if state == "ended" else -1, out=rest[:stdout_bytes], err=rest[stdout_bytes:]
+        )
     except ValueError as why:
         raise FactUnreadable(
             f"{host.name}: cannot read the state of {unit.directory}: {why}",
@@ -245,7 +247,7 @@ def clean(host: Host, unit: Unit) -> None:
     """Remove the files of a command."""
     argv = command_line(script(__file__, "detached_clean.sh"), [unit.directory])
     done = host.run(argv, timeout_s=ASK_S, repeatable=True)
-    if done.rc == _RUNNING:
+    if done.rc == _RC_RUNNING:
         raise Refused(
             f"{host.name}: the command in {unit.directory} is running", remedy="wait for the command, or stop it"
         )

@@ -93,8 +93,8 @@ def read_situation(
         refused = pods.having(PodAction.REFUSE)
         # With `--wait-for-jobs`, the pods in `pods.jobs` finish before the drain, so they do not block it.
         refused_pods[step.node] = {each.pod.key: each.reasons for each in refused if each.pod.key not in pods.jobs}
-    surveyed = survey_plan(reader, plan, now)
-    facts = surveyed.facts
+    drain_survey = survey_plan(reader, plan, now)
+    facts = drain_survey.facts
     return Situation(
         nodes=survey.nodes,
         hosts=survey.hosts,
@@ -105,7 +105,7 @@ def read_situation(
         budgets=facts.budgets,
         # The forecast can do without workloads, but health checks cannot: read them again to raise the error.
         workloads=reader.workloads() if "workloads" in facts.unread else facts.workloads,
-        forecast=surveyed.forecast,
+        forecast=drain_survey.forecast,
         refused_pods=refused_pods,
         deprecated_requests=_deprecated_apis(reader, control_planes),
         removed_api_uses=_removed_api_uses(reader, current, target) if target else (),

@@ -150,7 +150,9 @@ def is_mounted_secret(status: os.stat_result, mount_flags: int) -> bool:
     """Return whether a file looks like a Secret mounted with `fsGroup`, which a non-root pod needs to read it."""
     # Source: Kubernetes, `pkg/volume/volume_linux.go`: root stays the owner, and `fsGroup` adds the mode 0440.
     is_for_own_group = status.st_uid == 0 and status.st_gid == os.getegid()
-    return is_for_own_group and status.st_mode & 0o777 == 0o440 and bool(mount_flags & os.ST_RDONLY)
+    has_fs_group_mode = status.st_mode & 0o777 == 0o440
+    is_read_only_mount = bool(mount_flags & os.ST_RDONLY)
+    return is_for_own_group and has_fs_group_mode and is_read_only_mount
 
 
 def _read_secret(path: Path) -> bytes:

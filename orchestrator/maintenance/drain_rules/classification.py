@@ -19,7 +19,8 @@ _STARTING = frozenset({"", "ContainerCreating", "PodInitializing", "ContainersNo
 def runs_job(pod: Pod) -> bool:
     """Return whether this is a running or starting batch pod: that of a Job, a CI runner or a workflow."""
     owner = pod.controller
-    if owner is None or pod.mirror or has_trait(pod, Trait.RUNS_FOREVER) or serves_volumes(pod):
+    never_finishes = pod.mirror or has_trait(pod, Trait.RUNS_FOREVER) or serves_volumes(pod)
+    if owner is None or never_finishes:
         return False
     is_batch_pod = pod.completes or (owner.kind, owner.api_version) == ("Job", "batch/v1")
     if not is_batch_pod or pod.deleting_since is not None:

@@ -117,10 +117,11 @@ def implied_namespaces(difference: Difference) -> dict[ObjectKey, str]:
 
 def compare_objects(before: Mapping[str, Any], after: Mapping[str, Any], *, secret: bool) -> Iterator[FieldChange]:
     """Yield the smallest fields that differ. The values of a Secret are omitted."""
-    for path, old, new in _compare(before, after, ()):
+    for path, old, new in _differing_parts(before, after, ()):
         # Exports of earlier releases lack this port if the server chose it. So ignore it if one side lacks it:
         # adding or removing it also shows as a change of `type` or `externalTrafficPolicy`.
-        if path == ("spec", "healthCheckNodePort") and None in (old, new) and before.get("kind") == "Service":
+        is_health_check_port = before.get("kind") == "Service" and path == ("spec", "healthCheckNodePort")
+        if is_health_check_port and None in (old, new):
             continue
         if secret and any(path[: len(part)] == part for part in _SECRET_PARTS):
             yield FieldChange(_format_path(path), _redact(old), _redact(new), secret=True)
@@ -153,14 +154,14 @@ def _outline(secret: Mapping[str, Any]) -> Mapping[str, Any]:
     return secret.get(LEFT_OUT) or {"type": secret.get("type", ""), "keys": sorted(secret.get("data") or ())}
 
 
-def _compare(before: Any, after: Any, path: _Path) -> Iterator[tuple[_Path, str | None, str | None]]:
+def _differing_parts(before: Any, after: Any, path: _Path) -> Iterator[tuple[_Path, str | None, str | None]]:
     """Yield the path and both values, as JSON, of each part that differs."""
     if isinstance(before, list) and isinstance(after, list):
         # Source: Kubernetes documentation, "Init Containers": they run in the order of the list.
         if path[-1] == "initContainers" and _is_reordered(before, after):
             yield path, _json(_item_names(before)), _json(_item_names(after))
         as_map = _items_by_name if _has_unique_names(before) and _has_unique_names(after) else _items_by_index
-        yield from _compare(as_map(before), as_map(after), path)
+        yield from _differing_parts(as_map(before), as_map(after), path)
     elif isinstance(before, dict) and isinstance(after, dict):
         for key in sorted(before.keys() | after.keys()):
             if key not in before:
@@ -168,7 +169,7 @@ def _compare(before: Any, after: Any, path: _Path) -> Iterator[tuple[_Path, str 
             elif key not in after:
                 yield (*path, key), _json(before[key]), None
             else:
-                yield from _compare(before[key], after[key], (*path, key))
+                yield from _differing_parts(before[key], after[key], (*path, key))
     else:
         old = _json(before)
         new = _json(after)

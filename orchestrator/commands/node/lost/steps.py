@@ -105,7 +105,7 @@ class WaitForFailover(Wait):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         workloads = reader.workloads() if step.params.applications else ()
-        any_degraded = any(w.wanted and w.ready < w.wanted for w in workloads)
+        any_degraded = any(w.wanted and w.ready < w.wanted for w in workloads)  # if not, skip listing all pods
         return self.Facts(
             pods=[pod.key for pod in pods_evicted_by_taint(reader.pods_on(step.node).pods)],
             volumes=list(reader.node(step.node).attached_volumes),
@@ -114,12 +114,9 @@ class WaitForFailover(Wait):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when nothing is left to move."""
-        remaining = _describe_remaining(facts)
-        return (
-            Needed(remaining)
-            if remaining
-            else Done("its pods are gone, its volumes are detached, its workloads are ready")
-        )
+        if remaining := _describe_remaining(facts):
+            return Needed(remaining)
+        return Done("its pods are gone, its volumes are detached, its workloads are ready")
 
     def watch(self, reader: ClusterReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Only poll: the control plane moves everything."""

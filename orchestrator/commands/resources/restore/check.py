@@ -19,7 +19,7 @@ from orchestrator.kube.objects import ApiObjects, is_refusal
 _SUBSTITUTE_NAME = "orchestrator-restore-check"
 #: Refusals that can depend on the name or the namespace.
 _ADMISSION_ERROR = re.compile("admission webhook|ValidatingAdmissionPolicy")
-#: Refusals of a name, such as that of an IPAddress; a CRD validation rule that reads the name has no path.
+#: Refusals of a name, such as that of an IPAddress. A CRD validation rule that reads the name has the path `<nil>`.
 _NAME_ERROR = re.compile(r"metadata\.name|<nil>")
 #: Source: Kubernetes, `apiserver/pkg/admission/plugin/webhook/errors`, NewDryRunUnsupportedErr.
 _NO_DRY_RUN = "does not support dry run"
@@ -87,17 +87,20 @@ def _dry_run(
     except ApiError as err:
         if not is_refusal(err):
             raise
-        text = str(err)
-        renamed = manifest["metadata"]["name"] == _SUBSTITUTE_NAME
-        # Permissions and quotas may differ for a substitute.
-        # A Pod can need a ServiceAccount or a priority class that is restored before it.
-        if err.status == _FORBIDDEN and (substitute or manifest["kind"] == "Pod"):
-            return _INCONCLUSIVE
-        if substitute and _ADMISSION_ERROR.search(text):
-            return _INCONCLUSIVE
-        if renamed and _NAME_ERROR.search(text):
-            return _INCONCLUSIVE
-        if _NO_DRY_RUN in text:
+        if _may_only_affect_dry_run(err, manifest, substitute=substitute):
             return _INCONCLUSIVE
         return Validation(describe_refusal(err))
     return Validation()
+
+
+def _may_only_affect_dry_run(refusal: ApiError, manifest: Mapping[str, Any], *, substitute: bool) -> bool:
+    """Return whether the real restore might succeed despite this refusal."""
+    text = str(refusal)
+    is_forbidden = refusal.status == _FORBIDDEN
+    if substitute and (is_forbidden or _ADMISSION_ERROR.search(text)):
+        return True  # permissions, quotas and policies may differ for a substitute
+    if is_forbidden and manifest["kind"] == "Pod":
+        return True  # it may need a ServiceAccount or a priority class that is restored before it
+    if manifest["metadata"]["name"] == _SUBSTITUTE_NAME and _NAME_ERROR.search(text):
+        return True
+    return _NO_DRY_RUN in text

@@ -13,14 +13,14 @@ from orchestrator.output.text import count
 from orchestrator.text import names
 
 #: Outcome -> its line. Existing objects and the reasons for skipping are reported before the run.
-_TEXTS = {
+_OUTCOME_LABELS = {
     "created": "created", "updated": "updated", "recreated": "recreated", "owned": "owner references set",
     "left out": "skipped",
 }  # fmt: skip
 #: The value of `--existing` -> what happens to those objects.
 _EXISTING = {"skip": "left unchanged", "update": "updated in place", "recreate": "DELETED and recreated"}
 #: Wave -> its name on the screen, if that is not just the wave without dashes.
-_WAVES = {
+_WAVE_LABELS = {
     "definitions": "CRDs",
     "accounts-and-roles": "ServiceAccounts and roles",
     "settings-and-claims": "ConfigMaps, Secrets, PVCs and quotas",
@@ -37,7 +37,7 @@ def summary(plan: Plan, cluster: str) -> str:
     lines = [f"Cluster {cluster}: {plan.title}"]
     for number, step in enumerate(steps, 1):
         # These steps run on no node: `step.node` is the name of their wave.
-        wave = _WAVES.get(step.node, step.node.replace("-", " "))
+        wave = _WAVE_LABELS.get(step.node, step.node.replace("-", " "))
         lines.append(f"  {number}. {wave}: {count(step.params.objects, 'object')}")
     if created := next(plan.steps_of(FinishRestore.Params)).params.created:
         lines.append(f"New namespaces: {names(created)}")
@@ -48,7 +48,7 @@ def summary(plan: Plan, cluster: str) -> str:
 def text(results: Sequence[Result]) -> str:
     """Format the numbers, and every failure."""
     counts = Counter(result.outcome for result in results)
-    lines = [f"  {what}: {counts[outcome]}" for outcome, what in _TEXTS.items() if counts[outcome]]
+    lines = [f"  {what}: {counts[outcome]}" for outcome, what in _OUTCOME_LABELS.items() if counts[outcome]]
     lines += [f"  FAILED  {result.title}: {result.why}" for result in results if result.outcome == "failed"]
     return "\n".join(lines)
 

@@ -25,8 +25,8 @@ _SHARED_CHECKS = (
     settings.apis,
     *applications.CHECKS,
 )
-#: The findings of other checks that need none of kubeadm's files.
-_SHARED_FINDINGS = ("EtcdSize", "Containerd", "CriO")
+#: `cluster.etcd` and `settings.kubelet_requirements` apply in part: these findings need none of kubeadm's files.
+_FINDINGS_WITHOUT_KUBEADM = ("EtcdSize", "Containerd", "CriO")
 
 
 def check_options(options: UpgradeOptions) -> None:
@@ -48,5 +48,5 @@ def run_checks(situation: Situation, service_situation: ServiceSituation) -> Ite
     for service_check in checks.CHECKS:
         yield from service_check(service_situation)
     for finding in (*cluster.etcd(situation), *settings.kubelet_requirements(situation)):
-        if finding.check in _SHARED_FINDINGS:
+        if finding.check in _FINDINGS_WITHOUT_KUBEADM:
             yield finding

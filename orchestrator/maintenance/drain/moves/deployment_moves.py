@@ -49,7 +49,7 @@ class DeploymentMoves:
     moves: dict[str, MovingPod] = field(default_factory=dict)  # by UID
     pods: dict[str, Pod] = field(default_factory=dict)  # the pods of its ReplicaSets, by UID
     ready_at: dict[str, float] = field(default_factory=dict)  # UID -> when one of these was first seen ready
-    unready_before: frozenset[str] = frozenset()  # these are not replacements
+    unready_before: frozenset[str] = frozenset()  # UIDs of pods that were unready before the moves: not replacements
     serving_before: int = 0  # how many pods served when the moves began
     progress_at: float = -math.inf  # when a move last began, or a replacement became ready
     refusal: Refusal | None = None  # why its ReplicaSet cannot create pods
@@ -136,7 +136,8 @@ class DeploymentMoves:
         """Record the state of one of its pods."""
         move = self.moves.get(pod.uid)
         is_detached = pod.move_record is not None or (move is not None and move.state in IN_PROGRESS)
-        if gone or is_detached or pod.finished or pod.deleting_since is not None:
+        is_ending = gone or pod.finished or pod.deleting_since is not None
+        if is_detached or is_ending:
             self.forget_pod(pod)
             return
         self.pods[pod.uid] = pod
