@@ -144,7 +144,7 @@ def _could_be_12_hour_clock(hours: re.Match[str]) -> bool:
     """Return True for `9-5`, `11-10` and `9:00-5:00`, and False for `22-4`, `09:00-05:00` and `11:00-10:00`."""
     if not _TWELVE_HOUR.fullmatch(hours["start_hour"]) or not _TWELVE_HOUR.fullmatch(hours["end_hour"]):
         return False
-    # An end hour of 10 to 12 in a range with minutes, as in 11:00-10:00, is read as HH:MM.
+    # The hours 10 to 12 cannot have a leading zero, so only the minutes show that 11:00-10:00 is HH:MM.
     has_minutes = bool(hours["start_minute"] or hours["end_minute"])
     is_written_as_hh_mm = len(hours["end_hour"]) == 2 and has_minutes
     return not is_written_as_hh_mm

@@ -116,8 +116,7 @@ class ApiReader(ApiRequester):
         self._cache = ReadCache(clock)
         self._run_view: ClusterView | None = None
         self._largest_list_size = 0
-        #: Only set in a copy that `as_of_now` returns: the view's logical time at that call. The copy must see every
-        #: change before that time, so it skips cached cluster-wide lists.
+        #: In a batch reader (see `as_of_now`), the view's logical time when the batch began. Otherwise None.
         self._as_of_tick: int | None = None
 
     @contextlib.contextmanager
@@ -137,6 +136,11 @@ class ApiReader(ApiRequester):
         view = self._run_view
         return view if view and view.thresholds.is_large_cluster(self._largest_list_size) else None
 
+    @property
+    def _is_batch_reader(self) -> bool:
+        """A batch reader must see every change from before its batch, so it skips cached cluster-wide lists."""
+        return self._as_of_tick is not None
+
     def as_of_now(self) -> Self:
         """Return a reader for one batch of reads. In a large cluster, sync the view once for the whole batch."""
         view = self._view_if_large
@@ -145,7 +149,7 @@ class ApiReader(ApiRequester):
             return self
         # Return a copy, because later reads through `self` have to sync again. It shares the session and the view.
         batch_reader = copy.copy(self)
-        # The PDBs that the batch reads are only as fresh as its tick, so keep them out of this reader's cache.
+        # The shallow copy shares the cached entries, but stores its own PDBs: they may be as old as the batch.
         batch_reader._cache = copy.copy(self._cache)  # noqa: SLF001  of this class
         batch_reader._as_of_tick = view.catch_up()  # noqa: SLF001  of this class
         return batch_reader
@@ -180,7 +184,7 @@ class ApiReader(ApiRequester):
 
     def _read_all_cached(self, resource: Resource[T]) -> tuple[T, ...]:
         """Like `_read_all`, but reuse a result for `read_cache.FRESH_S`."""
-        if self._as_of_tick is not None:
+        if self._is_batch_reader:
             return self._read_all(resource)
         fresh = self._cache.get(resource.plural, tuple)
         return self._cache.put(resource.plural, self._read_all(resource)) if fresh is None else fresh
@@ -218,7 +222,7 @@ class ApiReader(ApiRequester):
         return self._read_all(resources.PODS)
 
     def budgets(self) -> tuple[Budget, ...]:
-        if self._as_of_tick is None and (fresh := self._cache.get_budgets()) is not None:
+        if not self._is_batch_reader and (fresh := self._cache.get_budgets()) is not None:
             return fresh
         return self._cache.put_budgets(self._read_all(resources.BUDGETS))
 

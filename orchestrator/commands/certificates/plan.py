@@ -77,15 +77,16 @@ def renew(rollout: NodeRollout, renewals: Mapping[str, tuple[Renewal, ...]], *, 
 
 
 def phases_left(began: Collection[str], *, api_is_down: bool, keep_old: bool) -> tuple[Phase, ...]:
-    """Return the phases of a run. The latest one that has begun is repeated."""
-    # With the API down, there are no clients to protect, and pods can only restart after the repair.
-    # An earlier run that reached DROP may have taken that shortcut, so PODS follows there too.
-    if api_is_down or Phase.DROP in began:
+    """Return the phases of a run. `began` names those that earlier runs have begun; the latest is repeated."""
+    # With the API down, there are no clients to protect, and pods can only restart after DROP has repaired it.
+    pods_may_have_been_postponed = Phase.DROP in began  # the API may have been down in that run
+    if api_is_down or pods_may_have_been_postponed:
         return Phase.DROP, Phase.PODS
     phases = list(Phase)
-    first = max((phases.index(Phase(name)) for name in began), default=0)
-    end = phases.index(Phase.PODS) if keep_old else len(phases)  # `--keep-old` pauses while both CAs are trusted
-    return tuple(phases[first:end])
+    latest_begun = max(map(Phase, began), key=phases.index, default=Phase.TRUST)
+    remaining = phases[phases.index(latest_begun) :]
+    postponed = (Phase.PODS, Phase.DROP) if keep_old else ()  # `--keep-old` pauses while both CAs are trusted
+    return tuple(phase for phase in remaining if phase not in postponed)
 
 
 def replace_cas(

@@ -132,6 +132,7 @@ class TakeSnapshot(Converge):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         """Check whether the snapshot is here, is intact, and has a record."""
         path = reader.local_file(step.params.file)
+        # Encryption deletes the plain file last, so it has only finished once that file is gone.
         if path is None and (encrypted := encrypted_snapshot(reader, step.params.file)):
             return self.Facts(path=str(encrypted), intact=True)
         # The snapshot of `etcd backup` is encrypted later, when it is stored.

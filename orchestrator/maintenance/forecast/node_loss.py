@@ -82,7 +82,8 @@ def _impacts_by_workload(loss: _Loss, departures: Sequence[Departure]) -> dict[A
 
 def _api_downtime_notes(facts: ClusterFacts, lost: set[str]) -> Iterator[str]:
     control_planes = [node for node in facts.nodes if node.control_plane]
-    etcd_members = [node for node in facts.nodes if rancher.ETCD_ROLE in node.roles]  # k3s and RKE2 label them
+    etcd_members = [node for node in facts.nodes if rancher.ETCD_ROLE in node.roles]
+    knows_etcd_members = bool(etcd_members)  # only k3s and RKE2 label them
 
     def survivors(nodes: Sequence[Node]) -> int:
         return sum(1 for node in nodes if node.ready and node.name not in lost)
@@ -97,9 +98,9 @@ def _api_downtime_notes(facts: ClusterFacts, lost: set[str]) -> Iterator[str]:
     remaining = f"{survivors(control_planes)} of {len(control_planes)} control plane nodes are left"
     if loses_quorum(etcd_members):
         yield f"{survivors(etcd_members)} of {len(etcd_members)} etcd members are left: {effect}"
-    elif etcd_members and loses_all(control_planes):
+    elif knows_etcd_members and loses_all(control_planes):
         yield f"{remaining}: {effect}"
-    elif not etcd_members and loses_quorum(control_planes):
+    elif not knows_etcd_members and loses_quorum(control_planes):
         yield f"{remaining}. If etcd runs on them, {effect}"
 
 

@@ -221,7 +221,11 @@ def argument_keys(command: Any, path: str) -> list[str]:
     keys = dict.fromkeys(name for parameter in positional for name in argument_names(parameter))
     keys |= dict.fromkeys(_OLD_ARGUMENTS.get(path, ()))
     options = {name for parameter in command.params for name in parameter.opts}
-    return [key for key in keys if f"--{key}" not in options or (path, key) in _ARGUMENT_WINS]
+
+    def means_option(key: str) -> bool:
+        return f"--{key}" in options and (path, key) not in _ARGUMENT_WINS
+
+    return [key for key in keys if not means_option(key)]
 
 
 def argument_names(parameter: Any) -> tuple[str, ...]:
