@@ -1,4 +1,8 @@
-"""Write how a run ended, for node_exporter: `--metrics-file` of `play`, `drain` and `upgrade apply`."""
+"""Write how a run ended, for node_exporter: `--metrics-file` of `play`, `drain` and `upgrade apply`.
+
+A command registers its target (the file and the labels) with `write_on_exit`, and `main` calls `write` at the end.
+`resume` takes the target from the run's journal. If a command fails before it registers one, its arguments are used.
+"""
 
 from __future__ import annotations
 
@@ -56,7 +60,10 @@ def write(line: command_line.CommandLine, exit_code: int) -> None:
 
 
 def clear_refusal(line: command_line.CommandLine) -> None:
-    """Remove the series of a call that failed before its rollout began. The rollout's own would not replace them."""
+    """Remove the failure that an earlier `play --fleet` wrote when it could not start.
+
+    A rollout that has started writes different series, so that failure would otherwise stay in the file forever.
+    """
     if target := _target_of(line):
         update_file(Path(target["file"]), add="", remove=_series(target["labels"]))
 

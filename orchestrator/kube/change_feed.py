@@ -128,19 +128,19 @@ class ChangeFeed(Generic[T]):
                     return
 
     def _start_background_watch(self) -> None:
-        # Entering `Watch(follow)` returns the generator `follow(watch)`. Leaving it closes the connection.
+        """Run `_watch_repeatedly` in a thread, inside a `Watch` through which `close` can interrupt it."""
         versions = self._background.enter_context(Watch(self._watch_repeatedly, self._session))
-        name = f"view-{self._resource.plural}"
-        threading.Thread(target=self._drive_background_watch, args=(versions,), name=name, daemon=True).start()
 
-    def _drive_background_watch(self, versions: Iterator[int]) -> None:
-        try:
-            for _ in versions:
-                pass  # the generator records each change before it yields
-        except _GAP_ERRORS as err:
-            self._close_after_error(err)
-        finally:
-            self.close()  # without the background watch, nothing would notice a gap
+        def record_until_gap() -> None:
+            try:
+                for _ in versions:
+                    pass  # `_record_one_watch` has already stored the change
+            except _GAP_ERRORS as err:
+                self._close_after_error(err)
+            finally:
+                self.close()  # without the background watch, nothing would notice a gap
+
+        threading.Thread(target=record_until_gap, name=f"view-{self._resource.plural}", daemon=True).start()
 
     def _watch_repeatedly(self, watch: Watch[int]) -> Iterator[int]:
         while True:
@@ -151,7 +151,7 @@ class ChangeFeed(Generic[T]):
             yield from self._record_one_watch(watch, BACKGROUND_S)
 
     def _record_one_watch(self, watch: Watch[int], timeout_s: int) -> Iterator[int]:
-        """Record the events of one request, and yield the version after each."""
+        """Record the events of one request, and yield the version after each. Close the feed if it ends early."""
         resource = self._resource
         began = self._clock.now()
         query = {"resourceVersion": str(self.version)}
@@ -166,7 +166,8 @@ class ChangeFeed(Generic[T]):
                         self._changes[resource.name_of(obj.metadata)] = fact
                     self.version = version
             yield self.version
-        if self._clock.now() - began < timeout_s - MAX_EARLY_END_S:  # as when the server shuts down
+        ended_early = self._clock.now() - began < timeout_s - MAX_EARLY_END_S
+        if ended_early:  # as when the server shuts down
             self.close()
 
     def _close_after_error(self, err: Exception) -> None:

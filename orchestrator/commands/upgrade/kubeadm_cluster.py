@@ -155,13 +155,13 @@ def find_path(cluster: KubeadmCluster, options: UpgradeOptions, wanted: Version,
 
 
 def _choose_release(
-    current: Version, wanted: Version, offered: set[Version], options: UpgradeOptions, packages: NodePackages
+    current: Version, target: Version, offered: set[Version], options: UpgradeOptions, packages: NodePackages
 ) -> Version:
     """Return the exact version to install, or raise an error that explains why it is not offered."""
     candidates = set(offered)
-    if wanted == current:  # a valid target even if it is no longer offered
-        candidates.add(wanted)
-    version_text = options.to or minor(wanted)  # without a patch number, it selects the newest patch
+    if target == current:  # a valid target even if it is no longer offered
+        candidates.add(target)
+    version_text = options.to or minor(target)  # without a patch number, it selects the newest patch
     try:
         return resolve_version(version_text, candidates)
     except Refused as err:

@@ -54,26 +54,28 @@ def _strategy(
     mode = rules.mode(pod)
     moves_first = any(each.tries_move and _can_surge(each, autoscaled=autoscaled) for each in departures)
     fits_elsewhere = any(_replacement_fits(each, autoscaled=autoscaled) for each in departures)
-    plain_eviction = EvictionStrategy(
+    eviction_causes_outage = _plain_eviction_causes_outage(first, fits_elsewhere=fits_elsewhere)
+    base_strategy = EvictionStrategy(
         fits_elsewhere=fits_elsewhere,
         replacement_rejected=rules.accepts_rejected_replacement(pod),
         move_required=mode is MoveFirst.ALWAYS,
         obstacle=None if moves_first else obstacle_to_moving_first(rules, first),
         exits_immediately=rules.may_drop_requests_on_exit(pod),
-        causes_downtime=_plain_eviction_causes_outage(first, fits_elsewhere=fits_elsewhere),
+        causes_downtime=eviction_causes_outage,
         operator_releases_pdb=_waits_for_pdb_to_open(lookup, first),
     )
-    if mode is MoveFirst.NEVER or first.removal in _NEVER_RELABELED:
-        return plain_eviction
+    may_relabel = mode is not MoveFirst.NEVER and first.removal not in _NEVER_RELABELED
+    if not may_relabel:  # so it can neither move first nor leave its Services
+        return base_strategy
 
     services = lookup.services_of(pod)
     service_labels = _service_labels_to_change(rules, departures, moves_first=moves_first)
     hands_over_traffic = moves_first or bool(service_labels)  # to its replacement, or to the other backends
     return replace(
-        plain_eviction,
+        base_strategy,
         moves_first=moves_first,
         service_labels=service_labels,
-        causes_downtime=plain_eviction.causes_downtime and not hands_over_traffic,
+        causes_downtime=eviction_causes_outage and not hands_over_traffic,
         is_sole_webhook_backend=moves_first and _is_last_webhook_backend(lookup, first),
         in_service=bool(services),
         headless=any(service.headless for service in services),
