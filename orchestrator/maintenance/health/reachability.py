@@ -41,8 +41,6 @@ MAX_PEER_NODES = 3
 MAX_CANDIDATE_NODES = 10
 #: Source: the default of the kubelet's `port`. It is only used if an error does not contain the port.
 KUBELET_PORT = "10250"
-#: The source of inbound connections if no other control plane node is reachable.
-_NO_HOST = ""
 
 
 # ---- the kubelet ----------------------------------------------------------------------------------------------------
@@ -129,20 +127,23 @@ class PodConnections:
         for source_host in control_planes:
             if source_host == node or self._is_unreachable(source_host):
                 continue
-            reach = self._read_from(reader, source_host, node)
+            reach = self._read_both_directions(reader, source_host, node)
             if reach is not None:
                 return reach
-        outbound_only = self._read_from(reader, _NO_HOST, node)
-        assert outbound_only is not None  # noqa: S101  only a real host can be unreachable
-        return outbound_only
+        return self._read_outbound_only(reader, node)
 
-    def _read_from(self, reader: ClusterReader, source_host: str, node: str) -> PodReach | None:
-        """Return None if `source_host` turns out to be unreachable. With `_NO_HOST`, only `node` connects."""
+    def _read_outbound_only(self, reader: ClusterReader, node: str) -> PodReach:
+        """Connect only from `node`, because no other control plane node is reachable."""
+        by_peer = _endpoints_by_peer(reader, node)
+        return PodReach(outbound=self._connect(reader, node, _merge(by_peer.values())))
+
+    def _read_both_directions(self, reader: ClusterReader, source_host: str, node: str) -> PodReach | None:
+        """Connect in both directions. Return None if `source_host` turns out to be unreachable."""
         on_node = _endpoints(reader.pods_on(node).pods)
-        by_peer = _endpoints_by_peer(reader, node, source_host)
+        by_peer = _endpoints_by_peer(reader, node, last_choice=source_host)
         targets = {source_host: on_node, node: _merge(by_peer.values())}
         results = run_all(targets, lambda host: self._connect(reader, host, targets[host]))
-        if self._is_unreachable(source_host):
+        if self._is_unreachable(source_host):  # `_connect` has just found out, in this thread or another
             return None
 
         inbound = results[source_host]
@@ -162,7 +163,7 @@ class PodConnections:
 
     def _connect(self, reader: ClusterReader, host: str, targets: Endpoints) -> Results:
         """Connect from `host` to each workload. If the host itself is unreachable, record that instead."""
-        if host == _NO_HOST or not targets:
+        if not targets:
             return {}
         args = []
         for endpoints in targets.values():
@@ -220,10 +221,10 @@ def _peer_nodes(reader: ClusterReader, node: str) -> list[str]:
     return [other.name for other in reader.schedulable_nodes(MAX_CANDIDATE_NODES) if other.ready and other.name != node]
 
 
-def _endpoints_by_peer(reader: ClusterReader, node: str, source_host: str) -> dict[str, Endpoints]:
-    """Return the endpoints on a few other nodes. `source_host` is the last choice."""
+def _endpoints_by_peer(reader: ClusterReader, node: str, *, last_choice: str = "") -> dict[str, Endpoints]:
+    """Return the endpoints on a few other nodes. The node `last_choice` is only used if there are too few."""
     by_peer = {}
-    for peer in sorted(_peer_nodes(reader, node), key=lambda name: name == source_host):
+    for peer in sorted(_peer_nodes(reader, node), key=lambda name: name == last_choice):
         if endpoints := _endpoints(reader.pods_on(peer).pods):
             by_peer[peer] = endpoints
         if len(by_peer) == MAX_PEER_NODES:

@@ -4,6 +4,8 @@ A version or a variable's value is "proven" if a cluster has finished the playbo
 
 For example, a playbook upgrades with `to: 1.37`, and the first stage gets 1.37.2. Later clusters are then pinned to
 1.37.2, even if 1.37.3 has been released meanwhile. A cluster's peers are the clusters of its own stage.
+
+An upgrade step without `to` installs the newest patch of the next minor version. Pinning a step overrides its `to`.
 """
 
 from __future__ import annotations
@@ -110,7 +112,7 @@ def target_version(
 
 
 def proven_version(cluster: RolloutCluster, running_text: str, finished: Sequence[FinishedCluster]) -> Version | None:
-    """Return the lowest patch release of a finished cluster that fits this cluster's upgrade; None if none fits."""
+    """Return the version to pin the cluster's last upgrade to; None if no finished cluster has a suitable one."""
     running = versions.parse(running_text)
     if not cluster.upgrade_to_by_step or running is None:
         return None
@@ -118,15 +120,16 @@ def proven_version(cluster: RolloutCluster, running_text: str, finished: Sequenc
     requested_text = requested_version(cluster)
     requested = versions.parse(requested_text)
     if requested is None:
-        return _proven_next_version(cluster, running, proven)
-    if _unpinned_step_reaches(requested.minor, cluster, running):
+        return _proven_version_without_to(cluster, running, proven)
+    if _step_without_to_reaches(requested.minor, cluster, running):
         return None
     if _has_patch_number(requested_text):
         return requested if requested in proven else None
     return _proven_patch(requested.minor, running, proven)
 
 
-def _proven_next_version(cluster: RolloutCluster, running: Version, proven: Sequence[Version]) -> Version | None:
+def _proven_version_without_to(cluster: RolloutCluster, running: Version, proven: Sequence[Version]) -> Version | None:
+    """Choose the version for a playbook whose last upgrade has no `to`."""
     if len(cluster.upgrade_to_by_step) == 1:
         return _proven_patch(running.minor + 1, running, proven) or _proven_patch(running.minor, running, proven)
     # Only the last step is pinned, so the others could overshoot any lower version.
@@ -134,13 +137,14 @@ def _proven_next_version(cluster: RolloutCluster, running: Version, proven: Sequ
     return _proven_patch(final_minor, running, proven)
 
 
-def _unpinned_step_reaches(minor: int, cluster: RolloutCluster, running: Version) -> bool:
+def _step_without_to_reaches(minor: int, cluster: RolloutCluster, running: Version) -> bool:
     """Return whether a step without `to` could reach this minor version first, with an untried patch."""
     minor_by_step = _minor_after_each_step(cluster, running)
     return any(minor_by_step[step] >= minor for step in _steps_without_to(cluster))
 
 
 def _proven_patch(minor: int, running: Version, proven: Sequence[Version]) -> Version | None:
+    """Return the lowest proven patch of a minor version, or `running` if that is already a later patch of it."""
     patches = [version for version in proven if version.minor == minor]
     if not patches:
         return None
