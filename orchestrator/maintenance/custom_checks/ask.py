@@ -93,7 +93,7 @@ def _resolve_type(
 
 def _is_group_missing(kind: str, served_groups: Callable[[], Iterable[str]]) -> bool:
     """Return whether `kind` has the form `TYPE.GROUP`, with an API group that the cluster does not serve."""
-    return "." in kind and not any(kind.endswith(f".{group}") for group in served_groups())
+    return "." in kind and not any(kind.lower().endswith(f".{group}") for group in served_groups())
 
 
 class _ValidatingRunner:
@@ -108,12 +108,7 @@ class _ValidatingRunner:
 
     def run(self, check: HealthCheck) -> CheckResult:
         find_mistake = None if check.source == BUILT_IN else self._find_mistake
-        result = _run_check(self._source, self._now, check, find_mistake)
-        command_failure = result.problems.get(NO_SUBJECT, "")
-        # Report kubectl's own failure as an error, not as a problem: a run tolerates problems that existed before it.
-        if check.command and _KUBECTL_ERROR.search(command_failure):
-            return CheckResult(check, error=command_failure)
-        return result
+        return _run_check(self._source, self._now, check, find_mistake)
 
     def _find_mistake(self, check: HealthCheck, manifests: references.Manifests) -> str:
         """Describe a condition, field or namespace that the check refers to but that does not exist; else ""."""
@@ -162,6 +157,7 @@ def _run_check(
     check: HealthCheck,
     find_mistake: Callable[[HealthCheck, references.Manifests], str] | None = None,
 ) -> CheckResult:
+    """Run one check. `find_mistake` first validates it against the objects that were read."""
     try:
         if check.objects:
             _, name = objects.kind_and_name(check)
@@ -191,4 +187,7 @@ def _run_command(source: CheckSource, check: HealthCheck) -> CheckResult:
     output = (result.stderr.strip() or result.stdout.strip()).decode(errors="replace")
     last_line = printable_line(output.rpartition("\n")[2])[:_MAX_CHARACTERS]
     why = f"the command exited with code {result.rc}" + (f": {last_line}" if last_line else "")
-    return CheckResult(check, problems={NO_SUBJECT: why}) if result.rc == UNHEALTHY else CheckResult(check, error=why)
+    # kubectl's own failure is an error, not a problem: a run tolerates problems that existed before it.
+    if result.rc != UNHEALTHY or _KUBECTL_ERROR.search(last_line):
+        return CheckResult(check, error=why)
+    return CheckResult(check, problems={NO_SUBJECT: why})

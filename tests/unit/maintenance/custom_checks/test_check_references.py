@@ -128,3 +128,17 @@ def test_builtin_passing_and_stored_checks_need_no_schema():
     [stored] = run_checks(source, [check(TYPO, preexisting_subjects=("db",))])
 
     assert (source.schema_reads, stored.failure) == (0, "")
+
+
+def test_kubectl_failure_is_not_tolerated_as_a_preexisting_problem():
+    given = HealthCheck("a", command="Unable to connect to the server", preexisting_subjects=("",))
+
+    [result] = run_checks(Source(), [given])
+
+    assert "cannot be checked" in result.failure
+
+
+def test_optional_check_runs_whatever_the_case_of_its_api_group():
+    [result] = validate_and_run(Source(), [check(objects="Databases.Example.com", optional=True)])
+
+    assert not result.error
