@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import threading
 from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Any
@@ -70,6 +71,7 @@ class Records:
 
     def __init__(self, reader: ClusterReader, plan: str) -> None:
         self.directory: Path = reader.local_path(f"resources/{plan}")
+        self._append_lock = threading.Lock()
 
     def create(self) -> None:
         """Create the directory."""
@@ -124,6 +126,19 @@ class Records:
         flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
         descriptor = os.open(self.directory / name, flags, 0o600)
         try:
-            os.write(descriptor, msgspec.json.encode(line) + b"\n")
+            with self._append_lock:
+                _append_all_or_nothing(descriptor, msgspec.json.encode(line) + b"\n")
         finally:
             os.close(descriptor)
+
+
+def _append_all_or_nothing(descriptor: int, data: bytes) -> None:
+    """Append `data`. If a full disk accepts only a part, remove that part and raise OSError."""
+    old_size = os.fstat(descriptor).st_size
+    written = 0
+    try:
+        while written < len(data):
+            written += os.write(descriptor, data[written:])
+    except OSError:
+        os.ftruncate(descriptor, old_size)
+        raise

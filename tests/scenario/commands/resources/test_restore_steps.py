@@ -1,11 +1,12 @@
 """The steps of `resources restore` where the API server does not take everything at once."""
 
 import re
+import resource
 from types import SimpleNamespace
 
 import pytest
 
-from orchestrator.commands.resources.restore.records import Entry, Owner, Records
+from orchestrator.commands.resources.restore.records import Entry, Owner, Records, Result
 from orchestrator.commands.resources.restore.steps import RETRY_S, ApplyObjects, FinishRestore
 from orchestrator.engine.actions import StepContext
 from orchestrator.engine.events import NullSink
@@ -144,3 +145,17 @@ def test_the_value_of_a_secret_is_not_in_the_reason_of_a_failure(api, writer, re
     carry_out(ApplyObjects(), wave(1), writer, clock)
 
     assert records.results()[0].why == ".data.password: expected string"
+
+
+def test_results_stay_readable_after_the_disk_was_full(records):
+    result = Result("settings", "configmaps shop/a", "created")
+    records.report(result)
+    limits = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (100, limits[1]))  # enough for a part of the second line
+    try:
+        with pytest.raises(OSError, match="too large"):
+            records.report(result)
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+
+    assert records.results() == (result,)
