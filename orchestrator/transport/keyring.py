@@ -42,12 +42,12 @@ class Keyring:
         """
         # Source: ssh_config(5), IdentitiesOnly, IdentityFile and CertificateFile; sshconnect2.c, `pubkey_prepare`.
         certificates = _certificates(hop)
-        configured = {_public_half(path) for path in hop.key_files} | {c.key_blob for c in certificates}
+        configured_blobs = {_public_half(path) for path in hop.key_files} | {c.key_blob for c in certificates}
         offers = _KeyOffers(certificates)
         with _agent_keys(hop.agent) as keys:
-            configured_first = sorted(keys, key=lambda key: key.blob not in configured)
+            configured_first = sorted(keys, key=lambda key: key.blob not in configured_blobs)
             for key in configured_first:
-                if key.blob in configured or not hop.identities_only:
+                if key.blob in configured_blobs or not hop.identities_only:
                     name = f"{HostKey(key.get_name(), key.blob)} of the agent"
                     yield from offers.offer_once(name, key, key.blob)
         for path, key_or_error in self._keys_in_files(hop.key_files, offers):

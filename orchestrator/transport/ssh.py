@@ -274,9 +274,9 @@ class SshTransport:
         """Open a channel for the block. If the server allows no more channels, wait for another one to close."""
         # Source: sshd_config(5), MaxSessions: 10 for each connection by default. The server refuses more, and the
         # connection stays usable. A channel that was just closed may still count.
-        first_channel_deadline = min(deadline, time.monotonic() + CHANNEL_S)
+        deadline_if_none_open = min(deadline, time.monotonic() + CHANNEL_S)
         with self._condition:
-            channel = self._wait_for_channel(deadline, first_channel_deadline)
+            channel = self._wait_for_channel(deadline, deadline_if_none_open)
             self._open_channels += 1
         try:
             yield channel
@@ -286,13 +286,13 @@ class SshTransport:
                 self._open_channels -= 1
                 self._condition.notify()
 
-    def _wait_for_channel(self, deadline: float, first_channel_deadline: float) -> paramiko.Channel:
+    def _wait_for_channel(self, deadline: float, deadline_if_none_open: float) -> paramiko.Channel:
         while True:
             try:
                 return ssh_channel.silent_after_close(self._open_channel())
             except paramiko.ChannelException as err:
                 # Without an open channel, there is none to wait for, so give up sooner.
-                give_up_at = deadline if self._open_channels else first_channel_deadline
+                give_up_at = deadline if self._open_channels else deadline_if_none_open
                 if time.monotonic() >= give_up_at:
                     raise _unreachable(self._host, err, "it allows no more sessions: ") from err
                 self._condition.wait(_CHANNEL_RETRY_S)

@@ -33,8 +33,8 @@ def error_text(err: BaseException) -> str:
 
 def log_in(transport: paramiko.Transport, hop: Hop, keyring: Keyring) -> None:
     """Log in with one of the user's keys."""
-    tried: list[str] = []
-    unusable: list[HostAuthFailed] = []
+    tried: list[str] = []  # the keys that were offered to the host
+    unusable: list[HostAuthFailed] = []  # the errors of keys that could not be loaded
     last_error = ""
     with contextlib.closing(keyring.keys_for(hop)) as keys:
         for name, key in keys:
@@ -44,13 +44,13 @@ def log_in(transport: paramiko.Transport, hop: Hop, keyring: Keyring) -> None:
             try:
                 more_methods = _try_key(transport, hop, key)
             except _REFUSED_OR_BROKEN as err:
-                more_methods = ()
                 last_error = str(err)
                 tried.append(name)
-            if "publickey" in more_methods:
-                tried.append(f"{name}, but a second key is required")
-            elif more_methods:
-                _answer_questions(transport, hop, keyring.secrets, more_methods)
+            else:  # the key was accepted, but the host may require more
+                if "publickey" in more_methods:
+                    tried.append(f"{name}, but a second key is required")
+                elif more_methods:
+                    _answer_questions(transport, hop, keyring.secrets, more_methods)
             if transport.is_authenticated():
                 return
             host_stopped_responding = not transport.is_active() or "timeout" in last_error.lower()

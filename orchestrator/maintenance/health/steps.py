@@ -161,17 +161,22 @@ class HealthGate(Wait):
         """
         if not self._waiting_time.is_running(step.id):
             self._waiting_time.start(step.id, at=self.clock.now())
-        api_stable_s = step.params.api_stable_s
-        if not api_stable_s:
-            return
+        if step.params.api_stable_s:
+            self._wait_for_stable_api(reader, step, facts, run)
+            stable_since = self.clock.now() - step.params.api_stable_s
+            self._healthy_time.start(step.id, at=stable_since)  # the next `probe` reports it as `healthy_s`
+
+    def _wait_for_stable_api(self, reader: ClusterReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        """Return once the API has just stayed up for `api_stable_s`. Raise GoalNotReached at the deadline."""
         problems = ["nothing was checked yet"]
         while run.deadline is None or self.clock.now() < run.deadline:
             run.guard()
-            problems = facts.problems or self._monitor_api(reader, step)  # blocks for `api_stable_s`
-            if not problems:
-                monitoring_began = self.clock.now() - api_stable_s
-                self._healthy_time.start(step.id, at=monitoring_began)
-                return
+            if facts.problems:
+                problems = facts.problems
+            else:
+                problems = self._monitor_api(reader, step)  # blocks for `api_stable_s`
+                if not problems:
+                    return
             run.emit("gate.waiting", why="; ".join(problems[:MAX_PROBLEMS]))
             self.clock.sleep(PAUSE_S)
             facts = self.probe(reader, step)

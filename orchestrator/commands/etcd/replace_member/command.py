@@ -160,7 +160,7 @@ def _dependent_components(host: EtcdHost) -> tuple[str, ...]:
     # If the API server's unit is down, systemd may have stopped it with etcd. Then the run has to start it again.
     # Source: systemd.unit(5): with `Requires=`, a unit stops with etcd, and does not start with it.
     runs_as_unit = API_SERVER in host.units
-    unit_is_down = runs_as_unit and host.api_server_version is None
+    unit_is_down = runs_as_unit and host.api_server_version is None  # it did not report a version
     must_restart_api_server = _uses_only_own_member(host) or unit_is_down
     if not must_restart_api_server:
         return ()
