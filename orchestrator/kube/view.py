@@ -2,7 +2,10 @@
 
 A resource is listed once, and then a watch (`ChangeFeed`) collects its changes. Before a read uses them, the feed is
 synced: it has to reach the API server's current resource version. If it does not, the resource is listed again.
-Reads and syncs are ordered by the ticks of a logical clock, so that one sync serves all reads that began before it.
+
+A tick is a number from a counter. Each read, list and sync takes one when it begins. A read with tick 5 can rely on a
+list or sync with tick 6 or later, so concurrent reads share one sync.
+
 For the reasons, see `docs/dev/decisions/0025-one-view-per-run.md`.
 """
 
@@ -191,8 +194,8 @@ class ClusterView:
         state = self._sync_states[resource]
         try:
             changes = self._take_changes_or_relist(resource, cached.snapshot, tick)
-            # A relist only detects the deletion of objects in `names`. So that none is missing there if the update
-            # fails, add names before it, and remove them after it.
+            # Even if the update fails, `names` must cover the snapshot, or the next relist would miss deletions.
+            # So new names are added before the update, and deleted ones are removed after it.
             state.names.update(changes)
             cached.snapshot = cached.snapshot.updated(changes, sort=resource.sorted_by_name)
         except BaseException:
@@ -205,14 +208,15 @@ class ClusterView:
     ) -> dict[str, T | None]:
         """Return the objects that have changed since `known`, by name. None stands for a deleted object."""
         state = self._sync_states[resource]
-        is_synced = state.is_synced_since(tick)
-        if is_synced and state.feed is None:  # it is not watched, but was already listed after `tick`
+        if not state.is_synced_since(tick):  # it has no feed, or the feed did not catch up
+            return self._relist_and_watch(resource, known)
+        if state.feed is None:  # another read has already listed it after `tick`
             return {}
-        if is_synced and (feed := state.open_feed):
-            changes, version = feed.take_changes()
-            state.version = str(version)
-            return changes
-        return self._relist_and_watch(resource, known)
+        if state.feed.closed:  # the watch has ended since the sync
+            return self._relist_and_watch(resource, known)
+        changes, version = state.feed.take_changes()
+        state.version = str(version)
+        return changes
 
     def _relist_and_watch(self, resource: Resource[T], known: IndexedObjects[T]) -> dict[str, T | None]:
         """List a resource, and watch it from there if that pays off. Return how it differs from `known`."""

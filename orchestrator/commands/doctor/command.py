@@ -168,8 +168,9 @@ def _check_expiry(app: Connection, version: str) -> Iterator[Finding]:
     is_k3s_or_rke2 = rancher.of_version(version) is not None
     renewal = _renewal_remedy(version)
     encrypted = app.session.server.startswith("https://")
-    # Renewing the server's certificates also renews the admin's, so in these cases one remedy covers both.
-    credentials_remedy = renewal if is_k3s_or_rke2 or server_expired else ""  # "" selects the default hint
+    # Renewing the server's certificates also renews the admin's.
+    one_renewal_fixes_both = is_k3s_or_rke2 or server_expired
+    credentials_remedy = renewal if one_renewal_fixes_both else ""  # "" selects the default hint
     yield checks.credentials(credentials, now, encrypted=encrypted, remedy=credentials_remedy)
     yield checks.expiry("server certificate", "certificate", server_expires, now, renewal)
 

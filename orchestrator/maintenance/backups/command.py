@@ -65,7 +65,7 @@ def prepare(app: Connection, request: BackupRequest, log: Callable[[str], None])
         check_no_other_run(app, api_is_up=api_is_up)
     # A recovery set contains the cluster's keys and certificates, so it is only stored if it can be encrypted.
     stores_recovery_set = request.with_recovery_set and bool(request.recipients) and not api_servers_are_services(etcd)
-    request = replace(
+    request_with_facts = replace(
         request,
         name=runs.plan_name(planner.KIND, app.clock.wall()),
         node=node,
@@ -80,7 +80,7 @@ def prepare(app: Connection, request: BackupRequest, log: Callable[[str], None])
         vanished_directories=earlier_runs.vanished_directories(request.destinations),
         lock_node=lock_node,
     )
-    return planner.backup(request)
+    return planner.backup(request_with_facts)
 
 
 def _separate_api_server_hosts(etcd: Etcd, node: str) -> tuple[str, ...]:

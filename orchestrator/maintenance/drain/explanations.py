@@ -138,8 +138,9 @@ class Explanations:
         """Return what has been found out so far."""
         return self.found.get(_explanation_key(waiting)) or Explanation()
 
-    def _pdb_spec_is_not_the_cause(self, waiting: Waiting) -> bool:
-        """Return whether missing pods explain the wait. A spec that has allowed an eviction cannot be the cause."""
+    def _waits_for_missing_pods(self, waiting: Waiting) -> bool:
+        """Return whether missing pods explain the wait, rather than a PDB that is too strict."""
+        # A PDB that has allowed an eviction is not too strict. Until it does, `granted_at` is minus infinity.
         has_allowed_eviction = math.isfinite(self._queue.granted_at(waiting.budget))
         return self.of(waiting).cannot_create_pods or has_allowed_eviction
 
@@ -150,7 +151,7 @@ class Explanations:
     def why(self, waiting: Waiting) -> str:
         """Describe what pods wait for, with the unready pods of their PDB or workload."""
         found = self.of(waiting)
-        why = reword_for_missing_pods(waiting.why) if self._pdb_spec_is_not_the_cause(waiting) else waiting.why
+        why = reword_for_missing_pods(waiting.why) if self._waits_for_missing_pods(waiting) else waiting.why
         if self._operator_will_open_pdb(waiting):
             why = reword_for_opening_on_demand(why)
         parts = [why, describe_unready(found.unready or waiting.unready, self._clock.wall())]
@@ -177,7 +178,7 @@ class Explanations:
         for waiting in progress.waiting:
             budget = self._queue.budget(waiting.budget)
             blocker = why_closed(budget) if budget else None
-            may_open = self._pdb_spec_is_not_the_cause(waiting) or self._operator_will_open_pdb(waiting)
+            may_open = self._waits_for_missing_pods(waiting) or self._operator_will_open_pdb(waiting)
             if blocker and blocker.is_permanent and not may_open:
                 hints.append(f"PDB {waiting.budget}: {blocker.remedy}")
         hints += [waiting.remedy for waiting in progress.waiting if waiting.remedy]

@@ -152,11 +152,14 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
 
 
 def _has_changed_members(plan: Plan, history: History) -> bool:
-    """Return whether the journal proves a change. `history` has the steps that have started, finished or not."""
-    # AddLearner only starts after the removal, if there was an old member to remove.
-    old_was_removed = any(step.params.old_ids and step.id in history for step in plan.steps_of(steps.AddLearner.Params))
-    # StartComponents only starts after the addition.
-    new_was_added = any(step.id in history for step in plan.steps_of(steps.StartComponents.Params))
+    """Return whether the journal proves that a member was removed or added.
+
+    `history` only shows that a step has started, so the proof that it has finished is the start of a later step.
+    """
+    add_steps = plan.steps_of(steps.AddLearner.Params)  # follows RemoveMember, which does nothing without `old_ids`
+    start_steps = plan.steps_of(steps.StartComponents.Params)  # these follow AddLearner
+    old_was_removed = any(step.params.old_ids and step.id in history for step in add_steps)
+    new_was_added = any(step.id in history for step in start_steps)
     return old_was_removed or new_was_added
 
 

@@ -18,24 +18,32 @@ def changed_fields(before: ClusterRecord, after: ClusterRecord) -> dict[str, obj
 def merge(base: ClusterRecord | None, ours: ClusterRecord, theirs: ClusterRecord | None) -> ClusterRecord:
     """Do a three-way merge of this machine's record (`ours`) and the cluster's (`theirs`).
 
-    `base` is what the cluster had stored at the last exchange. A later attempt wins as a whole, and so does the
-    machine that claimed the run first. If the cluster has lost progress, ours wins. Otherwise, merge field by field.
+    `base` is what the cluster stored when this machine last synced with it. The first rule that applies decides:
 
-    If the record of a finished run has vanished or regressed, etcd was restored, so the change is marked as reverted.
+    1. The cluster has no record: ours wins.
+    2. The attempts differ, because one side has started over: the later one wins.
+    3. The cluster's record has lost progress since `base`: ours wins.
+    4. Both this machine and another have claimed the run: theirs wins, because it was stored first.
+    5. Otherwise, the fields that we have changed are applied to theirs.
+
+    If 1 or 3 has lost a finished run, etcd was restored, so the result is marked as reverted.
     """
     base = base or ClusterRecord(identity=ours.identity)
     if theirs is None:
-        # A record may only disappear after the rollout has finished, to make room for others.
-        may_be_pruned = base.rollout_state == "finished"
         run_had_finished = base.finished and ours.finished
-        return _as_reverted(ours) if run_had_finished and not may_be_pruned else ours
-    if ours.attempt != theirs.attempt:  # one side has started the cluster over
+        return _as_reverted(ours) if run_had_finished and not _may_be_pruned(base) else ours
+    if ours.attempt != theirs.attempt:
         return max(ours, theirs, key=lambda record: record.attempt)
     if _has_lost_progress(base, theirs):
         return _as_reverted(ours) if base.finished else ours
     if _was_claimed_elsewhere_first(base, ours, theirs):
         return theirs
     return _merge_fields(base, ours, theirs)
+
+
+def _may_be_pruned(record: ClusterRecord) -> bool:
+    """Return whether the whole rollout has finished. Then its record may be deleted to make room for others."""
+    return record.rollout_state == "finished"
 
 
 def _as_reverted(record: ClusterRecord) -> ClusterRecord:
@@ -45,7 +53,9 @@ def _as_reverted(record: ClusterRecord) -> ClusterRecord:
 def _has_lost_progress(base: ClusterRecord, theirs: ClusterRecord) -> bool:
     if base.attempt != theirs.attempt:
         return False
-    return (base.run_exists and not theirs.run_exists) or (base.finished and not theirs.finished)
+    lost_start = base.run_exists and not theirs.run_exists
+    lost_finish = base.finished and not theirs.finished
+    return lost_start or lost_finish
 
 
 def _was_claimed_elsewhere_first(base: ClusterRecord, ours: ClusterRecord, theirs: ClusterRecord) -> bool:
