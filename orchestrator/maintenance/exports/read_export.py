@@ -167,8 +167,9 @@ def _unpack(archive: Path, wanted: Callable[[str], bool]) -> Iterator[tuple[str,
     try:
         with zstd.ZstdFile(archive) as file, tarfile.open(fileobj=file, mode="r|") as tar:
             for entry in tar:
-                if entry.isfile() and wanted(entry.name) and (content := tar.extractfile(entry)):
-                    yield entry.name, read_stream(f"{archive}/{entry.name}", content)
+                path = entry.name.removeprefix("./")  # `tar -C DIR .` adds this prefix
+                if entry.isfile() and wanted(path) and (content := tar.extractfile(entry)):
+                    yield path, read_stream(f"{archive}/{path}", content)
     except (zstd.ZstdError, tarfile.TarError, EOFError) as err:
         raise BadUsage(f"{archive} is damaged: {err}", remedy="use another export") from err
 

@@ -209,7 +209,9 @@ def _list_problems(snapshots: Sequence[_ListedSnapshot], catalogues: Sequence[Ca
         if record.drill and not record.drill.ok:
             problems.append(f"{record.name} failed its last drill: {record.drill.text}")
     for catalogue in catalogues:
-        problems += [f"invalid record {catalogue.url}/{name}: {why}" for name, why in catalogue.invalid_records]
+        problems += [
+            f"invalid record {join_url(catalogue.url, name)}: {why}" for name, why in catalogue.invalid_records
+        ]
     for catalogue in catalogues:
         in_table = {file.name for file in catalogue.foreign_snapshots}
         problems += [
@@ -264,8 +266,8 @@ def list_document(catalogues: Sequence[Catalogue], failed: Sequence[tuple[str, s
     files_without_record = []
     foreign_snapshots = []
     for catalogue in catalogues:
-        unreadable += [UnreadableShape(f"{catalogue.url}/{name}", why) for name, why in catalogue.invalid_records]
-        files_without_record += [f"{catalogue.url}/{name}" for name in catalogue.files_without_record]
+        unreadable += [UnreadableShape(join_url(catalogue.url, name), why) for name, why in catalogue.invalid_records]
+        files_without_record += [join_url(catalogue.url, name) for name in catalogue.files_without_record]
         foreign_snapshots += [
             UnrecordedShape(file.name, catalogue.url, file.size_bytes, iso(file.modified) or "")
             for file in catalogue.foreign_snapshots

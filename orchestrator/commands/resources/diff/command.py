@@ -50,6 +50,11 @@ def diff_live(app: Connection, before: Path) -> Difference:
         raise BadUsage(
             f"--live needs an export, but {before} is not one", remedy=suggest.orchestrator("resources export DIR")
         )
+    if "selection" not in index:  # an export records its options last
+        raise BadUsage(
+            f"--live needs a finished export, but {before} was interrupted",
+            remedy=suggest.orchestrator("resources export DIR"),
+        )
     chosen = index["selection"]
     selection = ExportSelection(
         namespaces=tuple(chosen.get("namespaces", ())),

@@ -110,9 +110,8 @@ def export(app: Connection, options: ExportOptions) -> Exported:
 
 def _check_previous_export(writer: ExportWriter, options: ExportOptions) -> None:
     """Refuse a directory in which this export would delete other objects, or the only copy of Secret values."""
-    # Ignore --exclude: it may change between exports, for example to skip an API that is down.
     previous = writer.previous_index.get("selection")
-    if previous is not None and _without_exclusions(previous) != _without_exclusions(selection_of(options)):
+    if previous is not None and _comparable(previous) != _comparable(selection_of(options)):
         raise BadUsage(
             f"{options.target} contains an export with a different selection: {_as_flags(previous) or 'all objects'}",
             remedy="use the same selection, or a new directory",
@@ -125,8 +124,11 @@ def _check_previous_export(writer: ExportWriter, options: ExportOptions) -> None
         )
 
 
-def _without_exclusions(selection: Mapping[str, Any]) -> dict[str, Any]:
-    return {name: value for name, value in selection.items() if name != "excluded"}
+def _comparable(selection: Mapping[str, Any]) -> dict[str, Any]:
+    """Ignore the order of values, and --exclude, which may change between exports to skip an API that is down."""
+    comparable = {name: value if isinstance(value, str) else set(value) for name, value in selection.items()}
+    comparable.pop("excluded", None)
+    return comparable
 
 
 def _as_flags(selection: Mapping[str, Any]) -> str:

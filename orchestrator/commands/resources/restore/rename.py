@@ -32,7 +32,7 @@ def rename(manifest: Mapping[str, Any], new_names: Mapping[str, str]) -> dict[st
         if kind == "Service" and manifest["apiVersion"] == "v1":
             renamed = without_cluster_ip(without_node_ports(renamed))
     if kind in ("RoleBinding", "ClusterRoleBinding"):
-        renamed["subjects"] = [_rename_reference(subject, new_names) for subject in manifest.get("subjects") or ()]
+        renamed["subjects"] = [_rename_subject(subject, new_names) for subject in manifest.get("subjects") or ()]
     if kind == "PersistentVolume" and (claim := spec.get("claimRef")):
         renamed["spec"] = {**spec, "claimRef": _rename_reference(claim, new_names)}
     return renamed
@@ -62,6 +62,20 @@ def without_node_ports(service: Mapping[str, Any]) -> dict[str, Any]:
 
 def _without_keys(fields: Mapping[str, Any], *keys: str) -> dict[str, Any]:
     return {key: value for key, value in fields.items() if key not in keys}
+
+
+def _rename_subject(subject: Mapping[str, Any], new_names: Mapping[str, str]) -> dict[str, Any]:
+    """Rename the namespace of a role binding's subject, which may also be part of its name.
+
+    ServiceAccounts are also users, `system:serviceaccount:NAMESPACE:NAME`, in `system:serviceaccounts:NAMESPACE`.
+    """
+    match subject.get("name", "").split(":"):
+        case ["system", "serviceaccount", namespace, account] if namespace in new_names:
+            return {**subject, "name": f"system:serviceaccount:{new_names[namespace]}:{account}"}
+        case ["system", "serviceaccounts", namespace] if namespace in new_names:
+            return {**subject, "name": f"system:serviceaccounts:{new_names[namespace]}"}
+        case _:
+            return _rename_reference(subject, new_names)
 
 
 def _rename_reference(reference: Mapping[str, Any], new_names: Mapping[str, str]) -> dict[str, Any]:

@@ -70,3 +70,17 @@ def test_commands_in_the_objects_of_users_are_shown_as_they_are(run, tmp_path, f
 
     assert "kubectl get pods" in text
     assert "kubectl get nodes; orchestrator status" in text
+
+
+def test_an_interrupted_first_export_cannot_be_compared_with_the_cluster(run, tmp_path):
+    (tmp_path / "out").mkdir()
+    (tmp_path / "out" / "orchestrator.yaml").write_text("{format: 1, complete: false}")
+
+    assert run("red", "diff", str(tmp_path / "out"), "--live")[0] == 2
+
+
+def test_an_export_is_updated_with_its_kinds_in_another_order(run, tmp_path):
+    assert run("red", "export", str(tmp_path / "out"), "--kind", "secrets,configmaps")[0] == 0
+
+    assert run("red", "export", str(tmp_path / "out"), "--kind", "configmaps,secrets")[0] == 0
+    assert run("red", "export", str(tmp_path / "out"), "--kind", "configmaps")[0] == 2

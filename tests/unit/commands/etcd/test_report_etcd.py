@@ -561,3 +561,12 @@ def test_documents_have_the_right_kind():
     }
 
     assert all(kind == name for kind, name in named.items())
+
+
+def test_file_names_come_before_the_query_of_a_destination():
+    catalogues = (at("s3://b?region=x", invalid_records=(("n.json", "bad"),), files_without_record=("left.db",)),)
+
+    found = backups.list_document(catalogues, (), NOW)
+
+    assert (found.unreadable[0].where, found.strays) == ("s3://b/n.json?region=x", ["s3://b/left.db?region=x"])
+    assert "s3://b/n.json?region=x" in backups.format_list(catalogues, (), NOW)

@@ -61,3 +61,17 @@ def test_without_new_names_an_object_stays_as_it_is():
     manifest = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}}
 
     assert rename(manifest, {}) == manifest
+
+
+def test_service_accounts_that_are_bound_as_users_or_groups_follow():
+    def subjects(namespace):
+        return [
+            {"kind": "Group", "name": f"system:serviceaccounts:{namespace}"},
+            {"kind": "User", "name": f"system:serviceaccount:{namespace}:shop"},
+            {"kind": "Group", "name": "system:serviceaccounts:shop-2"},
+            {"kind": "Group", "name": "system:serviceaccounts"},
+        ]
+
+    binding = described("RoleBinding", version="rbac.authorization.k8s.io/v1", subjects=subjects("shop"))
+
+    assert rename(binding, NAMES)["subjects"] == subjects("copy")

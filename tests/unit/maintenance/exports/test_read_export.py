@@ -1,10 +1,12 @@
 """Read the files of an export."""
 
 import os
+import tarfile
 from pathlib import Path
 
 import pytest
 
+from orchestrator.compression import import_zstd
 from orchestrator.errors import BadUsage
 from orchestrator.maintenance.exports.read_export import read_export
 
@@ -32,3 +34,14 @@ def test_single_encrypted_file_is_decrypted_or_refused(tmp_path):
     assert secret.manifest["metadata"] == {"name": "db"}
     with pytest.raises(BadUsage, match="is encrypted"):
         list(export.objects())
+
+
+def test_index_is_found_in_an_archive_of_the_current_directory(tmp_path):
+    directory = tmp_path / "export"
+    directory.mkdir()
+    (directory / "orchestrator.yaml").write_text("{format: 1, complete: false}")
+    archive = tmp_path / "export.tar.zst"
+    with import_zstd().ZstdFile(archive, "wb") as file, tarfile.open(fileobj=file, mode="w|") as tar:
+        tar.add(directory, ".")
+
+    assert read_export(archive).index == {"format": 1, "complete": False}
