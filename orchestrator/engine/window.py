@@ -57,7 +57,11 @@ class Window:
 
     def closes_at(self, now: float) -> float | None:
         """Return when the window that is open now closes, in seconds since the epoch; None if it is closed."""
-        return next((end for start, end in self._occurrences(now) if start <= now < end), None)
+        open_until = now
+        for start, end in self._occurrences(now):
+            if start <= open_until < end:  # matches repeatedly if whole days adjoin, as in `sat,sun 00:00-24:00`
+                open_until = end
+        return open_until if open_until > now else None
 
     def opens_at(self, now: float) -> float:
         """Return when it opens next, in seconds since the epoch."""

@@ -48,6 +48,14 @@ def test_a_night_belongs_to_the_day_on_which_it_begins(now, closes):
     assert parse("sat,sun 22:00-04:00 Europe/Berlin").closes_at(at(now)) == (closes and at(closes))
 
 
+def test_consecutive_whole_days_are_one_window():
+    weekend = parse("sat,sun 00:00-24:00 Europe/Berlin")
+    always = parse("daily 00:00-24:00 Europe/Berlin")
+
+    assert weekend.closes_at(at("2026-12-19T23:50")) == at("2026-12-21T00:00")
+    assert always.refusal("n1", at("2026-12-19T23:50"), needed_s=1200) == ""
+
+
 def test_it_opens_again():
     window = parse("mon 08:00-09:00 Europe/Berlin")
 
