@@ -61,7 +61,9 @@ def from_current_manifest(current: str, version: Version) -> OlderManifest:
     _end_trial(pod)
     pod = with_kubeadm_defaults_of_version(pod, version)
     container = component_container(pod)
-    container["image"] = f"{container['image'].rpartition(':')[0]}:{version}"
+    without_digest, _, _ = container["image"].partition("@")  # a digest would select the newer image
+    repository, _, _tag = without_digest.rpartition(":")
+    container["image"] = f"{repository}:{version}"
     return OlderManifest(emulation.dump_as_kubeadm(pod), container["image"], _flags(pod), ())
 
 

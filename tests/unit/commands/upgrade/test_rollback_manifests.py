@@ -128,6 +128,12 @@ def test_without_a_copy_the_manifest_gets_the_older_image(version, expected):
     assert older.text == expected(server)
 
 
+def test_older_image_does_not_keep_the_digest_of_the_newer_one():
+    pinned = captured("kube-apiserver").replace("v1.36.3", f"v1.37.2@sha256:{'a' * 64}")
+
+    assert from_current_manifest(pinned, parse("1.36.3")).image.endswith("/kube-apiserver:v1.36.3")
+
+
 @pytest.mark.parametrize(
     "text", ["", "password: [hunter2", "spec: {containers: []}", "spec: {containers: [{image: a, command: [1]}]}"]
 )
