@@ -77,9 +77,21 @@ def command_line_of(task: Task, root: Any) -> tuple[tuple[str, ...], list[Mistak
     if hasattr(command, "commands"):
         return (), [(task.line, f"`{task.command}` needs one of: {', '.join(current_commands(command))}")]
     builder = _CommandLineBuilder(task, command, path)
-    for key, values in task.flags.items():
-        builder.add(key, values)
+    for key in sorted(task.flags, key=lambda key: _argument_position(command, key)):
+        builder.add(key, task.flags[key])
     return builder.command_line(), builder.mistakes
+
+
+def _argument_position(command: Any, key: str) -> int:
+    """Return the index of the argument that a key sets, such as 1 for `after` in `resources diff`; 0 for other keys."""
+    for position, parameter in enumerate(_arguments_of(command)):
+        if key.lower() in argument_names(parameter):
+            return position
+    return 0
+
+
+def _arguments_of(command: Any) -> list[Any]:
+    return [parameter for parameter in command.params if parameter.param_type_name == "argument"]
 
 
 class _CommandLineBuilder:
@@ -217,8 +229,7 @@ def argument_keys(command: Any, path: str) -> list[str]:
     If a command gained an argument with the name of one of its options, such as `--node`, the key still means the
     option. Existing playbooks must keep their meaning.
     """
-    positional = [parameter for parameter in command.params if parameter.param_type_name == "argument"]
-    keys = dict.fromkeys(name for parameter in positional for name in argument_names(parameter))
+    keys = dict.fromkeys(name for parameter in _arguments_of(command) for name in argument_names(parameter))
     keys |= dict.fromkeys(_OLD_ARGUMENTS.get(path, ()))
     options = {name for parameter in command.params for name in parameter.opts}
 

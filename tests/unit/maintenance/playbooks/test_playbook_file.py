@@ -51,6 +51,12 @@ def test_each_step_is_the_command_that_one_would_type():
     ]
 
 
+def test_order_of_keys_does_not_change_the_order_of_arguments():
+    words, _ = lines("steps:\n  - resources diff: {after: new, before: old}\n")
+
+    assert words == [("resources", "diff", "--", "old", "new")]
+
+
 def test_a_variable_of_the_command_line_wins():
     assert lines(GOOD, version="1.37")[0][1] == ("upgrade", "apply", "--to=1.37", "--max-unavailable=2")
 
