@@ -40,7 +40,6 @@ from orchestrator.text import shorten
 MAX_MESSAGE_LENGTH = 120
 #: Fields of `ClusterFacts` without which a move is not known to be safe.
 _REQUIRED_FACTS = {"workloads": "the other controllers", "services": "the Services"}
-_CANNOT_LEAVE_SERVICES = "cannot leave its Services first"
 
 
 class ServiceLabels(NamedTuple):
@@ -242,15 +241,14 @@ class MoveRules:
         """Return why the pod is evicted while in its Services, to follow "it has no preStop hook, and"; else ""."""
         if pod.pre_stop or not self._lookup.services_of(pod):
             return ""
-        if not deployment_of(pod):  # only the pods of Deployments are ever relabeled
-            return _CANNOT_LEAVE_SERVICES
+        supports_relabeling = bool(deployment_of(pod))  # other pods always get the general reason at the end
         labels = self.service_labels(pod)
-        if labels.why_kept:
+        if supports_relabeling and labels.why_kept:
             return labels.why_kept
         tries_to_leave = has_other_backend and self.mode(pod) is not MoveFirst.NEVER
         if tries_to_leave and self.may_leave_services(pod, labels.to_change, moves_first=moves_first):
             return ""
-        return _CANNOT_LEAVE_SERVICES
+        return "cannot leave its Services first"
 
     def service_labels(self, pod: Pod) -> ServiceLabels:
         """Return the fewest labels without which no Service selects the pod, or why they must not change."""
