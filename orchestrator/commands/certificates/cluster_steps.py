@@ -248,16 +248,19 @@ class RestartPods(Converge):
             return self.Facts(api_error=api_error)
         token_secrets = parse_tokens(tokens_answer)
 
+        # Pods from before this phase may have an old token. They are restarted, or get time to reload it.
         with_old_token = find_stale_pods(pods_answer, phase_start, token_secrets)
         to_restart = [name for name in with_old_token.workloads if step.params.restarts(name)]
         some_keep_running = bool(_not_restarted(with_old_token, step.params))
-        # Only pods that started before the new CAs were published are reported as not restarted.
+        awaiting_token_reload = some_keep_running and _phase_age_s(pods_answer, phase_start) < TOKEN_RELOAD_S
+
+        # Unlike tokens, CAs are read only once. So the user must hear of remaining pods that predate the new CAs.
         without_new_cas = find_stale_pods(pods_answer, trusts_new_cas_since(phase_starts), token_secrets)
         return self.Facts(
             phase_start=phase_start,
             pending_rollouts=to_restart,
             not_restarted=_not_restarted(without_new_cas, step.params),
-            awaiting_token_reload=some_keep_running and _phase_age_s(pods_answer, phase_start) < TOKEN_RELOAD_S,
+            awaiting_token_reload=awaiting_token_reload,
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:

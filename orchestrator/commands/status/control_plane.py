@@ -19,18 +19,18 @@ from orchestrator.maintenance.components.addons import OutdatedAddons, outdated_
 
 
 def detached_api_servers(
-    reader: ClusterReader, nodes: Sequence[Node], pods: Sequence[Pod], settings: Sequence[Mapping[str, str]]
+    reader: ClusterReader, nodes: Sequence[Node], pods: Sequence[Pod], server_flags: Sequence[Mapping[str, str]]
 ) -> tuple[str, ...]:
     """Return the nodes whose API server is ready, but has not registered in this cluster's etcd.
 
-    `pods` are the pods of the API servers, and `settings` their flags.
+    `pods` are the pods of the API servers, and `server_flags` their flags.
     """
     # Source: kube-apiserver, `reconcilers/lease.go`: each API server renews a key with its address in its own etcd. The
     # endpoints of the `kubernetes` Service are the keys that have not expired.
-    advertised = {flags.get("--advertise-address") for flags in settings}
-    by_lease = all(flags.get("--endpoint-reconciler-type", "lease") == "lease" for flags in settings)
-    share_an_address = len(advertised) < len(settings)
-    if len(settings) < 2 or share_an_address or not by_lease:
+    advertised = {flags.get("--advertise-address") for flags in server_flags}
+    by_lease = all(flags.get("--endpoint-reconciler-type", "lease") == "lease" for flags in server_flags)
+    share_an_address = len(advertised) < len(server_flags)
+    if len(server_flags) < 2 or share_an_address or not by_lease:
         return ()  # the endpoints cannot single out one API server
     try:
         registered = set(reader.api_server_addresses())

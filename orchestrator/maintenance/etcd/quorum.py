@@ -1,4 +1,8 @@
-"""Read the etcd members from the hosts, and wait until one of them may restart."""
+"""Read the etcd members from the hosts, and wait until one of them may restart.
+
+A stray is a member that lost its data and started a cluster of its own. It lists only itself. So a list with several
+members is trusted at once, but a list with one member only after the other hosts have been asked too.
+"""
 
 from __future__ import annotations
 
@@ -26,10 +30,7 @@ QUORUM_WAIT_S = 60.0
 
 
 def read_members(reader: ClusterReader, control_planes: Iterable[str]) -> EtcdFacts:
-    """Ask the hosts in turn for etcd's member list, and return the first list with several members.
-
-    A list with one member may come from a stray: a member that lost its data and started a cluster of its own. So if
-    there are only such lists, return the one with the highest revision.
+    """Ask the hosts in turn for etcd's member list. Raise HostError if one fails before any has listed a member.
 
     If there are no members, `stacked` says whether etcd should be running on these hosts, or is external.
     """
@@ -40,17 +41,16 @@ def read_members(reader: ClusterReader, control_planes: Iterable[str]) -> EtcdFa
         try:
             output = reader.ask(name, ETCD)
         except HostError:
-            # Once a host has listed a member, the others are only a cross-check, and may be unreachable.
-            if not single_member_lists:
-                raise
-            continue
+            if single_member_lists:  # this host was only asked to rule out a stray
+                continue
+            raise
         if "embedded" in sections(output):  # k3s or RKE2
             return read_embedded(reader, control_planes)
         facts = _parse_with_quota(output)
         if len(facts.members) > 1:
             return facts
         if facts.members:
-            single_member_lists[name] = facts  # a stray lists only itself, so the other hosts may know better
+            single_member_lists[name] = facts  # it may be a stray
         stacked |= facts.stacked
     if single_member_lists:
         return single_member_lists[_host_of_real_member(single_member_lists)]
@@ -74,9 +74,9 @@ def _revision(facts: EtcdFacts) -> int:
 
 
 def first_responding_member_list(reader: ClusterReader, nodes: Iterable[str]) -> tuple[str, EtcdFacts]:
-    """Return the first of these nodes whose member lists all members, and that list; "" if none does.
+    """Like `read_members`, but skip hosts that fail, and also return the node whose list was chosen.
 
-    Unlike `read_members`, skip hosts that fail. Their first error is only raised if no other host lists a member.
+    If no host lists a member, raise the first error. If there was no error either, the node is "".
     """
     error: HostError | FactUnreadable | None = None
     single_member_lists: dict[str, EtcdFacts] = {}

@@ -2,6 +2,8 @@
 
 Restored data is staged next to etcd's data directory, `params.data_dir`, and then swapped in. With
 `params.new_data_dir`, it goes into that new directory instead, and etcd.yaml is changed to match.
+
+Clients must never see the revision go back. So an undo may use a bumped copy: the old data, with a raised revision.
 """
 
 from __future__ import annotations

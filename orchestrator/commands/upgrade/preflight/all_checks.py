@@ -45,12 +45,12 @@ def accepted_checks(values: Collection[str] | None) -> tuple[str, ...]:
     Our own checks match regardless of case and hyphens: `disk-space` becomes `DiskSpace`. Any other name is kept as
     typed, because it may be one of kubeadm's checks, of which there is no list.
     """
-    kubeadm_checks = _kubeadm_checks_in(values or ())
-    names = accepted_names(values, known=(*_OWN_CHECK_NAMES, *kubeadm_checks), with_subject=(AT_RISK,))
+    presumed_kubeadm_checks = _unknown_names(values or ())
+    names = accepted_names(values, known=(*_OWN_CHECK_NAMES, *presumed_kubeadm_checks), with_subject=(AT_RISK,))
     return tuple(name for name in names if name != AT_RISK)
 
 
-def _kubeadm_checks_in(values: Iterable[str]) -> list[str]:
+def _unknown_names(values: Iterable[str]) -> list[str]:
     """Return the items of `--accept` that are neither NAME=WORKLOAD nor one of our own checks."""
     items = [item.strip() for value in values for item in value.split(",")]
     return [item for item in items if "=" not in item and not _is_own_check(item)]

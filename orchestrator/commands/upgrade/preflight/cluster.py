@@ -103,8 +103,9 @@ def etcd(situation: Situation) -> Iterator[Finding]:
 
 
 def _member_remedy(facts: etcd_members.EtcdFacts, problem: str, etcdctl: str) -> str:
-    named_in_problem = [member for member in facts.members if member.label in problem]
-    member = next((member for member in named_in_problem if not member.started), None)
+    """Suggest removing the member that `problem` mentions if it has never started, and otherwise repairing it."""
+    never_started = [member for member in facts.members if not member.started]
+    member = next((member for member in never_started if member.label in problem), None)
     if member is not None:
         return f"if {', '.join(member.peer_urls)} failed to join, remove it:\n{etcdctl} member remove {member.id:x}"
     return f"repair that member first; check its log with `crictl logs`, and run:\n{etcdctl} member list"

@@ -130,18 +130,26 @@ def _check_same_data_directory(reader: ClusterReader, host: HostFacts, target: R
 
 def _needs_old_data(host: HostFacts, target: RollbackTarget, etcd: EtcdFacts) -> bool:
     """Return whether the older etcd cannot read the current data."""
+    older = target.etcd_version
+    if older is None:  # etcd is not rolled back
+        return False
+    current = _current_etcd_version(host)
+    if current and current.major_minor == older.major_minor:
+        return False
     # Source: etcd refuses data whose storage version is newer than itself; with members of several versions, the
     # storage version is that of the oldest.
-    current_etcd = host.components.get("etcd")
-    if current_etcd is None and "etcd" in host.manifests:  # it is not running
-        current_etcd = host.manifests["etcd"].version
-    if target.etcd_version is None or (current_etcd and target.etcd_version.major_minor == current_etcd.major_minor):
-        return False
-    storage = {s.storage_version for s in etcd.statuses if s.storage_version}
-    if not storage:
-        return True  # no member reports its storage version, so assume the newer one
-    older_minor_prefix = f"{target.etcd_version.major}.{target.etcd_version.minor}."
-    return any(not version.startswith(older_minor_prefix) for version in storage)
+    storage_versions = {status.storage_version for status in etcd.statuses if status.storage_version}
+    if not storage_versions:
+        return True  # no member reports it, so assume the newer one
+    return any(not version.startswith(f"{older.major}.{older.minor}.") for version in storage_versions)
+
+
+def _current_etcd_version(host: HostFacts) -> Version | None:
+    """Return the version of the running etcd, or else the one in its manifest."""
+    running = host.components.get("etcd")
+    if running is None and "etcd" in host.manifests:
+        return host.manifests["etcd"].version
+    return running
 
 
 def _check_old_data_restorable(reader: ClusterReader, node: str, target: RollbackTarget, etcd: EtcdFacts) -> None:

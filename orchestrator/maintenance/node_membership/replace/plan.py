@@ -129,14 +129,14 @@ def _insert_after_drain(steps: Iterable[Step[Any]], inserted: Step[Any]) -> Iter
 
 def undo(run: str, plan: Plan, history: History) -> Plan:
     """Uncordon what `run` cordoned and did not remove, and clean new machines that have not finished joining."""
-    old = {step.node for step in plan.steps_of(DeleteNode.Params)}
-    new = {step.node for step in plan.steps_of(PrepareMachine.Params)}
-    joined = {step.node for step in plan.steps_of(TidyHost.Params) if step.id in history}  # the last step of a lane
-    updated_in_place = set(plan.nodes()) - old - new  # such as control plane nodes: only workers are replaced
+    old_workers = {step.node for step in plan.steps_of(DeleteNode.Params)}
+    new_workers = {step.node for step in plan.steps_of(PrepareMachine.Params)}
+    joined = {step.node for step in plan.steps_of(TidyHost.Params) if step.id in history}  # the last step of a join
+    updated_in_place = set(plan.nodes()) - old_workers - new_workers  # such as control plane nodes
     parts = (
         cordons.undo(run, _lanes_of(plan, updated_in_place), history),
-        remove.undo(run, _lanes_of(plan, old), history),
-        add.undo(run, _lanes_of(plan, new - joined), history),
+        remove.undo(run, _lanes_of(plan, old_workers), history),
+        add.undo(run, _lanes_of(plan, new_workers - joined), history),
     )
     # Journals call an undo `release`.
     return Plan("release", f"release {run}", tuple(wave for part in parts for wave in part.waves))
