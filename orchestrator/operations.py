@@ -198,10 +198,7 @@ class App(Connection):
             plan = plan_undo(stored.run, stored.plan, stored.history)
         if self.settings.dry_run is DryRun.NONE and (unfinished_undo := runs.unfinished(plan)):
             return self.resume(unfinished_undo)
-        # Ask before opening the journal: that takes its file lock, which makes the run look alive.
-        owner_exited = runs.owner_process_dead(stored.run)
-        with runs.open_journal(stored.run, self.clock.wall) as journal:
-            self._dead_run = stored.run if owner_exited else None
+        with self._open_journal_for_undo(stored.run) as journal:
             outcome = self.perform(plan, on_preview=on_preview, on_ready=lambda: on_ready(plan))
             if not abandon and _must_stay_open(stored, outcome):
                 return replace(outcome, kept_open=stored.run)
@@ -211,8 +208,19 @@ class App(Connection):
                     announce_undo(self, stored.run)
         return outcome
 
+    @contextlib.contextmanager
+    def _open_journal_for_undo(self, run: str) -> Iterator[Journal]:
+        """Open a run's journal, and remember for `_has_process_exited` whether the run was dead.
+
+        That cannot be checked later: this process then holds the journal's file lock, which makes the run look alive.
+        """
+        was_dead = runs.owner_process_dead(run)
+        with runs.open_journal(run, self.clock.wall) as journal:
+            self._dead_run = run if was_dead else None
+            yield journal
+
     def _has_process_exited(self, run: str) -> bool:
-        """Return whether a run's lock can be taken over at once. For the run that is undone, use `undo`'s answer."""
+        """Return whether a run's process is gone, so that its lock on the cluster can be taken over at once."""
         return run == self._dead_run or runs.owner_process_dead(run)
 
     def _execute(self, journal: Journal, *, resumed: bool) -> None:

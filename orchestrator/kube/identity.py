@@ -76,11 +76,12 @@ class Identities:
     def try_refresh(self, rejected: UserIdentity) -> bool:
         """Run the plugin or read the kubeconfig again. Return whether that replaced the rejected credentials."""
         with self._lock:
-            if self.user.plugin and self._plugin_identity is rejected:
-                self._plugin_identity = self._run_plugin(self.user.plugin)
-            elif not self._plugin_identity:
+            uses_plugin = self._plugin_identity is not None
+            refreshed_by_other_thread = self._plugin_identity is not rejected
+            if not uses_plugin:
                 self._reload_user()
-            # Otherwise, another thread has already run the plugin again.
+            elif self.user.plugin and not refreshed_by_other_thread:
+                self._plugin_identity = self._run_plugin(self.user.plugin)
         return self.current() != rejected
 
     def reload_ca(self) -> bool:

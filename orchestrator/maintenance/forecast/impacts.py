@@ -176,6 +176,7 @@ class ImpactRules:
     def _impact_of_departure(
         self, identity: ApplicationKey, departure: Departure, pod_count: int, startup_time_s: float | None
     ) -> PodImpact:
+        """Try the special cases in order. For an ordinary pod, the verdict depends on its replacement."""
         pod = departure.pod
         base = _base_impact(departure)
         if not departure.has_left_node:
@@ -209,6 +210,8 @@ class ImpactRules:
         if self._causes_outage(departure):
             return with_webhooks(self._lookup, impact, departure.pod)
         return self._with_failed_requests(impact, departure)
+
+    # ---- additions to an impact --------------------------------------------------------------------------------------
 
     def _with_failed_requests(self, impact: PodImpact, departure: Departure) -> PodImpact:
         """Add that requests may fail while the workload's other pods keep serving."""
@@ -252,34 +255,7 @@ class ImpactRules:
             impact, why="; ".join([impact.why, *notes]), leaves_host_path_data=bool(paths), is_expected=False
         )
 
-    def _impact_if_moved_first(self, impact: PodImpact, pod: Pod) -> PodImpact:
-        why_in_service = self._move_rules.why_stays_in_services(pod, moves_first=True, has_other_backend=True)
-        why = f"no downtime: {_MOVES_FIRST}"
-        if why_in_service:
-            why = f"{_MOVES_FIRST}, but {_describe_failed_requests(why_in_service)}"
-        return replace(impact, why=why, gap_s=0.0, is_expected=True, drops_requests=bool(why_in_service))
-
-    # ---- pods that leave ---------------------------------------------------------------------------------------------
-
-    def _job_impact(self, impact: PodImpact, departure: Departure, pod_count: int) -> PodImpact | None:
-        """Return the impact on a pod that runs to completion; None if its Job simply retries it."""
-        age = short_duration(self._lookup.facts.now - departure.pod.created)
-        kind = workload_key_of(departure.pod).kind
-        if departure.removal is Removal.FINISHES:
-            limit = short_duration(self._flags.wait_for_jobs_s)
-            why = f"the drain waits up to {limit} for the {kind}, which has run for {age}"
-            return as_delayed(impact, why)
-        if kind != "Job":  # only the retry rules of Jobs are known
-            why = f"it is interrupted after running for {age}, and its {kind} may not restart it"
-            return replace(impact, verdict=Verdict.UNKNOWN, why=why, remedy=_LET_FINISH)
-        if "workloads" in self._lookup.facts.unread:
-            return replace(impact, verdict=Verdict.UNKNOWN, why="its Job could not be read, and may not allow a retry")
-        if rule := why_job_fails(self._lookup, departure.pod, pod_count, evicted=not self._flags.disable_eviction):
-            why = f"the Job has run for {age}, and fails if this pod is evicted ({rule})"
-            return replace(
-                impact, verdict=Verdict.DATA_LOSS, why=why, remedy=_LET_FINISH, verdict_to_accept=Verdict.DATA_LOSS
-            )
-        return None
+    # ---- whether a workload loses all its Ready pods -----------------------------------------------------------------
 
     def _causes_outage(self, departure: Departure) -> bool:
         """Return whether the pod's workload has no Ready pod for a while."""
@@ -303,6 +279,35 @@ class ImpactRules:
         unfit = departure.scheduling_failure
         replacement_finds_node = unfit is None or self._may_get_new_node(unfit)
         return replacement_finds_node and replicated_application(departure.pod) is not None
+
+    # ---- pods that leave ---------------------------------------------------------------------------------------------
+
+    def _job_impact(self, impact: PodImpact, departure: Departure, pod_count: int) -> PodImpact | None:
+        """Return the impact on a pod that runs to completion; None if its Job simply retries it."""
+        age = short_duration(self._lookup.facts.now - departure.pod.created)
+        kind = workload_key_of(departure.pod).kind
+        if departure.removal is Removal.FINISHES:
+            limit = short_duration(self._flags.wait_for_jobs_s)
+            why = f"the drain waits up to {limit} for the {kind}, which has run for {age}"
+            return as_delayed(impact, why)
+        if kind != "Job":  # only the retry rules of Jobs are known
+            why = f"it is interrupted after running for {age}, and its {kind} may not restart it"
+            return replace(impact, verdict=Verdict.UNKNOWN, why=why, remedy=_LET_FINISH)
+        if "workloads" in self._lookup.facts.unread:
+            return replace(impact, verdict=Verdict.UNKNOWN, why="its Job could not be read, and may not allow a retry")
+        if rule := why_job_fails(self._lookup, departure.pod, pod_count, evicted=not self._flags.disable_eviction):
+            why = f"the Job has run for {age}, and fails if this pod is evicted ({rule})"
+            return replace(
+                impact, verdict=Verdict.DATA_LOSS, why=why, remedy=_LET_FINISH, verdict_to_accept=Verdict.DATA_LOSS
+            )
+        return None
+
+    def _impact_if_moved_first(self, impact: PodImpact, pod: Pod) -> PodImpact:
+        why_in_service = self._move_rules.why_stays_in_services(pod, moves_first=True, has_other_backend=True)
+        why = f"no downtime: {_MOVES_FIRST}"
+        if why_in_service:
+            why = f"{_MOVES_FIRST}, but {_describe_failed_requests(why_in_service)}"
+        return replace(impact, why=why, gap_s=0.0, is_expected=True, drops_requests=bool(why_in_service))
 
     def _impact_if_schedulable(
         self, impact: PodImpact, departure: Departure, startup_time_s: float | None
@@ -337,12 +342,14 @@ class ImpactRules:
             is_expected=True,
         )
 
+    # ---- pods whose replacement stays Pending ------------------------------------------------------------------------
+
     def _impact_if_pending(self, impact: PodImpact, departure: Departure, unfit: Unfit) -> PodImpact:
         """Return the impact of a Pending replacement: downtime if that is temporary or by design, else "blocked"."""
         pod = departure.pod
         node = departure.node
-        is_among_last = departure.all_ready_pods_leave and not self._has_peers(pod)
-        others_serve = pod.ready and not is_among_last
+        some_ready_pod_stays = not departure.all_ready_pods_leave or self._has_peers(pod)
+        others_serve = pod.ready and some_ready_pod_stays
         if why_bound := self._why_bound_to_node(pod, node):
             return as_downtime(impact, why_bound, others_serve=others_serve)
 

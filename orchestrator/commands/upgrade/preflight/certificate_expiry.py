@@ -32,10 +32,16 @@ def certificates(situation: Situation) -> Iterator[Finding]:
             # A missing certificate cannot expire: only the first control plane node has super-admin.conf.
             if not certificate.missing and certificate.expires is not None:
                 remaining_s = certificate.expires - situation.now
-                # Source: kubeadm 1.34, `renewCertsByComponent`: etcd's are renewed only if etcd is upgraded.
-                skipped = situation.skips_etcd and certificate.name.startswith("etcd-")
-                renewed = situation.renews_certificates and manifests_change and not skipped
+                renewed = manifests_change and _kubeadm_renews(situation, certificate)
                 yield from _certificate(host.node, certificate, remaining_s, renewed=renewed)
+
+
+def _kubeadm_renews(situation: Situation, certificate: Certificate) -> bool:
+    """Return whether kubeadm renews a certificate when it changes the node's manifests."""
+    is_renewable = not certificate.is_ca and not certificate.external
+    # Source: kubeadm 1.34, `renewCertsByComponent`: etcd's are renewed only if etcd is upgraded.
+    is_skipped = situation.skips_etcd and certificate.name.startswith("etcd-")
+    return situation.renews_certificates and is_renewable and not is_skipped
 
 
 def _manifests_change(situation: Situation, host: HostFacts) -> bool:
@@ -47,8 +53,7 @@ def _manifests_change(situation: Situation, host: HostFacts) -> bool:
 
 
 def _certificate(node: str, certificate: Certificate, remaining_s: float, *, renewed: bool) -> Iterator[Finding]:
-    """Report a certificate that has expired, or expires soon. `renewed`: kubeadm renews what it can on this node."""
-    # Source: a kubeadm upgrade renews the certificates that kubeadm can renew, and no CA.
+    """Report a certificate that has expired, or that expires soon and is not `renewed` by the upgrade."""
     name = certificate.name
     if certificate.is_ca:
         expired_check, expiring_check = "AuthorityEnded", "AuthorityEnds"
@@ -62,10 +67,9 @@ def _certificate(node: str, certificate: Certificate, remaining_s: float, *, ren
         remedy = str(suggest.orchestrator("certificates renew"))
         if certificate.external:
             remedy = f"have your external CA renew {name} on {node}; kubeadm does not have the CA's key"
-    gets_renewed = renewed and not certificate.is_ca and not certificate.external
     if remaining_s <= 0:
         text += f" expired {-remaining_s / 86400:.0f} days ago"
         yield Finding(expired_check, Severity.FORBIDDEN, node, text, remedy)
-    elif remaining_s < warning_s and not gets_renewed:
+    elif remaining_s < warning_s and not renewed:
         text += f" expires in {remaining_s / 86400:.0f} days, and this upgrade does not renew it"
         yield Finding(expiring_check, Severity.WARNING, node, text, remedy)

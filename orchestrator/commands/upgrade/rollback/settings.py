@@ -147,8 +147,17 @@ def check_settings(
         )
     if changes:
         say(f"{host.node} keeps these settings, which differ from before the upgrade:\n{changes}")
-    if UNKNOWN_FLAGS in choice.accept:
-        return
+    if UNKNOWN_FLAGS not in choice.accept:
+        _refuse_unsupported_settings(reader, host, older_manifests, choice, say)
+
+
+def _refuse_unsupported_settings(
+    reader: ClusterReader,
+    host: NodeManifests,
+    older_manifests: Mapping[str, OlderManifest],
+    choice: SettingsChoice,
+    say: Callable[[str], None],
+) -> None:
     unknown = []
     for name, manifest in older_manifests.items():
         unknown += [f"  {name}: {setting}" for setting in _unknown_to_older_binary(reader, host, name, manifest, say)]

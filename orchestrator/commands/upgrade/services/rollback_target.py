@@ -50,13 +50,8 @@ def rollback_target(layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Se
     last_upgraded = [instance for instance in kubernetes if instance.service.version == newest]
     previous_kubernetes = max(filter(None, map(previous_version, last_upgraded)), default=None)
 
-    member = next((instance for instance in host_services if instance.component == ETCD), None)
-    previous_etcd = previous_version(member) if member else None
-    only_etcd_is_left = previous_kubernetes is None
-    if member and previous_etcd and (only_etcd_is_left or not member.service.is_running):
-        _require_readable_data(member, previous_etcd, etcd)
-        return ServiceRollbackTarget(previous_etcd, (member,))
-
+    if etcd_target := _etcd_target(host_services, etcd, only_etcd_is_left=previous_kubernetes is None):
+        return etcd_target
     if previous_kubernetes is None:
         raise Refused(
             f"{host} has no older binaries to roll back to",
@@ -64,6 +59,22 @@ def rollback_target(layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Se
         )
     services = tuple(instance for instance in last_upgraded if previous_version(instance) == previous_kubernetes)
     return _within_skew_policy(layout, services, nodes, current=newest, to=previous_kubernetes)
+
+
+def _etcd_target(
+    host_services: Sequence[HostService], etcd: EtcdFacts, *, only_etcd_is_left: bool
+) -> ServiceRollbackTarget | None:
+    """Return the rollback of the host's etcd; None if it has no older binary, or Kubernetes goes first."""
+    member = next((instance for instance in host_services if instance.component == ETCD), None)
+    is_down = member is not None and not member.service.is_running
+    is_next = only_etcd_is_left or is_down
+    if member is None or not is_next:
+        return None
+    previous = previous_version(member)
+    if previous is None:
+        return None
+    _require_readable_data(member, previous, etcd)
+    return ServiceRollbackTarget(previous, (member,))
 
 
 def _within_skew_policy(
