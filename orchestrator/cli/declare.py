@@ -121,8 +121,13 @@ def _set_parameters(function: Callable[..., None], parameters: list[inspect.Para
 
 def settings_path() -> Path:
     """Return the settings file that is used without `--config`. The file may be missing."""
+    return settings_path_from_environment() or user_directory("XDG_CONFIG_HOME", ".config") / "orchestrator.yaml"
+
+
+def settings_path_from_environment() -> Path | None:
+    """Return the settings file that an environment variable selects, if any."""
     named = os.environ.get("ORCHESTRATOR_CONFIG") or os.environ.get("ORCHESTRATOR_INVENTORY")
-    return Path(named) if named else user_directory("XDG_CONFIG_HOME", ".config") / "orchestrator.yaml"
+    return Path(named) if named else None
 
 
 def explicit_settings_path(context: typer.Context) -> Path | None:

@@ -11,7 +11,7 @@ import typer
 
 from orchestrator import suggest
 from orchestrator.cli import settings_file
-from orchestrator.cli.declare import command, settings_path
+from orchestrator.cli.declare import command, settings_path, settings_path_from_environment
 from orchestrator.cli.output import write
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.maintenance.custom_checks import settings as rolling_settings
@@ -85,7 +85,7 @@ def show(file: File = None, config: Config = None) -> None:
     Flags override all of these. Passwords in URLs are hidden.
     """
     path = _chosen_path(file, config)
-    is_explicit = bool(file or config)  # only the default file may be missing
+    is_explicit = bool(file or config or settings_path_from_environment())  # only the default file may be missing
     file_values = settings_file.read_settings(path) if is_explicit or path.exists() else {}
     rows = [*_variable_rows(file_values, path), *_rolling_rows(file_values, path)]
     table = "\n".join(columns(("SETTING", "FROM", "VALUE"), rows))

@@ -156,6 +156,16 @@ def test_a_file_without_mistakes_passes(cli, tmp_path):
     assert cli("config", "check", path) == (0, f"{path}: no errors\n", "")
 
 
+def test_show_refuses_a_missing_file_from_the_environment(cli, tmp_path, monkeypatch):
+    assert cli("config", "show")[0] == 0
+    monkeypatch.setenv("ORCHESTRATOR_CONFIG", str(tmp_path / "typo.yaml"))
+
+    code, _, err = cli("config", "show")
+
+    assert code == 2
+    assert "typo.yaml" in err
+
+
 def test_effective_settings_are_shown_without_passwords(cli, tmp_path, monkeypatch):
     path = tmp_path / "prod.yaml"
     path.write_text(
