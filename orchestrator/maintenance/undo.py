@@ -71,8 +71,8 @@ def undoes_everything(kind_name: str, undo_plan: Plan) -> bool:
     has_own_planner = kind.undo != _UNCORDON_PLANNER
     if has_own_planner:
         return True
-    # The default plan only reverts cordons, package holds and probe pods. If it is empty, the run did some other
-    # work, which stays. Otherwise, these count as the run's work, as in a drain.
+    # The default plan only reverts cordons, package holds and probe pods. That is all of the work of a run such as a
+    # drain. An empty plan means that the run did some other work, which stays.
     return bool(undo_plan.waves)
 
 
@@ -96,14 +96,19 @@ def would_undo(run_id: str) -> bool:
         return False
     except KeyError:  # there is a planner, but the journal lacks a fact for it
         return True
+    return _has_effect(undo_plan, run_id, contents)
+
+
+def _has_effect(undo_plan: Plan, run_id: str, contents: Contents) -> bool:
+    """Return whether any step of the plan still has something to revert."""
     if any(step.action == _UNDO_CHILD_RUN for step in undo_plan.steps()):
         return any(would_undo(child.id) for child in runs.listing() if child.playbook == run_id and child.open)
-    nodes_to_undo = {step.node for step in undo_plan.steps()}
+    steps = list(undo_plan.steps())
     if run_kind(contents.plan.kind).keeps_versions:
         # Such an undo only uncordons, so nodes that are back in service need nothing.
         back_in_service = {node for node, cordoned in _still_cordoned_by_node(contents).items() if not cordoned}
-        nodes_to_undo -= back_in_service
-    return bool(nodes_to_undo)
+        steps = [step for step in steps if step.node not in back_in_service]
+    return bool(steps)
 
 
 def has_only_irreversible_changes(run_id: str) -> bool:

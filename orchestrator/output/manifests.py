@@ -98,13 +98,19 @@ def _text(text: str, newline: str) -> str:
         return text if _PLAIN.fullmatch(text) else _quoted(text)
     if _SPECIAL.search(text) or not text.strip("\n"):
         return _quoted(text)
+    return _literal_block(text, newline)
+
+
+def _literal_block(text: str, newline: str) -> str:
+    # YAML infers the indentation from the first line, so it must be stated if the text begins with whitespace.
     indentation_indicator = "2" if text[0] in " \t\n" else ""
     lines = _LINE_WITH_TEXT.sub(newline, "\n" + text)
     # `|-` strips the final line break, `|` keeps one, and `|+` keeps all of them.
     if not text.endswith("\n"):
         return f"|{indentation_indicator}-{lines}"
     chomping_indicator = "+" if text.endswith("\n\n") else ""
-    return f"|{indentation_indicator}{chomping_indicator}{lines[:-1]}"
+    lines = lines.removesuffix("\n")  # whatever is written next begins with a line break
+    return f"|{indentation_indicator}{chomping_indicator}{lines}"
 
 
 def _quoted(text: str) -> str:

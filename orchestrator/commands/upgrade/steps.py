@@ -160,13 +160,17 @@ def _decide_control_plane(
         return Needed(f"{', '.join(outdated)} to {version}")
     if wrongly_emulating:
         return Needed(f"{', '.join(wrongly_emulating)} to {version}")
-    # kubeadm changes more than the static pods, so it has to exit successfully. If another run started it,
-    # the only evidence is a new kubelet, which is installed afterwards. That is not enough for `upgrade apply`,
-    # which also updates the cluster's configuration and addons.
-    done_by_other_run = step.params.mode == "node" and facts.job_state == "absent" and _has_kubelet(facts, version)
-    if facts.succeeded or done_by_other_run:
+    # kubeadm changes more than the static pods, so it also has to exit successfully.
+    if facts.succeeded or _was_upgraded_by_other_run(facts, step.params.mode, version):
         return Done(f"static pods run {version}")
     return Needed(f"kubeadm configuration to {version}")
+
+
+def _was_upgraded_by_other_run(facts: UpgradeWithKubeadm.Facts, mode: str, version: Version) -> bool:
+    """Infer that from the kubelet, which is only upgraded after kubeadm has succeeded."""
+    if mode != "node":  # `apply` also updates the cluster's configuration and addons, which a kubelet does not prove
+        return False
+    return facts.job_state == "absent" and _has_kubelet(facts, version)
 
 
 def _components_with_wrong_emulation(facts: UpgradeWithKubeadm.Facts, wanted_minor: str | None) -> list[str]:

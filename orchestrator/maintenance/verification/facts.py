@@ -115,7 +115,7 @@ def _owner_key(owner: OwnerRef, namespace: str, key_by_uid: Mapping[str, str]) -
 
 @dataclass(frozen=True, slots=True)
 class _NamespaceHealth:
-    computed_from: object
+    computed_from: object  # the cache key: its pods, its workloads, and its pods that keep restarting
     health: ClusterHealth
 
 

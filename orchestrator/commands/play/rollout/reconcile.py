@@ -24,12 +24,13 @@ class RunReconciler:
         """Update the cluster's record with what the executor has `reported`, and return the state of its run."""
         record = self._round.record(name)
         self._round.status.owned_elsewhere.discard(name)
-        started_elsewhere = record.is_claimed and record.journal_location != self._round.journal_location
-        if started_elsewhere and not record.finished:
-            return self._reconcile_run_owned_elsewhere(name)
-        if reported and reported.state is RunState.FINISHED and not record.finished:
-            self.record_result(name, reported)
         if record.finished:
+            return self._reconcile_finished_run(name, reported)
+        started_elsewhere = record.is_claimed and record.journal_location != self._round.journal_location
+        if started_elsewhere:
+            return self._reconcile_run_owned_elsewhere(name)
+        if reported and reported.state is RunState.FINISHED:
+            self.record_result(name, reported)
             return self._reconcile_finished_run(name, reported)
         return self._reconcile_unfinished_run(name, reported)
 
@@ -73,7 +74,7 @@ class RunReconciler:
         return run
 
     def _find_abandonment(self, name: str, reported: ClusterRun | None) -> OperatorDecision | None:
-        """Return the entry in the cluster that says that an operator has given up its run."""
+        """Return the decision, stored in the cluster, with which an operator has abandoned or undone its run."""
         record = self._round.record(name)
         in_cluster = self._round.shared.entries_of(name)
         runs_as_job = bool(self._round.rollout.management_context)

@@ -167,24 +167,21 @@ def _classify_create(new_rejection: Rejection, current_rejection: Rejection | No
 
 
 def _classify_update(new_rejection: Rejection, current_rejection: Rejection | None) -> _Verdict:
-    """Judge an object that the new server does not accept as it is stored.
-
-    new server         current server                    finding
-    unreadable         unreadable                        DAMAGED
-    unreadable         anything else                     UNREADABLE
-    fails validation   unreadable, or fails validation   DAMAGED
-    fails validation   anything else                     REFUSED
-    """
-    if new_rejection.unreadable and current_rejection and current_rejection.is_unserved:
-        return _Verdict(UNREADABLE, _with_remark(new_rejection.causes, "only etcdctl can access it"))
-    already_unreadable = current_rejection is not None and current_rejection.unreadable
-    already_invalid = (
-        current_rejection is not None and current_rejection.request == "update" and current_rejection.failed_validation
-    )
-    if already_unreadable or (already_invalid and new_rejection.failed_validation):
+    """Judge a stored object that the new server either cannot read, or finds invalid."""
+    if current_rejection and _is_already_damaged(new_rejection, current_rejection):
         return _Verdict(DAMAGED, new_rejection.causes)
-    check = REFUSED if new_rejection.failed_validation else UNREADABLE
-    return _Verdict(check, new_rejection.causes)
+    if new_rejection.failed_validation:
+        return _Verdict(REFUSED, new_rejection.causes)
+    if current_rejection and current_rejection.is_unserved:
+        return _Verdict(UNREADABLE, _with_remark(new_rejection.causes, "only etcdctl can access it"))
+    return _Verdict(UNREADABLE, new_rejection.causes)
+
+
+def _is_already_damaged(new_rejection: Rejection, current_rejection: Rejection) -> bool:
+    """Return whether the upgrade makes nothing worse for an object. Unreadable is worse than invalid."""
+    already_invalid = current_rejection.request == "update" and current_rejection.failed_validation
+    stays_invalid = already_invalid and new_rejection.failed_validation
+    return current_rejection.unreadable or stays_invalid
 
 
 def _with_remark(causes: Sequence[RejectionCause], remark: str) -> tuple[RejectionCause, ...]:
