@@ -336,7 +336,10 @@ class WaitForNodes(Wait):
         while unresponsive and self.clock.now() - start < WORKERS_S:
             run.guard()
             self.clock.sleep(PAUSE_S)  # long enough for the host's cached answer to expire
-            unresponsive = self.probe(reader, step).unresponsive_workers
+            latest = self.probe(reader, step)
+            if latest.problems:
+                return  # the workers' time starts again once the control plane is back
+            unresponsive = latest.unresponsive_workers
         self._steps_done_waiting.add(step.id)
         if unresponsive:
             run.emit("rebuild.silent", level="warning", why=_missing_heartbeat_message(unresponsive))

@@ -448,6 +448,16 @@ def test_missing_worker_gets_a_warning_after_the_wait(desk):
     assert desk.app.clock.now() >= WORKERS_S
 
 
+def test_failed_node_listing_does_not_end_the_wait_for_workers(desk):
+    away = kubelets(**PLANES, node_1=(90, "True"))
+    work = waited(desk, away, "", away)
+
+    decision = work.apply("rebuild.nodes", "cp-1")
+
+    assert isinstance(decision, Needed)
+    assert decision.again
+
+
 def test_worker_that_reconnects_gets_no_warning(desk):
     away, back = kubelets(**PLANES, node_1=(90, "True")), kubelets(**PLANES, node_1=(2, "True"))
     work = waited(desk, away, away, back)
