@@ -304,7 +304,7 @@ def _open_local_file(repository: Repository, name: str) -> Iterator[VerifiedSnap
     with contextlib.ExitStack() as stack:
         # Only a file that has to be unpacked needs a directory to write to.
         directory = stack.enter_context(temp_directory()) if foreign_snapshots.is_packed(path) else path.parent
-        verified = _verify_file(repository, path, read_record(path), name, directory)
+        verified = _verify_file(repository, path, _own_record(path), name, directory)
         yield replace(verified, location=str(path.absolute()))
 
 
@@ -323,6 +323,11 @@ def _fetch_record(store: Store, snapshot: Path) -> Record | None:
     record_file = snapshot.with_name(record_name(snapshot.name))
     with contextlib.suppress(StoreError):  # files from other tools have no record
         store.get(record_file.name, record_file, limit_bytes=RECORD_BYTES)
+    return _own_record(snapshot)
+
+
+def _own_record(snapshot: Path) -> Record | None:
+    """Read the record next to a snapshot file; None if the file has none of its own."""
     record = read_record(snapshot)
     # A rotated file such as `x.db.1` maps to the same record name as `x.db`, but that record does not describe it.
     is_rotated_file = record is not None and snapshot.name.startswith(f"{record.data.file}.")

@@ -90,8 +90,9 @@ def test_record_of_a_replaced_file_is_reported(file):
     assert "snapshot-pre-boot.json" in caught.value.remedy
 
 
-def test_rotated_copy_does_not_get_the_record_of_the_newer_file(file, tmp_path):
+@pytest.mark.parametrize("prefix", ["cp-1:", ""], ids=["on a node", "local"])
+def test_rotated_copy_does_not_get_the_record_of_the_newer_file(file, tmp_path, prefix):
     rotated = file.rename(f"{file}.1")
 
-    with open_verified(Repository(App(ApiUnreachable, tmp_path), ()), f"cp-1:{rotated}") as verified:
+    with open_verified(Repository(App(ApiUnreachable, tmp_path), ()), f"{prefix}{rotated}") as verified:
         assert verified.record is None
