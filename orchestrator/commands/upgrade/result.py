@@ -130,5 +130,6 @@ def _target_version(plan: Plan) -> str:
 
 def _working_time_s(run_id: str) -> float:
     """Return how long a run took, without the time between a stop and its resume."""
-    records = journal.records(runs.directory(run_id))
+    # `resume --accept` writes a note between the stop and the resume.
+    records = [record for record in journal.records(runs.directory(run_id)) if record["kind"] != "noted"]
     return float(sum(after["at"] - before["at"] for before, after in pairwise(records) if after["kind"] != "resumed"))

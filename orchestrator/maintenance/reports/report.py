@@ -134,7 +134,9 @@ def _last_activity(records: Sequence[Record]) -> float:
 
 def _interruptions(records: Sequence[Record]) -> Iterator[RunInterruption]:
     """Yield when the run stopped, why, and when it was resumed."""
-    for before, record in pairwise(records):
+    # `resume --accept` writes a note between the stop and the resume.
+    without_notes = [record for record in records if record["kind"] != "noted"]
+    for before, record in pairwise(without_notes):
         if record["kind"] == "resumed":
             why = before["message"].partition("\n")[0] if before["kind"] in _END_KINDS else "its process was killed"
             yield RunInterruption(at=utc(before["at"]), why=why, resumed=utc(record["at"]))

@@ -4,8 +4,10 @@ import re
 
 import pytest
 
+from orchestrator.commands.upgrade import result
 from orchestrator.engine import runs
 from orchestrator.errors import Paused
+from orchestrator.maintenance.health.excuses import ACCEPTED, AcceptedSubjects
 from orchestrator.operations import RunOutcome
 from tests.fakes.application import SiteApp
 from tests.fakes.screens import stable
@@ -119,6 +121,16 @@ def test_resume_ends_with_the_same_lines(cluster):
 
     assert cluster.code == 0
     assert all(word in last_lines(text, "Upgraded") for word in ("v1.36.3", "v1.37.2", "/snapshots/", "runs show"))
+
+
+@pytest.mark.slow
+def test_time_until_resume_accept_is_not_working_time(cluster):
+    cluster.type(*APPLY, "--yes", "--pause-after", "control-planes")
+    run = runs.resolve("last")
+    with runs.open_journal(run, lambda: cluster.world.clock.wall() + 5 * 3600) as journal:
+        journal.note(ACCEPTED, AcceptedSubjects(subjects=("node-1",)))
+
+    assert result._working_time_s(run) < 3600
 
 
 def test_rollback_is_suggested_while_workers_are_at_the_old_version(cluster):

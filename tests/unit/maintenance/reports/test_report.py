@@ -321,6 +321,16 @@ def test_the_document_has_its_shape(run, failed):
     assert (document.kind, document.run.id, document.run.commands[0].exit_code) == ("RunReport", failed, 1)
 
 
+def test_note_of_resume_accept_does_not_hide_why_the_run_stopped(begin):
+    work = begin()
+    work.journal.mark("stopped", message="stopped as asked", remedy="", exit_code=130)
+    work.journal.mark("noted", name="accepted", value={"subjects": ["shop/web"]})
+    work.journal.mark("resumed", machine="ops")
+    work.journal.close()
+
+    assert [each.why for each in report.load(work.journal.run).interruptions] == ["stopped as asked"]
+
+
 def test_a_ticket_gets_packages_commands_and_interruptions(begin, clock):
     install = steps.step("system.install", "n1", step_id="0/n1/system.install", updates=("curl=2", "linux=6.2"))
     check = steps.step("system.check", "n1", step_id="2/n1/system.check")
