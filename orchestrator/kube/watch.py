@@ -43,7 +43,7 @@ WATCH_S = 60
 SILENCE_S = 15.0
 #: The pauses before a watch is reopened. The last one repeats.
 REOPEN_S = (0.1, 0.25, 0.5, 1.0, 2.0, 5.0)
-#: This many rejections in a row (19 to 40 s) are final. Until then, the server may still be loading RBAC objects.
+#: This many rejections in a row (19 to 40 s) are retried, because the server may still be loading RBAC objects.
 MAX_REJECTIONS = 8
 
 GONE = 410
@@ -239,7 +239,7 @@ def _list_and_watch(
     # Source: API concepts, "Efficient detection of changes": after 410, list again; bookmarks update the version.
     object_decoder = decoder(wire_type)
     version = start_version  # empty when a list is due
-    failures = 0
+    failures = 0  # since the last event; they lengthen the pause
     rejections = 0  # consecutive errors that are not retryable
     while not watch.closed:
         try:

@@ -89,7 +89,8 @@ class SshConfig:
         `address` applies unless the settings have a HostName; `fallback_addresses` are tried if it does not respond.
         `user` and `port` override the settings, unless they are "" and 0.
         """
-        return self._route(alias.strip("[]"), (address, *fallback_addresses) if address else (), user, port, depth=0)
+        addresses = (address, *fallback_addresses) if address else ()
+        return self._route(alias.strip("[]"), addresses, user, port, depth=0)
 
     def _route(self, alias: str, addresses: Sequence[str], user: str, port: int, depth: int) -> Route:
         if depth >= MAX_HOPS:
@@ -98,7 +99,7 @@ class SshConfig:
                 remedy="fix ProxyJump in ~/.ssh/config",
             )
         settings = self._settings(alias, next(iter(addresses), ""), user, port)
-        target = _hop_with_fallbacks(settings, alias, addresses, port)
+        target = _hop_with_fallbacks(settings, alias, addresses, port_override=port)
         if not (jump := settings.one("proxyjump")):
             return (target,)
         # As in ssh, the first jump host can have its own ProxyJump. Each later one is reached through the previous one.
@@ -106,7 +107,7 @@ class SshConfig:
         hops = list(self._route(first.alias, addresses=(), user=first.user, port=first.port, depth=depth + 1))
         for host in later:
             host_settings = self._read(host.alias, host.user, host.port)
-            hops.append(_hop_with_fallbacks(host_settings, host.alias, addresses=(), port=host.port))
+            hops.append(_hop_with_fallbacks(host_settings, host.alias, addresses=(), port_override=host.port))
         return (*hops, target)
 
     def _settings(self, alias: str, address: str, user: str, port: int) -> SshSettings:
@@ -126,8 +127,11 @@ def _sets_hostname(settings: SshSettings, *, asked_for: Sequence[str]) -> bool:
     return settings.one("hostname") not in asked_for
 
 
-def _hop_with_fallbacks(settings: SshSettings, alias: str, addresses: Sequence[str], port: int) -> Hop:
-    """Return the hop at the host's first address, with the other addresses chained to it as fallbacks."""
+def _hop_with_fallbacks(settings: SshSettings, alias: str, addresses: Sequence[str], port_override: int) -> Hop:
+    """Return the hop at the host's first address, with the other addresses chained to it as fallbacks.
+
+    A HostName setting replaces `addresses`. `settings` already include `port_override`; `Hop.destination` repeats it.
+    """
     if not addresses or _sets_hostname(settings, asked_for=[alias, addresses[0]]):
         addresses = (settings.one("hostname"),)
     first, *others = (_hop_at(settings, alias, address.strip("[]")) for address in addresses)
@@ -135,7 +139,7 @@ def _hop_with_fallbacks(settings: SshSettings, alias: str, addresses: Sequence[s
     fallback = None
     for hop in reversed(others):
         fallback = replace(hop, known_hosts_name=first.known_hosts_name, fallback=fallback)
-    return replace(first, fallback=fallback, destination=format_destination(alias, port))
+    return replace(first, fallback=fallback, destination=format_destination(alias, port_override))
 
 
 def _hop_at(settings: SshSettings, alias: str, address: str) -> Hop:
@@ -179,12 +183,9 @@ def _port(settings: SshSettings, alias: str) -> int:
 
 
 def _check_usable(settings: SshSettings, alias: str, user: str, address: str) -> None:
-    if (
-        not VALID_HOST_NAME.fullmatch(address)
-        or not _USER.fullmatch(user)
-        or address.startswith("-")
-        or user.startswith("-")
-    ):
+    has_valid_characters = VALID_HOST_NAME.fullmatch(address) and _USER.fullmatch(user)
+    looks_like_option = address.startswith("-") or user.startswith("-")
+    if not has_valid_characters or looks_like_option:
         raise BadUsage(f'{alias}: invalid host or user "{user}@{address}"', remedy=f"see {alias} in ~/.ssh/config")
     if settings.yes("proxyusefdpass"):
         raise BadUsage(

@@ -55,7 +55,7 @@ class HealthCheck(msgspec.Struct, frozen=True, omit_defaults=True):
 
     #: The subjects that were failing before the run. The run does not wait for them.
     preexisting_subjects: tuple[str, ...] = msgspec.field(default=(), name="known")
-    #: `CheckResult.severity_counts` before the run.
+    #: `CheckResult.severity_counts` before the run. A count that gets worse is a new problem.
     preexisting_counts: tuple[tuple[str, float], ...] = msgspec.field(default=(), name="known_numbers")
 
 

@@ -131,22 +131,22 @@ def _needed_patches(reader: ClusterReader, step: Step[WritePatches.Params]) -> _
         # The kubelet gets a merge patch, which does not depend on what kubeadm would write.
         patch_files = patches.patch_files(manual_edits, planned={}, user_patches=node_files.user_patches)
         return _Patches(patch_files, saved=patch_files == node_files.saved_patches)
-    kubeadm = survey.kubeadm_of(reader, step.node, str(target_version(step)), node_files)
-    return _patches_checked_by(kubeadm, node_files, manual_edits, params.etcd_flags)
+    new_kubeadm = survey.kubeadm_of(reader, step.node, str(target_version(step)), node_files)
+    return _build_and_try_patches(new_kubeadm, node_files, manual_edits, params.etcd_flags)
 
 
-def _patches_checked_by(
+def _build_and_try_patches(
     kubeadm: queries.Kubeadm, node_files: queries.NodeFiles, manual_edits: list[Edit], etcd_flags: Iterable[str]
 ) -> _Patches:
-    """Write patches for what kubeadm would write, and let it apply them to find the edits that it drops."""
+    """Build patches that add the edits to kubeadm's output. Then render it with them, to find dropped edits."""
     flag_edits = [_etcd_flag_as_edit(flag) for flag in etcd_flags]
     targets = dict.fromkeys(edit.target for edit in manual_edits + flag_edits)
-    planned = kubeadm.render(targets, node_files.user_patches)
+    unedited = kubeadm.render(targets, node_files.user_patches)
     # etcd exits if it gets both a flag and the equivalent environment variable.
-    flag_edits = [edit for edit in flag_edits if not _is_set_by_variable(edit.flag, manual_edits, planned["etcd"])]
+    safe_flags = [edit for edit in flag_edits if not _is_set_by_variable(edit.flag, manual_edits, unedited["etcd"])]
 
-    all_edits = manual_edits + flag_edits
-    patch_files = patches.patch_files(all_edits, planned, node_files.user_patches)
+    all_edits = manual_edits + safe_flags
+    patch_files = patches.patch_files(all_edits, unedited, node_files.user_patches)
     _, dropped = survey.render_with_patches(kubeadm, all_edits, patch_files)
     is_on_node = patch_files == node_files.saved_patches
     return _Patches(patch_files, saved=is_on_node, dropped=[str(KeptEdit.of(edit)) for edit in dropped])
@@ -157,13 +157,13 @@ def _etcd_flag_as_edit(flag: str) -> Edit:
     return Edit("etcd", path=(name,), value=[value])
 
 
-def _is_set_by_variable(flag: str, kept: Iterable[Edit], planned: Document) -> bool:
+def _is_set_by_variable(flag: str, manual_edits: Iterable[Edit], unedited_manifest: Document) -> bool:
     """Return whether the new etcd will have the flag's variable, from a manual edit or from kubeadm."""
     path = etcd_variable(flag)
-    for edit in kept:
+    for edit in manual_edits:
         if edit.path == path:
             return edit.value is not None
-    return setting_in("etcd", path, planned).value is not None
+    return setting_in("etcd", path, unedited_manifest).value is not None
 
 
 def _edits_not_matching(edits: Iterable[KeptEdit], documents: Mapping[str, Document]) -> Iterator[str]:

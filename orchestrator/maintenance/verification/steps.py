@@ -1,6 +1,7 @@
 """The steps that record the run's baseline, try a node before its uncordon, and verify the whole cluster.
 
 The baseline is the cluster's health before the run. The sample is a few healthy nodes that stand for the whole cluster.
+A probe pod is a temporary pod that tests a node. It is unrelated to the `probe` method, which reads a step's facts.
 """
 
 from __future__ import annotations
@@ -50,8 +51,8 @@ class RecordBaseline(RunOnce):
     label = "record the cluster's health"
 
     class Params(VerifyingParams, frozen=True, kw_only=True):
-        probes_enabled: bool = False
-        #: The nodes to probe. None for no probes at all, as before a restore, when the cluster may be broken.
+        probes_enabled: bool = False  # whether any step of the run may start probe pods
+        #: None if this step probes nothing, not even the sample: before a restore, the cluster may be broken.
         nodes_to_probe: tuple[str, ...] | None = msgspec.field(name="probed", default=None)
         probes_sample: bool = False  # also probe the nodes that stand for the whole cluster
         api_may_be_down: bool = False
@@ -70,17 +71,20 @@ class RecordBaseline(RunOnce):
                 writer.ping_api()
             health = read_health(writer, lambda pods: crash_looping(pods, self.clock.wall()))
         except ApiError as err:
-            if not (params.api_may_be_down or isinstance(err, ApiForbidden)):
+            if isinstance(err, ApiForbidden):
+                why = str(err)
+            elif params.api_may_be_down:
+                why = "the API was not available before the run"
+            else:
                 raise
-            why = str(err) if isinstance(err, ApiForbidden) else "the API was not available before the run"
             run.note(notes.BASELINE, _baseline_without_api(params, why))
             return
 
         all_results = self._run_user_checks(writer, params.checks)
-        results = [result for result in all_results if not result.error]
-        health = replace(health, checks=check_problems(results))
+        usable_results = [result for result in all_results if not result.error]
+        health = replace(health, checks=check_problems(usable_results))
         # If Prometheus' Watchdog alert fires now, later checks require it, as proof that alerting still works.
-        checks = tuple(replace(result.check, needs_watchdog=result.has_watchdog) for result in results)
+        checks = tuple(replace(result.check, needs_watchdog=result.has_watchdog) for result in usable_results)
         probes = self._run_probe_pods(writer, params, run)
 
         changed_nodes: tuple[str, ...] = ()
@@ -121,15 +125,14 @@ class RecordBaseline(RunOnce):
 
         nodes = writer.nodes()
         wanted_names = _nodes_to_probe(nodes, params.nodes_to_probe, with_sample=params.probes_sample)
-        checks_by_node = dict.fromkeys(wanted_names, ALL_CHECKS)
         reused_results = {name: result for name, result in earlier_results.items() if START in result.passed}
-        first_round = [node for node in nodes if node.name in wanted_names and node.name not in reused_results]
-        results = reused_results | run_probes(writer, run, first_round, checks_by_node)
+        unprobed = [node for node in nodes if node.name in wanted_names and node.name not in reused_results]
+        tests_by_node = dict.fromkeys(wanted_names, ALL_CHECKS)
+        results = reused_results | run_probes(writer, run, unprobed, tests_by_node)
 
-        # One lost packet must not turn off a check for the whole run.
-        outliers = nodes_to_retry(results)
-        second_round = [node for node in first_round if node.name in outliers]
-        results |= run_probes(writer, run, second_round, checks_by_node)
+        # Later steps only require what passes now, so one lost packet would turn off a test for the whole run.
+        names_to_retry = nodes_to_retry(results)
+        results |= run_probes(writer, run, [node for node in unprobed if node.name in names_to_retry], tests_by_node)
         return results or None
 
     def result(self, facts: StepFacts, step: Step[Any]) -> str:

@@ -120,14 +120,14 @@ def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict
 
     `orchestrator resume` calls this; see ../feature.py. `shown` says whether it will print the result.
     """
-    text = _last_lines(outcome.plan.nodes(), duration="") if shown else ""
+    text = _last_lines(outcome.plan.nodes(), time_suffix="") if shown else ""
     return {}, text, 0
 
 
-def _last_lines(nodes: Sequence[str], duration: str) -> str:
+def _last_lines(nodes: Sequence[str], time_suffix: str) -> str:
     lines = [
         *(f"node/{name} removed" for name in nodes),
-        f"Removed {count(len(nodes), 'node')}{duration}.",
+        f"Removed {count(len(nodes), 'node')}{time_suffix}.",
         f"To join a host again: {suggest.orchestrator('node add HOST --role ROLE')}",
     ]
     return "\n".join(lines)

@@ -156,10 +156,10 @@ class SoakWatch:
         else:
             self._note_edited_playbook(cluster, record)
             self._record_first_version(record, sample)
-        self._record_health(name, sample)
+        is_healthy = self._record_health(name, sample)
         if record.soaked:
             return
-        if why_lost or name in status.unhealthy:
+        if why_lost or not is_healthy:
             _restart_soak(record)
         else:
             _count_healthy_sample(record, self.clock.wall())
@@ -176,13 +176,15 @@ class SoakWatch:
             record.version_sampled_at = self.clock.wall()
             record.kubelet = str(proof.lowest_kubelet_version(sample, created_until=record.version_sampled_at) or "")
 
-    def _record_health(self, name: str, sample: HealthSample) -> None:
+    def _record_health(self, name: str, sample: HealthSample) -> bool:
+        """Record the sample's problems, and return whether the cluster is healthy."""
         record = self.rollout_record.clusters[name]
         failures = self._failures(record, sample)
         if failure := failures.nodes_and_checks or failures.workloads:
             self.status.unhealthy[name] = failure
         if not sample.errors:  # in an incomplete sample, a problem may only seem to be gone
             record.preexisting_problems = sample.without_recovered(record.preexisting_problems)
+        return not failure
 
 
 def _restart_soak(record: ClusterRecord) -> None:

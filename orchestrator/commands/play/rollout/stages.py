@@ -127,8 +127,13 @@ class StageRunner:
 
     def _run_if_allowed(self, stage: FleetStage, name: str) -> None:
         with self._mutex:
-            if not self._admission.admit(stage, name) or not self._claim(name):
+            is_admitted = self._admission.admit(stage, name)
+            if not is_admitted:
                 return
+            is_claimed = self._claim(name)
+            if not is_claimed:
+                return
+            self._note_start(name)
             attempt = self._round.record(name).attempt
         run = self._run(name)
         # Without waiting for the mutex, so that an admission in progress sees a failure.
@@ -141,33 +146,37 @@ class StageRunner:
             self._refresh()
 
     def _claim(self, name: str) -> bool:
-        """Record in the cluster that this machine carries out its run. Return False if it must not after all."""
-        status = self._round.status
-        record = self._round.record(name)
-        attempt = record.attempt
-        self._claim_locally(record)
+        """Record in the cluster that this machine carries out its run. Return False if it must not after all.
 
-        # During the health samples, somebody may have held the rollout, undone a run, or claimed this cluster.
+        Admission takes time. Meanwhile, somebody may have claimed this cluster, undone a run, or held the rollout.
+        """
+        record = self._round.record(name)
+        self._claim_locally(record)
+        our_claim = (record.journal_location, record.attempt)
         earlier = self._round.clusters_before(name)
-        had_finished = [other for other in earlier if self._round.record(other).finished]
+        finished_at_admission = [other for other in earlier if self._round.record(other).finished]
+
         self._round.shared.exchange([name, *earlier])  # stores the claim; updates the records in place
         self._refresh_hold()
-        is_earlier_reverted = any(map(self._is_reverted, had_finished))
-        is_claimed_elsewhere = (record.journal_location, record.attempt) != (self._round.journal_location, attempt)
-        if is_claimed_elsewhere:
-            status.runs[name] = self._reconciler.reconcile(name, reported=None)
+
+        winning_claim = (record.journal_location, record.attempt)
+        if winning_claim != our_claim:
+            self._round.status.runs[name] = self._reconciler.reconcile(name, reported=None)
             return False
-        self._block_if_claim_not_stored(name)
+        is_earlier_reverted = any(map(self._is_reverted, finished_at_admission))
+        self._block_if_claim_not_stored(name)  # a blocked cluster is no longer admitted
         if is_earlier_reverted or not self._admission.is_still_admitted(name):
             record.is_claimed = record.run_exists  # withdraw the claim, unless a run exists
             return False
+        return True
 
+    def _note_start(self, name: str) -> None:
+        status = self._round.status
         status.executed_this_round.add(name)
         status.waiting.pop(name, None)
         if status.runs[name].state is RunState.STOPPED:  # no longer a reason to hold up the others
             status.runs[name] = ClusterRun(RunState.RUNNING)
         self._save()
-        return True
 
     def _claim_locally(self, record: ClusterRecord) -> None:
         record.is_claimed = True

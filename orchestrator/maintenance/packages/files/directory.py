@@ -66,8 +66,8 @@ def read_directory(root: Path, *, trusted: bool = False, origin_path: str = "") 
             if name.endswith(ARCHIVES) and name.startswith(("kubernetes", "etcd")):
                 yield from read_archive(path, root)
             elif (name in BINARIES or name.endswith(".tar")) and path.is_file():
-                original_path = f"{origin_path or root.resolve().name}/{path.relative_to(root)}"
-                if file := _identify(path, root, original_path, trusted=trusted):
+                descriptive_path = f"{origin_path or root.resolve().name}/{path.relative_to(root)}"
+                if file := _identify(path, root, descriptive_path, trusted=trusted):
                     yield file
 
 
@@ -82,19 +82,19 @@ def read_archive(path: Path, root: Path) -> Iterator[FoundFile]:
     return read_directory(unpacked, trusted=True, origin_path=origin_path)
 
 
-def _identify(path: Path, root: Path, original_path: str, *, trusted: bool) -> FoundFile | None:
+def _identify(path: Path, root: Path, descriptive_path: str, *, trusted: bool) -> FoundFile | None:
     """Read a file's version and architecture. Return None if it is neither an image archive nor a Linux binary."""
     header = _read_header(path)
     checksum_root = None if trusted else root
     # A file's name may have an image's own version, as in `coredns-v1.12.1.tar`, so only the directories are searched.
-    directories = original_path.rpartition("/")[0]
+    directories = descriptive_path.rpartition("/")[0]
     if path.name in ETCD_BINARIES:
         version = version_in(directories, path.name)
     else:
         version = _read_version_file(path, root) or _kubernetes_version_in(directories)
 
     if path.suffix == ".tar":
-        return FoundFile("", version, architecture_in(original_path), path, checksum_root)
+        return FoundFile("", version, architecture_in(descriptive_path), path, checksum_root)
     if architecture := architecture_of(header):
         return FoundFile(path.name, version, architecture, path, checksum_root)
     return None
