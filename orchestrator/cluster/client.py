@@ -282,17 +282,32 @@ class WriteClient(ReadClient, ApiWriter):
         - `report_earlier_failure`: any earlier result is returned. A failed job starts again only on the next call.
         """
         self._machines.invalidate_cache(node)
-        # Starting and polling a job takes many commands. The run's log gets one entry for the whole job instead.
-        unrecorded_host = self._unrecorded_host(node)
         unit = detached.Unit(job.plan, job.step)
-        state, rc = detached.state(unrecorded_host, unit)
-        recorded_host = self._host(node)
-        if not report_earlier_failure and _should_start_again(JobStatus(state, rc), restart=restart):
-            detached.clean(recorded_host, unit)
+        earlier = JobStatus(*detached.state(self._unrecorded_host(node), unit))
+        if not report_earlier_failure and _should_start_again(earlier, restart=restart):
+            detached.clean(self._host(node), unit)
+        done = self._start_or_reattach(
+            node, argv, unit, timeout_s=timeout_s, on_line=on_line, on_unreachable=on_unreachable
+        )
+        if report_earlier_failure and done.rc:  # the caller now learns of the failure, so the next call may start again
+            detached.clean(self._host(node), unit)
+        return done
+
+    def _start_or_reattach(
+        self,
+        node: str,
+        argv: Sequence[str],
+        unit: detached.Unit,
+        *,
+        timeout_s: float,
+        on_line: Callable[[str], None] | None,
+        on_unreachable: Callable[[Exception, float], None] | None,
+    ) -> Completed:
+        """Wait for a job's result. The run's log gets one entry for the job, not one for each command that polls it."""
 
         def run(line_handler: Callable[[str], None] | None) -> Completed:
             return detached.run_detached(
-                unrecorded_host,
+                self._unrecorded_host(node),
                 argv,
                 unit=unit,
                 timeout_s=timeout_s,
@@ -301,16 +316,13 @@ class WriteClient(ReadClient, ApiWriter):
                 waiting=on_unreachable,
             )
 
+        host = self._host(node)
         try:
-            if isinstance(recorded_host, RecordingHost):
-                done = recorded_host.recording(argv, run, on_line=on_line)
-            else:
-                done = run(on_line)
+            if isinstance(host, RecordingHost):
+                return host.recording(argv, run, on_line=on_line)
+            return run(on_line)
         finally:
             self._machines.invalidate_cache(node)
-        if report_earlier_failure and done.rc:  # the caller now learns of the failure, so the next call may start again
-            detached.clean(recorded_host, unit)
-        return done
 
     def probes(self) -> ApiProbes:
         return ApiProbes(self._session, self._clock, self._sink, retry_timeout_s=self._retry_timeout_s)

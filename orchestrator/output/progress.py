@@ -12,6 +12,7 @@ from orchestrator.engine.plan import display_title
 API_DOWN = "API down, as expected"
 #: The API counts as down for this long after a failed request. Retries are at most 5 s apart.
 OUTAGE_S = 8.0
+#: For how many steps downtime is expected, once a step has announced that it restarts the API server.
 _THIS_STEP_AND_NEXT = 2
 
 STEP_ENDS = frozenset({"step.finished", "step.skipped", "step.failed"})

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
-from enum import Enum, auto
 from functools import cache
 from typing import TYPE_CHECKING
 
@@ -194,12 +193,13 @@ def _add_address_offline(
 ) -> None:
     """Take the node's address from the locally saved hosts, earlier runs or the record; or else raise `api_error`."""
     cluster = topology.start_offline_session(app, api_error, [node])
-    origin = _record_origin(app, record) if record else _Origin.UNKNOWN
-    trusted_record = None if origin is _Origin.OTHER_CLUSTER else record
+    if record and _is_from_other_cluster(app, record):
+        record = None  # neither its addresses nor its CA apply here
     recorded_hosts = None
-    if trusted_record:
-        is_from_this_cluster = origin is _Origin.THIS_CLUSTER
-        recorded_hosts = replace(hosts_of_record(app, trusted_record), is_from_this_cluster=is_from_this_cluster)
+    if record:
+        # If the record's cluster is uncertain, `find_host` prefers the addresses from earlier runs.
+        is_certain = bool(records_of_this_cluster(app, [record]))
+        recorded_hosts = replace(hosts_of_record(app, record), is_from_this_cluster=is_certain)
 
     if match := topology.find_host(app, node, recorded_hosts):
         host, source = match
@@ -211,22 +211,12 @@ def _add_address_offline(
         raise api_error
     say(f"{_describe_api_error(api_error)}: the address of {node} comes from {source}")
     app.machines.add_nodes([host])
-    _refuse_other_cluster(cluster, node, _known_cas(app, trusted_record), say)
+    _refuse_other_cluster(cluster, node, _known_cas(app, record), say)
 
 
-class _Origin(Enum):
-    """Where a snapshot was taken."""
-
-    THIS_CLUSTER = auto()
-    OTHER_CLUSTER = auto()
-    UNKNOWN = auto()
-
-
-def _record_origin(app: Connection, record: Record) -> _Origin:
-    if records_of_this_cluster(app, [record]):
-        return _Origin.THIS_CLUSTER
+def _is_from_other_cluster(app: Connection, record: Record) -> bool:
     both_cas_are_known = bool(app.session.ca_sha256 and record.ca_sha256)
-    return _Origin.OTHER_CLUSTER if both_cas_are_known else _Origin.UNKNOWN
+    return both_cas_are_known and not records_of_this_cluster(app, [record])
 
 
 def _refuse_other_cluster(cluster: Topology, node: str, known_cas: Collection[str], say: Callable[[str], None]) -> None:

@@ -74,35 +74,38 @@ class HealthSample:
     def failure(self, keys_before_run: Collection[str], accepted: Collection[str], *, ignores_preexisting: bool) -> str:
         """Return which nodes and checks are failing; "" if none is.
 
+        When a problem is excused:
+
+            source        new problem   preexisting problem
+            node          if accepted   always
+            alert check   never         if accepted
+            other check   if accepted   if accepted
+
         `ignores_preexisting` is for runs that an older release started: it needed no `--accept` for old problems.
         """
         recorded = set(self.without_recovered(keys_before_run))
         failures = []
         for key, text in self.problems.items():
-            source = _source_of(key)
             if key not in recorded:
-                if self._counts_new_problem(source, accepted):
+                if not self._excuses_new(key, accepted):
                     failures.append(text)
-            elif not ignores_preexisting and _counts_preexisting_problem(key, accepted):
-                failures.append(f"{text} (already before its run; to ignore that: {accept_flag(UNHEALTHY, source)})")
+            elif not ignores_preexisting and not self._excuses_preexisting(key, accepted):
+                flag = accept_flag(UNHEALTHY, _source_of(key))
+                failures.append(f"{text} (already before its run; to ignore that: {flag})")
         return names([*self.errors, *failures, *self._silent_watchdogs(recorded)], MAX_PROBLEMS)
 
-    def _counts_new_problem(self, source: str, accepted: Collection[str]) -> bool:
-        """Accepting an alert check only covers the alerts from before the run. Other sources are accepted entirely."""
-        return source in self._alert_checks or source not in accepted
+    def _excuses_new(self, key: str, accepted: Collection[str]) -> bool:
+        source = _source_of(key)
+        return source in accepted and source not in self._alert_checks
+
+    def _excuses_preexisting(self, key: str, accepted: Collection[str]) -> bool:
+        # A check that was already failing cannot show that the run did no harm, so the user has to accept it.
+        return key.startswith("node/") or _source_of(key) in accepted
 
     def _silent_watchdogs(self, keys_before_run: Collection[str]) -> list[str]:
         """Describe each check whose Watchdog fired before the run, and no longer does."""
         fired_before = [check for check in self.watchdogs if _watchdog_key(check) in keys_before_run]
         return [f"{check}: {NO_WATCHDOG}" for check in fired_before if not self.watchdogs[check]]
-
-
-def _counts_preexisting_problem(key: str, accepted: Collection[str]) -> bool:
-    """Return whether a problem from before the run fails the soak: never for a node; for a check, unless accepted.
-
-    A check that was already failing cannot show that the run did no harm.
-    """
-    return not key.startswith("node/") and _source_of(key) not in accepted
 
 
 def _source_of(key: str) -> str:
