@@ -33,9 +33,11 @@ _STANDARD_TAGS = {f"tag:yaml.org,2002:{name}" for name in ("str", "int", "float"
 _SPACES = {**dict.fromkeys(map(ord, "\u00a0\u2007\u202f\u3000"), " "), 0x200B: None, 0xFEFF: None}
 #: YAML allows a tab after the dash of a list item, but PyYAML does not.
 _DASH_TAB = re.compile(r"(?m)^(\s*-)\t+")
-_DASHES = re.compile(r"\s*(?:-\s+)*")
-#: The end of a line whose text follows in the lines below.
-_BLOCK = re.compile(r":\s+[|>][-+0-9]*\s*(?:#.*)?$")
+#: What opens a block scalar: an optional anchor or tag, then `|` or `>` at the end of the line.
+_BLOCK_HEADER = r"\s+(?:[&!]\S+\s+){0,2}[|>][-+0-9]*\s*(?:#.*)?$"
+#: `- |` and `key: |`. The block consists of the lines that are indented further than this dash or key.
+_BLOCK_ITEM = re.compile(rf"(?P<indent>\s*+(?:-\s+)*)-{_BLOCK_HEADER}")
+_BLOCK_VALUE = re.compile(rf"(?P<indent>\s*+(?:-\s+)*+)(?!#).*:{_BLOCK_HEADER}")
 #: A pattern near a syntax error -> the likely fix.
 _HINTS_BY_PATTERN = {
     r"^ *\t": "indent with spaces, not tabs",
@@ -47,7 +49,8 @@ _HINTS_BY_PATTERN = {
 }
 
 #: What PyYAML raises. ValueError: a date that does not exist. LookupError: `!!bool maybe`.
-_ERRORS = (yaml.YAMLError, ValueError, LookupError, RecursionError)
+#: OverflowError: an escape far beyond Unicode.
+_ERRORS = (yaml.YAMLError, ValueError, LookupError, OverflowError, RecursionError)
 
 #: How people write booleans, in lower case.
 BOOLEANS = {**dict.fromkeys(("true", "yes", "on", "1"), True), **dict.fromkeys(("false", "no", "off", "0"), False)}
@@ -67,7 +70,7 @@ def read_text(path: Path, *, kind: str, remedy: str) -> str:
             content = file.read(MAX_BYTES + 1)
     except OSError as err:
         raise BadUsage(f"cannot read {path}: {err.strerror or err}", remedy=remedy) from err
-    if file_status.st_mode & stat.S_IWOTH:
+    if file_status.st_mode & stat.S_IWOTH and path != Path(os.devnull):
         # Anyone who can write to it decides what is done to a cluster, and where its secrets are sent.
         raise BadUsage(f"{path} is world-writable", remedy=f"check its contents, then run: chmod o-w {path}")
     if len(content) > MAX_BYTES:
@@ -82,17 +85,16 @@ def read_text(path: Path, *, kind: str, remedy: str) -> str:
 
 def _clean_lines(text: str) -> Iterator[str]:
     """Yield lines without stray spaces. Block scalars (below `|` or `>`), such as scripts, are unchanged."""
-    block_key_column: int | None = None  # the column of the key that opened the current block scalar
+    block_column: int | None = None  # the column of the key or dash that opened the current block scalar
     for line in text.splitlines(keepends=True):
         column = len(line) - len(line.lstrip())
-        is_in_block_scalar = block_key_column is not None and (column > block_key_column or not line.strip())
+        is_in_block_scalar = block_column is not None and (column > block_column or not line.strip())
         if is_in_block_scalar:
             yield line
             continue
         clean = _DASH_TAB.sub(r"\1 ", line.translate(_SPACES))
-        # A key begins after the indentation and the dashes of list items.
-        dashes = _DASHES.match(clean)
-        block_key_column = dashes.end() if dashes and _BLOCK.search(clean) else None
+        opening = _BLOCK_ITEM.match(clean) or _BLOCK_VALUE.match(clean)
+        block_column = opening.end("indent") if opening else None
         yield clean
 
 
@@ -217,7 +219,8 @@ def _mistake(err: Exception, text: str) -> Mistake:
         line = mark.line if mark else 0
         hint = "" if isinstance(err, _LimitExceeded) else _hint(text, line)
         return line, f"{err.problem or err.context}{hint}"
-    return 0, "it is nested too deeply" if isinstance(err, RecursionError) else " ".join(str(err).split())
+    line = text.count("\n", 0, err.position) if isinstance(err, yaml.reader.ReaderError) else 0
+    return line, "it is nested too deeply" if isinstance(err, RecursionError) else " ".join(str(err).split())
 
 
 def _hint(text: str, line: int) -> str:
