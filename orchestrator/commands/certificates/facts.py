@@ -488,13 +488,13 @@ def _signer_changes(host: HostCertificates, replacement: StagedReplacement, phas
     if not current_path or CaKind.CLUSTER not in replacement.cas:
         return
     signing_pem = replacement.trusted(CaKind.CLUSTER, phase)[0]
-    if phase is Phase.DROP:
-        wanted_name = CaKind.CLUSTER.public_file
-    else:
-        wanted_name = SIGNER_FILE
+    needs_signer_file = phase is not Phase.DROP
+    if needs_signer_file:
         signer = host.file(host.in_pki(SIGNER_FILE))
         if not signer or signer.first.pem != signing_pem:
             yield FileChange(host.in_pki(SIGNER_FILE), FileEdit.PUT, signing_pem)
+
+    wanted_name = SIGNER_FILE if needs_signer_file else CaKind.CLUSTER.public_file
     # The flag keeps its directory: a link to it may not exist in the container.
     wanted_path = posixpath.join(posixpath.dirname(current_path), wanted_name)
     if current_path != wanted_path:

@@ -81,19 +81,24 @@ def contradicted_label(matchers: Sequence[Matcher]) -> str:
     """Return a label for which no value meets all matchers; "" if none is found."""
     for matcher in matchers:
         same_label = [each for each in matchers if each.label == matcher.label]
-        if _contradicts(matcher, same_label):
+        is_impossible = _excludes_all_values if matcher.negated else _allows_only_rejected_values
+        if is_impossible(matcher, same_label):
             return matcher.label
     return ""
 
 
-def _contradicts(matcher: Matcher, same_label: Sequence[Matcher]) -> bool:
-    if matcher.negated:  # `a!~".*"`, or `a!="x"` with `a="x"`
-        excluded = matcher.pattern.pattern
-        required = [other.pattern.pattern for other in same_label if not other.negated]
-        return excluded == ".*" or excluded in required
-    # `a=~"x|y"` with `a="z"`
+def _excludes_all_values(matcher: Matcher, same_label: Sequence[Matcher]) -> bool:
+    """Return whether a negated matcher leaves no value: `a!~".*"`, or `a!="x"` next to `a="x"`."""
+    excluded = matcher.pattern.pattern
+    required = [other.pattern.pattern for other in same_label if not other.negated]
+    return excluded == ".*" or excluded in required
+
+
+def _allows_only_rejected_values(matcher: Matcher, same_label: Sequence[Matcher]) -> bool:
+    """Return whether other matchers reject each value that this one allows: `a=~"x|y"` next to `a="z"`."""
+    values_are_known = bool(matcher.values)
     some_value_passes = any(_all_hold(same_label, {matcher.label: value}) for value in matcher.values)
-    return bool(matcher.values) and not some_value_passes
+    return values_are_known and not some_value_passes
 
 
 def _all_hold(matchers: Sequence[Matcher], labels: Mapping[str, str]) -> bool:

@@ -117,14 +117,14 @@ def _compute_survey(
     source: FactSource, cache: RecentReads, stages: Sequence[NodeStage], flags: DrainParams, now: float
 ) -> DrainSurvey:
     drained_nodes = {node for stage in stages for node in stage.drained}
-    snapshot = source.as_of_now()
-    facts = _read(snapshot, cache, now, drained_nodes, removes_nodes=any(stage.removed for stage in stages))
+    synced_source = source.as_of_now()
+    facts = _read(synced_source, cache, now, drained_nodes, removes_nodes=any(stage.removed for stage in stages))
 
     has_eviction_responders = any(pod.responders for pod in on_nodes(facts.pods, drained_nodes))
     wants_eviction_requests = flags.eviction_requests and not flags.disable_eviction and has_eviction_responders
     uses_eviction_requests = wants_eviction_requests and _serves_eviction_requests(source)
     effective_flags = msgspec.structs.replace(flags, eviction_requests=uses_eviction_requests)
-    facts = _with_policies_and_dry_runs(snapshot, cache, facts, drained_nodes, effective_flags)
+    facts = _with_policies_and_dry_runs(synced_source, cache, facts, drained_nodes, effective_flags)
 
     existing_nodes = {node.name for node in facts.nodes}
     stages_without_new_nodes = [stage.among(existing_nodes) for stage in stages]

@@ -262,13 +262,14 @@ def _reboot_daemon(daemon: Workload, nodes: Collection[str]) -> Iterator[Finding
     target = (daemon.kind.lower(), daemon.name, "-n", daemon.namespace)
     # Source: kured, `pkg/daemonsetlock`: who holds the lock; its documentation, "Disabling Reboots", for the remedy.
     holders = re.findall(r'"nodeID": *"([^"]+)"', daemon.kured_lock)
+    is_paused = any(holder not in nodes for holder in holders)  # such as "manual"
     is_scaled_down = daemon.wanted == 0
     if busy := [holder for holder in holders if holder in nodes]:
         text = f"{daemon.name} is draining or rebooting {', '.join(busy)}"
         show_lock = suggest.kubectl("get", *target, "-o", "jsonpath={.metadata.annotations}")
         remedy = f"wait until it releases its lock. To check: {show_lock}"
         yield Finding("RebootDaemonAtWork", Severity.ERROR, CLUSTER, text, remedy)
-    elif not holders and not is_scaled_down:  # a holder that is not a node, such as "manual", pauses kured
+    elif not is_paused and not is_scaled_down:
         text = f"{daemon.name} may drain and reboot other nodes during the run"
         remedy = f"remove it during the run, or scale it down: {suggest.kubectl('scale', *target, '--replicas=0')}"
         if "kured" in daemon.name:

@@ -20,7 +20,7 @@ def component_versions(
     versions: dict[str, RunVersion] = {}
     for step in steps:
         facts = contents.history.get(step.id, {})
-        component = step.params["component"] if step.action == "service.switch" else COMPONENTS.get(step.action, "")
+        component = _changed_component(step)
         # A step records either the one version that was running, or a version for each component.
         before = facts.get("running") or facts.get("components", {}).get(component)
         if component and before:
@@ -30,6 +30,12 @@ def component_versions(
             if step.id in finished_ids:
                 version.after = _version(step.params["version"])
     return list(versions.values())
+
+
+def _changed_component(step: Step[Any]) -> str:
+    """Return the component whose version a step changes; "" if there is none."""
+    component: str = step.params["component"] if step.action == "service.switch" else COMPONENTS.get(step.action, "")
+    return component
 
 
 def package_versions(

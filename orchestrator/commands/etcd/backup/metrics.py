@@ -153,9 +153,13 @@ def merge(previous: str, new: Metrics) -> str:
 
 
 def _without_placeholder_failure(previous: str, placeholder: str, new: Metrics) -> str:
-    """Drop the failure that was recorded before the cluster's name was known. Otherwise, its alert would never end."""
-    is_real_cluster = placeholder in clusters_with_success(previous)
-    if is_real_cluster:
+    """Drop the failure that was recorded under a placeholder name, such as `cluster="unknown"`.
+
+    Only a snapshot shows the cluster's name, so earlier failures get a placeholder. A success has the real name, and
+    does not overwrite them: their alert would never end.
+    """
+    is_also_a_real_name = placeholder in clusters_with_success(previous)
+    if is_also_a_real_name:
         return previous
     return prometheus.merge(previous, "", without=_failure_series(placeholder, new.copies))
 

@@ -1,5 +1,8 @@
 """Plans that restore etcd on all control plane nodes, undo the restore, and delete the old data.
 
+Clients must never see etcd's revision go backwards, so a restore bumps (raises) the revision of the restored data. For
+the same reason, an undo normally starts etcd on a bumped copy of the old data.
+
 Journals store an undo as the kind `release`, and a cleanup as `confirm`.
 """
 
@@ -276,19 +279,21 @@ def _copy_old_data(build: ControlPlaneBuilder, stage_params: steps.StageData.Par
     staging_dir = stage_params.file.rpartition("/")[0]
     file = f"{staging_dir}/{stage_params.plan}.old.db"
     build.add(source, steps.FetchOldData.Params(file=file), STAGE_S)
-    # The copy must overtake the restored data. That normally started a million (`revision.MARGIN`) above the old data,
-    # so a billion is enough. If the restore itself added a billion or more, the copy needs a billion on top of that.
-    restore_used_large_bump = stage_params.bump >= LARGE_REVISION_BUMP
-    bump = stage_params.bump + LARGE_REVISION_BUMP if restore_used_large_bump else LARGE_REVISION_BUMP
-    # Unlike a snapshot, a database file has no trailer with a checksum.
     copy = steps.RaiseRevision.Params(
         file=file,
         initial_cluster=stage_params.initial_cluster,
         token=f"{stage_params.token}-back",
-        bump=bump,
-        trailer=False,
+        bump=_undo_bump(stage_params.bump),
+        trailer=False,  # unlike a snapshot, a database file does not end with a checksum
     )
     build.on_members(copy, STAGE_S)
+
+
+def _undo_bump(restore_bump: int) -> int:
+    """Return what to add to the old data's revision, so that it overtakes the restored data."""
+    # The restored data normally started just `revision.MARGIN` (a million) above the old data, which is negligible.
+    head_start = restore_bump if restore_bump >= LARGE_REVISION_BUMP else 0
+    return head_start + LARGE_REVISION_BUMP
 
 
 def cleanup(run: str, plan: Plan) -> Plan:

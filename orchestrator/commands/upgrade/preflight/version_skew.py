@@ -113,7 +113,10 @@ def _upgraded(components: _Components, to: Version, nodes: set[str], names: tupl
 
 
 def _relevant_violations(components: _Components) -> tuple[Violation, ...]:
-    """Return violations of the policy, except components that are only newer than another node's API server."""
+    """Return violations of the policy, except those that are normal while control plane nodes differ.
+
+    For example, a scheduler at 1.37 is fine next to its own API server at 1.37, even if another node's is at 1.36.
+    """
     # Source: kubeadm connects the kubelet, controller manager and scheduler of a control plane to its own API server,
     # and its documentation upgrades one control plane after another.
     server_versions = _api_server_versions(components)
