@@ -9,6 +9,8 @@ from typing import Any
 from orchestrator.kube.json_maps import map_at
 
 TOKEN_SECRET_TYPE = "kubernetes.io/service-account-token"  # noqa: S105  a type of Secret
+#: Source: k8s.io/apimachinery, `pkg/util/rand`: generated names have no vowels, so `ci-token-admin` is a user's.
+_RANDOM_SUFFIX = "[bcdfghjklmnpqrstvwxz2456789]{5}"
 _RANCHER_SECRET_NAME = re.compile(r".+\.node-password\.(k3s|rke2)|(k3s|rke2)-serving")
 
 
@@ -55,7 +57,7 @@ def _is_generated_token(stored: Mapping[str, Any]) -> bool:
     metadata = stored["metadata"]
     account = (metadata.get("annotations") or {}).get("kubernetes.io/service-account.name", "")
     if stored.get("type") == TOKEN_SECRET_TYPE:
-        return bool(re.fullmatch(re.escape(account) + "-token-[^-]{5}", metadata["name"]))
+        return bool(re.fullmatch(re.escape(account) + "-token-" + _RANDOM_SUFFIX, metadata["name"]))
     return stored.get("type") == "bootstrap.kubernetes.io/token"
 
 

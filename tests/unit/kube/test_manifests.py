@@ -302,6 +302,7 @@ def test_what_kubernetes_creates_is_recognized(kind, version, metadata, fields):
         ("ServiceAccount", "v1", {"name": "default"}, {"imagePullSecrets": [{"name": "registry"}]}),
         ("ServiceAccount", "v1", {"name": "default", "annotations": {"role": "x"}}, {}),
         ("Secret", "v1", {**TOKEN, "name": "ci"}, OWN),
+        ("Secret", "v1", {**TOKEN, "name": "ci-token-admin"}, OWN),
         ("Service", "v1", {"name": "kubernetes"}, {}),
         ("Endpoints", "v1", {}, {"subsets": [POD, {"addresses": [{"ip": "192.0.2.1"}]}]}),
         ("EndpointSlice", "discovery.k8s.io/v1", {}, {}),
