@@ -260,6 +260,8 @@ def _rebase_on_home(path: Path) -> Path:
     passwd_home = account_home()
     if not path.is_relative_to(passwd_home):
         return path
+    if Path.home().is_relative_to(passwd_home) and path.is_relative_to(Path.home()):
+        return path  # it is already in a $HOME such as /home/me/ci
     if path.exists() and not path.is_relative_to(passwd_home / ".ssh"):
         return path  # the user probably wrote the full path, not `~`
     return Path.home() / path.relative_to(passwd_home)

@@ -162,6 +162,13 @@ def test_full_path_in_the_accounts_directory_ignores_home(home):
     assert found.known_files[:2] == (Path(own.name), home / ".ssh" / "known_hosts")
 
 
+def test_home_may_be_inside_the_accounts_directory(monkeypatch):
+    config = SshConfig(saved("IdentityFile ~/.ssh/key\n"), None)
+    monkeypatch.setenv("HOME", str(account_home() / "ci"))
+
+    assert config.route(NODE)[-1].key_files == (account_home() / "ci/.ssh/key",)
+
+
 def test_without_settings_opensshs_defaults_hold(home):
     found = hop("")
 
