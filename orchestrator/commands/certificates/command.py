@@ -201,7 +201,9 @@ def _unready_for_other_reasons(survey: Survey, now: float) -> frozenset[str]:
         return frozenset()
     unready = {name for name, node in survey.nodes.items() if not node.ready}
     for name, host in survey.hosts.items():
-        if any(file.used_by and not file.is_valid(now) for file in host.leaves):
+        # A node is Ready even if the kubelet's self-signed server certificate has expired.
+        needed = [file for file in host.leaves if file.used_by and not file.is_kubelet_generated]
+        if not all(file.is_valid(now) for file in needed):
             unready.discard(name)
     return frozenset(unready)
 

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from tests.fakes.cluster import HASH
-from tests.fakes.pki import CLIENT, DAY_S, KUBELET, MANIFESTS, PKI
+from tests.fakes.pki import CLIENT, DAY_S, KUBELET, MANIFESTS, PKI, Pair
 from tests.fakes.site_etcd import ALARMS
 from tests.scenario.commands.certificates.checks import (
     RENEW,
@@ -116,6 +116,19 @@ def test_no_file_is_written_if_etcd_would_lose_its_quorum(operate):
 
     assert "cp-4" in operate(cluster)(*RENEW, code=20).err
     assert cluster.changes == []
+
+
+def test_renewal_does_not_wait_for_an_unready_node_with_an_expired_self_signed_certificate(operate):
+    cluster = with_web(1)
+    issuer = Pair("node-1-ca@1", now=cluster.wall())
+    expired = Pair("node-1@1", issuer, days=(-400, -35), server=True, now=cluster.wall())
+    cluster.machines["node-1"].files |= expired.files(f"{KUBELET}/kubelet")
+    cluster.change_node("node-1", ready=False)
+
+    operate(cluster)(*RENEW)
+
+    assert days_left(cluster, "node-1", f"{KUBELET}/kubelet.crt") == 365
+    assert not cluster.nodes["node-1"].ready
 
 
 def test_certificates_that_are_not_valid_yet_fail_the_check_and_are_renewed(operate):
