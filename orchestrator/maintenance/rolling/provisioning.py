@@ -71,10 +71,23 @@ def new_names(old: Iterable[str], machines: Machines, suffix: str) -> tuple[str,
     """Return the host of the new node for each old one. Machines that are created are named after the old node."""
     names = tuple(old)
     if machines.create_command:
-        return tuple(f"{_SUFFIX.sub('', name)}-{suffix}" for name in names)
+        return _with_new_suffix(names, suffix)
     if len(machines.hosts) < len(names):
         raise BadUsage(
             f"{len(names)} workers need replacing, but --machines lists only {len(machines.hosts)}",
             remedy=f"list more machines, or select only these workers: {', '.join(names[: len(machines.hosts)])}",
         )
     return machines.hosts[: len(names)]
+
+
+def _with_new_suffix(old_names: Iterable[str], suffix: str) -> tuple[str, ...]:
+    old_by_new_name: dict[str, str] = {}
+    for old in old_names:
+        new = f"{_SUFFIX.sub('', old)}-{suffix}"
+        if new in old_by_new_name:
+            raise BadUsage(
+                f"the replacements of {old_by_new_name[new]} and {old} would both be named {new}",
+                remedy="select only one of them, or use prepared hosts: --machines HOST,…",
+            )
+        old_by_new_name[new] = old
+    return tuple(old_by_new_name)

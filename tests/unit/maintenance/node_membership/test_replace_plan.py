@@ -153,6 +153,11 @@ def test_prepared_machines_are_taken_in_their_order_and_too_few_are_refused():
     assert caught.value.remedy.endswith(": a, b")
 
 
+def test_workers_that_would_get_the_same_new_name_are_refused():
+    with pytest.raises(BadUsage, match=r"a and a-v1-36-3 .* a-v1-37-2"):
+        new_names(["a", "b", "a-v1-36-3"], COMMANDS, "v1-37-2")
+
+
 def test_created_machines_have_the_name_of_the_old_worker_with_the_new_version():
     old = ["a", "b-v1-36-3", "c-20270131-0930"]
 
