@@ -215,6 +215,7 @@ def _as_written(service: SystemdService, name: str, file: str) -> str:
     value = service.next_flags.get(name, "…")
     if file and file == service.config_file:
         return f"{name}: {value}"
-    # What is neither a unit nor a drop-in is an environment file.
-    is_variable = service.component == ETCD and file and not file.endswith((".service", ".conf"))
+    is_unit_or_drop_in = file.endswith(".service") or "service.d/" in file
+    is_environment_file = bool(file) and not is_unit_or_drop_in  # such as /etc/etcd/etcd.conf
+    is_variable = service.component == ETCD and is_environment_file
     return f"ETCD_{name.upper().replace('-', '_')}={value}" if is_variable else f"--{name}={value}"

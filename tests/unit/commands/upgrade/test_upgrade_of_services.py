@@ -200,6 +200,14 @@ def test_the_diff_shows_settings_as_their_files_have_them():
     assert facts.settings_diff(etcd, ignored).splitlines()[1::2] == ["-  ETCD_ENABLE_V2=true", "-  enable-v2: true"]
 
 
+def test_the_diff_tells_an_environment_file_from_a_drop_in():
+    etcd = placed("a", "etcd", next_flags={"enable-v2": "true"}).service
+    files = ("/etc/etcd/etcd.conf", "/etc/systemd/system/etcd.service.d/10-v2.conf")
+    ignored = [RefusedSetting("ignored", "enable-v2", file, "") for file in files]
+
+    assert facts.settings_diff(etcd, ignored).splitlines()[1::2] == ["-  ETCD_ENABLE_V2=true", "-  --enable-v2=true"]
+
+
 def test_equal_services_share_a_row_and_the_document_has_the_flags():
     services = layout(placed("c", "etcd", pid=0, user="etcd"), without=(*PLANE[1:], *NODE)).services
 
