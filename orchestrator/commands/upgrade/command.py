@@ -43,8 +43,8 @@ _COMMANDS = {
 class _RequestedHosts:
     """The hosts that the command line selects."""
 
-    names: tuple[str, ...]  # as for `UpgradeOptions.nodes`: empty for all hosts
-    nodes: tuple[str, ...]  # the Kubernetes nodes that this amounts to
+    host_names: tuple[str, ...]  # as for `UpgradeOptions.nodes`: empty for all hosts
+    node_names: tuple[str, ...]  # the Kubernetes nodes among them, always listed in full
 
 
 def prepare(
@@ -71,8 +71,8 @@ def prepare(
     )
 
     # This comes before the survey, which would otherwise read hosts that are still changing.
-    host_findings = _wait_for_idle_hosts(app, requested.nodes, options, say)
-    max_unavailable = len(requested.nodes) if options.strategy == "all-at-once" else options.max_unavailable
+    host_findings = _wait_for_idle_hosts(app, requested.node_names, options, say)
+    max_unavailable = len(requested.node_names) if options.strategy == "all-at-once" else options.max_unavailable
     earlier_run = unfinished_run("upgrade", app.session.server)
     safeguards = read_safeguards(
         app.reader, options.settings, nodes, max_unavailable=max_unavailable, unfinished=earlier_run
@@ -84,14 +84,11 @@ def prepare(
     inputs = UpgradeInputs(
         app=app, survey=survey, services=systemd_services, host_findings=host_findings, log=say, confirm_key=confirm_key
     )
-    non_node_hosts = _non_node_hosts(systemd_services, node_names)
-    if options.skipped:
-        _check_hosts_exist(options.skipped, known=(*node_names, *non_node_hosts))
-    hosts = requested.names + _implied_by_skipping(options, non_node_hosts)
-    resolved = replace(options, nodes=hosts, safeguards=safeguards)
+    selected_hosts = _final_selection(options, requested, node_names, systemd_services)
+    resolved = replace(options, nodes=selected_hosts, safeguards=safeguards)
     if _api_servers_run_under_systemd(systemd_services):
         return _prepare_systemd_cluster(inputs, resolved)
-    return prepare_kubeadm(inputs, resolved, requested.nodes)
+    return prepare_kubeadm(inputs, resolved, requested.node_names)
 
 
 def _wait_for_idle_hosts(
@@ -109,8 +106,8 @@ def _resolve_request(
     if options.files and names:
         # --files also upgrades systemd services, such as an external etcd, whose hosts need not be nodes. Those are
         # discovered later, so reject no name yet.
-        return _RequestedHosts(names, nodes=tuple(name for name in node_names if name in names))
-    return _RequestedHosts(names, nodes=select_hosts(node_names, names))
+        return _RequestedHosts(names, node_names=tuple(name for name in node_names if name in names))
+    return _RequestedHosts(names, node_names=select_hosts(node_names, names))
 
 
 def _requested_names(options: UpgradeOptions, known: Sequence[str], control_planes: Sequence[str]) -> tuple[str, ...]:
@@ -130,11 +127,18 @@ def _requested_names(options: UpgradeOptions, known: Sequence[str], control_plan
     return tuple(dict.fromkeys(nodes))
 
 
-def _implied_by_skipping(options: UpgradeOptions, non_node_hosts: Sequence[str]) -> tuple[str, ...]:
-    """Return the hosts to add if `--skip-node` is the only selection: it selects all other hosts, not only nodes."""
-    if options.nodes or not options.skipped:
-        return ()
-    return tuple(name for name in non_node_hosts if name not in options.skipped)
+def _final_selection(
+    options: UpgradeOptions, requested: _RequestedHosts, all_nodes: Sequence[str], systemd_services: ClusterServices
+) -> tuple[str, ...]:
+    """Return the hosts to upgrade, now that those which are not nodes are known too. () means all."""
+    if not options.skipped:
+        return requested.host_names
+    non_node_hosts = _non_node_hosts(systemd_services, all_nodes)
+    _check_hosts_exist(options.skipped, known=(*all_nodes, *non_node_hosts))
+    if options.nodes:
+        return requested.host_names
+    # On its own, `--skip-node` selects all other hosts, not only the other nodes.
+    return requested.host_names + tuple(name for name in non_node_hosts if name not in options.skipped)
 
 
 def _api_servers_run_under_systemd(systemd_services: ClusterServices) -> bool:

@@ -37,12 +37,14 @@ def read_command(text: str, variables: Variables) -> CommandArguments:
     argv = command_argv(text)  # first, because it checks the quotes
     masked = _mask_variables(text, variables)
     has_variables = masked != text
-    if has_variables and _is_plain_program_call(masked):
-        # `argv` is `sh -ec 'bin/install.sh $version'`, which hides the script to copy.
-        local_argv = command_argv(masked)
-        host_text = _replace_program(text, on_host(local_argv)[0])
-        return CommandArguments(local_argv=local_argv, host_argv=command_argv(host_text))
-    return CommandArguments(local_argv=argv, host_argv=on_host(argv))
+    needs_shell_only_for_variables = has_variables and _is_plain_program_call(masked)
+    if not needs_shell_only_for_variables:
+        return CommandArguments(local_argv=argv, host_argv=on_host(argv))
+    # For `bin/install.sh $version`, the script must still be copied, and the host's shell gets `./install.sh $version`.
+    argv_without_shell = command_argv(masked)
+    program_on_host = on_host(argv_without_shell)[0]
+    host_text = _replace_program(text, program_on_host)
+    return CommandArguments(local_argv=argv_without_shell, host_argv=command_argv(host_text))
 
 
 def _is_plain_program_call(masked: str) -> bool:

@@ -73,8 +73,8 @@ class RolloutRequest:
     fleet: Path
     approve: Sequence[str]  # stages
     retry: Sequence[str]  # clusters
-    label: str
-    on: str
+    label: str  # the value of `--rollout`
+    on: str  # the context of the management cluster; "" if the runs are local
     wait_s: float
     quiet: bool
     accept: Sequence[str] = ()
@@ -326,14 +326,14 @@ class _RolloutCall:
 
     def _show_result(self, status: RolloutStatus, result: output.RolloutVerdict, run: str) -> None:
         has_failed = result.exit_code not in (0, Paused.exit_code)
-        if has_failed or not self.request.quiet or not self.common.output.for_people:
-            self._show(status, run, result.state)
-            if forbidden := sorted(self.shared.forbidden):
-                roles = suggest.orchestrator("doctor --for hold --roles").plain()
-                warn(
-                    f"warning: other machines cannot see or hold this rollout in {names(forbidden)}; you need: {roles}"
-                )
-            say(output.closing_lines(result, run))
+        shows_only_failures = self.request.quiet and self.common.output.for_people
+        if shows_only_failures and not has_failed:
+            return
+        self._show(status, run, result.state)
+        if forbidden := sorted(self.shared.forbidden):
+            roles = suggest.orchestrator("doctor --for hold --roles").plain()
+            warn(f"warning: other machines cannot see or hold this rollout in {names(forbidden)}; you need: {roles}")
+        say(output.closing_lines(result, run))
 
     def _advance(
         self, rollout_journal: journal.Journal, stop: Stop, retried: Sequence[str]

@@ -134,15 +134,20 @@ def _changed_data_settings(situation: Situation, host: HostFacts, component: str
     uses_external_etcd = component == API_SERVER and "etcd" not in host.manifests
     if uses_external_etcd and set(_etcd_servers(current)).isdisjoint(_etcd_servers(planned)):
         yield f"--etcd-servers={current.flag('etcd-servers')}"
+    yield from _changed_flags(flags, current, planned)
+    if current.flag(_ENCRYPTION):
+        yield from _possible_kms_plugins(current, planned)
+
+
+def _changed_flags(flags: Sequence[str], current: Manifest, planned: Manifest) -> Iterator[str]:
+    """Yield the flags that would get another value, or whose path would lead to another file of the host."""
     for flag in flags:
         value = current.flag(flag)
-        starts_encrypting = flag == _ENCRYPTION and not value
+        starts_encrypting = flag == _ENCRYPTION and not value  # allowed: no stored data depends on a key yet
         if value != planned.flag(flag) and not starts_encrypting:
             yield f"--{flag}={value}" if value else f"no --{flag}"
         elif value and _volume_changes(value, current, planned):
             yield f"the volume with {value}"
-    if current.flag(_ENCRYPTION):
-        yield from _possible_kms_plugins(current, planned)
 
 
 def _volume_changes(flag_value: str, current: Manifest, planned: Manifest) -> bool:

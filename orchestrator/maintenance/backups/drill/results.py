@@ -85,11 +85,13 @@ def _script_failure(parts: Sections) -> str:
 def _hash_mismatch(restored: RestoredEtcd, revision: int, record: Record | None) -> list[str]:
     if record is None or record.key_hash is None or _why_incomparable(restored, revision, record):
         return []
+    if restored.hash_value == record.key_hash.value:
+        return []
     mismatch = (
         f"at revision {revision} the keys have the hash {restored.hash_value:x}, "
         f"but {record.key_hash.value:x} on the member on {record.node}"
     )
-    return [] if restored.hash_value == record.key_hash.value else [mismatch]
+    return [mismatch]
 
 
 def _why_incomparable(restored: RestoredEtcd, revision: int, record: Record | None) -> str:
