@@ -71,14 +71,14 @@ def _parse_assignment(text: str) -> tuple[str, str]:
         if not value:
             raise _missing_value(name)
         return name, value
-    if not equals_sign and NAME.fullmatch(name):
-        raise _missing_value(name)
     variable = name.strip()
     if not NAME.fullmatch(variable):
         raise BadUsage(
             f'invalid --var "{name}": must be NAME=VALUE',
             remedy="repeat the flag for each variable: -e version=1.37 -e node=node-1",
         )
+    if not equals_sign:
+        raise _missing_value(variable)
     return variable, value
 
 

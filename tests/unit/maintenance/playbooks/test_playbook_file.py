@@ -167,7 +167,12 @@ def test_anchors_and_merged_keys_are_those_of_yaml():
 
 @pytest.mark.parametrize(
     ("text", "problem"),
-    [("version", "has no value"), ("@vars.yaml", "must be NAME=VALUE"), ('{"a": "b=c"}', "must be NAME=VALUE")],
+    [
+        ("version", "has no value"),
+        ("version ", "has no value"),
+        ("@vars.yaml", "must be NAME=VALUE"),
+        ('{"a": "b=c"}', "must be NAME=VALUE"),
+    ],
 )
 def test_variables_are_given_one_by_one(text, problem):
     with pytest.raises(BadUsage, match=problem):
