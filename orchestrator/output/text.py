@@ -94,8 +94,9 @@ def _keep_label_with_command(line: str, pieces: list[str]) -> list[str]:
     if not starts_with_lone_label:
         return pieces
     command = pieces[1].strip()  # `wrap` keeps a command in one piece
-    label = line[: line.index(command)]
-    return [label + command, *pieces[2:]]
+    after_label = line[len(pieces[0]) :]
+    gap = " " * (len(after_label) - len(after_label.lstrip())) or " "
+    return [pieces[0] + gap + command, *pieces[2:]]
 
 
 def columns(

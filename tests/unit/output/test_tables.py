@@ -70,3 +70,11 @@ def test_kubectl_command_stays_on_one_line():
 )
 def test_sentence_that_begins_with_a_program_name_is_wrapped(sentence):
     assert len(wrap(sentence, 30)) == 2
+
+
+def test_command_with_a_tab_or_no_break_space_stays_with_its_label():
+    for space in "\t\N{NO-BREAK SPACE}":
+        wrapped = wrap_long_lines(f"hint: `kubectl get nodes --selector zone=a{space}--watch`", 30)
+
+        assert wrapped.startswith("hint: `kubectl get nodes")
+        assert wrapped.endswith("--watch`")
