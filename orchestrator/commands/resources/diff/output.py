@@ -70,6 +70,8 @@ def _field_lines(change: FieldChange) -> Iterator[str]:
         yield f"  {change.path}: {_change_type(change)} (value hidden)"
         return
     before, after = (_display_value(value) for value in (change.before, change.after))
+    if before == after:  # only the JSON shows the difference, as between "80" and 80
+        before, after = change.before or "", change.after or ""
     line = f"  {change.path}: {before or '(none)'} → {after or '(none)'}"
     if "\n" not in line and len(line) <= _WIDTH:
         yield line

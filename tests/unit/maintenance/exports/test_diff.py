@@ -145,6 +145,12 @@ def run(tmp_path, capsys):
     return called
 
 
+def test_text_shows_a_change_from_string_to_number(run):
+    _, out = run([changed(port="80")], [changed(port=80)])
+
+    assert 'spec.port: "80" → 80' in out
+
+
 def test_text_shows_the_changed_fields(run):
     text = "one\ntwo\n"
     before = [changed(text=text), secret(data={"a": "aHVudGVyMg=="})]
