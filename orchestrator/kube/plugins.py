@@ -59,15 +59,7 @@ def run(plugin: Plugin, cluster: Cluster, ca: bytes, context: str) -> PluginCred
     if mode == "Always" and not has_terminal:
         raise _failed(context, f"{plugin.command} needs a terminal", _NO_TERMINAL_REMEDY)
     interactive = has_terminal and mode != "Never"
-    spec: dict[str, object] = {"interactive": interactive}
-    if plugin.provide_cluster_info:
-        spec["cluster"] = _cluster_info(cluster, ca)
-    info = {"kind": "ExecCredential", "apiVersion": plugin.api_version, "spec": spec}
-    environ = (
-        os.environ
-        | {variable.name: variable.value for variable in plugin.env}
-        | {"KUBERNETES_EXEC_INFO": json.dumps(info)}
-    )
+    environ = _environment(plugin, cluster, ca, interactive=interactive)
     # On a terminal, the user sees the plugin's output immediately, such as a login code. Otherwise errors quote it.
     inherits_stderr = os.isatty(_STDERR_FD) or interactive
     # Contexts often share a login, which only works for one process at a time (int128/kubelogin#389).
@@ -86,16 +78,32 @@ def run(plugin: Plugin, cluster: Cluster, ca: bytes, context: str) -> PluginCred
         if isinstance(err, OSError) and err.strerror:
             why = err.strerror
         raise _failed(context, f"{plugin.command}: {why}", plugin.install_hint) from err
-    output = (done.stderr or b"").decode(errors="replace")
-    for variable in plugin.env:
-        if variable.value and _SECRET.search(variable.name):
-            output = output.replace(variable.value, "...")
+    output = _without_secrets((done.stderr or b"").decode(errors="replace"), plugin)
     if done.returncode:
         tail = " ".join(output.split()[-40:])[-512:]
         detail = f": {tail}" if tail else ""
         raise _failed(context, f"{plugin.command} exited with code {done.returncode}{detail}")
     sys.stderr.write(output)
     return _parse_credential(done.stdout, plugin, context)
+
+
+def _environment(plugin: Plugin, cluster: Cluster, ca: bytes, *, interactive: bool) -> dict[str, str]:
+    spec: dict[str, object] = {"interactive": interactive}
+    if plugin.provide_cluster_info:
+        spec["cluster"] = _cluster_info(cluster, ca)
+    info = {"kind": "ExecCredential", "apiVersion": plugin.api_version, "spec": spec}
+    return (
+        os.environ
+        | {variable.name: variable.value for variable in plugin.env}
+        | {"KUBERNETES_EXEC_INFO": json.dumps(info)}
+    )
+
+
+def _without_secrets(output: str, plugin: Plugin) -> str:
+    for variable in plugin.env:
+        if variable.value and _SECRET.search(variable.name):
+            output = output.replace(variable.value, "...")
+    return output
 
 
 def _interactive_mode(plugin: Plugin) -> str:

@@ -36,8 +36,10 @@ def earlier_run() -> runs.RunSummary | None:
     newest = next((run for run in runs.of_rollout(key) if run.cluster == cluster), None)
     if newest is None:
         return None
-    is_running_or_resumable = newest.open
-    return newest if is_running_or_resumable or newest.state in ("stopped", "finished") else None
+    if newest.open:  # running or resumable
+        return newest
+    # There is nothing to resume. After a failure or an undo, the playbook starts again.
+    return newest if newest.state in ("stopped", "finished") else None
 
 
 def check_identity(app: Connection) -> None:

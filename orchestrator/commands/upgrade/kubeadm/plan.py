@@ -133,7 +133,13 @@ class KubeadmMethod(UpgradeMethod):
         self.build.wave(*lanes)
 
     def upgrade_control_plane(self, to: Version, first_workers: Sequence[str]) -> None:
-        """Upgrade the static pods and the kubelet of each control plane node."""
+        """Upgrade the static pods and the kubelet of each control plane node.
+
+        A kubelet must not be newer than its API server. So the order depends on which servers the kubelets use:
+
+            only their own:  pods of cp-1, kubelet of cp-1, pods of cp-2, kubelet of cp-2
+            any of them:     pods of cp-1, pods of cp-2, and then the "deferred" kubelets of cp-1 and cp-2
+        """
         early_workers = self._workers_to_prepare_early(first_workers)
         for node in self.control_planes:
             is_last = node is self.control_planes[-1]
@@ -162,6 +168,23 @@ class KubeadmMethod(UpgradeMethod):
         if self._has_deferred_kubelet(node, to):
             return steps + self._restore_ip_and_run_hook(node)
         return steps + self._upgrade_kubelet_and_tidy(node, to)
+
+    def _upgrade_deferred_kubelet(self, node: UpgradeNode, to: Version) -> Steps:
+        """Return to a control plane node once all API servers are upgraded."""
+        return [
+            self.maintenance.baseline(node.name),
+            *self.maintenance.begin_node(node.name),
+            *self.maintenance.release_virtual_ip(node.name),
+            *self._upgrade_kubelet_and_tidy(node, to),
+        ]
+
+    def _defers_kubelets(self) -> bool:
+        """Return whether the control plane's kubelets wait for all API servers, because they may use any of them."""
+        # Source: "Version Skew Policy", kubelet.
+        return not all(node.uses_own_api_server for node in self.control_planes)
+
+    def _has_deferred_kubelet(self, node: UpgradeNode, to: Version) -> bool:
+        return self._defers_kubelets() and behind(node, to)
 
     def upgrade_workers(self, to: Version, workers: Sequence[str], next_workers: Sequence[str]) -> None:
         """Upgrade the workers. Meanwhile, the next ones do everything that needs no drain."""
@@ -304,15 +327,6 @@ class KubeadmMethod(UpgradeMethod):
         )
         return steps
 
-    def _upgrade_deferred_kubelet(self, node: UpgradeNode, to: Version) -> Steps:
-        """Return to a control plane node once all API servers are upgraded."""
-        return [
-            self.maintenance.baseline(node.name),
-            *self.maintenance.begin_node(node.name),
-            *self.maintenance.release_virtual_ip(node.name),
-            *self._upgrade_kubelet_and_tidy(node, to),
-        ]
-
     def _upgrade_kubelet_and_tidy(self, node: UpgradeNode, to: Version) -> Steps:
         """If the node is outdated, drain it and upgrade its kubelet. Then clean up the host."""
         tidy = self.build.step(node.name, TidyHost.Params(), FILE_S)
@@ -373,14 +387,6 @@ class KubeadmMethod(UpgradeMethod):
         return self.maintenance.gate(node.name, label, *checks, require_stable_api=api_must_stay_up, **params)
 
     # ---- the order of the nodes ---------------------------------------------------------------------------------
-
-    def _defers_kubelets(self) -> bool:
-        """Return whether the control plane's kubelets wait for all API servers, because they may use any of them."""
-        # Source: "Version Skew Policy", kubelet.
-        return not all(node.uses_own_api_server for node in self.control_planes)
-
-    def _has_deferred_kubelet(self, node: UpgradeNode, to: Version) -> bool:
-        return self._defers_kubelets() and behind(node, to)
 
     def _workers_to_prepare_early(self, workers: Sequence[str]) -> list[UpgradeNode]:
         """Return the workers that get kubeadm while other nodes are upgraded: none if a pause or a hook comes first."""

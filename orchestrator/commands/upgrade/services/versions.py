@@ -33,7 +33,7 @@ def oldest_api_server_version(layout: ServiceLayout) -> Version:
 
 def choose_path(layout: ServiceLayout, current: Version, options: UpgradeOptions, files: ReleaseFiles) -> UpgradePath:
     """Return the versions to go through; () if no selected service is outdated."""
-    wanted = parse_target(options.to, current)
+    wanted = parse_target(options.to, current)  # decides the minor version; `release` also has the exact patch
     offered = _offered_versions(files, current, wanted, options.to)
     release = _choose_release(current, wanted, offered, options, files)
 
