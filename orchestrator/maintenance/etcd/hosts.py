@@ -27,7 +27,7 @@ _VERSION = re.compile(r"etcd Version: (\S+)")
 _METRIC = re.compile(r"^(\w+)(?:\{[^}]*\})? ([0-9.e+-]+)$", re.MULTILINE)
 _URL_HOST = re.compile(r"://(\[[^]]+\]|[^:/,]+)")
 #: Addresses that are valid on every host.
-_ANYWHERE = frozenset({"0.0.0.0", "::", "localhost"})  # noqa: S104  nothing listens there
+_ANYWHERE = frozenset({"0.0.0.0", "::"})  # noqa: S104  nothing listens there
 #: A line of `ip -o address`.
 _INTERFACE_ADDRESS = re.compile(r"\sinet6? ([0-9a-f.:]+)")
 #: The hint for a control plane node whose address no longer matches its manifests.
@@ -149,8 +149,10 @@ class EtcdHost:
         """Why etcd cannot listen: its manifest has an address that the host no longer has. "" if it can."""
         # Source: etcd 3.6, `embed/config.go`: URLs to listen on have an IP address, or `localhost`.
         urls = ",".join(self.flags.get(name, "") for name in ("listen-client-urls", "listen-peer-urls"))
-        configured = {address.strip("[]") for address in _URL_HOST.findall(urls)} - _ANYWHERE
-        missing = sorted(configured - set(self.addresses))
+        configured = _ip_addresses(address.strip("[]") for address in _URL_HOST.findall(urls))
+        unlisted = set(configured) - _ANYWHERE - set(self.addresses)
+        # `ip address` lists only 127.0.0.1, but all of 127.0.0.0/8 is local.
+        missing = sorted(address for address in unlisted if not address.startswith("127."))
         if not self.addresses or not missing:
             return ""
         routable = [address for address in self.addresses if not address.startswith(("127.", "::1", "fe80:"))]

@@ -375,6 +375,9 @@ def test_a_control_plane_that_lost_its_address_is_reported_with_the_ones_that_it
     [
         ("https://127.0.0.1:2379", "https://10.0.0.7:2379"),
         ("https://[fd00::7]:2379",),
+        ("https://[FD00:0::0007]:2379",),
+        ("https://127.0.1.1:2379",),
+        ("unix://etcd.sock:0",),
         ("https://0.0.0.0:2379", "http://localhost:2379", "https://[::]:2379"),
         (),
     ],
