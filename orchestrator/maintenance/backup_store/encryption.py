@@ -334,6 +334,7 @@ def _encrypt(reader: _IteratorReader, sink: _OutputFile, keys: Sequence[Recipien
     except (pyrage.EncryptError, OSError) as err:
         _raise_original_error(reader, sink)
         raise SnapshotInvalid(f"cannot encrypt {source}: {err}", remedy="check the recipients, and try again") from err
+    _raise_original_error(sink)  # pyrage ignores an error while it writes the rest of its buffer
 
 
 def _decrypt(

@@ -473,6 +473,16 @@ def test_interrupt_during_encryption_is_not_masked(key, tmp_path, failure):
     assert not (tmp_path / "s").exists()
 
 
+def test_disk_that_fills_at_the_last_encrypted_bytes_is_reported(tmp_path, key):
+    source = tmp_path / "small"
+    source.write_bytes(bytes(3000))  # less than pyrage's buffer
+
+    with pytest.raises(StoreError, match="cannot write"), limited_files(1000):
+        pack(source, tmp_path / "packed", level=None, recipients=[key.public])
+
+    assert not (tmp_path / "packed").exists()
+
+
 class limited_files:  # noqa: N801  read as a verb
     """Limit the size of this process's files. Writes then fail with EFBIG, much as a full disk gives ENOSPC."""
 
