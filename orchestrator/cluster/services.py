@@ -65,43 +65,22 @@ def find_services(
     search.ask_nodes(node for node in nodes if include_workers or node.control_plane)
     search.ask_ssh_destinations(configured_hosts)
     saved = saved_other_hosts(app.session)
+    # A stopped API server does not advertise its address, so the saved hosts are always asked. While the API is up,
+    # their errors are ignored, because a host that is permanently gone must not block anything.
+    search.ask_saved(saved, ignore_errors=api_is_up)
+    search.ask_addresses(api_addresses)
+    etcd_urls = ClusterServices(search.hosts).etcd_servers  # of the API servers found so far
+    search.ask_addresses([_host_of(url) for url in etcd_urls if not url.startswith("unix")])
+
+    candidates = {name: without_other_etcds(host, etcd_urls) for name, host in search.hosts.items()}
+    # Without the API, there are no advertised addresses to check the saved hosts against.
+    assumed_in_cluster = [] if api_is_up else [host.name for host in saved]
+    cluster_hosts = _cluster_hosts(candidates, api_addresses, app.session.ca_sha256, assumed_in_cluster)
     if api_is_up:
-        cluster_hosts = _search_with_api(search, saved, api_addresses)
         _save_non_node_hosts(search, cluster_hosts, saved)
-    else:
-        cluster_hosts = _search_without_api(search, saved)
 
     nodes_by_host = {node.name: node for node in nodes} | search.non_nodes
     return ClusterServices(cluster_hosts, search.unreached, {name: nodes_by_host[name] for name in cluster_hosts})
-
-
-def _search_with_api(
-    search: _HostSearch, saved: Sequence[Node], api_addresses: Sequence[str]
-) -> dict[str, HostServices]:
-    """Finish the search at the addresses that the API servers advertise, and return the cluster's hosts."""
-    # Also ask the saved hosts, because a stopped API server does not advertise its address. Ignore their errors,
-    # because a host that is permanently gone must not block anything.
-    search.ask_saved(saved, ignore_errors=True)
-    search.ask_addresses(api_addresses)
-    reached = _follow_etcd_urls(search)
-    return _cluster_hosts(reached, api_addresses, search.app.session.ca_sha256, assumed_in_cluster=())
-
-
-def _search_without_api(search: _HostSearch, saved: Sequence[Node]) -> dict[str, HostServices]:
-    """Finish the search at the saved hosts. With no addresses to check them against, all are assumed to belong."""
-    search.ask_saved(saved, ignore_errors=False)
-    reached = _follow_etcd_urls(search)
-    assumed_in_cluster = [host.name for host in saved]
-    return _cluster_hosts(
-        reached, api_addresses=(), ca_sha256=search.app.session.ca_sha256, assumed_in_cluster=assumed_in_cluster
-    )
-
-
-def _follow_etcd_urls(search: _HostSearch) -> dict[str, HostServices]:
-    """Ask the hosts in `--etcd-servers`. Return all hosts that have answered, without unrelated etcd services."""
-    etcd_urls = ClusterServices(search.hosts).etcd_servers
-    search.ask_addresses([_host_of(url) for url in etcd_urls if not url.startswith("unix")])
-    return {name: without_other_etcds(host, etcd_urls) for name, host in search.hosts.items()}
 
 
 def _save_non_node_hosts(search: _HostSearch, cluster_hosts: dict[str, HostServices], saved: Sequence[Node]) -> None:

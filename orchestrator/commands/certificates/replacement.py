@@ -54,9 +54,7 @@ _PHASE_DESCRIPTIONS = {
     Phase.PODS: "Give pods their new tokens and CAs",
     Phase.DROP: "Trust only the new CAs; restart the control plane and kubelets",
 }
-#: The phases if invalid CAs have taken the API down. DROP then also issues the new certificates.
-_EMERGENCY_PHASES = (Phase.DROP, Phase.PODS)
-#: The first part of that, which brings the API and the nodes back. A later run restarts the pods.
+#: The phases of a run that only brings the API and the nodes back. A later run restarts the pods.
 REPAIR_ONLY_PHASES = (Phase.DROP,)
 
 
@@ -139,8 +137,9 @@ def _choose_phases(
 ) -> tuple[Phase, ...]:
     """Return the phases of this run, or raise Refused.
 
-    The usual order is TRUST, SWITCH, PODS, DROP. If invalid CAs have taken the API down, it is DROP, PODS instead, and
-    DROP first gets a run of its own.
+    TRUST, SWITCH, PODS, DROP   the usual order, from the phase that an earlier run has reached
+    DROP                        the API is down, or an earlier DROP is unfinished; this also issues new certificates
+    DROP, PODS                  the run after that, once all hosts have dropped the old CAs
     """
     if rollout.api_is_down:
         _refuse_unrelated_outage(source, app.clock.wall())
@@ -148,7 +147,8 @@ def _choose_phases(
     if Phase.DROP in phases:
         _check_can_drop_old_cas(survey, source, api_is_down=rollout.api_is_down, keep_old=keep_old)
 
-    if phases != _EMERGENCY_PHASES:
+    pods_follow_drop = phases == (Phase.DROP, Phase.PODS)
+    if not pods_follow_drop:
         return phases
     # Pods are only restarted if they would come back. Checking that needs a working API, and working nodes.
     can_restart_pods = _hosts_have_dropped_old_cas(survey, source, rollout) and survey.has_all_nodes

@@ -197,7 +197,7 @@ def _differences(target: str, path: SettingPath, current: Any, planned: Any) -> 
     """Yield the smallest settings that differ, with both values. An added item of a list is one setting."""
     if _is_ignored(target, path, current) or _are_equivalent(target, path, current, planned):
         return
-    if _is_reported_whole(target, path, current, planned):
+    if not _splits_into_children(target, path, current, planned):
         yield Edit(target, path, value=current, kubeadm_value=planned)
         return
     current_children = _children(current)
@@ -206,16 +206,15 @@ def _differences(target: str, path: SettingPath, current: Any, planned: Any) -> 
         yield from _differences(target, (*path, key), current_children.get(key), planned_children.get(key))
 
 
-def _is_reported_whole(target: str, path: SettingPath, current: Any, planned: Any) -> bool:
-    """Return whether a difference is reported as a whole, and not child by child. A value of None is absent."""
-    present_values = [value for value in (current, planned) if value is not None]
-    if not all(_is_divisible(target, value) for value in present_values):  # such as a changed flag
-        return True
-    if current is None:  # a removed probe is one edit, but a removed list is one edit for each item
-        return not isinstance(planned, list)
-    # An added list item, such as a volume, is one edit. Any other added mapping is one edit for each key.
-    is_added = planned is None
-    return is_added and _is_item_key(path[-1])
+def _splits_into_children(target: str, path: SettingPath, current: Any, planned: Any) -> bool:
+    """Return whether a difference is one edit for each key or item, instead of a single edit."""
+    was_removed = current is None
+    was_added = planned is None
+    if was_removed:  # a list splits, but a mapping, such as a probe, is a single edit
+        return isinstance(planned, list) and _is_divisible(target, planned)
+    if was_added:  # a new list item, such as a volume, is a single edit
+        return _is_divisible(target, current) and not _is_item_key(path[-1])
+    return _is_divisible(target, current) and _is_divisible(target, planned)
 
 
 def _is_divisible(target: str, value: Any) -> bool:

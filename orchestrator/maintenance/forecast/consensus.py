@@ -30,12 +30,12 @@ def merge_simulations(simulations: Sequence[Mapping[ApplicationKey, _Outcome]]) 
 
     # If two workloads compete for one free slot, each simulation blocks one of them. So will the real drain, even
     # though nobody knows which.
-    some_workload_always_blocks = all(blocks_a_varying_workload(simulation) for simulation in simulations)
+    block_is_certain = all(blocks_a_varying_workload(simulation) for simulation in simulations)
     merged = {}
     for workload, outcomes in by_workload.items():
-        always_blocks = all(_blocks_command(outcome) for outcome in outcomes)
-        if workload in varying and not always_blocks:
-            merged[workload] = _unknown_outcome(outcomes, some_workload_always_blocks=some_workload_always_blocks)
+        may_pass = any(not _blocks_command(outcome) for outcome in outcomes)
+        if workload in varying and may_pass:
+            merged[workload] = _unknown_outcome(outcomes, block_is_certain=block_is_certain)
         else:
             merged[workload] = _worst_outcome(outcomes)
     return merged
@@ -46,11 +46,11 @@ def _worst_outcome(outcomes: Sequence[_Outcome]) -> _Outcome:
     return next(outcome for outcome in outcomes if worst_impact in outcome)
 
 
-def _unknown_outcome(outcomes: Sequence[_Outcome], *, some_workload_always_blocks: bool) -> _Outcome:
+def _unknown_outcome(outcomes: Sequence[_Outcome], *, block_is_certain: bool) -> _Outcome:
     """Return the worst outcome with the verdict "unknown". It blocks the command only if every simulation does."""
     impacts = _worst_outcome(outcomes)
     worst_impact = worst(impacts)
-    blocking_verdict = worst_impact.verdict_to_accept if some_workload_always_blocks else None
+    blocking_verdict = worst_impact.verdict_to_accept if block_is_certain else None
     why = _NO_ROOM_FOR_ALL if blocking_verdict else _why_outcomes_differ(outcomes)
     return [
         replace(

@@ -72,14 +72,16 @@ def opens_on_demand(lookup: Lookup, budget: Budget) -> bool:
 
 
 def _cordon_unblocks_pod(lookup: Lookup, pod: Pod, budget: Budget, *, covered_count: int) -> bool:
+    """Return whether the PDB has an `opening_condition` for this pod, and a cordon is enough to meet it."""
+    if workload_key_of(pod).kind == "Job":  # a cordon does not make it finish
+        return False
     # An operator that only manages a StatefulSet or Deployment knows nothing about a PDB that somebody has added.
     is_user_added_pdb = budget.owner is None
     if is_user_added_pdb and _operator_only_owns_workload(lookup, pod):
         return False
     if _may_be_sole_stateful_instance(lookup, pod, covered_count) and not has_trait(pod, Trait.RESTARTED_BY_OPERATOR):
-        return False
-    is_job = workload_key_of(pod).kind == "Job"  # a cordon does not make it finish
-    return not is_job and bool(opening_condition(lookup, pod, budget))
+        return False  # there is nothing to fail over to
+    return bool(opening_condition(lookup, pod, budget))
 
 
 def _operator_only_owns_workload(lookup: Lookup, pod: Pod) -> bool:

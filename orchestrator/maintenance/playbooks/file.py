@@ -247,13 +247,16 @@ class _Reader:
         )
 
     def _read_text(self, node: yaml.Node, *, is_shell_command: bool = False) -> str:
-        """Return a value as written, with its variables filled in. In a shell command, the shell fills them in."""
+        """Return a value as written, with its variables filled in. Report variables in the wrong syntax."""
         text = self._read_scalar(node)
         self._report_missing_braces(node, text)
         if foreign_syntax := list(foreign_variables(text, form="${NAME}")):
             self._report(node, *foreign_syntax)
             return "".join(text.split())  # one word, so that it is not also reported as several values
+        return self._fill_in_variables(node, text, is_shell_command=is_shell_command)
 
+    def _fill_in_variables(self, node: yaml.Node, text: str, *, is_shell_command: bool) -> str:
+        """Replace each `${NAME}` with its value. In a shell command, quote it so that the shell does that instead."""
         text = self._enforce_limits(node, text, self._bytes_added_by_variables(text))
         # In `command: ${NAME}`, the value is the command itself, so it is substituted like any other.
         if not is_shell_command or is_one_variable(text):

@@ -91,7 +91,7 @@ class Verifier:
             displaced=self.baseline.displaced,
         )
         self.summary = HealthSummary(not_compared=self.baseline.why_unreadable)
-        self.passed_nodes: set[str] = set()  # they are not probed again
+        self.passed_nodes: set[str] = set()  # including skipped ones; they are not probed again
         self._checks_passed_on_any_node: set[str] = set()
 
     def compare(self) -> list[Regression]:
@@ -124,7 +124,7 @@ class Verifier:
         """Probe the nodes that have not passed yet. With `cordoned`, tolerate missing DNS or webhook pods."""
         if not self.baseline.probes_enabled:
             return []
-        self._pass_exempt_nodes(nodes)
+        self._skip_exempt_nodes(nodes)
         pending_nodes = [node for node in nodes if node.name not in self.passed_nodes]
         checks_by_node = {node.name: self._required_checks(node.name) for node in pending_nodes}
         # Even without pending nodes, this removes what an earlier attempt has left behind.
@@ -134,31 +134,33 @@ class Verifier:
         return self._judge_probes(results, cordoned=cordoned)
 
     def _judge_probes(self, results: Mapping[str, ProbeResult], *, cordoned: bool) -> list[Regression]:
+        """Return a regression for each probe that the run has broken. Record the nodes that need no further probe."""
         baseline_probes = self.baseline.probes or {}
         regressions = []
         for name, result in results.items():
             if cordoned and result.needs_workloads:
-                continue  # neither passed nor failed: DNS or webhook pods may be waiting for the uncordon
-            if result.unreachable and name in baseline_probes:
+                continue  # probe it again later: DNS or webhook pods may be waiting for the uncordon
+            became_unreachable = result.unreachable and name in baseline_probes
+            if became_unreachable:
                 regressions.append(Regression(name, f"{name} can no longer be probed: {result.not_checked}"))
             elif not result.failed:  # it passed, or could not be probed
-                self._record_pass(name, result)
+                self._record_passed_or_skipped(name, result)
             elif self._policy_explains(result):
                 excuse = f"{result.problem}; a network policy may be the reason"
-                self._record_pass(name, replace(result, not_checked=excuse))
+                self._record_passed_or_skipped(name, replace(result, not_checked=excuse))
             else:
                 regressions.append(Regression(name, f"{name}: {result.problem}"))
         return regressions
 
-    def _pass_exempt_nodes(self, nodes: Sequence[Node]) -> None:
-        """Record a pass for the nodes that need no probe."""
+    def _skip_exempt_nodes(self, nodes: Sequence[Node]) -> None:
+        """Record the nodes that need no probe as skipped."""
         for node in nodes:
             if node.name in self.passed_nodes:
                 continue
             if node.name in self._scope.accepted:
-                self._record_pass(node.name, ProbeResult(not_checked="accepted"))
+                self._record_passed_or_skipped(node.name, ProbeResult(not_checked="accepted"))
             elif START not in self._required_checks(node.name):  # the baseline does not show that a pod can start here
-                self._record_pass(node.name, ProbeResult())
+                self._record_passed_or_skipped(node.name, ProbeResult())
 
     def _required_checks(self, node: str) -> Collection[str]:
         return BASIC_CHECKS if self.baseline.probes is None else required_checks(self.baseline.probes, node)
@@ -176,7 +178,7 @@ class Verifier:
         waited_s = self._run.clock.now() - self._began
         return waited_s >= policy_after_s and may_be_blocked_by_policy(self._writer)
 
-    def _record_pass(self, node: str, result: ProbeResult) -> None:
+    def _record_passed_or_skipped(self, node: str, result: ProbeResult) -> None:
         why = result.not_checked or self._baseline_skip_reason(node)
         self._run.note(notes.PROBED + node, NodeProbe(step=self._run.step.id, passed=result.passed, not_checked=why))
         self.passed_nodes.add(node)

@@ -360,12 +360,12 @@ def parse_namespace(output: str, wanted: Selection, where: str) -> Extracted:
     if not has_list:
         _check_binaries_and_decryption(parts, where)
         _check_script_finished(parts, where)
-        has_other_error = _parse_not_found(parts, wanted) is None
-        if has_other_error:  # for NotFound, `_decode_namespace` raises below
+        if _parse_not_found(parts, wanted) is None:
             raise _kubectl_failure(parts, wanted, where)
+    manifests = _decode_namespace(parts, wanted)  # raises if the list is missing or malformed
     error = _kubectl_error(parts)[:_MAX_ERROR_LENGTH]
     return Extracted(
-        manifests=_decode_namespace(parts, wanted),
+        manifests=manifests,
         notes=(f"some objects could not be read: {error}",) if error else (),
         why_incomplete=error,
         resources=_parse_api_resources(parts["served"][0].text),
