@@ -10,6 +10,7 @@ from functools import partial
 from typing import Annotated
 
 import typer
+from msgspec.structs import replace
 
 from orchestrator import suggest
 from orchestrator.cli.context import create_app
@@ -53,23 +54,30 @@ def decide(state: HoldState, target: str, reason: str, fleet_flags: FleetFlags, 
         raise BadUsage(f"--reason has {len(reason)} characters", remedy=f"use at most {_MAX_REASON_LENGTH}")
     app = create_app(common)
     target, _ = resolve_last(target, include_undos=False)  # here, `last` never means an undo
-    new_decision = partial(OperatorDecision, state=state, by=app.owner, at=app.clock.wall(), reason=reason)
-    if key := find_rollout_key(target):
-        lines = decide_for_rollout(app, new_decision(subject=key), fleet_flags, common)
-        _show_result(common, key, state, lines)
+    decision = OperatorDecision(subject=CLUSTER, state=state, by=app.owner, at=app.clock.wall(), reason=reason)
+    if rollout := find_rollout_key(target):
+        lines = decide_for_rollout(app, replace(decision, subject=rollout), fleet_flags, common)
+        _show_result(common, rollout, state, lines)
         return
     if fleet_flags.given:
         raise BadUsage("--fleet and --contexts are only for rollouts", remedy="pass a rollout, or use --context")
 
-    run = _select_run_and_cluster(app, target, state) if target else _active_run(app)
-    if state is HoldState.ABANDONED:
-        lines = _abandon_run(app, new_decision(subject=run))
-    else:
-        # A run has no hold of its own. The whole cluster is held, and the hold records which run has to pause.
-        if target:
-            _refuse_abandoned_run(app, run)
-        lines = _store_cluster_decision(app, new_decision(subject=CLUSTER, run=run))
+    if target:
+        run = _select_run_and_cluster(app, target, state)
+        lines = _decide_for_run(app, decision, run)
+    else:  # `hold` or `continue`, because `abandon` needs a target
+        run = _active_run(app)
+        lines = _store_cluster_decision(app, replace(decision, run=run))
     _show_result(common, run, state, lines)
+
+
+def _decide_for_run(app: App, decision: OperatorDecision, run: str) -> list[str]:
+    """Abandon, hold or continue a run, and return the lines to show."""
+    if decision.state is HoldState.ABANDONED:
+        return _abandon_run(app, replace(decision, subject=run))
+    _refuse_abandoned_run(app, run)
+    # A run has no hold of its own. The whole cluster is held, and the hold records which run has to pause.
+    return _store_cluster_decision(app, replace(decision, subject=CLUSTER, run=run))
 
 
 def _select_run_and_cluster(app: App, target: str, state: HoldState) -> str:

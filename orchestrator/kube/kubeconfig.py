@@ -167,20 +167,26 @@ def _refuse_shadowed_cluster(files_by_path: dict[Path, KubeconfigFile], choice: 
     """Raise BadUsage if an earlier file shadows the context's cluster with a different cluster of the same name."""
     # Source: kubeadm, `kubeconfig.go`: each cluster is called `kubernetes`, each context `kubernetes-admin@kubernetes`.
     # kubectl silently uses the first file's cluster for all of them.
-    effective = choice.cluster_entry
-    if effective is None:
+    merged_cluster = choice.cluster_entry
+    if merged_cluster is None:
         return
-    defining_files = [path for path, file in files_by_path.items() if choice.context in _merge_contexts([file])]
-    for path in defining_files:
-        intended = _cluster_of_context(files_by_path[path], choice.context)
-        if intended and not _same_cluster(intended, effective):
-            first = _first_file_with_cluster(files_by_path, choice.cluster)
-            raise BadUsage(
-                f"context {choice.context} is ambiguous: its cluster is {intended.server} in {path}, but {first} comes "
-                f"first in KUBECONFIG and defines cluster {choice.cluster} as {effective.server}",
-                remedy="use one file: "
-                + " or ".join(f"--kubeconfig {p} --context {choice.context}" for p in defining_files),
-            )
+    files_with_context = [path for path, file in files_by_path.items() if _has_context(file, choice.context)]
+    for path in files_with_context:
+        own_cluster = _cluster_of_context(files_by_path[path], choice.context)
+        if not own_cluster or _same_cluster(own_cluster, merged_cluster):
+            continue
+        shadowing_file = _first_file_with_cluster(files_by_path, choice.cluster)
+        alternatives = [f"--kubeconfig {each} --context {choice.context}" for each in files_with_context]
+        raise BadUsage(
+            f"context {choice.context} is ambiguous: its cluster is {own_cluster.server} in {path}, but "
+            f"{shadowing_file} comes first in KUBECONFIG and defines cluster {choice.cluster} as "
+            f"{merged_cluster.server}",
+            remedy=f"use one file: {' or '.join(alternatives)}",
+        )
+
+
+def _has_context(file: KubeconfigFile, name: str) -> bool:
+    return any(entry.name == name for entry in file.contexts)
 
 
 def _cluster_of_context(file: KubeconfigFile, context_name: str) -> Cluster | None:

@@ -83,10 +83,13 @@ class Secrets:
     def reject(self, prompt: str, answer: str) -> bool:
         """Note that an answer was wrong, and return whether `ask_once` will have another one."""
         with self._mutex:
-            if self._answers.get(prompt) != answer:
-                return True  # another thread has already rejected this answer
+            rejected_by_other_thread = self._answers.get(prompt) != answer
+            if rejected_by_other_thread:
+                return True
             self._rejections[prompt] += 1
-            if prompt in self._accepted or self._rejections[prompt] >= TRIES:
+            if prompt in self._accepted:
+                return False  # keep the answer for the hosts that accept it
+            if self._rejections[prompt] >= TRIES:
                 return False  # keep the wrong answer, so that the user is not asked again for each host
-            del self._answers[prompt]
+            del self._answers[prompt]  # makes `ask_once` prompt again
             return True

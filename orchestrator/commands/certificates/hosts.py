@@ -129,13 +129,15 @@ def _read_without_api(
         raise api_error
     say(f"the API is unavailable ({api_error}); continuing over SSH")
 
-    survey.read(app, [_with_node_name(app, host) for host in _without_boot_ids(cluster.via_hosts)], skip)
-    survey.read(app, (node for node in saved if node.control_plane), skip)
-    _refuse_other_cluster(app, survey)  # before these hosts are asked for more hosts
+    via_nodes = [_with_node_name(app, host) for host in _without_boot_ids(cluster.via_hosts)]
+    saved_control_planes = [node for node in saved if node.control_plane]
+    survey.read(app, via_nodes, skip)  # first, so that the address in --via wins over a saved one
+    survey.read(app, saved_control_planes, skip)
+    _refuse_other_cluster(app, survey)  # a host of another cluster would list that cluster's nodes
 
     _read_remaining_nodes(app, survey, saved, skip)
     survey.read(app, cluster.other_hosts, skip)  # saved hosts that are not nodes, such as external etcd
-    _refuse_other_cluster(app, survey)
+    _refuse_other_cluster(app, survey)  # again, for the hosts that were added
 
 
 def _read_remaining_nodes(app: Connection, survey: Survey, saved: Sequence[Node], skip: Collection[str]) -> None:

@@ -47,7 +47,6 @@ def survey_hosts(app: Connection, via: str, skipped: Sequence[str], wait_s: floa
     """Query all hosts except `skipped`, and wait up to `wait_s` for those that are off."""
     topology = _discover_topology(app, via)
     poll = _HostPoll(app, _hosts_to_ask(topology, skipped), skipped, wait_s)
-    poll.ask_remaining_hosts()
     if topology.api_error:
         return _survey_without_api(app, topology, poll, via, skipped)
     poll.wait_for_all_hosts()
@@ -58,14 +57,10 @@ def _survey_without_api(
     app: Connection, topology: Topology, poll: _HostPoll, via: str, skipped: Sequence[str]
 ) -> PowerSurvey:
     """Take the list of hosts from the record of the stop, if a host has one."""
-    poll.wait_for_record_or_all_hosts()
-    if poll.record:
-        poll.switch_to_hosts_of(poll.record)
-        poll.ask_remaining_hosts()
-        poll.wait_for_all_hosts()
+    if first_record := poll.wait_for_record():
+        poll.wait_for_hosts_of(first_record)
 
-    # Read `poll.record` again: the hosts that were just asked may have a newer record.
-    if record := poll.record:
+    if record := poll.record:  # one of the recorded hosts may have a newer record than `first_record`
         hosts = tuple(host for host in record.hosts if host.name not in skipped)
         _require_api_server(hosts)
         return PowerSurvey(
@@ -139,7 +134,24 @@ class _HostPoll:
         """The hosts to wait for, with the reason."""
         return self._unreachable | _not_ready_to_start(self.facts_by_host, self.record)
 
-    def ask_remaining_hosts(self) -> None:
+    def wait_for_all_hosts(self) -> None:
+        self._ask_remaining_hosts()
+        while self.problems:
+            self._wait_and_ask_again()
+
+    def wait_for_record(self) -> StopRecord | None:
+        """Return a record as soon as any host has one; None once all hosts are up without one."""
+        self._ask_remaining_hosts()
+        while self.problems and not self.record:
+            self._wait_and_ask_again()
+        return self.record
+
+    def wait_for_hosts_of(self, record: StopRecord) -> None:
+        """Wait for the hosts that the record lists, instead of those that were discovered."""
+        self._switch_to_hosts_of(record)
+        self.wait_for_all_hosts()
+
+    def _ask_remaining_hosts(self) -> None:
         remaining = [
             host for name, host in self._hosts.items() if name not in self._skipped and name not in self.facts_by_host
         ]
@@ -147,21 +159,13 @@ class _HostPoll:
         self.facts_by_host |= new_facts
         self.record = _newest_record(self._app, self.facts_by_host)
 
-    def switch_to_hosts_of(self, record: StopRecord) -> None:
+    def _switch_to_hosts_of(self, record: StopRecord) -> None:
         """Forget the hosts that the record does not list, and add those that it does."""
         recorded = {host.name: host.as_node for host in record.hosts}
         new_names = [name for name in recorded if name not in self._hosts]
         _check_skipped_hosts(self._skipped, known=[*self._hosts, *new_names])
         self._hosts = recorded
         self.facts_by_host = {name: self.facts_by_host[name] for name in recorded if name in self.facts_by_host}
-
-    def wait_for_all_hosts(self) -> None:
-        while self.problems:
-            self._wait_and_ask_again()
-
-    def wait_for_record_or_all_hosts(self) -> None:
-        while self.problems and not self.record:
-            self._wait_and_ask_again()
 
     def _wait_and_ask_again(self) -> None:
         """Pause, and ask the hosts with problems again. Raise HostUnreachable if the time is up."""
@@ -172,7 +176,7 @@ class _HostPoll:
             raise _unavailable_error(problems, all_unavailable=not self.facts_by_host)
         self._app.sink.emit(Event("status.waiting", {"why": _waiting_text(problems, self._unreachable)}))
         self._app.clock.sleep(PAUSE_S)
-        self.ask_remaining_hosts()
+        self._ask_remaining_hosts()
 
 
 def _discover_topology(app: Connection, via: str) -> Topology:

@@ -142,15 +142,23 @@ def measure(path: Path) -> Part:
 # ---- streams ----------------------------------------------------------------------------------------------------
 
 
-class _OutputFile:
+class _PyrageStream:
+    """A file that pyrage reads or writes.
+
+    pyrage replaces any exception of such a file, even KeyboardInterrupt, with its own. So the file also saves the
+    exception, for `_raise_original_error`.
+    """
+
+    original_error: BaseException | None = None
+
+
+class _OutputFile(_PyrageStream):
     """A file that is written, counted and hashed. Unless it is finished, it is deleted at the end of the block.
 
-    pyrage replaces any exception of a callback, even KeyboardInterrupt, with its own: `failure` keeps the first one.
     A target that is open already is never deleted. `source` only appears in the error for exceeding `limit_bytes`.
     """
 
     def __init__(self, target: Path | IO[bytes], *, source: Path | None = None, limit_bytes: int | None = None) -> None:
-        self.failure: BaseException | None = None
         self._target = target
         self._source = source
         self._limit_bytes = limit_bytes
@@ -193,10 +201,10 @@ class _OutputFile:
                 self._size_bytes += written
                 rest = rest[written:]
         except OSError as err:
-            self.failure = _unwritable(self._display_path, err, written=self._size_bytes)
-            raise self.failure from err
+            self.original_error = _unwritable(self._display_path, err, written=self._size_bytes)
+            raise self.original_error from err
         except BaseException as err:
-            self.failure = err
+            self.original_error = err
             raise
         return len(piece)
 
@@ -215,12 +223,11 @@ class _OutputFile:
         return Part(file=self._display_path.name, size_bytes=self._size_bytes, sha256=self._hash.hexdigest())
 
 
-class _Decompressor:
-    """A writable file that decompresses one zstd frame into `sink`. `failure` is as in `_OutputFile`."""
+class _Decompressor(_PyrageStream):
+    """A writable file that decompresses one zstd frame into `sink`."""
 
     def __init__(self, sink: _OutputFile, source: Path) -> None:
         zstd = import_zstd()
-        self.failure: BaseException | None = None
         self._zstd_error_type = zstd.ZstdError
         window_log2 = WINDOW_BYTES.bit_length() - 1
         self._decompressor = zstd.ZstdDecompressor(options={zstd.DecompressionParameter.window_log_max: window_log2})
@@ -233,10 +240,10 @@ class _Decompressor:
             if trailing_bytes:
                 raise self._invalid("there are extra bytes after its compressed data")
         except self._zstd_error_type as err:
-            self.failure = self._invalid(f"its compressed data is damaged ({err})")
-            raise self.failure from err
+            self.original_error = self._invalid(f"its compressed data is damaged ({err})")
+            raise self.original_error from err
         except BaseException as err:
-            self.failure = err
+            self.original_error = err
             raise
         return len(piece)
 
@@ -261,11 +268,10 @@ class _Decompressor:
         return SnapshotInvalid(f"{self._source}: {why}", remedy=_DOWNLOAD_AGAIN)
 
 
-class _IteratorReader(io.RawIOBase):
-    """A readable file over an iterator of pieces. `failure` keeps the first exception, as in `_OutputFile`."""
+class _IteratorReader(io.RawIOBase, _PyrageStream):
+    """A readable file over an iterator of pieces."""
 
     def __init__(self, pieces: Iterator[bytes]) -> None:
-        self.failure: BaseException | None = None
         self._pieces = pieces
         self._rest = memoryview(b"")
 
@@ -274,7 +280,7 @@ class _IteratorReader(io.RawIOBase):
             if not self._rest:
                 self._rest = memoryview(next(self._pieces, b""))
         except BaseException as err:
-            self.failure = err
+            self.original_error = err
             raise
         taken = self._rest[: size if size >= 0 else None]
         self._rest = self._rest[len(taken) :]
@@ -356,8 +362,8 @@ def _decrypt(
         ) from err
 
 
-def _raise_original_error(*streams: _IteratorReader | _OutputFile | _Decompressor) -> None:
-    """Raise the exception that pyrage replaced, if there was one."""
+def _raise_original_error(*streams: _PyrageStream) -> None:
+    """Raise the exception that pyrage replaced or ignored, if there was one."""
     for stream in streams:
-        if stream.failure is not None:
-            raise stream.failure from stream.failure.__cause__
+        if stream.original_error is not None:
+            raise stream.original_error from stream.original_error.__cause__

@@ -73,7 +73,10 @@ class HostParams(StepParams, frozen=True, kw_only=True):
 
 
 class StaticPodFacts(StepFacts, frozen=True, kw_only=True):
-    """The control plane components of a host, and etcd's data directories there."""
+    """The control plane components of a host, and etcd's data directories there.
+
+    Each `name=` is only the field's key in journals.
+    """
 
     #: Components that are allowed to run: static pods with a manifest in place, and services that systemd may start.
     enabled_components: list[str] = msgspec.field(default_factory=list, name="manifests")
@@ -83,17 +86,19 @@ class StaticPodFacts(StepFacts, frozen=True, kw_only=True):
     stopped_services: list[str] = msgspec.field(default_factory=list, name="kept_down")
     processes: list[str] = []  # components that are running
     kubelet_stopped: bool = msgspec.field(name="halted", default=False)  # the run has stopped the kubelet
+
+    # etcd's data: the restored data comes from the snapshot, and the old data is what it replaces.
     has_staging_dir: bool = msgspec.field(name="beside", default=False)  # a directory for the restored data exists
     has_staged_data: bool = msgspec.field(name="staged", default=False)  # the restored data is complete
     has_bumped_copy: bool = msgspec.field(name="raised", default=False)  # the old data has been given a higher revision
     old_data_saved: bool = msgspec.field(name="before", default=False)  # the old data has been set aside
     old_data_bytes: int = msgspec.field(name="before_bytes", default=0)
-    old_data_path: str = msgspec.field(name="old", default="")  # where the old data is
+    old_data_path: str = msgspec.field(name="old", default="")
     has_member_dir: bool = msgspec.field(name="member", default=False)  # the data directory contains a member
     target_exists: bool = msgspec.field(name="occupied", default=False)  # the new data directory is in use
-    old_data_put_back: bool = msgspec.field(name="released", default=False)  # the old data has been put back
+    old_data_put_back: bool = msgspec.field(name="released", default=False)  # by an undo
     deletion_started: bool = msgspec.field(name="forgotten", default=False)  # the deletion of the old data has begun
-    manifest_uses_restored_dir: bool = msgspec.field(name="pointed", default=False)
+    manifest_uses_restored_dir: bool = msgspec.field(name="pointed", default=False)  # etcd.yaml does
 
 
 class ScriptStep(Converge):

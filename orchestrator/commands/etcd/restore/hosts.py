@@ -68,7 +68,7 @@ def _read_hosts_with_api(
 ) -> RestoreHosts:
     with contextlib.suppress(ApiError):  # no other run can continue without the API either
         cluster.app.check_not_locked()
-    # `cluster.control_planes` would include hosts that are not Nodes. `_add_service_hosts` finds those.
+    # `cluster.control_planes` would include hosts that are not Nodes. Those are found later, as service hosts.
     control_plane_nodes = [node for node in cluster.nodes if node.control_plane]
     found = _read_unskipped_hosts(cluster, control_plane_nodes, verified.record, skipped, say)
     _check_skipped_names(skipped, found.skippable)
@@ -121,7 +121,7 @@ def _read_unskipped_hosts(
     skipped: Sequence[str],
     say: Callable[[str], None],
 ) -> _FoundHosts:
-    """Read the control plane nodes that are not skipped. Unless etcd is stacked on them, look for further hosts."""
+    """Read the control plane nodes that are not skipped. Unless etcd is stacked on them, add the service hosts."""
     app = cluster.app
     control_plane_names = [node.name for node in control_planes]
     unskipped = [name for name in control_plane_names if name not in skipped]
@@ -133,7 +133,23 @@ def _read_unskipped_hosts(
     etcd_is_stacked = any(host.stacked for host in hosts.values())
     if all_skipped or etcd_is_stacked:
         return _FoundHosts(hosts, skippable=control_plane_names)
-    return _add_service_hosts(cluster, hosts, control_plane_names, record, skipped)
+
+    reached, unreachable = etcds.add_service_hosts(cluster, hosts, unreached={})
+    if not reached:
+        raise etcds.no_control_plane_error(unreachable)
+    _refuse_unreachable_hosts(unreachable, skipped)
+    hosts = {name: host for name, host in reached.items() if name not in skipped}
+    # A member whose host is unknown can only be skipped by its member name.
+    hostless_members = [*members_without_host(app.reader, hosts), *_recorded_members_without_host(record, hosts)]
+    skippable = [*control_plane_names, *reached, *unreachable, *hostless_members]
+    return _FoundHosts(hosts, skippable=list(dict.fromkeys(skippable)))
+
+
+def _refuse_unreachable_hosts(unreachable: Mapping[str, object], skipped: Sequence[str]) -> None:
+    for name, why in unreachable.items():
+        if name not in skipped:
+            remedy = f"test the connection: {suggest.orchestrator('hosts check', name)}\n{skip_hint(name)}"
+            raise HostUnreachable(f"{name} is unreachable: {why}", remedy=remedy)
 
 
 def _require_a_host(found: _FoundHosts) -> None:
@@ -154,31 +170,6 @@ def _has_host(member_name: str, peer_urls: Iterable[str], hosts: Mapping[str, Et
 def _recorded_members_without_host(record: Record | None, hosts: Mapping[str, EtcdHost]) -> list[str]:
     recorded = {member.name for member in record.members} if record else set()
     return sorted(recorded - _member_names(hosts))
-
-
-def _add_service_hosts(
-    cluster: Topology,
-    control_plane_hosts: dict[str, EtcdHost],
-    control_plane_names: Sequence[str],
-    record: Record | None,
-    skipped: Sequence[str],
-) -> _FoundHosts:
-    """Add the hosts with etcd or an API server as a systemd service. Raise if one is unreachable and not skipped."""
-    hosts, unreachable = etcds.add_service_hosts(cluster, control_plane_hosts, unreached={})
-    if not hosts:
-        raise etcds.no_control_plane_error(unreachable)
-    for name in unreachable:
-        if name in skipped:
-            continue
-        remedy = f"test the connection: {suggest.orchestrator('hosts check', name)}\n{skip_hint(name)}"
-        raise HostUnreachable(f"{name} is unreachable: {unreachable[name]}", remedy=remedy)
-    unskipped = {name: host for name, host in hosts.items() if name not in skipped}
-    host_names = [*control_plane_names, *hosts, *unreachable]
-    member_names = [
-        *members_without_host(cluster.app.reader, unskipped),
-        *_recorded_members_without_host(record, unskipped),
-    ]
-    return _FoundHosts(unskipped, skippable=list(dict.fromkeys(host_names + member_names)))
 
 
 def skip_hint(name: str) -> str:
