@@ -178,15 +178,19 @@ class SuggestionRenderer:
         click_command, path = find_command(self._line.root, words)
         if not path or "--help" in words:
             return f"{self._line.program} {shlex.join(words)}"
-        command = parse(self._line.root, words)
-        if command is None:  # an incomplete suggestion still has to lead to this cluster
-            command = ParsedCommand(path, arguments=(), supported_options=option_names(click_command))
+        supported_options = option_names(click_command)
+        # An incomplete suggestion cannot be parsed, but still has to lead to this cluster.
+        bare_command = ParsedCommand(path, arguments=(), supported_options=supported_options)
+        command = parse(self._line.root, words) or bare_command
+        added_words = _words_of(self._missing_options(suggestion, command))
+        program = self._kubeconfig_prefix(supported_options) + self._line.program
+        return f"{program} {shlex.join(_insert_before_separator(words, added_words))}"
 
-        options = self._inherited_options(command, suggestion.dropped_options) if suggestion.keeps_options else []
-        options += self._connection_options(command.supported_options)
-        missing = [option for option in options if not _is_already_given(option, command, words)]
-        words = _insert_before_separator(words, _words_of(missing))
-        return f"{self._kubeconfig_prefix(command.supported_options)}{self._line.program} {shlex.join(words)}"
+    def _missing_options(self, suggestion: suggest.Suggestion, parsed: ParsedCommand) -> list[Argument]:
+        """Return the options of this command line that a suggestion needs, and does not set itself."""
+        inherited = self._inherited_options(parsed, suggestion.dropped_options) if suggestion.keeps_options else []
+        needed = [*inherited, *self._connection_options(parsed.supported_options)]
+        return [option for option in needed if not _is_already_given(option, parsed, suggestion.args)]
 
     def _kubectl(self) -> str:
         """Return `kubectl` with the flags that lead it to the cluster of this command line."""

@@ -80,10 +80,10 @@ def _report_exit(code: int, error: str) -> None:
         _report_to_github(code, error)
         return
     journal = line.app.started_journal if line.app else None  # None unless the command began a run
-    refused = not journal and _is_refusal(line, code, error)
-    _update_metrics(line, code, ran_or_refused=bool(journal) or refused)
+    ran_or_refused = bool(journal) or _is_refusal(line, code, error)
+    _update_metrics(line, code, ran_or_refused=ran_or_refused)
     _report_to_github(code, error, run=journal.run if journal else "")
-    if journal or refused:
+    if ran_or_refused:
         _run_on_end_hook(line, code, error)
 
 

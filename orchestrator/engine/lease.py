@@ -95,7 +95,15 @@ def in_thread(work: Callable[[], None]) -> None:
 
 @dataclass(eq=False, repr=False)
 class Lease:
-    """Holds the lease for one run. A context manager: a thread renews the lease until the block ends."""
+    """Holds the lease for one run. A context manager: a thread renews the lease until the block ends.
+
+    There are two kinds of renewal, and both retry `_send_renewal` for a limited time:
+
+    - `_try_routine_renewal` runs in that thread, and before each step. Without a response, the run continues.
+    - `_renew_after_expiry` runs before a change, if the lease may have expired. Without a response, the lease is lost.
+
+    Any thread that notices a loss only records it in `_why_lost`. The run stops at its next `raise_if_lost`.
+    """
 
     store: LeaseStore
     holder: str
@@ -154,7 +162,7 @@ class Lease:
         `clock` is for the pauses between these retries. The runner passes one that a request to stop can interrupt.
         """
         if not self._why_lost and self._may_have_expired():
-            self._renew_or_mark_lost(deadline, clock or self.clock)
+            self._renew_after_expiry(deadline, clock or self.clock)
         if self._why_lost:
             lost = LeaseLost(
                 f"run {self.run} lost the cluster's lock: {self._why_lost}; no further change was started",
@@ -167,7 +175,7 @@ class Lease:
         """Renew the lease unless that was done just now, then call `raise_if_lost`. Call this before each step."""
         # If the renewal gets no answer, the step can start while the lease is valid.
         if not self._why_lost and self._since_renewal_s() > RECENT_RENEWAL_S:
-            self._try_renew()
+            self._try_routine_renewal()
         self.raise_if_lost(deadline, clock)
 
     @property
@@ -268,7 +276,7 @@ class Lease:
             self._watch_until(self._renewed_at + self.renew_s)
             if self._released.is_set() or self._why_lost:
                 return
-            server_responded = self._try_renew()
+            server_responded = self._try_routine_renewal()
             if not server_responded:
                 # Keep trying until the run ends: kubeadm waits up to 5 minutes for an API server that it replaced.
                 # `raise_if_lost` limits the wait before the next change.
@@ -302,7 +310,7 @@ class Lease:
         elif record.run != self.run:
             self._mark_lost(f"{record.holder} took it over for run {record.run}")
 
-    def _try_renew(self) -> bool:
+    def _try_routine_renewal(self) -> bool:
         """Send a renewal, with retries while the lease is valid. Return whether the server responded."""
         try:
             retry.call(retry.LEASE_RENEW, self._send_renewal, clock=self.clock, deadline=self._valid_until)
@@ -316,7 +324,7 @@ class Lease:
         self._last_renewal_failed = False
         return True
 
-    def _renew_or_mark_lost(self, deadline: float | None, clock: Clock) -> None:
+    def _renew_after_expiry(self, deadline: float | None, clock: Clock) -> None:
         """Send a renewal, with retries until `deadline`. Mark the lease as lost if the server never responds."""
         self._emit("lease.in_doubt", for_s=round(self._since_renewal_s()))
 

@@ -332,6 +332,12 @@ def _move_data_instructions(node: str, current_dir: str, new_dir: str) -> str:
     set_aside_existing_dir = f"{{ [ ! -e {new_dir} ] || mv -T {new_dir} {new_dir}.old; }}"
     move_data_into_place = f"mv -T {temp_dir} {new_dir}"
     move_data_back = f"mv -T {temp_dir} {current_dir}"
+    switch_or_roll_back = (
+        f"if {set_aside_existing_dir} && {move_data_into_place}\n"
+        f"  then {use_new_manifest}\n"
+        f"  else {move_data_back}    # rolls back\n"
+        "  fi"
+    )
 
     return (
         f"other control plane nodes use a different directory, so move the data to {new_dir}. As root on {node}:\n"
@@ -339,11 +345,8 @@ def _move_data_instructions(node: str, current_dir: str, new_dir: str) -> str:
         f"  {write_new_manifest} &&\n"
         f"  {wait_for_db_lock} &&    # waits until etcd has exited\n"
         f"  {move_data_to_temp_dir} &&\n"
-        f"  if {set_aside_existing_dir} && {move_data_into_place}\n"
-        f"  then {use_new_manifest}\n"
-        f"  else {move_data_back}    # rolls back\n"
-        "  fi\n"
-        f"{start_etcd}"
+        f"  {switch_or_roll_back}\n"
+        f"{start_etcd}"  # not after `&&`, so etcd also starts after a failure
     )
 
 

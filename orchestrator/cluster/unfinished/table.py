@@ -57,8 +57,12 @@ def blocking(command: str, states: Sequence[UnfinishedWork]) -> tuple[Unfinished
 
 
 def to_resolve_first(blocker: UnfinishedWork, states: Sequence[UnfinishedWork]) -> UnfinishedWork:
-    """Return `blocker`, or the earlier state that keeps it from being resolved."""
-    for command, resolved_states in RESOLVES.items():
-        if blocker.state in resolved_states and (earlier := blocking(command, states)):
-            return to_resolve_first(earlier[0], states)
+    """Return `blocker`, or the earlier state that keeps it from being resolved.
+
+    For example, `upgrade finish` resolves a trial, but cannot run in a stopped cluster. So the stop comes first.
+    """
+    resolving_commands = [command for command, resolved in RESOLVES.items() if blocker.state in resolved]
+    for command in resolving_commands:
+        if earlier := blocking(command, states):
+            return to_resolve_first(earlier[0], states)  # that one may be blocked too
     return blocker

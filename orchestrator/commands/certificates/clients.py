@@ -58,10 +58,15 @@ def plan_pod_restarts(
     phase_starts = source.replacement.phase_starts
     tokens = parse_tokens(_query_api(app, source, queries.TOKENS))
     pods_answer = _query_api(app, source, queries.PODS)
-    # A pod is stale if it started before `since`. That is "" for a phase that has not begun, so all pods are stale.
-    due_for_restart = find_stale_pods(pods_answer, since=phase_starts.get(Phase.PODS, ""), token_secrets=tokens)
-    # Of the pods that are left running, only these are reported.
-    without_new_cas = find_stale_pods(pods_answer, since=trusts_new_cas_since(phase_starts), token_secrets=tokens)
+
+    def pods_started_before(phase_start: str) -> StalePods:
+        """Return all pods with credentials if the time is "", which means that the phase has not begun."""
+        return find_stale_pods(pods_answer, since=phase_start, token_secrets=tokens)
+
+    # Pods get the new CAs before the phase that restarts them. So a pod can be due for a restart, and yet have the new
+    # CAs. If such a pod is left running, it needs no warning.
+    without_new_cas = pods_started_before(trusts_new_cas_since(phase_starts))
+    due_for_restart = pods_started_before(phase_starts.get(Phase.PODS, ""))
 
     if restart:
         restarts = _plan_safe_restarts(

@@ -247,5 +247,6 @@ def find_matching_stop(start: Plan, server: str) -> Contents | None:
     def stop_times(plan: Plan) -> set[float]:
         return {step.params.record.at for step in plan.steps_of(WriteRecord.Params)}
 
-    stops = reversed(runs.journals_of(STOP, server))
-    return next((stop for stop in stops if stop_times(stop.plan) & stop_times(start)), None)
+    # A stop that is repeated without the API reuses the timestamp too, but only the first one saw the cluster running.
+    oldest_first = reversed(runs.journals_of(STOP, server))
+    return next((stop for stop in oldest_first if stop_times(stop.plan) & stop_times(start)), None)

@@ -206,13 +206,14 @@ class _Classifier:
         if stage in (STORAGE, SYSTEM):
             return _StayReason(NEEDED_BY_OTHERS)
         risk = self._main_risk(pods)
-        if risk and risk.kind is not RiskKind.EMPTY_DIR:
-            return _StayReason(risk.summary, risk.why)
-        for pod in pods:
-            if problem := _why_not_reschedulable(pod, self._nodes.get(pod.node)):
-                return _StayReason(problem)
-        # An emptyDir comes last: its hint `--delete-emptydir-data` only helps if there is no other reason.
-        return _StayReason(risk.summary, risk.why) if risk else None
+        problems = (_why_not_reschedulable(pod, self._nodes.get(pod.node)) for pod in pods)
+        scheduling_problem = next(filter(None, problems), "")
+        if risk is None:
+            return _StayReason(scheduling_problem) if scheduling_problem else None
+        if scheduling_problem and risk.kind is RiskKind.EMPTY_DIR:
+            # Reporting the emptyDir would suggest `--delete-emptydir-data`, but the pods would stay anyway.
+            return _StayReason(scheduling_problem)
+        return _StayReason(risk.summary, risk.why)
 
     def _main_risk(self, pods: Sequence[Pod]) -> Risk | None:
         """Return the risk whose kind is declared first in `RiskKind`, where `EMPTY_DIR` is the last."""

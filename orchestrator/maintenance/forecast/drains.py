@@ -66,18 +66,19 @@ def forecast(facts: ClusterFacts, stages: Sequence[NodeStage], flags: DrainParam
 
     move_rules = MoveRules(lookup, flags)
     leaving = _leaving_pods(lookup, pods, flags, move_rules)
+    # The eviction order and the scheduler's choices are unknown, so simulate several variants and merge the results.
     simulations = list(simulate(lookup, stages, leaving.removals, respects_pdbs=not flags.disable_eviction))
     impact_rules = ImpactRules(lookup, flags, move_rules, removed_nodes)
-    outcomes = [_impacts_by_workload(impact_rules, simulation, leaving.kubectl_verdicts) for simulation in simulations]
-    by_workload: _ImpactsByWorkload = defaultdict(list, merge_simulations(outcomes))
+    impacts_per_simulation = [
+        _impacts_by_workload(impact_rules, simulation, leaving.kubectl_verdicts) for simulation in simulations
+    ]
+    by_workload: _ImpactsByWorkload = defaultdict(list, merge_simulations(impacts_per_simulation))
 
     staying = [pod for pod in pods if pod.key not in leaving.removals]
     for pod, impact in _unsimulated_impacts(lookup, nodes, staying, selector, flags):
         by_workload[workload_key_of(pod)].append(impact)
-    # Leave out the simulated replacement nodes: they have the old nodes' labels, so a local PV would seem to survive.
-    has_new_nodes = any(stage.replaced for stage in stages)
-    lookup_without_new_nodes = Lookup(facts) if has_new_nodes else lookup
-    _add_lost_volumes(lookup_without_new_nodes, removed_nodes, by_workload)
+    if removed_nodes:
+        _add_lost_volumes(facts, removed_nodes, by_workload)
 
     applications = (_workload_forecast(key, impacts, flags.accepted_risks) for key, impacts in by_workload.items())
     result = NodeForecast.of(nodes, applications, notes=[*unread_notes(facts), *_unmatched_interrupts(facts, flags)])
@@ -218,15 +219,15 @@ def _with_refusals(impact: PodImpact, kubectl_verdict: PodVerdict) -> PodImpact:
     return impact
 
 
-def _add_lost_volumes(lookup: Lookup, removed: set[str], by_workload: _ImpactsByWorkload) -> None:
+def _add_lost_volumes(facts: ClusterFacts, removed: set[str], by_workload: _ImpactsByWorkload) -> None:
     """Mark the workloads and PVCs whose data is on the disks of nodes that are removed."""
-    if not removed:
-        return
+    # Only look at real nodes. A simulated replacement has the old node's labels, so a local PV would seem to survive.
+    lookup = Lookup(facts)
     pods = [pod for node in removed for pod in lookup.pods_on[node]]
     pod_by_volume = {volume.name: pod for pod in pods for volume in lookup.volumes_of(pod)}
     # Source: Kubernetes documentation, "Generic ephemeral volumes": the PVC is named POD-VOLUME.
     ephemeral = {f"{pod.key}-{name}" for pod in pods for name in pod.ephemeral_volumes}
-    for volume in lookup.facts.volumes:
+    for volume in facts.volumes:
         if not volume.claim or volume.claim in ephemeral:
             continue
         mounting_pod = pod_by_volume.get(volume.name)

@@ -77,6 +77,8 @@ class NoteBaseline(RunOnce):
         owners_on_node = _owners_of(pods)
         workload_by_owner = _workloads_by_owner(owners_on_node, possible_owners)
         kubelet, pod_reach = self._check_reach_once(reader, step)
+        if kubelet.is_forbidden:
+            self._record_forbidden_check(step)
         return Baseline(
             ready_by_owner=_ready_counts(set(owners_on_node), possible_owners),
             workload_by_owner=workload_by_owner,
@@ -99,8 +101,6 @@ class NoteBaseline(RunOnce):
         kubelet = read_kubelet(reader, step.node)
         with self._mutex:
             self._initial_reach[step.node] = kubelet, pod_reach
-        if kubelet.is_forbidden:
-            self._record_forbidden_check(step)
         return kubelet, pod_reach
 
     def _record_forbidden_check(self, step: Step[Params]) -> None:

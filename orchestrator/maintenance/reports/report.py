@@ -38,6 +38,8 @@ OUTPUT_CHARACTERS = 4000
 MIN_WAIT_S = 1.0
 #: Kinds of records that end one attempt of a run. `ended` means success. An attempt begins with `plan` or `resumed`.
 _END_KINDS = ("ended", "failed", "stopped")
+#: If one of these events lists no blockers, the step no longer waits for anything.
+_EVENTS_THAT_END_WAITS = ("drain.progress", "step.finished", "step.failed")
 
 
 def load(run: str) -> RunDetails:
@@ -257,10 +259,10 @@ def collect_waits(events: Iterable[Mapping[str, Any]], started: float) -> list[R
         name = event["event"]
         elapsed_s = _timestamp(event["at"]) - started
         blockers = event_log.parse_waits(name, event) if event_log.is_wait(name) else []
+        lists_all_blockers = bool(blockers) or name in _EVENTS_THAT_END_WAITS
         if name == "step.started":  # a resumed step does not continue the waits of its earlier attempt
             tracker.ongoing.clear()
-        elif blockers or name in ("drain.progress", "step.finished", "step.failed"):
-            # Such an event lists all that the step still waits for.
+        elif lists_all_blockers:
             tracker.end_all_except({blocker["subject"] for blocker in blockers}, elapsed_s)
         for blocker in blockers:
             tracker.begin_or_extend(blocker, elapsed_s)

@@ -153,8 +153,9 @@ def _membership_findings(reader: ClusterReader, situation: RestoreSituation) -> 
         skipped_members = skipped  # each control plane node has a member
     else:  # the list of nodes does not show all members, so ask etcd
         without_host = members_without_host(reader, situation.hosts)
-        # Compare the numbers, because a skipped host need not have the name of its member.
-        if len(without_host) > len(skipped):
+        # A skipped host need not have its member's name, so assume that each accounts for one of these members.
+        all_are_skipped = len(without_host) <= len(skipped)
+        if not all_are_skipped:
             yield from _unknown_host_findings(without_host, skipped)
             return
         skipped_members = tuple(without_host)

@@ -91,14 +91,17 @@ class DeploymentMoves:
 
         With 3 pods before, and now 2 detached ones and 2 in the ReplicaSet, the surplus is 1.
         """
-        settled = sum(now - at >= self.min_ready_s for at in self.ready_at.values())
-        serving_now = settled + self.awaiting_replacement_count  # detached pods still serve
-        return max(0, serving_now - self.serving_before)
+        ready_long_enough = sum(now - at >= self.min_ready_s for at in self.ready_at.values())
+        return self._surplus(ready_in_replica_sets=ready_long_enough)
 
     @property
     def has_ready_replacement(self) -> bool:
         """Whether a new pod is ready, even if not yet for `min_ready_s`."""
-        return len(self.ready_at) + self.awaiting_replacement_count > self.serving_before
+        return self._surplus(ready_in_replica_sets=len(self.ready_at)) > 0
+
+    def _surplus(self, *, ready_in_replica_sets: int) -> int:
+        serving_now = ready_in_replica_sets + self.awaiting_replacement_count  # detached pods still serve
+        return max(0, serving_now - self.serving_before)
 
     @property
     def ready_siblings(self) -> tuple[Pod, ...]:

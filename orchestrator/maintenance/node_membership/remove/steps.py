@@ -160,12 +160,18 @@ class LeaveEtcd(MemberListStep):
         if facts.is_leader:
             run.guard()
             _transfer_leadership(writer, step.node, facts.next_leader)
+
+        # A removal cannot be undone, so check again right before it. After an early return, the runner decides again.
         drop_cached_facts(writer, *step.params.others)
-        facts = self.probe(writer, step)
-        if facts.is_leader:
-            return  # the transfer has not taken effect yet; the runner applies the step again
-        if not isinstance(self._decide_removal(facts, step), Needed):  # no longer safe, or already done
+        fresh_facts = self.probe(writer, step)
+        if fresh_facts.is_leader:  # the transfer has not taken effect yet
             return
+        is_safe_and_needed = isinstance(self._decide_removal(fresh_facts, step), Needed)
+        if is_safe_and_needed:
+            self._remove_member(writer, step, fresh_facts, run)
+
+    def _remove_member(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        """Stop the node's API server, and remove its member."""
         if not step.params.unreachable:
             run.guard()
             # The result is ignored: this only spares clients a wait, and the removal does not depend on it.
