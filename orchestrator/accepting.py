@@ -31,10 +31,12 @@ def accepted_names(
 
     The names in `with_subject` may be given as `NAME=SUBJECT`. Such values are skipped: see `accepted_subjects`.
     """
+    items = _split_items(values)
+    _refuse_empty_subjects(items)
     known_by_key = {_normalize(name): name for name in known}
     names_with_subject = tuple(with_subject)
     names = []
-    for name, subject in _parse(values):
+    for name, subject in _parse(items):
         key = _normalize(name)
         if key in known_by_key and not subject:
             names.append(known_by_key[key])
@@ -56,17 +58,28 @@ def is_among(name: str, names: Iterable[str]) -> bool:
     return _normalize(name) in map(_normalize, names)
 
 
+def _split_items(values: Iterable[str] | None) -> list[str]:
+    return [item.strip() for item in ",".join(values or ()).split(",") if item.strip()]
+
+
+def _refuse_empty_subjects(items: Iterable[str]) -> None:
+    """Refuse `NAME=`, as from an unset shell variable. Read as `NAME`, it would apply to every object."""
+    for item in items:
+        _name, equals, subject = item.partition("=")
+        if equals and not subject:
+            raise BadUsage(f'{FLAG} {item} needs a name after "="', remedy=f"use {FLAG} {item}NAME")
+
+
 def _parse(values: Iterable[str] | None) -> list[tuple[str, str]]:
     """Return each name with its subject. In `NAME=shop/db,shop/web`, both subjects belong to the name."""
     pairs: list[tuple[str, str]] = []
     current_name = current_subject = ""
-    items = [item for item in ",".join(values or ()).split(",") if item.strip()]
-    for item in items:
+    for item in _split_items(values):
         name, equals, subject = (part.strip() for part in item.partition("="))
         # A subject is NAMESPACE/NAME, and a check's name never contains a slash.
         is_another_subject = "/" in name and not equals and bool(current_subject)
         if is_another_subject:
-            current_subject = item.strip()
+            current_subject = item
         else:
             current_name = name
             current_subject = subject

@@ -42,3 +42,9 @@ def test_subject_without_a_name_is_refused():
 def test_flag_shows_the_name_in_camel_case():
     assert accept_flag("no-spare") == "--accept NoSpare"
     assert accept_flag(AT_RISK, "shop/db") == "--accept ApplicationsAtRisk=shop/db"
+
+
+@pytest.mark.parametrize("typed", [f"{AT_RISK}=", f"{AT_RISK}= ,DiskSpace"])
+def test_empty_subject_does_not_accept_everything(typed):
+    with pytest.raises(BadUsage, match="needs a name"):
+        accepted_names([typed], KNOWN, with_subject=[AT_RISK])

@@ -56,6 +56,7 @@ _FALSE_BY_DEFAULT = {"readOnly", "hostNetwork", "hostPID", "hostIPC", "stdin", "
 _LABELS = {"labels", "annotations", "nodeSelector", "matchLabels"}
 _UNORDERED_FLAGS = {"--feature-gates", "--runtime-config", "--enable-admission-plugins", "--disable-admission-plugins"}
 _TAG_AND_DIGEST = re.compile(r"(:[^:/@]+)?(@.*)?$")
+_FREE_TEXT_KEYS = {"env", "command", "args", "annotations", "httpHeaders", "staticPodURLHeader"}
 _SECRET_FLAG = re.compile(r"(password|secret|token)$")
 _MAX_VALUE_LENGTH = 200
 
@@ -337,7 +338,7 @@ def describe_edit(edit: Edit) -> str:
 
 
 def _may_be_secret(edit: Edit) -> bool:
-    is_free_text = any(key in ("env", "command", "args", "annotations") for key in edit.path)
+    is_free_text = any(key in _FREE_TEXT_KEYS for key in edit.path)
     return is_free_text or _SECRET_FLAG.search(edit.flag) is not None
 
 

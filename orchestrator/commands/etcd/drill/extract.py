@@ -319,7 +319,9 @@ def _check_binaries_and_decryption(parts: Sections, where: str) -> None:
 
 
 def _kubectl_error(parts: Sections) -> str:
-    return " ".join(parts["said"][0].text.split())
+    """Return kubectl's stderr on one line, without warnings such as `Warning: v1 Endpoints is deprecated`."""
+    lines = [line for line in parts["said"][0].text.splitlines() if not line.startswith("Warning: ")]
+    return " ".join(word for line in lines for word in line.split())
 
 
 def _check_script_finished(parts: Sections, where: str) -> None:

@@ -242,3 +242,10 @@ def test_a_namespace_of_which_nothing_can_be_read_says_why():
         parse_namespace("@@ready\n 1.0\n", Selection("", "shop", ""), "cp-1")
     with pytest.raises(FactUnreadable, match="namespace shop"):
         parse_namespace("@@objects\n {\n@@served\n@@said\n", Selection("", "shop", ""), "cp-1")
+
+
+@pytest.mark.parametrize("error", ["", "error: a webhook"])
+def test_deprecation_warning_does_not_make_a_namespace_incomplete(error):
+    said = f"Warning: v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice\n {error}"
+
+    assert parse_namespace(whole(WEB, said=said), Selection("", "shop", ""), "cp-1").why_incomplete == error

@@ -149,3 +149,13 @@ def test_etcd_3_5_flag_replaces_only_its_own_feature_gate(gates, kept):
 
     patched = patches.apply_json_patch(planned, yaml.safe_load(patch))
     assert patched["spec"]["containers"][0]["command"] == ["etcd", *kept, f"{flag}=false"]
+
+
+def test_http_header_values_are_not_shown():
+    def with_header(value):
+        return pod(livenessProbe={"httpGet": {"httpHeaders": [{"name": "Authorization", "value": value}]}})
+
+    kubelet = {"maxPods": 110, "staticPodURLHeader": {"Authorization": ["hunter2"]}}
+
+    assert edits(kubelet, {"maxPods": 110}, KUBELET) == ["staticPodURLHeader.Authorization"]
+    assert edits(with_header("hunter2"), with_header("x")) == ["livenessProbe.httpGet.httpHeaders[Authorization].value"]
