@@ -31,7 +31,6 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import pairwise
 from typing import Any
 
 import msgspec
@@ -334,18 +333,20 @@ class _Run:
 
     def _recheck_before_next_wave(self) -> None:
         """Repeat the health checks that precede the next wave, unless it has begun. Their result may be days old."""
-        done = self.journal.done
-        for wave_number, (wave, next_wave) in enumerate(pairwise(self.plan.waves), start=1):
-            if all(step.id in done for step in next_wave.steps()):
-                continue
-            has_begun = any(self._is_in_maintenance(lane) for lane in next_wave.lanes)
-            if not has_begun:
-                self._repeat_checks(wave_number, [step for step in wave.steps() if step.id in done])
+        waves = self.plan.waves
+        # The search starts at the second wave, because nothing precedes the first.
+        next_index = next((index for index in range(1, len(waves)) if not self._is_finished(waves[index])), None)
+        if next_index is None:
             return
+        has_begun = any(self._is_in_maintenance(lane) for lane in waves[next_index].lanes)
+        if not has_begun:
+            self._repeat_finished_checks(wave_index=next_index - 1)
 
-    def _repeat_checks(self, wave_number: int, finished_steps: list[Step[Any]]) -> None:
-        for step in finished_steps:
-            if step.params.ONLY_VERIFIES and step.params.precondition:
+    def _repeat_finished_checks(self, wave_index: int) -> None:
+        wave_number = wave_index + 1
+        for step in self.plan.waves[wave_index].steps():
+            is_health_check = step.params.ONLY_VERIFIES and step.params.precondition
+            if is_health_check and self.journal.is_done(step.id):
                 self._run_steps(wave_number, Lane(step.node, (step,)), [step])
         self._raise_if_failed()
 

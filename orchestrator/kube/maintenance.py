@@ -128,11 +128,13 @@ class KubeMaintenance(ApiReader):
             return ""
         if any(text in api_server_error.message for text in _TLS_ERRORS):
             return ""
-        # Convert the response to an error. While the API server is starting, even a 403 becomes ApiUnreachable.
+        # `failure` classifies the 503 for an unreachable kubelet as ApiUnreachable, although the API server responded.
+        # It does the same with a 403 while the API server is starting.
         err = self._startup.failure(answer, f"reach the kubelet of {node}")
-        if not isinstance(err, ApiUnreachable):  # such as a missing permission, which says nothing about the kubelet
-            raise err
-        return str(err)
+        could_not_connect = isinstance(err, ApiUnreachable)
+        if could_not_connect:
+            return str(err)
+        raise err  # such as a missing permission, which says nothing about the kubelet
 
     def running_pods(self, node: str) -> tuple[str, ...]:
         # Source: `pkg/kubelet/server/server.go`: `/runningpods/` lists what the container runtime has.

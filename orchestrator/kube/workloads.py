@@ -86,8 +86,8 @@ class Application:
         shortfall = max(0, self.wanted - max(self.pod_count, self.workload.pods))
         # Many pods are created gradually, so a shortfall is normal while some are starting or new.
         is_progressing = self.ready != self.pod_count or now - self.last_created_at <= CREATION_S
-        has_replica_failure = bool(self.workload.failure)
-        return shortfall if has_replica_failure or not is_progressing else 0
+        may_catch_up = is_progressing and not self.workload.failure
+        return 0 if may_catch_up else shortfall
 
     @property
     def system(self) -> bool:

@@ -117,16 +117,22 @@ def _why_left_out(task: Task, copy_by_node: Mapping[str, str]) -> str:
 
 def _why_uses_real_backup(task: Task, copy_by_node: Mapping[str, str]) -> str:
     arguments = [value.text for value in task.flags.get(_POSITIONAL, ())]
-    uses_backup_of_copy = arguments == ["last"]  # the rehearsal itself has made that one
-    rebuilds_real_machines = "onto" in task.flags
-    stays_on_copy = uses_backup_of_copy and not rebuilds_real_machines
     # A real backup would give the copy the real nodes with their addresses, and the real workloads with their Secrets.
-    if task.command in ("etcd restore", "resources restore") and not stays_on_copy:
+    if task.command in ("etcd restore", "resources restore") and not _restore_stays_on_copy(task, arguments):
         return "it restores a backup of the real cluster"
     if task.command == "resources export" and arguments:
         return "it would overwrite an export of the real cluster"
-    hosts = {argument.partition(":")[0] for argument in arguments if ":" in argument}  # HOST:/path, or a URL
-    hosts_without_copy = hosts.difference(copy_by_node)
-    if task.command.startswith(_BACKUP_COMMAND_PREFIXES) and hosts_without_copy:
+    if task.command.startswith(_BACKUP_COMMAND_PREFIXES) and _hosts_in(arguments).difference(copy_by_node):
         return "it reads a backup from another machine"
     return ""
+
+
+def _restore_stays_on_copy(task: Task, arguments: list[str]) -> bool:
+    uses_backup_of_copy = arguments == ["last"]  # the rehearsal itself has made that one
+    rebuilds_real_machines = "onto" in task.flags
+    return uses_backup_of_copy and not rebuilds_real_machines
+
+
+def _hosts_in(arguments: list[str]) -> set[str]:
+    """Return the HOST of each `HOST:/path`. For a URL, its scheme stands for the remote host."""
+    return {argument.partition(":")[0] for argument in arguments if ":" in argument}

@@ -131,8 +131,9 @@ def _stage_recovery_set(
 class ReportDeferredFailure(Converge):
     """Fail, once everything is stored, if the recovery set is not enough for a rebuild, or the drill failed.
 
-    `CollectRecoverySet` and `DrillSnapshot` only leave a problem file (`save_problem`). This step fails once and
-    deletes that file, so that a resume can finish: a resumed run does not collect a new set.
+    1. `CollectRecoverySet` or `DrillSnapshot` leaves a problem file (`save_problem`), and the run continues.
+    2. This step reads the file into its facts, which the journal stores. It then deletes the file, and fails.
+    3. A resumed run, which could not fix the problem, finds no file and finishes. It quotes the journal.
     """
 
     name = "etcd.complete"
@@ -154,7 +155,7 @@ class ReportDeferredFailure(Converge):
             return Needed(facts.why)
         if not history.has_started:  # a preview: there is no backup to check yet
             return Needed("check that the backup is complete")
-        reported_problem = known_problem(step, history)  # `apply` has deleted its file, but the journal still has it
+        reported_problem = known_problem(step, history)
         return Done(f"reported before: {reported_problem}" if reported_problem else "nothing is missing")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
@@ -277,7 +278,7 @@ class StoreSnapshot(Converge):
         """Upload a FILE.db that etcdutl can restore: neither compressed nor encrypted, and without a recovery set."""
         data = msgspec.structs.replace(record.data, file=file)
         stored_record = msgspec.structs.replace(record, data=data, pin=step.params.pin)
-        record_stem = file.removesuffix(records.DATA_SUFFIX) or record.name  # the file may be just `.db`
+        record_stem = file.removesuffix(records.DATA_SUFFIX)
         store.put(path, data.file, data.sha256)
         store.put_bytes(records.encode(stored_record), record_stem + records.RECORD_SUFFIX)
         return data

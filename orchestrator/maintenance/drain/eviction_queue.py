@@ -7,6 +7,10 @@ a PDB. The queue tracks allowances, so the API server rarely refuses an eviction
 soon as possible. A workload's allowance comes from a list of the pods in its namespace (`pop_due_namespaces`), and then
 from a watch if pods have to wait for replacements.
 
+A PDB's status lags behind, so each eviction *reserves* one of its allowed disruptions. The reservation normally ends
+when the PDB lists the pod in `disruptedPods` (`PdbAllowance.update`). The queue releases it itself if that will not
+happen: the eviction was refused, the pod is gone, or it no longer matches the PDB.
+
 An allowance may be stale, so an eviction is eventually tried even if the allowance is used up.
 
 To *move* a pod is to detach it from its ReplicaSet, so that its replacement starts before the eviction.
@@ -528,8 +532,7 @@ class EvictionQueue:
         self._set_state(item, State.EVICTING)
         item.tries += 1
         item.budgets_at_eviction = self.budgets_covering(item.pod)
-        for allowance in self._budgets_of(queue_key):
-            allowance.in_flight.add(item.pod.name)
+        self._reserve_pdb_disruption(item, queue_key)
 
     def _record_wait(self, queue_key: QueueKey, exhausted: list[PdbAllowance | WorkloadAllowance]) -> None:
         for allowance in exhausted:
@@ -539,8 +542,12 @@ class EvictionQueue:
                 self._queues_that_waited.add(queue_key)
                 self.needs_cluster_wide_watch = True
 
+    def _reserve_pdb_disruption(self, item: _Item, queue_key: QueueKey) -> None:
+        for allowance in self._budgets_of(queue_key):
+            allowance.in_flight.add(item.pod.name)
+
     def _release_pdb_reservation(self, item: _Item) -> None:
-        """Stop subtracting the pod from what its PDBs allow. `_mark_evicting` made that reservation."""
+        """Stop subtracting the pod from what its PDBs allow."""
         for allowance in self._budgets_of(item.allowance_keys):
             allowance.uncount(item.pod.name)
 

@@ -108,9 +108,14 @@ def _find_etcd_backup(
     """
     if api_server_backup and ETCD in api_server_backup.versions:
         return api_server_backup
-    first_older_index = newest_first.index(api_server_backup) + 1 if api_server_backup else 0
-    older_backups = newest_first[first_older_index:]
-    # Going back in time, the first backup with a Kubernetes manifest belongs to an earlier upgrade.
-    backups_of_this_upgrade = takewhile(lambda backup: backup.kubernetes_version is None, older_backups)
-    etcd_backups = [backup for backup in backups_of_this_upgrade if ETCD in backup.versions]
+    etcd_backups = _etcd_only_backups_before(api_server_backup, newest_first)
     return next((backup for backup in etcd_backups if backup.versions[ETCD] != current_etcd), None)
+
+
+def _etcd_only_backups_before(
+    later: KubeadmBackup | None, newest_first: Sequence[KubeadmBackup]
+) -> list[KubeadmBackup]:
+    """Go back in time from `later`, until a backup has a Kubernetes manifest: that one is from an earlier upgrade."""
+    older = newest_first[newest_first.index(later) + 1 :] if later else newest_first
+    of_same_upgrade = takewhile(lambda backup: backup.kubernetes_version is None, older)
+    return [backup for backup in of_same_upgrade if ETCD in backup.versions]

@@ -71,7 +71,17 @@ class _DeploymentToRead:
 
 
 class Mover:
-    """The pods of one node whose labels change before their eviction."""
+    """The pods of one node whose labels change before their eviction.
+
+    A move begins in `_detach_from_replica_set`, and ends in one of these ways. All but the last release the pod.
+
+        the replacement serves                         `_end_move_replaced`
+        the old pod stops serving                      `_on_stopped_serving`
+        the API server refuses to relabel the pod      `_on_move_refused`
+        no replacement is created, or none is wanted   `_reattach_to_replica_set`
+        the wait for it times out, or is cancelled     `_end_move_unreplaced`
+        the replacement fails                          `_end_overdue_move` keeps the pod
+    """
 
     def __init__(self, drain: DrainContext, evictions: QueueView, notify: Notify) -> None:
         pods = drain.pods_to_relabel
@@ -130,9 +140,7 @@ class Mover:
     def advance(self, now: float) -> None:
         """Start the moves that are due, and release the pods whose replacements serve or do not become ready."""
         for pod in self._moves.pop_replaced(now):
-            self.disconnector.mark_for_disconnect(pod)
-            self._report_move_ended(pod, replaced=True)
-            self._release(pod, skip_replacement_wait=True)
+            self._end_move_replaced(pod)
         for overdue in self._moves.pop_overdue(now):
             self._give_up(overdue)
         for pod in self._moves.pop_unstarted_after_deadline(now):
@@ -150,15 +158,17 @@ class Mover:
 
     def pod_changed(self, change: PodChange, now: float) -> None:
         """Record a change of any pod. A pod that does not serve any more has nothing to wait for."""
-        pod = change.pod
         has_stopped_serving = self._moves.pod_changed(change, now)
         if has_stopped_serving:
-            self._report_move_ended(pod)
-            self.disconnector.unmark(pod)
-            self._release(pod)
-            is_deleted = pod.deleting_since is not None  # by somebody else, or through an EvictionRequest
-            if is_deleted and self.disconnector.is_disconnected(pod):
-                self._submit_relabel(pod, partial(self.disconnector.restore_service_labels, pod))
+            self._on_stopped_serving(change.pod)
+
+    def _on_stopped_serving(self, pod: Pod) -> None:
+        self._report_move_ended(pod)
+        self.disconnector.unmark(pod)
+        self._release(pod)
+        is_deleted = pod.deleting_since is not None  # by somebody else, or through an EvictionRequest
+        if is_deleted and self.disconnector.is_disconnected(pod):
+            self._submit_relabel(pod, partial(self.disconnector.restore_service_labels, pod))
 
     def starting_replacements(self) -> tuple[Pod, ...]:
         """Return the replacements that moving pods wait for."""
@@ -198,9 +208,9 @@ class Mover:
         for each in (pod, *unstarted):
             self._release(each)
 
-    def _release(self, pod: Pod, *, skip_replacement_wait: bool = False) -> None:
-        """Hand a pod to the eviction queue, which by default makes a workload's last ready pod wait for a new one."""
-        self._notify(Released(pod, has_waited=skip_replacement_wait))
+    def _release(self, pod: Pod, *, has_waited: bool = False) -> None:
+        """Hand a pod to the eviction queue. A workload's last ready pod waits there, unless it already `has_waited`."""
+        self._notify(Released(pod, has_waited=has_waited))
 
     def _report_move_started(self, pod: Pod) -> None:
         self._reported_as_moving.add(pod.uid)
@@ -333,12 +343,17 @@ class Mover:
         covering = [budget for budget in self._drain.writer.budgets() if budget.covers(pods[0])]
         return all(budget.healthy - len(pods) >= budget.needed for budget in covering)
 
+    def _end_move_replaced(self, pod: Pod) -> None:
+        self.disconnector.mark_for_disconnect(pod)
+        self._report_move_ended(pod, replaced=True)
+        self._release(pod, has_waited=True)
+
     def _end_move_unreplaced(self, pod: Pod) -> None:
         """End a move, and queue the pod for eviction without another wait for a replacement."""
         self._report_move_ended(pod)
         if lost_service_labels(pod):  # a killed run has changed them, and they have to be restored
             self.disconnector.mark_for_disconnect(pod)
-        self._release(pod, skip_replacement_wait=True)
+        self._release(pod, has_waited=True)
 
     def _reattach_to_replica_set(self, pod: Pod) -> None:
         """Give a pod without a replacement back to its ReplicaSet, and evict it like any other.
