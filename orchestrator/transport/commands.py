@@ -56,6 +56,7 @@ _UNSET = "unset TMOUT ENV BASH_ENV CDPATH GREP_OPTIONS POSIXLY_CORRECT TAR_OPTIO
 # Source: kubernetes.io, "Installing kubeadm", without a package manager: /usr/local/bin, on Flatcar /opt/bin.
 _PATH = 'PATH="$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin:/opt/bin"; export PATH; '
 # macOS, where hooks can run, has no timeout(1). There, this process kills commands that take too long.
+# This rewrites `$@` from `LOCALE timeout -k SECONDS SECONDS COMMAND` to `LOCALE COMMAND`.
 _TIMEOUT_PREFIX_WORDS = len((*LOCALE, "timeout", "-k", "SECONDS", "SECONDS"))  # what `with_timeout` adds
 _DROP_TIMEOUT = f'shift {_TIMEOUT_PREFIX_WORDS}; set -- {" ".join(LOCALE)} "$@"; '
 _DROP_TIMEOUT_IF_MISSING = "command -v timeout > /dev/null || { " + _DROP_TIMEOUT + "}; "

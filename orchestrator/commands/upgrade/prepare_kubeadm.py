@@ -103,16 +103,19 @@ def _complete_options(
         options, reused = record.with_trial_options(options, stored)
         if reused:
             inputs.log(f"Using the trial's options: {' '.join(reused)}")
-    address = options.api_address
+
     if len(cluster.control_planes) > 1:
-        address = find_address(app.reader, cluster.control_planes, app.session.server)
-    to = options.to
+        options = replace(options, api_address=find_address(app.reader, cluster.control_planes, app.session.server))
+
     if options.trial_phase is not TrialPhase.NONE:
-        to = trials.target(options.trial_phase, running_trial, cluster.control_plane_hosts, options.to)
+        target = trials.target(options.trial_phase, running_trial, cluster.control_plane_hosts, options.to)
+        options = replace(options, to=target)
+
     workers = [name for name in cluster.selected if name not in cluster.control_planes]
-    resolved, why = resolve_strategy(options, cluster.nodes, len(workers))
-    order = WorkerOrder.LAST if resolved.strategy == "replace" else resolved.workers
-    return replace(resolved, api_address=address, to=to, workers=order), why
+    options, strategy_reason = resolve_strategy(options, cluster.nodes, len(workers))
+    if options.strategy == "replace":
+        options = replace(options, workers=WorkerOrder.LAST)
+    return options, strategy_reason
 
 
 def _selected_and_reachable(cluster: KubeadmCluster) -> list[Node]:

@@ -219,12 +219,7 @@ def _protected(snapshots: _ClusterSnapshots, unfinished: Collection[str]) -> dic
     highest_revision = _highest_revision(good, newest_good.cluster_id) if newest_good else None
     protected = {}
     for record in snapshots.records:
-        reasons = []
-        if record.pin:
-            reasons.append(f"pinned: {record.pin}")
-        taken_before_change = record.reason.startswith("pre-")  # such as `pre-upgrade`
-        if taken_before_change and record.run in unfinished:
-            reasons.append(f"{record.reason}: run {record.run} has not completed")
+        reasons = _reasons_still_needed(record, unfinished)
         if record.at > now:
             reasons.append(f"dated {elapsed(record.at - now)} in the future: a clock is wrong")
         elif newest_good is None:
@@ -236,6 +231,17 @@ def _protected(snapshots: _ClusterSnapshots, unfinished: Collection[str]) -> dic
         if reasons:
             protected[record.name] = tuple(reasons)
     return protected
+
+
+def _reasons_still_needed(record: Record, unfinished: Collection[str]) -> list[str]:
+    """Return why a user or a run still needs this snapshot, whatever other snapshots exist."""
+    reasons = []
+    if record.pin:
+        reasons.append(f"pinned: {record.pin}")
+    taken_before_change = record.reason.startswith("pre-")  # such as `pre-upgrade`
+    if taken_before_change and record.run in unfinished:
+        reasons.append(f"{record.reason}: run {record.run} has not completed")
+    return reasons
 
 
 def _highest_revision(records: Sequence[Record], cluster_id: str) -> Record:

@@ -47,8 +47,8 @@ def _may_continue_offline(request: BackupRequest, err: ApiError) -> bool:
 
 def _read_etcd_offline(app: Connection, request: BackupRequest, log: Callable[[str], None], err: ApiError) -> Etcd:
     requested_hosts = (request.node,) if request.node else ()
-    # Without the API, the records of earlier snapshots say which hosts exist. Skip a FILE.db, which has no record, and
-    # a NODE:/DIR, which is itself on one of those hosts.
+    # Without the API, the records of earlier snapshots say which hosts exist. Skip a FILE.db, which is a single file,
+    # and a NODE:/DIR, which is itself on one of those hosts.
     urls = [url for url in request.destinations if not parse_destination(url).file and not match_node_path(url)]
     repository = Repository(app, [*urls, str(default_directory())])
     etcd = read_status_offline(app, repository, log, err, command="backup", via_hosts=requested_hosts)

@@ -93,22 +93,27 @@ def no_control_plane_error(unreached: Mapping[str, str]) -> Refused:
 def add_service_hosts(
     topology: Topology, hosts: dict[str, EtcdHost], unreached: dict[str, str]
 ) -> tuple[dict[str, EtcdHost], dict[str, str]]:
-    """Add API server and etcd hosts that have no role label, unless `hosts` run kubeadm's stacked etcd."""
-    if any(host.stacked for host in hosts.values()):
-        return hosts, unreached
-    if unreached and not hosts:  # the control plane nodes are known, but none of them responds
-        return hosts, unreached
-    if not hosts and managed_cluster(topology.nodes):  # the addresses of its API servers are the provider's
+    """Add the hosts that run an API server or etcd without a role label, such as in a systemd service."""
+    if not _should_discover_hosts(topology, hosts, unreached):
         return hosts, unreached
 
     services = topology.services(include_workers=False)
     discovered = dict.fromkeys((*services.hosts_of(API_SERVER), *services.hosts_of(ETCD)))
-    new_names = [name for name in discovered if name not in hosts and name not in unreached]
-    new_hosts, new_unreached = read_hosts(topology.app.reader, new_names, all_may_be_off=True)
+    untried = [name for name in discovered if name not in hosts and name not in unreached]
+    service_hosts, read_errors = read_hosts(topology.app.reader, untried, all_may_be_off=True)
+    reached = hosts | _without_duplicates(service_hosts, known=hosts)
 
-    all_hosts = hosts | _without_duplicates(new_hosts, known=hosts)
-    errors = _discovery_errors(topology, services) | new_unreached | unreached
-    return all_hosts, {name: why for name, why in errors.items() if name not in all_hosts}
+    # If several attempts to reach a host failed, the rightmost error is reported. If any succeeded, none is.
+    errors = _discovery_errors(topology, services) | read_errors | unreached
+    return reached, {name: why for name, why in errors.items() if name not in reached}
+
+
+def _should_discover_hosts(topology: Topology, hosts: Mapping[str, EtcdHost], unreached: Mapping[str, str]) -> bool:
+    if hosts:
+        return not any(host.stacked for host in hosts.values())  # kubeadm's stacked etcd has no other hosts
+    if unreached:  # the control plane nodes are known, but none of them responds
+        return False
+    return not managed_cluster(topology.nodes)  # the API servers of a managed cluster are the provider's
 
 
 def _without_duplicates(hosts: Mapping[str, EtcdHost], known: Mapping[str, EtcdHost]) -> dict[str, EtcdHost]:

@@ -233,8 +233,6 @@ class _Simulation:
         ready_leaving = Counter(workload_key_of(pod) for pod in leaving.values() if pod.ready)
         # Evictions in this stage would cause an outage of these workloads.
         all_ready_leave = {workload for workload in ready_leaving if not self._keeps_ready_pod(workload, leaving)}
-        # These need a move even if a ready pod stays for now, because any cordoned node may be drained next.
-        only_on_cordoned = {workload for workload in ready_leaving if not self._serves_on_uncordoned_node(workload)}
 
         departures = []
         for pod in leaving.values():
@@ -250,9 +248,15 @@ class _Simulation:
                 )
             )
         self._set_eviction_rounds(departures)
+        self._set_needs_move(departures)  # depends on the rounds
+        return sorted(departures, key=lambda each: self._variant.eviction_order(each.pod))
+
+    def _set_needs_move(self, departures: Sequence[Departure]) -> None:
+        losing_ready_pods = {workload_key_of(each.pod) for each in departures if each.pod.ready}
+        # These need a move even if a ready pod stays for now, because any cordoned node may be drained next.
+        only_on_cordoned = {workload for workload in losing_ready_pods if not self._serves_on_uncordoned_node(workload)}
         for departure in departures:
             departure.needs_move = self._needs_move(departure, only_on_cordoned)
-        return sorted(departures, key=lambda each: self._variant.eviction_order(each.pod))
 
     def _keeps_ready_pod(self, workload: ApplicationKey, leaving_keys: Container[str]) -> bool:
         pods = self._lookup.pods_of(workload)
@@ -327,13 +331,18 @@ class _Simulation:
         return scheduled
 
     def _track_old_pod(self, pod: Pod, node: str) -> None:
-        """Let topology spread count the old pods of all moves in progress: as many as `maxSurge` allows."""
+        """Keep counting a moved pod on its old node for topology spread, because the old pod still runs there.
+
+        Pods move in batches of `maxSurge`. After each batch, its old pods terminate and no longer count.
+        """
         workload = workload_key_of(pod)
         deployment = self._lookup.deployment(pod)
         max_surge = deployment.max_surge if deployment else 1
         self._old_pods[workload].append(self._scheduler.count_on_old_node(pod, node))
-        if len(self._old_pods[workload]) >= max_surge:
-            self._terminate_old_pods(workload, keep=1 if self._variant.overlaps_moves else 0)
+        is_batch_complete = len(self._old_pods[workload]) >= max_surge
+        if is_batch_complete:
+            running_into_next_batch = 1 if self._variant.overlaps_moves else 0
+            self._terminate_old_pods(workload, keep=running_into_next_batch)
 
     def _terminate_old_pods(self, workload: ApplicationKey, keep: int = 0) -> None:
         while len(self._old_pods[workload]) > keep:

@@ -163,22 +163,26 @@ class Prober:
             self.clock.sleep(min(2.0, max(0.2, waited_s / 10)))  # poll less often as the wait gets longer
 
     def _try_network(self, node: str, uid: str, checks: Collection[str], targets: _Targets) -> ProbeResult:
+        service_error = targets.error if SERVICE in checks else None
+
+        def with_service_error(result: ProbeResult) -> ProbeResult:
+            return _with_api_error(result, SERVICE, service_error) if service_error else result
+
         if targets.dns is None:
-            result = ProbeResult(passed=(START,), not_checked="kube-system has no DNS Service to connect to")
-        else:
-            dns_pods = pods_in(self.writer, SYSTEM_NAMESPACE, targets.dns.selector)
-            ready = [pod for pod in dns_pods if pod.ready and pod.deleting_since is None]
-            possible = facts.network_requests(node, targets.dns, ready, targets.service_addresses)
-            requests = [request for request in possible if request.check in checks]
-            if requests and not ready:
-                failed = {request.check: "no DNS pod is Ready" for request in requests}
-                return ProbeResult(passed=(START,), failed=failed, needs_workloads=True)
-            arguments = [arg for request in requests for arg in request.arguments]
-            answer = self.writer.ask(node, facts.TRY_NETWORK, uid, str(NETWORK_S), *arguments)
-            result = facts.parse_network(requests, answer)
-        if targets.error and SERVICE in checks:
-            return _with_api_error(result, SERVICE, targets.error)
-        return result
+            why = "kube-system has no DNS Service to connect to"
+            return with_service_error(ProbeResult(passed=(START,), not_checked=why))
+
+        dns_pods = pods_in(self.writer, SYSTEM_NAMESPACE, targets.dns.selector)
+        ready_dns_pods = [pod for pod in dns_pods if pod.ready and pod.deleting_since is None]
+        possible = facts.network_requests(node, targets.dns, ready_dns_pods, targets.service_addresses)
+        requests = [request for request in possible if request.check in checks]
+        if requests and not ready_dns_pods:  # nothing would respond, with or without the new Service
+            failed = {request.check: "no DNS pod is Ready" for request in requests}
+            return ProbeResult(passed=(START,), failed=failed, needs_workloads=True)
+
+        arguments = [arg for request in requests for arg in request.arguments]
+        answer = self.writer.ask(node, facts.TRY_NETWORK, uid, str(NETWORK_S), *arguments)
+        return with_service_error(facts.parse_network(requests, answer))
 
 
 def _with_api_error(result: ProbeResult, check: str, err: ApiError) -> ProbeResult:

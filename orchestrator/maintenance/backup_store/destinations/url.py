@@ -153,10 +153,10 @@ def _has_credentials(url: str, scheme: str) -> bool:
         has_password = ":" in authority.rpartition("@")[0]
         allows_user = scheme in ("sftp", "az", "abfs")  # Azure has the container before the `@`
         return has_password or not allows_user
-    if scheme == "sftp" and _HOST_AND_PORT.fullmatch(authority):
-        return False  # in `sftp://host:22/a@b`, the colon introduces a port
-    # A slash in a password, as in `KEY:ab/cd@bucket`, moves the `@` into the path.
-    return ":" in authority.partition("?")[0] and "@" in path
+    # A slash in a password, as in `s3://KEY:ab/cd@bucket`, moves the `@` into the path.
+    may_have_password = ":" in authority.partition("?")[0] and "@" in path
+    colon_is_part_of_address = scheme == "sftp" and bool(_HOST_AND_PORT.fullmatch(authority))  # `sftp://host:22/a@b`
+    return may_have_password and not colon_is_part_of_address
 
 
 def _check_syntax(url: str) -> None:
