@@ -73,9 +73,14 @@ class HostManifests:
         return "\n".join(line for line in lines if line.isprintable())
 
     def _component_rows(self, component: str) -> Iterator[_Row]:
-        """Describe a component. With `uid` and `similar-pod`, scripts can tell `etcd` from, say, `etcd-backup`."""
         if manifest := self.of(component):
             yield from _manifest_rows(component, manifest)
+        yield from self._identity_rows(component)
+        for each in self.duplicates(component):
+            yield _Row(component, "duplicate", each.path)
+
+    def _identity_rows(self, component: str) -> Iterator[_Row]:
+        """Yield what scripts need to tell a component's pod from others, such as `etcd` from `etcd-backup`."""
         for each in (*self.active, *self.moved_by_run):
             if each.path.endswith(f"/{component}.yaml"):
                 yield _Row(component, "uid", str(each.metadata.get("uid") or ""))
@@ -83,8 +88,6 @@ class HostManifests:
                     yield _Row(each.path, "data-dir", each.data_dir)
             elif each.pod_name.startswith(f"{component}-"):
                 yield _Row(component, "similar-pod", each.pod_name)
-        for each in self.duplicates(component):
-            yield _Row(component, "duplicate", each.path)
 
     def _moved_by_hand_rows(self, component: str) -> Iterator[_Row]:
         """List the files that may be the component's manifest. Their values are only reliable if they all agree."""
@@ -135,13 +138,13 @@ def script_environment(argv: Sequence[str], ask: Callable[..., str]) -> dict[str
     if etcd_config.ETCD_CONFIGS.script in argv:  # this function runs that query itself, and must not recurse
         return {}
     variables = {}
-    etcd_manifest = None
+    may_have_config_file = True  # unless etcd's manifest shows otherwise, which saves a query
     if script_uses(MANIFEST_VALUES_VARIABLE):
         answer = ask(HOST_MANIFESTS, "moved") if script_uses(MOVED_PREFIX) else ask(HOST_MANIFESTS)
         manifests = parse_host_manifests(answer)
         variables[MANIFEST_VALUES_VARIABLE] = manifests.script_values()
-        etcd_manifest = manifests.of("etcd")
-    may_have_config_file = etcd_manifest is None or _uses_config_file(etcd_manifest)
+        if etcd_manifest := manifests.of("etcd"):
+            may_have_config_file = _uses_config_file(etcd_manifest)
     if script_uses(etcd_config.CONFIG_VALUES_VARIABLE) and may_have_config_file:
         configs = etcd_config.parse_etcd_configs(ask(etcd_config.ETCD_CONFIGS))
         variables[etcd_config.CONFIG_VALUES_VARIABLE] = etcd_config.script_values(configs)

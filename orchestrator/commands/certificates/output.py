@@ -40,14 +40,12 @@ def list_rows(
 ) -> list[ListedCertificate]:
     """Return the certificates on all hosts, and the user's own. Each CA is listed once per host.
 
-    `file.first` is a file's first certificate. A file `rotates` if the kubelet renews it by itself.
+    `file.first` is a file's first certificate.
     """
 
     def row(node: str | None, file: CertificateFile, certificate: PemCertificate) -> ListedCertificate:
-        rotates_in_time = file.rotates and not should_renew(file, now)
-        expires_soon = certificate.expires <= now + within_s and not rotates_in_time
         name = survey.hosts[node].short_path(file.path) if node else file.path
-        return ListedCertificate(node, name, file, certificate, due=expires_soon or now < certificate.valid_from)
+        return ListedCertificate(node, name, file, certificate, due=_is_due(file, certificate, now, within_s))
 
     rows = []
     control_planes_first = sorted(survey.hosts, key=lambda node: (not survey.hosts[node].is_control_plane, node))
@@ -60,6 +58,13 @@ def list_rows(
         own_file = CertificateFile(path=f"context {context}", chain=(user_config.client,), used_by=("you",))
         rows.append(row(node=None, file=own_file, certificate=user_config.client))
     return rows
+
+
+def _is_due(file: CertificateFile, certificate: PemCertificate, now: float, within_s: float) -> bool:
+    is_not_valid_yet = now < certificate.valid_from
+    kubelet_renews_in_time = file.rotates and not should_renew(file, now)
+    needs_renewal = certificate.expires <= now + within_s and not kubelet_renews_in_time
+    return is_not_valid_yet or needs_renewal
 
 
 def _first_file_by_ca(host: HostCertificates) -> dict[PemCertificate, CertificateFile]:

@@ -121,7 +121,15 @@ def _expects_replacement(pod: Pod) -> bool:
 def _read_workloads(
     reader: KubeReader, evicted_by_workload: Mapping[ApplicationKey, Pod], before: _ByWorkload, run: StepContext
 ) -> list[_WorkloadPods]:
-    """Read the workloads. Those without any pod on a node get a moment to create and schedule one."""
+    """Read the workloads, except those that have no pods because they were scaled to zero."""
+    found = _poll_until_scheduled(reader, evicted_by_workload, before, run)
+    return [found[key] for key in sorted(found) if found[key].after or not _is_scaled_to_zero(reader, key)]
+
+
+def _poll_until_scheduled(
+    reader: KubeReader, evicted_by_workload: Mapping[ApplicationKey, Pod], before: _ByWorkload, run: StepContext
+) -> dict[ApplicationKey, _WorkloadPods]:
+    """Read each workload's pods. Those without any pod on a node get a moment to create and schedule one."""
     found: dict[ApplicationKey, _WorkloadPods] = {}
     to_read = set(evicted_by_workload)
     deadline = run.clock.now() + SCHEDULING_TIMEOUT_S
@@ -134,13 +142,7 @@ def _read_workloads(
         if not to_read or run.clock.now() >= deadline or run.is_stop_requested():
             break
         run.clock.sleep(_POLL_INTERVAL_S)
-
-    workloads = []
-    for key in sorted(found):
-        is_empty_on_purpose = not found[key].after and _is_scaled_to_zero(reader, key)
-        if not is_empty_on_purpose:
-            workloads.append(found[key])
-    return workloads
+    return found
 
 
 def _is_scaled_to_zero(reader: KubeReader, workload: ApplicationKey) -> bool:

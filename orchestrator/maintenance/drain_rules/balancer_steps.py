@@ -137,15 +137,17 @@ class RejoinBalancers(Converge):
         return self.Facts(excluded=excluded, at=self.clock.wall())
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        is_preview = not history.has_started
-        is_rolling_maintenance = step.params.delay_s > 0  # no other plan has a next node to delay
-        will_be_excluded = is_preview and is_rolling_maintenance  # `LeaveBalancers` has yet to set the label
+        # A preview cannot see the label, which `LeaveBalancers` has yet to set. Expect it if this step has a delay:
+        # only rolling maintenance plans one, and it always excludes the node first.
+        will_be_excluded = not history.has_started and step.params.delay_s > 0
         if facts.excluded or will_be_excluded:
             return Needed("remove the label that the run set")
-        at_step_start = recorded(history, step.id, self.Facts)
-        if at_step_start is None or not at_step_start.excluded:
+
+        before_apply = recorded(history, step.id, self.Facts)
+        if before_apply is None or not before_apply.excluded:
             return Done("not excluded by the run")
-        if facts.at < at_step_start.at + step.params.delay_s:
+        delay_ends_at = before_apply.at + step.params.delay_s
+        if facts.at < delay_ends_at:
             return Needed(_waiting_text(step))
         return Done("no longer excluded")
 

@@ -46,18 +46,20 @@ def parse_size(text: str) -> WaveSize:
 @dataclass(slots=True)
 class _OpenWave:
     nodes: list[str] = field(default_factory=list)
-    nodes_in_wave: Counter[ApplicationKey] = field(default_factory=Counter)  # on how many of `nodes` it runs
+    node_count_by_workload: Counter[ApplicationKey] = field(default_factory=Counter)  # within this wave
 
     def can_add(self, total_nodes_by_workload: Mapping[ApplicationKey, int]) -> bool:
         """Return whether each of a node's workloads would keep a node outside this wave."""
-        return all(
-            self.nodes_in_wave[workload] + 1 < total_nodes for workload, total_nodes in total_nodes_by_workload.items()
-        )
+        for workload, total_nodes in total_nodes_by_workload.items():
+            nodes_outside_wave = total_nodes - self.node_count_by_workload[workload]
+            if nodes_outside_wave <= 1:  # the node to add is its last one
+                return False
+        return True
 
     def add(self, node: str, workloads: Iterable[ApplicationKey]) -> None:
         self.nodes.append(node)
         for workload in workloads:
-            self.nodes_in_wave[workload] += 1
+            self.node_count_by_workload[workload] += 1
 
 
 def waves(nodes: Sequence[str], size: WaveSize, pods: Iterable[Pod]) -> tuple[tuple[str, ...], ...]:

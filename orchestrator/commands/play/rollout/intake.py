@@ -49,17 +49,25 @@ def migrate(rollout_record: RolloutRecord, rollout: FleetRollout, journal_locati
     """Fill in the fields that older releases of orchestrator did not record."""
     for name, cluster in rollout.clusters.items():
         record = rollout_record.clusters.get(name)
-        if record is None or record.steps_digest:  # only records without `steps_digest` can be that old
+        if record is None or record.steps_digest:  # older releases never wrote `steps_digest`
             continue
         record.first_variables = record.first_variables or variable_digests(cluster, rollout.key)
         if record.is_claimed:
-            # The text of a built-in playbook changes with the release, which is not an edit.
-            is_unchanged = record.dry_run_digest == cluster.dry_run_digest or rollout.is_built_in
-            record.steps_digest = cluster.steps_digest if is_unchanged else _UNKNOWN_DIGEST
-            record.target_version = requested_version(cluster) if is_unchanged else ""
+            _migrate_playbook_fields(record, cluster, is_built_in=rollout.is_built_in)
             record.journal_location = journal_location
             record.started_by = owner
             record.ignores_preexisting = True  # those releases ignored checks that were failing before the run
+
+
+def _migrate_playbook_fields(record: ClusterRecord, cluster: RolloutCluster, *, is_built_in: bool) -> None:
+    """Record what a cluster has run. That is only known if the playbook has not been edited since its dry run."""
+    # The text of a built-in playbook changes with the release, which is not an edit.
+    if is_built_in or record.dry_run_digest == cluster.dry_run_digest:
+        record.steps_digest = cluster.steps_digest
+        record.target_version = requested_version(cluster)
+    else:
+        record.steps_digest = _UNKNOWN_DIGEST
+        record.target_version = ""
 
 
 def planned_identities(

@@ -109,9 +109,9 @@ class FinishTrialMethod(KubeadmMethod):
         if not node.control_plane:
             return params
         outdated_nodes = [other for other in control_plane_order(self.setup.nodes) if behind(other, to)]
-        other_nodes_follow = node in outdated_nodes[:-1]
-        skipped = ("--skip-phases=addon",) if other_nodes_follow else ()
-        return msgspec.structs.replace(params, options=(*params.options, *skipped), emulated=_NO_EMULATION)
+        all_but_last = outdated_nodes[:-1]
+        skip_flags = ("--skip-phases=addon",) if node in all_but_last else ()
+        return msgspec.structs.replace(params, options=(*params.options, *skip_flags), emulated=_NO_EMULATION)
 
 
 def _store_options_on(build: PlanBuilder, nodes: Sequence[UpgradeNode], text: str) -> None:

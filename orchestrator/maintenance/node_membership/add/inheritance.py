@@ -65,12 +65,9 @@ def _adapt_static_pods(
 ) -> tuple[dict[str, str], dict[str, str]]:
     """Return the manifests for the new host, and why each other pod is skipped. Both are by file name."""
     peer_addresses = {node: network_address(reader.node(node)) for node in peers}
-    all_pods: dict[str, Manifest] = {}
-    for node in reversed(peers):  # so that the first peer's version of a pod wins
-        all_pods.update(pods_by_peer[node])
     manifests = {}
     skipped = {}
-    for name, pod in all_pods.items():
+    for name, pod in _pods_of_any_peer(peers, pods_by_peer).items():
         # Comparing the peers' manifests shows whether all of them run the pod, and what is specific to each node.
         address_and_pod_by_peer = {node: (peer_addresses[node], pods_by_peer[node].get(name)) for node in peers}
         manifest, why_not_adaptable = manifest_for_new_node(address_and_pod_by_peer, address)
@@ -81,6 +78,14 @@ def _adapt_static_pods(
         else:
             manifests[file_name] = manifest
     return manifests, skipped
+
+
+def _pods_of_any_peer(peers: Sequence[str], pods_by_peer: Mapping[str, Mapping[str, Manifest]]) -> dict[str, Manifest]:
+    """Return each pod by its name, with the manifest of the first peer that runs it."""
+    pods: dict[str, Manifest] = {}
+    for node in reversed(peers):
+        pods.update(pods_by_peer[node])
+    return pods
 
 
 def _interface_problem(reader: ClusterReader, host: str, pod: Manifest) -> str:
