@@ -502,13 +502,15 @@ class _EtcdMembership(NamedTuple):
 
     member_ids: tuple[int, ...]  # of the node's members, such as those from an earlier attempt
     problems: tuple[str, ...]  # why etcd would reject a new member
+    is_unknown: bool = False  # etcd runs on the control plane nodes, but none of them could list its members
 
 
 def _read_etcd_membership(reader: ClusterReader, step: Step[Any]) -> _EtcdMembership:
     facts = read_members(reader, step.params.control_planes)
-    if not facts.members:
-        # With an external etcd, no member is expected on the control plane nodes.
-        return _EtcdMembership(member_ids=(), problems=("no member responds",) if facts.stacked else ())
+    if not facts.members and facts.stacked:
+        return _EtcdMembership(member_ids=(), problems=("no member responds",), is_unknown=True)
+    if not facts.members:  # etcd is external
+        return _EtcdMembership(member_ids=(), problems=())
     peer = f"https://{join_host_port(step.params.address, 2380)}"
     member_ids = tuple(member.id for member in members_of_node(facts.members, step.node, [peer]))
     ignored_ids = [f"{member_id:x}" for member_id in member_ids]
@@ -519,9 +521,12 @@ def _remove_etcd_members(writer: ClusterWriter, step: Step[Any]) -> None:
     """Remove what an attempt to join left in the list of etcd's members."""
     if not step.params.control_plane:
         return
-    for member in _read_etcd_membership(writer, step).member_ids:
+    remedy = f"check `{suggest.orchestrator('etcd status')}`, then try again"
+    membership = _read_etcd_membership(writer, step)
+    if membership.is_unknown:  # the host is cleaned next, which can cost the quorum if its member still votes
+        raise Refused(f"cannot list the etcd members, and {step.node} may be one of them", remedy=remedy)
+    for member in membership.member_ids:
         argv = invocation(ETCDCTL, timeout="20s", arguments=["member", "remove", f"{member:x}"])
-        remedy = f"check `{suggest.orchestrator('etcd status')}`, then try again"
         run_command(writer, step.params.source_node, argv, timeout_s=SHORT_S, remedy=remedy, repeatable=False)
 
 

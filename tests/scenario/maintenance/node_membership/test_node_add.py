@@ -504,6 +504,16 @@ def test_undo_cleans_the_host_and_deletes_the_node_its_member_and_the_token(worl
     assert "node-4" not in world.nodes_there
 
 
+def test_undo_keeps_the_host_while_etcd_members_cannot_be_listed(world):
+    run = Run(world, prepared(world, role=PLANE).plan)()
+    world.etcd = "@@stacked\n"
+
+    with pytest.raises(Refused, match="cannot list the etcd members"):
+        Run(world, undo("run-1", run.plan, run.history))()
+
+    assert "undo" not in [what for _, what, *_ in world.ran]
+
+
 def test_undo_does_not_stop_workloads(world):
     run = Run(world, prepared(world).plan)()
     owner = OwnerRef("ReplicaSet", "web", "apps/v1", "rs")
