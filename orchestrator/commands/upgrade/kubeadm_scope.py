@@ -149,16 +149,17 @@ def _find_replacements(
             remedy=f"upgrade to {minor(intermediate)} first",
             with_flags=(f"--to {minor(intermediate)}",),
         )
-    if behind := [name for name in cluster.control_planes if name not in cluster.selected and is_outdated(name)]:
-        raise Refused(
-            f"new workers would be newer than {', '.join(behind)}",
-            remedy="upgrade the control plane nodes first, or select them too",
-        )
     old_workers = [
         node
         for node in cluster.nodes
         if node.name in cluster.selected and node.name not in cluster.control_planes and is_outdated(node.name)
     ]
+    behind = [name for name in cluster.control_planes if name not in cluster.selected and is_outdated(name)]
+    if old_workers and behind:
+        raise Refused(
+            f"new workers would be newer than {', '.join(behind)}",
+            remedy="upgrade the control plane nodes first, or select them too",
+        )
     request = AddRequest(str(to), cluster.control_planes, accept=tuple(options.accept))
     suffix = version_suffix(to)
     return find_machines(

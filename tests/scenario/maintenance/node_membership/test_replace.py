@@ -183,6 +183,14 @@ def test_half_replaced_worker_is_refused_with_the_command_to_remove_it(site):
     assert "orchestrator node remove node-2" in caught.value.remedy
 
 
+def test_one_control_plane_node_may_go_first_if_no_worker_is_selected(tmp_path):
+    site = FakeSite(FakeClock(), tmp_path, planes=3, workers=1)
+
+    plan = prepared(site, nodes=("cp-1",), strategy="replace").plan
+
+    assert {step.node for step in plan.steps() if step.action == "kubelet.upgrade"} == {"cp-1"}
+
+
 def test_new_workers_are_never_newer_than_a_control_plane(site):
     with pytest.raises(Refused, match="newer than cp-1"):
         prepared(site, nodes=("node-1",))
