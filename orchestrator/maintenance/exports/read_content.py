@@ -66,7 +66,7 @@ def as_text(name: str, content: bytes, *, guess_encoding: bool = False) -> str:
     except UnicodeDecodeError as err:
         if guess_encoding and err.encoding == "utf-8":
             return content.removeprefix(codecs.BOM_UTF8).decode("cp1252", errors="replace")
-        line = content.count(b"\n", 0, err.start) + 1
+        line = err.object.count(b"\n", 0, err.start) + 1  # `err.start` does not count a UTF-8 byte-order mark
         raise BadUsage(f"{name}:{line}: invalid {err.encoding.upper()} text", remedy="save the file as UTF-8") from err
 
 

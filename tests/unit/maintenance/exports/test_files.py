@@ -90,6 +90,13 @@ def test_secrets_are_written_only_where_nobody_else_can_read(tmp_path):
     assert (modes, stat.S_IMODE((tmp_path / "new").stat().st_mode)) == ({0o600}, 0o700)
 
 
+def test_invalid_text_after_a_byte_order_mark_is_reported_with_its_line(tmp_path):
+    (tmp_path / "a.yaml").write_bytes(b"\xef\xbb\xbfkind: List\n# \xe4nderung\n")
+
+    with pytest.raises(BadUsage, match=r"a\.yaml:2: invalid UTF-8"):
+        list(read_export(tmp_path / "a.yaml").objects())
+
+
 def test_handwritten_manifests_are_read_in_any_layout_and_encoding(tmp_path):
     (tmp_path / "a.yml").write_text("---\n" + as_file(config("a"), {}).decode() + "---\n# nothing\n", encoding="utf-16")
     (tmp_path / "b.json").write_bytes(as_file({"apiVersion": "v1", "kind": "List", "items": [config("b")]}, {}))
