@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import threading
+from dataclasses import dataclass
 
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.clock import Clock
@@ -16,6 +17,20 @@ MAX_NODE_LEASE_AGE_S = 20.0
 MAX_LEADER_LEASE_AGE_S = 10.0
 
 
+@dataclass(slots=True)
+class _StaleLease:
+    """A lease whose renewTime was too far from the API server's time."""
+
+    renew_time: float  # by the holder's clock; the other times are by this machine's
+    seen_at: float  # when it last looked stale
+    changed_at: float = -math.inf  # when `renew_time` was last seen to change
+    has_recovered: bool = False  # it has looked fresh since `seen_at`
+
+    def is_past_outage(self, now: float, max_age_s: float) -> bool:
+        """Return whether the recovery has lasted. With a small skew, a lease looks stale before each renewal."""
+        return self.has_recovered and now - self.seen_at > max_age_s
+
+
 class LeaseTracker:
     """Tracks how long ago leases were renewed.
 
@@ -25,8 +40,7 @@ class LeaseTracker:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._last_renew_time: dict[str, float] = {}
-        self._changed_at: dict[str, float] = {}  # by this machine's clock
+        self._stale: dict[str, _StaleLease] = {}
         self._mutex = threading.Lock()
 
     def observe_age_s(self, name: str, lease: LeaseRenewal | None, max_age_s: float) -> float:
@@ -38,19 +52,19 @@ class LeaseTracker:
         if lease is None:
             return math.inf
         apparent_age_s = abs(lease.age_s)  # the age is negative if the holder's clock is ahead
-        if apparent_age_s <= max_age_s:
-            return max(0.0, lease.age_s)
         now = self._clock.now()
         with self._mutex:
-            self._record_renew_time(name, lease, now)
-            changed_at = self._changed_at.get(name)
-        changed_recently = changed_at is not None and now - changed_at <= max_age_s
+            if apparent_age_s <= max_age_s:
+                if name in self._stale:
+                    self._stale[name].has_recovered = True
+                return max(0.0, lease.age_s)
+            stale = _StaleLease(lease.at, seen_at=now)
+            previous = self._stale.get(name)
+            if previous and not previous.is_past_outage(now, max_age_s):
+                stale.changed_at = previous.changed_at if lease.at == previous.renew_time else now
+            self._stale[name] = stale
+        changed_recently = now - stale.changed_at <= max_age_s
         return 0.0 if changed_recently else apparent_age_s
-
-    def _record_renew_time(self, name: str, lease: LeaseRenewal, now: float) -> None:
-        if name in self._last_renew_time and lease.at != self._last_renew_time[name]:
-            self._changed_at[name] = now
-        self._last_renew_time[name] = lease.at
 
 
 def node_problem(leases: LeaseTracker, reader: ClusterReader, name: str, version: str = "") -> str:

@@ -142,6 +142,21 @@ def test_host_with_clock_skew_is_healthy_once_its_lease_changes(three, check, la
     assert stage.decide() == Done(ANY)
 
 
+def test_second_outage_is_not_mistaken_for_clock_skew(three):
+    done(three, "cp-1")
+    stage = gate(three, "cp-1", "node")
+    machine = three.machine("cp-1")
+    machine.on, machine.off_at = False, three.clock.wall() - 30
+    assert isinstance(stage.decide(), Needed)
+    machine.on = True
+    assert stage.decide() == Done(ANY)
+    three.site.pass_time(300)
+
+    machine.on, machine.off_at = False, three.clock.wall() - 30
+
+    assert stage.decide() == Needed(Mentions("cp-1", "lease"))
+
+
 def test_lease_becomes_stale_again_when_it_stops_changing(three):
     done(three, "cp-1")
     three.site.lagging_s["cp-1"] = 45.0
