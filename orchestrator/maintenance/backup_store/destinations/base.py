@@ -141,7 +141,8 @@ def atomic_path(target: Path) -> Iterator[Path]:
             remedy=f"check permissions and free space: ls -ld {where}; df -h {where}",
         ) from err
     finally:
-        part.unlink(missing_ok=True)
+        with contextlib.suppress(OSError):  # it is gone, or its directory caused the error above
+            part.unlink()
 
 
 @contextlib.contextmanager

@@ -65,6 +65,12 @@ class Contract:
         assert target.stat().st_mode & 0o777 == 0o600
         assert names_in(target.parent) == ["target"]
 
+    def test_download_to_an_impossible_path_is_a_store_error(self, store, source):
+        store.put_bytes(b"data", "a.db")
+
+        with pytest.raises(StoreError):
+            store.get("a.db", source / "below-a-file")
+
     def test_files_are_listed_by_name_with_size_and_time(self, store, source, there):
         store.put_bytes(b"{}", "b.json")
         store.put(source, "a.db", digest(BIG))
