@@ -102,7 +102,8 @@ def _remedy(status: int, text: str, pod: Pod) -> str:
 
 def _read_not_found(status_object: Status | None, text: str) -> EvictionAnswer:
     """Interpret a 404: either the pod is gone, or there is no eviction API."""
-    if status_object and status_object.details and status_object.details.kind == "pods":
+    # If the pod's namespace is gone too, the NamespaceLifecycle admission plugin reports that instead of the pod.
+    if status_object and status_object.details and status_object.details.kind in ("pods", "namespaces"):
         return Gone()
     return Denied(
         text, "the eviction API requires Kubernetes 1.22; check the server's version, and any proxy in front of it"

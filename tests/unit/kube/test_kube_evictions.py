@@ -80,6 +80,7 @@ def test_success_means_evicted(status):
     ("status", "sent", "answer"),
     [
         (404, body('pods "web-1" not found'), Gone()),
+        (404, body('namespaces "shop" not found', kind="namespaces"), Gone()),
         (409, body(OTHER_POD), Gone()),
         (409, body(CONFLICT, kind="poddisruptionbudgets"), TryLater(CONFLICT)),
         (429, body("Cannot evict", cause=[("DisruptionBudget", BUDGET)]), BudgetExhausted(BUDGET, "web", None)),

@@ -50,10 +50,11 @@ def choose_volume(claim: Mapping[str, Any], storage: Storage | None) -> ClaimOut
     if storage is None:
         return ClaimOutcome(why_lost=f"no permission to read volume {volume_name}" if volume_name else "")
     if not volume_name:
-        return ClaimOutcome(why_pending=_why_pending(spec, storage))
+        has_reservation = any(_is_reserved_for(claim["metadata"], volume) for volume in storage.volumes.values())
+        return ClaimOutcome(why_pending="" if has_reservation else _why_pending(spec, storage))
     if why_lost := _why_lost(volume_name, storage.volumes.get(volume_name), claim["metadata"]):
         return ClaimOutcome(why_lost=why_lost, why_pending=_why_pending(spec, storage))
-    claim_ref = storage.volumes[volume_name]["spec"].get("claimRef") or {}
+    claim_ref = _claim_ref(storage.volumes[volume_name])
     return ClaimOutcome(volume=volume_name, claim_ref_uid=claim_ref.get("uid", ""))
 
 
@@ -65,10 +66,26 @@ def why_unbound(claim: Mapping[str, Any], storage: Storage | None) -> str:
     if phase != "Pending":
         return ""
     outcome = choose_volume(claim, storage)
-    is_bound_to_predecessor = outcome.claim_ref_uid and outcome.claim_ref_uid != claim["metadata"]["uid"]
-    if is_bound_to_predecessor:
+    if storage is None:  # the cause is unknown, so a new PVC may not help
+        return outcome.why_lost
+    is_being_bound = claim["metadata"]["uid"] in (_claim_ref(volume).get("uid") for volume in storage.volumes.values())
+    if is_being_bound:
+        return ""
+    if outcome.claim_ref_uid:
         return f"volume {outcome.volume} is still bound to a deleted PVC{_RECREATE_HINT}"
     return f"{outcome.why_lost}{_RECREATE_HINT}" if outcome.why_lost else outcome.why_pending
+
+
+def _claim_ref(volume: Mapping[str, Any]) -> Mapping[str, Any]:
+    return _map_at(volume, "spec", "claimRef")
+
+
+def _is_reserved_for(metadata: Mapping[str, Any], volume: Mapping[str, Any]) -> bool:
+    """Return whether a volume waits for the PVC with this `metadata`: its claimRef has that name, but no UID yet."""
+    claim_ref = _claim_ref(volume)
+    has_same_name = all(claim_ref.get(key) == metadata.get(key) for key in ("namespace", "name"))
+    is_available = not claim_ref.get("uid") and "deletionTimestamp" not in volume["metadata"]
+    return has_same_name and is_available
 
 
 def _why_lost(name: str, volume: Mapping[str, Any] | None, metadata: Mapping[str, Any]) -> str:
@@ -76,7 +93,7 @@ def _why_lost(name: str, volume: Mapping[str, Any] | None, metadata: Mapping[str
     if volume is None:
         return f"volume {name} no longer exists"
     spec = volume["spec"]
-    claim_ref = spec.get("claimRef") or {}
+    claim_ref = _claim_ref(volume)
     bound_to = claim_ref.get("namespace"), claim_ref.get("name")
     if claim_ref and bound_to != (metadata.get("namespace"), metadata["name"]):
         return f"volume {name} is bound to PVC {claim_ref.get('namespace')}/{claim_ref.get('name')}"

@@ -90,6 +90,7 @@ def test_pending_pvc_is_predicted(spec, volumes, classes, why):
         ({"phase": "Pending"}, None, f"volume disk no longer exists{RECREATE}"),
         ({"phase": "Pending"}, volume(OWN), f"volume disk is still bound to a deleted PVC{RECREATE}"),
         ({"phase": "Pending"}, volume({**OWN, "uid": "new"}), ""),
+        ({"phase": "Pending"}, volume({**OWN, "uid": "new"}, "Delete"), ""),
         (None, None, ""),
     ],
 )
@@ -120,3 +121,19 @@ def test_the_classes_that_objects_need_are_known(spec, needed):
 @pytest.mark.parametrize("spec", ["text", {"template": "text"}, {"jobTemplate": ["a"]}, {"template": {"spec": "text"}}])
 def test_custom_resource_with_other_field_types_needs_no_class(spec):
     assert list(needed_classes({"spec": spec})) == []
+
+
+@pytest.mark.parametrize(
+    ("claim_ref", "binds"),
+    [({"namespace": "shop", "name": "data"}, True), ({"namespace": "shop", "name": "other"}, False), (OWN, False)],
+)
+def test_pvc_binds_to_a_volume_that_is_reserved_for_it(claim_ref, binds):
+    outcome = choose_volume(claim(storageClassName="slow"), Storage({"disk": volume(claim_ref)}, {"slow": BY_HAND}))
+
+    assert (outcome.why_pending == "") is binds
+
+
+def test_missing_permission_is_no_reason_to_delete_a_pvc():
+    pending = {**claim(volumeName="disk"), "status": {"phase": "Pending"}}
+
+    assert why_unbound(pending, None) == "no permission to read volume disk"
