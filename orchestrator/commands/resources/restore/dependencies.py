@@ -46,7 +46,8 @@ class RestoreDependencies:
 
     def add(self, resource: ResourceType, manifest: Mapping[str, Any], entry: Entry) -> None:
         """Remember the storage that an object provides, and the classes that it needs."""
-        if resource.full_name == _VOLUMES:
+        # An existing PV is read from the cluster instead: the export does not show which PVC it is bound to now.
+        if resource.full_name == _VOLUMES and not entry.existed:
             self.volumes[manifest["metadata"]["name"]] = manifest
         elif resource.full_name == _STORAGE_CLASSES:
             self.storage_classes[manifest["metadata"]["name"]] = manifest

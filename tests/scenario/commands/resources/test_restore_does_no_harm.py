@@ -83,6 +83,15 @@ def test_a_pvc_of_a_lost_namespace_gets_its_volume_back(cluster, run, export):
     assert cluster.find(CLAIM)[0]["spec"]["volumeName"] == "disk"
 
 
+def test_released_volume_is_freed_even_if_it_is_selected_too(cluster, run, export):
+    lose(cluster, "shop")
+
+    done = run("resources", "restore", export, "--all", "--yes")
+
+    assert done.code == 0, done.err
+    assert cluster.find(DISK)[0]["spec"]["claimRef"] == {"namespace": "shop", "name": "data"}
+
+
 def test_a_pvc_whose_volume_is_gone_gets_a_new_one_and_the_user_is_reported_before(cluster, run, export):
     lose(cluster, "shop", "disk")
 
