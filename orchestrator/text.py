@@ -21,7 +21,8 @@ MAX_NAMES = 5
 #: Source: ECMA-48, 5.4, control sequences, such as colors.
 COLORS = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
 _PASSWORD = re.compile(
-    r"(://[^/@:\s]*:)"  # `://USER:`
+    r"""(?!://[^/@:\s]*@[^/@:\s]*:\d+["',])"""  # not `://USER@HOST:PORT` in a list
+    r"(://[^/:\s]*:)"  # `://USER:`, where the user may be an email address
     r"[^/@\s]*@"
     r"""(?:[^/\s"',]*@)?"""  # the rest of a password that contains `@`, but not the next item of a list
 )
