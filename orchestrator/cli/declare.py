@@ -65,8 +65,7 @@ def command(
     def declare(function: Callable[..., None]) -> typer.Typer:
         signature = inspect.signature(function, eval_str=True)
         parameters, groups = _flatten_parameters(signature, has_option)
-        # `--inventory` must be last: its callback applies the default file if neither option is given.
-        settings_options = [_CONFIG, _INVENTORY] if reads_settings else []
+        settings_options = _SETTINGS_OPTIONS if reads_settings else ()
 
         def wrapper(**values: Any) -> None:
             if values.get("detach"):
@@ -151,16 +150,8 @@ def _apply_explicit_settings(context: typer.Context, value: str | None) -> None:
 
 
 def _apply_inventory_or_default_settings(context: typer.Context, value: str | None) -> None:
-    """Handle the old name of `--config`, and apply the default file if the user chose none.
-
-    Click also calls this if the option is not given, and then after the callback of `--config`.
-    """
+    """Apply the file of `--inventory`, the old name of `--config`. Without either option, apply the default file."""
     _apply_explicit_settings(context, value)
-    _apply_default_settings(context)
-
-
-def _apply_default_settings(context: typer.Context) -> None:
-    """Apply the default settings file, if it exists and the user chose no other."""
     default_path = settings_path()
     if _needs_settings(context) and default_path.exists():
         _apply_settings(context, default_path)
@@ -214,3 +205,6 @@ _INVENTORY = _parameter(
         ),
     ],
 )  # fmt: skip
+#: Click calls the callbacks of the given options first, and then those of the others, in this order. So `--config` has
+#: had its turn by the time that the callback of `--inventory` falls back to the default file.
+_SETTINGS_OPTIONS = (_CONFIG, _INVENTORY)

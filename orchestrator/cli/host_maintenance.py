@@ -231,17 +231,26 @@ def _show_preparation(
 
 
 def _parse_accept(values: list[str] | None) -> tuple[str, ...]:
-    """Return the checks that `--accept` overrides, except for AT_RISK, which `drain_params` reads.
-
-    Any well-formed name is valid, because it may be one of the checks that kubeadm runs on new machines.
-    """
-    # `NAME=shop/db,shop/web` splits into `NAME=shop/db` and `shop/web`. Neither is the plain name of a check.
-    plain_names = [item for item in split_commas(values) if "=" not in item and "/" not in item]
-    typed_checks = [name for name in plain_names if name != AT_RISK]
-    check_accepted(typed_checks)  # rejects malformed names
+    """Return the checks that `--accept` overrides, except for AT_RISK, which `drain_params` reads."""
     own_checks = (*ACCEPTABLE, *safeguards.ACCEPTABLE, VERSION_SKEW)
-    kubeadm_checks = [name for name in typed_checks if not is_among(name, own_checks)]
+    kubeadm_checks = _presumed_kubeadm_checks(values, own_checks)
     return accepted_names(values, known=(*own_checks, *kubeadm_checks), with_subject=(AT_RISK,))
+
+
+def _presumed_kubeadm_checks(values: list[str] | None, own_checks: tuple[str, ...]) -> list[str]:
+    """Return the names in `--accept` that this program does not know. Refuse malformed ones.
+
+    kubeadm runs its own checks on new machines. There is no list of those, so any name may be one.
+    """
+    checks = [item for item in split_commas(values) if not _is_about_workloads(item)]
+    check_accepted(checks)
+    return [name for name in checks if not is_among(name, own_checks)]
+
+
+def _is_about_workloads(item: str) -> bool:
+    """Match AT_RISK, and both halves of a value such as `NAME=shop/db,shop/web`."""
+    names_workload = "=" in item or "/" in item
+    return names_workload or item == AT_RISK
 
 
 def result_text(app: App, work: HostWork, outcome: RunOutcome, command: HostCommand | None = None) -> str:

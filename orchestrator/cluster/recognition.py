@@ -51,10 +51,11 @@ def recognize(session: Session, list_nodes: Callable[[], Sequence[Node]], host: 
 
     in_cluster = _is_in_cluster(identity, cluster_ca, host.name, api_is_up=api_is_up)
     actual_name = _matching_node(nodes, identity.hostname, boot_id, in_cluster=in_cluster)
-    is_other_node = actual_name and actual_name != host.name
-    if is_other_node or not in_cluster:
-        hint = _false_alarm_hint(session, host.name, api_is_up=api_is_up)
-        raise _other_machine_error(host, expected_node, actual_name, hint)
+    if in_cluster and actual_name in ("", host.name):
+        return  # it belongs to this cluster, and nothing shows that it is another node
+
+    hint = _false_alarm_hint(session, host.name, api_is_up=api_is_up)
+    raise _other_machine_error(host, expected_node, actual_name, hint)
 
 
 def _read_identity(host: Machine) -> _Identity:

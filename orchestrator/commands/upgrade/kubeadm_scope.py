@@ -77,25 +77,26 @@ def _read_offered_scope(
     nodes_needing_packages = cluster.control_planes if options.strategy == "replace" else cluster.selected
     hosts = [cluster.hosts[name] for name in nodes_needing_packages if name in cluster.hosts]
 
+    # `--files` can supply etcd, Kubernetes or both. The choice of a Kubernetes version ignores files for etcd alone.
     kubernetes_options = _without_etcd_files(inputs, options, hosts)
     offers.check_files_given(hosts, kubernetes_options.files)
 
-    files = ReleaseFiles(options.files, inputs.log)  # for etcd, and for any hosts without packages
-    etcd_service = services.read_services(app.reader, inputs.services, options, files)
-    packages = kubeadm_cluster.read_packages(app.reader, cluster, files, options.to, nodes_needing_packages)
+    all_files = ReleaseFiles(options.files, inputs.log)
+    etcd_service = services.read_services(app.reader, inputs.services, options, all_files)
+    packages = kubeadm_cluster.read_packages(app.reader, cluster, all_files, options.to, nodes_needing_packages)
     key_renewals = signing_key.find_renewals(
         app.reader, packages, options.trusted_keys, inputs.confirm_key, app.clock.wall()
     )
 
-    involves_trial = options.trial_phase is not TrialPhase.NONE
     offered = OfferedPath()
     if cluster.selected:
         offered = kubeadm_cluster.find_path(cluster, kubernetes_options, wanted, key_renewals.packages_after_renewal)
+    involves_trial = options.trial_phase is not TrialPhase.NONE
     return UpgradeScope(
         cluster=cluster,
         path=offered.path,
         missing_minor=offered.missing_minor,
-        files=files,
+        files=all_files,
         key_renewals=key_renewals,
         etcd_service=etcd_service,
         outdated_addons=None if involves_trial else kubeadm_cluster.find_outdated_addons(app.reader, cluster),

@@ -96,9 +96,14 @@ class PdbAllowance:
 class WorkloadAllowance:
     """How many pods of a workload without a PDB may leave the node.
 
-    With ready pods on other nodes, all may leave. Otherwise it acts like a PDB with `maxUnavailable: 50%`, so a single
-    replica does not wait. Nobody asked for this protection, so it ends after `wait_limit_s` without another ready
-    replacement, and at the latest at `hard_deadline`.
+    The workload's *other* pods are those that this drain does not evict: replicas on other nodes, and replacements.
+
+    - If one of them is ready at the start, all pods may leave while it stays ready.
+    - Otherwise this acts like a PDB with `maxUnavailable: 50%`: of four pods, two leave and two wait for replacements.
+      A single replica does not wait.
+
+    Nobody asked for this protection, so it ends after `wait_limit_s` without another ready replacement, and at the
+    latest at `hard_deadline`.
     """
 
     identity: ApplicationKey
@@ -110,8 +115,8 @@ class WorkloadAllowance:
     #: UIDs of the ready pods on the node that are not being evicted. The eviction queue updates them.
     ready_on_node: set[str] = field(default_factory=set)
     #: The workload's pods that are not in `uids_to_evict`, by UID; None before the namespace was read.
-    staying_pods: dict[str, Pod] | None = None
-    ready_staying_uids: set[str] = field(default_factory=set)
+    other_pods: dict[str, Pod] | None = None
+    ready_other_uids: set[str] = field(default_factory=set)
     min_ready: int = 0  # how many pods have to stay ready, on all nodes together
     has_expired: bool = False  # the protection has ended
 
@@ -128,19 +133,19 @@ class WorkloadAllowance:
     @property
     def why(self) -> str:
         """What pods wait for while no eviction is allowed."""
-        if self.staying_pods is None:
+        if self.other_pods is None:
             return WAITING_FOR_POD_LIST
         return waiting_for_new_pod([self.identity.name], "the last one")
 
     @property
     def needs_replacements(self) -> bool:
         """Whether some pods have to wait for replacements."""
-        return self.staying_pods is not None and self._ready_elsewhere() < self.min_ready
+        return self.other_pods is not None and self._count_ready_others() < self.min_ready
 
     @property
     def unready(self) -> tuple[Pod, ...]:
-        """The staying pods that are not ready."""
-        return tuple(pod for uid, pod in (self.staying_pods or {}).items() if uid not in self.ready_staying_uids)
+        """The other pods that are not ready."""
+        return tuple(pod for uid, pod in (self.other_pods or {}).items() if uid not in self.ready_other_uids)
 
     @property
     def try_anyway_at(self) -> float | None:
@@ -155,29 +160,29 @@ class WorkloadAllowance:
         """Return whether another pod may be evicted."""
         if self.has_expired:
             return True
-        if self.staying_pods is None:
+        if self.other_pods is None:
             return False
-        return len(self.ready_on_node) + self._ready_elsewhere() > self.min_ready
+        return len(self.ready_on_node) + self._count_ready_others() > self.min_ready
 
-    def _ready_elsewhere(self) -> int:
-        return len(self.ready_staying_uids.difference(self.evicted_uids))
+    def _count_ready_others(self) -> int:
+        return len(self.ready_other_uids.difference(self.evicted_uids))
 
     def set_pods(self, pods: Collection[Pod], now: float) -> None:
         """Record all `pods` of the namespace."""
-        self.staying_pods = {}
-        self.ready_staying_uids = set()
+        self.other_pods = {}
+        self.ready_other_uids = set()
         for pod in pods:
             self.pod_changed(pod, now, gone=False)
-        self.min_ready = self._minimum_ready(filter(self.covers, pods), self.staying_pods.values())
+        self.min_ready = self._minimum_ready(filter(self.covers, pods), self.other_pods.values())
         self._extend_deadline(now)
 
-    def _minimum_ready(self, pods_to_evict: Iterable[Pod], staying_pods: Iterable[Pod]) -> int:
-        """Return how many pods have to stay ready: half of them, unless one is ready elsewhere."""
-        if self.ready_staying_uids:
+    def _minimum_ready(self, pods_to_evict: Iterable[Pod], other_pods: Iterable[Pod]) -> int:
+        """Return how many pods have to stay ready: half of them, unless one of the other pods is ready."""
+        if self.ready_other_uids:
             return 1  # that pod already meets this, so all pods may leave the node
         active_on_node = [pod for pod in pods_to_evict if pod.deleting_since is None and not pod.finished]
         # A pod that fits on no node will never be ready, so it is not a reason to keep one more.
-        schedulable = [pod for pod in staying_pods if pod.waiting_reason != "Unschedulable"]
+        schedulable = [pod for pod in other_pods if pod.waiting_reason != "Unschedulable"]
         return (len(active_on_node) + len(schedulable)) // 2
 
     def _extend_deadline(self, now: float) -> None:
@@ -186,17 +191,17 @@ class WorkloadAllowance:
     def pod_changed(self, pod: Pod, now: float, *, gone: bool) -> None:
         """Record the state of another pod of the workload. Pods of other workloads are ignored."""
         is_other_replica = not self.covers(pod) and replicated_application(pod) == self.identity
-        if self.staying_pods is None or not is_other_replica:
+        if self.other_pods is None or not is_other_replica:
             return
-        self.staying_pods.pop(pod.uid, None)  # if it is added again below, it moves to the end
+        self.other_pods.pop(pod.uid, None)  # if it is added again below, it moves to the end
         if gone or pod.deleting_since is not None or pod.finished:
-            self.ready_staying_uids.discard(pod.uid)
+            self.ready_other_uids.discard(pod.uid)
             return
-        self.staying_pods[pod.uid] = pod
+        self.other_pods[pod.uid] = pod
         if not pod.ready:
-            self.ready_staying_uids.discard(pod.uid)
-        elif pod.uid not in self.ready_staying_uids:
-            self.ready_staying_uids.add(pod.uid)
+            self.ready_other_uids.discard(pod.uid)
+        elif pod.uid not in self.ready_other_uids:
+            self.ready_other_uids.add(pod.uid)
             self._extend_deadline(now)  # another replacement has become ready
 
     def begin_wait(self, now: float) -> float:

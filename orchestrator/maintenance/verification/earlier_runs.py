@@ -97,15 +97,15 @@ def broken_since(run: Contents, results: Iterable[CheckResult]) -> Iterator[Find
         name = result.check.name
         if name not in earlier:  # that run did not use this check, so there is nothing to compare with
             continue
-        # Judge today's problems, but only excuse those that already existed before the earlier run.
-        earlier_check = _in_current_format(earlier[name], result)
-        if failure := CheckResult(earlier_check, result.problems).failure:
+        if failure := _new_failure(earlier[name], result):
             text = f"health check {name} has failed since run {run.run} began, which has not finished: {failure}"
             remedy = f"fix that, then continue that run: {suggest.orchestrator('resume', run.run)}"
             yield Finding(BROKEN_SINCE_EARLIER_RUN, Severity.ERROR, CLUSTER, text, remedy)
 
 
-def _in_current_format(stored: HealthCheck, result: CheckResult) -> HealthCheck:
-    """Convert a check from a journal: older releases stored its preexisting alerts by fingerprint, not by subject."""
+def _new_failure(stored: HealthCheck, result: CheckResult) -> str:
+    """Describe the problems in `result`, except for those that an earlier run `stored` as preexisting."""
+    # Older releases stored preexisting alerts by fingerprint, not by subject.
     subjects = tuple(result.fingerprints.get(key, key) for key in stored.preexisting_subjects)
-    return replace(stored, preexisting_subjects=subjects)
+    check = replace(stored, preexisting_subjects=subjects)
+    return CheckResult(check, result.problems).failure

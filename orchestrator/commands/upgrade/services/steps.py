@@ -201,14 +201,17 @@ def _wait_until_safe_for_etcd(
     writer: ClusterWriter, step: Step[SwitchService.Params], job_state: str, run: StepContext
 ) -> None:
     """If the switch restarts an etcd member, wait until the other members can do without it."""
-    if step.params.component == ETCD:
-        if job_state != "running":  # otherwise, the restart has already begun
-            _wait_for_other_members(writer, step, run)
+    if job_state == "running":  # the restart has already begun
+        return
+    if step.params.component == ETCD:  # the member also changes its version
+        _wait_for_quorum_and_compatible_versions(writer, step, run)
     elif step.params.etcd_hosts:  # a new kubelet restarts the static pod of etcd
         wait_until_member_may_restart(writer, step, job_state, run)
 
 
-def _wait_for_other_members(reader: ClusterReader, step: Step[SwitchService.Params], run: StepContext) -> None:
+def _wait_for_quorum_and_compatible_versions(
+    reader: ClusterReader, step: Step[SwitchService.Params], run: StepContext
+) -> None:
     """Wait until the other etcd members have a quorum, and a version that is compatible with the new one."""
     service = _read_service(reader, step)
     to = packages.target_version(step)

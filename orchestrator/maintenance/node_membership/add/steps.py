@@ -454,8 +454,8 @@ class UndoMachine(Converge):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked while the node runs workloads."""
-        initial_facts = recorded(history, step.id, self.Facts) or facts
-        owns_node = _owns_node(facts, initial_facts)
+        facts_before_undo = recorded(history, step.id, self.Facts) or facts
+        owns_node = _owns_node(facts, facts_before_undo)
         own_node_exists = owns_node and facts.node_exists
         has_leftovers = facts.claimed or facts.token_exists or own_node_exists
         if not has_leftovers:
@@ -483,13 +483,13 @@ class UndoMachine(Converge):
             _delete_token_and_node(writer, step)
 
 
-def _owns_node(facts: UndoMachine.Facts, initial_facts: UndoMachine.Facts) -> bool:
-    """Return whether the Node object and the etcd member, if either exists, are from this join.
-
-    Cleaning the host removes its `joining` marker, so the facts from before the first attempt count too.
-    """
-    is_same_node = facts.node_exists and facts.node_uid == initial_facts.node_uid
-    return facts.joining or (initial_facts.joining and is_same_node)
+def _owns_node(facts: UndoMachine.Facts, facts_before_undo: UndoMachine.Facts) -> bool:
+    """Return whether the Node object and the etcd member, if either exists, are from this join."""
+    if facts.joining:
+        return True
+    # An interrupted undo may have cleaned the host, including its `joining` marker, but not yet deleted the Node.
+    is_same_node = facts.node_exists and facts.node_uid == facts_before_undo.node_uid
+    return facts_before_undo.joining and is_same_node
 
 
 def _needs_eviction(pod: Pod) -> bool:
