@@ -277,9 +277,8 @@ class Connection:
         self._adopt_settings(run)
         steps = [step.with_typed_params(StepParams) for step in run.plan.steps()]
         without_api = any(step.params.without_api for step in steps)
-        began_without_server_url = run.meta.get("server") == ""  # a missing key only means that it was not recorded
         try:
-            self._open_session(without_api=without_api, needs_server_url=not began_without_server_url)
+            self._open_session(run, without_api=without_api)
         except ApiUnreachable as err:  # there is no kubeconfig
             err.remedy, err.with_flags = _kubeconfig_hint(run)
             raise
@@ -319,7 +318,7 @@ class Connection:
         remedy, flags = _kubeconfig_hint(run)
         raise BadUsage(f"run {run.run} belongs to {which}", remedy=remedy, with_flags=flags)
 
-    def _open_session(self, *, without_api: bool, needs_server_url: bool) -> None:
+    def _open_session(self, run: Contents, *, without_api: bool) -> None:
         """Open the session. Fall back to an offline session if the run needs no API."""
         try:
             _ = self.session  # the first access connects
@@ -327,7 +326,8 @@ class Connection:
             if not without_api:
                 raise
             self.use_offline_session(err)
-            if needs_server_url and not self.session.server:
+            run_had_server_url = run.meta.get("server") != ""  # a missing key only means that it was not recorded
+            if run_had_server_url and not self.session.server:
                 raise  # without a URL, there is no way to verify that this is the run's cluster
 
 

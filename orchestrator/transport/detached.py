@@ -152,12 +152,16 @@ def _no_result_error(host: Host, unit: Unit, state: str) -> HostError:
 
 
 def _identifying_args(argv: Sequence[str]) -> Sequence[str]:
-    """Return the arguments after the last `sh -c SCRIPT`. They identify a command even if its scripts have changed."""
-    for start in reversed(range(len(argv) - 2)):
-        program, flag, code = argv[start : start + 3]
-        is_script_file = "\n" in code  # an inline one-liner is the command itself
-        if (program, flag) == ("sh", "-c") and is_script_file:
-            return argv[start + 3 :]
+    """Return the arguments after the last `sh -c SCRIPT`, or all of them if there is no script.
+
+    A newer release may resume a run with a changed script, and must still recognize the command.
+    """
+    for start in reversed(range(len(argv))):
+        match argv[start:]:
+            case ["sh", "-c", code, *script_args] if "\n" in code:  # a one-liner is the command itself, not a script
+                return script_args
+            case _:
+                pass
     return argv
 
 

@@ -235,12 +235,21 @@ def _host_criteria(debug_lines: Sequence[str]) -> Iterator[_HostCriterion]:
     patterns: list[str] = []
     for line in debug_lines:
         if match_line := _MATCH_LINE.search(line):
-            criterion = _HOST_CRITERION.search(match_line["criteria"])
-            patterns = criterion["patterns"].split(",") if criterion else ["*"]
-        if logged := _MATCH_RESULT.search(line):
-            matched = not logged["failed"]
-            name_fits = not matched if logged["negated"] else matched  # `!host` matches names that do not fit
-            yield _HostCriterion(patterns, name_fits)
+            patterns = _patterns_of_host_criterion(match_line["criteria"])
+        if result := _MATCH_RESULT.search(line):
+            yield _HostCriterion(patterns, _name_fits_patterns(result))
+
+
+def _patterns_of_host_criterion(criteria: str) -> list[str]:
+    """Return `a` and `b` for `host a,b user root`. Without `host`, a Match line is for all hosts."""
+    criterion = _HOST_CRITERION.search(criteria)
+    return criterion["patterns"].split(",") if criterion else ["*"]
+
+
+def _name_fits_patterns(result: re.Match[str]) -> bool:
+    if result["negated"]:  # `!host PATTERNS` fails for the names that fit
+        return bool(result["failed"])
+    return not result["failed"]
 
 
 def _is_only_wildcards(pattern: str) -> bool:

@@ -199,12 +199,15 @@ class Exchange:
     def _send_stdin(self) -> None:
         with contextlib.suppress(OSError, EOFError):  # the command does not read all of its input
             for chunk in self._stdin_chunks():
-                unsent = chunk
-                while unsent and not self.channel.closed:
-                    with contextlib.suppress(TimeoutError):
-                        sent_bytes = self.channel.send(unsent)
-                        unsent = unsent[sent_bytes:]
+                self._send_chunk(chunk)
             self.channel.shutdown_write()
+
+    def _send_chunk(self, chunk: bytes) -> None:
+        unsent = chunk
+        while unsent and not self.channel.closed:
+            with contextlib.suppress(TimeoutError):  # the channel's timeout is only an interval for polling
+                sent_bytes = self.channel.send(unsent)
+                unsent = unsent[sent_bytes:]
 
     def _stdin_chunks(self) -> Iterator[bytes]:
         """Yield the input. If its local file cannot be read, close the channel, so that `run` stops waiting."""

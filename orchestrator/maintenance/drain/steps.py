@@ -232,21 +232,19 @@ class Drain(Converge):
     ) -> None:
         """Evict the pods in the order of `--evict-last`, except those of `--interrupt`."""
         selectors = step.params.evict_last
-        group_count = 1 + len(selectors)  # the first group has the pods that no selector matches
-        for index in range(group_count):
+        # The first group has the pods that no selector matches.
+        for index, selector in enumerate([None, *selectors]):
             # List the pods again: they may have changed while the previous group was evicted.
             classified = classify_pods(writer, step.node, step.params, run.clock.wall())
             classified = replace(classified, uses_eviction_requests=facts.uses_eviction_requests)
             remaining = _remaining_pods(classified, step.params, run.first_facts(facts))
             if skip_storage_pods:
                 remaining = [pod for pod in remaining if not serves_volumes(pod)]
-            pod_groups = groups(remaining, selectors)
-            pods = pod_groups[index]
-            later_groups = pod_groups[index + 1 :]
+            pods, *later_groups = groups(remaining, selectors)[index:]
             if not pods:
                 continue
-            if index > 0:
-                run.emit("drain.group", selector=selectors[index - 1], pods=len(pods))
+            if selector is not None:
+                run.emit("drain.group", selector=selector, pods=len(pods))
             try:
                 self._evict_and_report(writer, step, run, classified, pods)
             except (GoalNotReached, Refused) as err:

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
 #: The name by which `--accept` lets `uncordon` remove somebody else's cordon.
 FOREIGN_CORDON = "ForeignCordon"
 _SCHEDULABLE = "mark the node schedulable again"
+_STAYS_CORDONED = "stays cordoned, as it was before this run"
 
 
 class CordonFacts(StepFacts, frozen=True, kw_only=True):
@@ -181,20 +182,23 @@ class UncordonAfterMaintenance(_UncordonStep):
     def decide(self, facts: CordonFacts, step: Step[Params], history: History) -> Decision:
         """Leave a cordon that is older than the run, or that somebody took over since."""
         cordon_step_id = step.params.cordon_step_id
-        cordon_step_has_run = cordon_step_id in history
+        if cordon_step_id not in history:
+            return _decide_without_own_cordon(facts, cordon_step_id)
         if not facts.unschedulable:
-            if cordon_step_has_run:
-                return Done("not cordoned")
-            # In a preview, the cordon step has not run yet. `unblocked_by` shows this step as pending instead of done.
-            return Blocked(
-                "not cordoned yet", "resume the run", unblocked_by=cordon_step_id, preview_reason=_SCHEDULABLE
-            )
-        cordon_predates_run = not cordon_step_has_run or was_unschedulable(history, cordon_step_id)
-        if cordon_predates_run:
-            return Done("stays cordoned, as it was before this run")
+            return Done("not cordoned")
+        if was_unschedulable(history, cordon_step_id):
+            return Done(_STAYS_CORDONED)
         if facts.owner not in (None, step.params.owner):
             return Done(f"left as it is: it is now {describe_cordon(facts)}")
         return Needed(_SCHEDULABLE)
+
+
+def _decide_without_own_cordon(facts: CordonFacts, cordon_step_id: str) -> Decision:
+    """Decide about the uncordon of a run that has not cordoned the node, as in a preview."""
+    if facts.unschedulable:
+        return Done(_STAYS_CORDONED)
+    # With `unblocked_by`, a preview shows this step as pending: the cordon is still to come.
+    return Blocked("not cordoned yet", "resume the run", unblocked_by=cordon_step_id, preview_reason=_SCHEDULABLE)
 
 
 def uncordoned_meanwhile(step: Step[Any], history: History, *, schedulable: bool) -> Blocked | None:

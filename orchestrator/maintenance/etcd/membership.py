@@ -41,7 +41,7 @@ def obstacles_to_new_member(facts: EtcdFacts, removed: Iterable[str]) -> tuple[s
     remaining = [m for m in facts.members if m.hex_id not in set(removed)]
     status_by_id = facts.status_by_id
     voters = [m for m in remaining if not m.learner]
-    member_problems = _quorum_problems(remaining, facts)  # one for each learner and each unhealthy voter
+    member_problems = quorum_problems(remaining, facts)  # one for each learner and each unhealthy voter
     healthy = len(remaining) - len(member_problems)
     version_requires_all_voters = any(_needs_all_voters(status) for status in status_by_id.values())
     has_learners = len(voters) < len(remaining)  # then another membership change is in progress
@@ -80,7 +80,7 @@ def why_restart_loses_quorum(facts: EtcdFacts, member_ids: Iterable[int]) -> str
         return ""
 
     others = [m for m in voters if m.id not in ids]
-    problems = _quorum_problems(others, facts)
+    problems = quorum_problems(others, facts)
     remaining = len(others) - len(problems)
     if not ids:
         remaining -= 1  # the node's member is unknown, so assume that it is one of the healthy ones
@@ -94,7 +94,7 @@ def why_restart_loses_quorum(facts: EtcdFacts, member_ids: Iterable[int]) -> str
 def why_removal_loses_quorum(facts: EtcdFacts, removed: Iterable[str]) -> str:
     """Return why members must not be removed: the rest would have no healthy majority. Otherwise ""."""
     remaining = [m for m in facts.members if m.hex_id not in set(removed) and not m.learner]
-    problems = _quorum_problems(remaining, facts)
+    problems = quorum_problems(remaining, facts)
     healthy = len(remaining) - len(problems)
     needed = quorum(len(remaining))
     if remaining and healthy >= needed:
@@ -105,7 +105,7 @@ def why_removal_loses_quorum(facts: EtcdFacts, removed: Iterable[str]) -> str:
     )
 
 
-def _quorum_problems(members: Iterable[Member], facts: EtcdFacts) -> list[str]:
+def quorum_problems(members: Iterable[Member], facts: EtcdFacts) -> list[str]:
     """Return one message for each of these members that does not count toward a quorum."""
     problems = (_why_not_in_quorum(member, facts) for member in members)
     return [problem for problem in problems if problem]

@@ -90,8 +90,7 @@ def compare(before: Iterable[Mapping[str, Any]], after: Iterable[Mapping[str, An
         is_secret = key.group == "" and key.kind == "Secret"
         old, new = _comparable_fields(before_object, after_object)
         changes = tuple(compare_objects(old, new, secret=is_secret))
-        both_have_fingerprints = _FINGERPRINT in old and _FINGERPRINT in new
-        if _is_either_redacted(before_object, after_object) and not both_have_fingerprints:
+        if not _can_compare_values(before_object, after_object):
             not_compared += 1
         if changes:
             changed[key] = changes
@@ -135,6 +134,13 @@ def _redact(value: str | None) -> str | None:
 
 def _is_either_redacted(before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
     return LEFT_OUT in before or LEFT_OUT in after
+
+
+def _can_compare_values(before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
+    """Return whether both objects have their values, or both have a fingerprint of them."""
+    if not _is_either_redacted(before, after):
+        return True
+    return _FINGERPRINT in _outline(before) and _FINGERPRINT in _outline(after)
 
 
 def _comparable_fields(

@@ -118,10 +118,7 @@ class _Rewriter:
         """Rewrite up to the next unquoted newline, and then the here-documents that this line has opened."""
         pieces: list[str] = []
         openings: dict[int, re.Match[str]] = {}  # each `<<EOF`, by its index in `pieces`
-        line_ended = False
-        while not line_ended:
-            if scanner.at_end:
-                return "".join(pieces)
+        while not scanner.at_end:
             token = scanner.read_token(allow_comments=not is_plain_call)
             would_become_syntax = scanner.in_code and token.group() in _ESCAPED_IN_PLAIN_CALL
             if is_plain_call and would_become_syntax:
@@ -131,13 +128,21 @@ class _Rewriter:
                 openings[len(pieces)] = token
             pieces.append(self._rewrite_token(token, is_quoted=scanner.in_quotes))
             scanner.update_nesting(token)
-            line_ended = token.group() == "\n" and scanner.in_code
+            if token.group() == "\n" and scanner.in_code:
+                return self._with_here_documents(pieces, openings, scanner)
+        return "".join(pieces)
 
+    def _with_here_documents(
+        self, pieces: list[str], openings: Mapping[int, re.Match[str]], scanner: ShellScanner
+    ) -> str:
+        """Read the here-documents that follow a line. Return the line, followed by the rewritten documents."""
+        line = list(pieces)
+        documents = []
         for index, opening in openings.items():
             document = self._rewrite_here_document(scanner.read_here_document(opening))
-            pieces[index] = document.opening  # its delimiter may have changed
-            pieces += [document.body, document.closing_line]
-        return "".join(pieces)
+            line[index] = document.opening  # its delimiter may have changed
+            documents.append(document.body + document.closing_line)
+        return "".join(line + documents)
 
     def _rewrite_token(self, token: re.Match[str], *, is_quoted: bool) -> str:
         text = token.group()

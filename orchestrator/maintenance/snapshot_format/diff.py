@@ -17,8 +17,8 @@ from orchestrator.errors import BackupError, FactUnreadable
 from orchestrator.maintenance.snapshot_format.contents import OTHER, Key, find_root, parse_key
 from orchestrator.maintenance.snapshot_format.snapshot import entries
 
-#: Key, revision, and the fingerprint that is compared: a hash of the value, or the revision again.
-_Rows = Iterable[tuple[bytes, int, int]]
+#: Key, revision, and a hash of the value; None if values are not compared.
+_Rows = Iterable[tuple[bytes, int, int | None]]
 
 _ROUTINE = frozenset({"Event", "MasterLease", "PeerServerLease"})
 #: The Lease that runs of this tool hold.
@@ -55,20 +55,21 @@ class Change(msgspec.Struct, frozen=True, gc=False):
 # ---- compare --------------------------------------------------------------------------------------------------
 
 
-#: Revision 0 means that a side lacks the key. A key counts as changed unless both sides have it, and agree.
+#: One row for each key. `before` and `after` are its revisions; 0 if that side lacks the key.
+#: A key counts as changed unless both sides have it, and agree.
 _CREATE_TABLE = (
-    "CREATE TABLE object (key BLOB PRIMARY KEY, before DEFAULT 0, after DEFAULT 0, fingerprint,"
+    "CREATE TABLE object (key BLOB PRIMARY KEY, before DEFAULT 0, after DEFAULT 0, value_hash,"
     " changed DEFAULT 1) WITHOUT ROWID"
 )
 #: `max(1, ?)` keeps a key that exists from looking absent.
-_INSERT_OLD = "INSERT INTO object (key, before, fingerprint) VALUES (?, max(1, ?), ?)"
+_INSERT_OLD = "INSERT INTO object (key, before, value_hash) VALUES (?, max(1, ?), ?)"
 _MERGE_NEW = (
-    "INSERT INTO object (key, after, fingerprint) VALUES (?, max(1, ?), ?)"
+    "INSERT INTO object (key, after, value_hash) VALUES (?, max(1, ?), ?)"
     " ON CONFLICT DO UPDATE SET after = excluded.after, changed = {changed_if}"
 )
 #: The conditions for `changed_if`. `excluded` is SQLite's name for the new row.
-_VALUE_DIFFERS = "excluded.fingerprint != fingerprint"
-_REVISION_INCREASED = "excluded.fingerprint > fingerprint"
+_VALUE_DIFFERS = "excluded.value_hash != value_hash"
+_REVISION_INCREASED = "excluded.after > before"
 _SELECT_CHANGED = "SELECT key, before, after FROM object WHERE changed ORDER BY sort_key(key), key"
 
 
@@ -90,8 +91,8 @@ def compare_live(before: Path, live: Iterable[LiveKey]) -> Iterator[Change]:
     The values of a running etcd are not read: a key has changed if its revision is higher than in the snapshot. Only
     keys that begin with `/` are compared.
     """
-    old = ((entry.key, entry.mod_revision, entry.mod_revision) for entry in entries(before, prefix=b"/"))
-    new = ((entry.key, entry.mod_revision, entry.mod_revision) for entry in live)
+    old = ((entry.key, entry.mod_revision, None) for entry in entries(before, prefix=b"/"))
+    new = ((entry.key, entry.mod_revision, None) for entry in live)
     return _changes(old, new, changed_if=_REVISION_INCREASED, root=find_root(before))
 
 

@@ -70,14 +70,10 @@ def _baseline_params(
     plan: Plan, cluster_checks: Collection[VerifyCluster.Params], request: VerificationRequest
 ) -> RecordBaseline.Params:
     """Return what to record before the run, so that the cluster checks can compare with it."""
-    probes_before_run = request.mode in (Verification.EACH_NODE, Verification.AT_THE_END)
-    nodes_besides_sample: tuple[str, ...] = ()
-    if request.mode is Verification.EACH_NODE:
-        nodes_besides_sample = tuple(dict.fromkeys(node for check in cluster_checks for node in check.changed))
     gates_run_user_checks = any(step.params.custom_checks for step in plan.steps_of(HealthGate.Params))
     return RecordBaseline.Params(
         probes_enabled=request.probes_enabled,
-        nodes_to_probe=nodes_besides_sample if probes_before_run else None,
+        nodes_to_probe=_nodes_to_probe_before_run(request.mode, cluster_checks),
         probes_sample=any(check.probes_sample for check in cluster_checks),
         api_may_be_down=request.mode is not Verification.EACH_NODE,
         checks=() if gates_run_user_checks else request.checks,
@@ -86,12 +82,21 @@ def _baseline_params(
     )
 
 
+def _nodes_to_probe_before_run(
+    mode: Verification, cluster_checks: Collection[VerifyCluster.Params]
+) -> tuple[str, ...] | None:
+    """Return the nodes that the baseline probes in addition to the sample; None if it probes nothing at all."""
+    if mode is Verification.EACH_NODE:
+        return tuple(dict.fromkeys(node for check in cluster_checks for node in check.changed))
+    return () if mode is Verification.AT_THE_END else None
+
+
 def _check_earlier_run(plan: Plan, request: VerificationRequest) -> Iterator[Wave]:
     """Check what an unfinished run has changed, unless this one starts with the same nodes, and so may repair them."""
     changed = request.earlier.changed_nodes if request.earlier else ()
-    first_batch = next(iter(_batches(plan).values()), ())
-    starts_with_changed_nodes = set(first_batch) <= set(changed)
-    if changed and not starts_with_changed_nodes:
+    first_nodes = next(iter(_nodes_by_batch(plan).values()), ())
+    may_repair_them = set(first_nodes) <= set(changed)
+    if changed and not may_repair_them:
         first_step = next(plan.steps())
         check = _step_next_to(first_step, VerifyCluster.Params(changed=changed), request, id_suffix=":earlier")
         yield _single_step_wave(check)
@@ -99,12 +104,12 @@ def _check_earlier_run(plan: Plan, request: VerificationRequest) -> Iterator[Wav
 
 def _waves_with_checks(plan: Plan, request: VerificationRequest) -> Iterator[Wave]:
     """Yield the plan's waves with a probe before each uncordon, and a cluster check after each batch of nodes."""
-    batches = _batches(plan)
-    last_control_plane_batches = _last_control_plane_batches(plan, list(batches))
+    nodes_by_batch = _nodes_by_batch(plan)
+    last_control_plane_batches = _last_control_plane_batches(plan, list(nodes_by_batch))
     waves = (_with_timeouts_and_probes(wave, request) for wave in plan.waves)
     for number, wave in enumerate(waves):
         yield wave
-        changed = _changed_nodes_to_check(batches, number)
+        changed = _changed_nodes_to_check(nodes_by_batch, number)
         yield from _cluster_check_after(wave, changed, request, probes_sample=number in last_control_plane_batches)
 
 
@@ -113,13 +118,13 @@ def _with_timeouts_and_probes(wave: Wave, request: VerificationRequest) -> Wave:
     return Wave(tuple(_with_probe(lane, request) for lane in lanes))
 
 
-def _changed_nodes_to_check(batches: dict[int, tuple[str, ...]], wave_number: int) -> tuple[str, ...]:
+def _changed_nodes_to_check(nodes_by_batch: dict[int, tuple[str, ...]], wave_number: int) -> tuple[str, ...]:
     """Return the nodes that a wave finishes. The last batch adds the run's first nodes, to catch delayed faults."""
-    finished = batches.get(wave_number, ())
-    last_batch = next(reversed(batches), None)
+    finished = nodes_by_batch.get(wave_number, ())
+    last_batch = next(reversed(nodes_by_batch), None)
     if wave_number != last_batch:
         return finished
-    first_nodes = [node for nodes in batches.values() for node in nodes][:SAMPLE_SIZE]
+    first_nodes = [node for nodes in nodes_by_batch.values() for node in nodes][:SAMPLE_SIZE]
     return tuple(dict.fromkeys([*finished, *first_nodes]))
 
 
@@ -140,7 +145,7 @@ def _cluster_check_after(
         yield _single_step_wave(_step_next_to(steps[0], params, request))
 
 
-def _batches(plan: Plan) -> dict[int, tuple[str, ...]]:
+def _nodes_by_batch(plan: Plan) -> dict[int, tuple[str, ...]]:
     """Return the number of each wave that finishes the work on some nodes, and those nodes."""
     return {number: nodes for number, wave in enumerate(plan.waves) if (nodes := _nodes_finished_in(wave))}
 

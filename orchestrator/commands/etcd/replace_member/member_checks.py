@@ -11,7 +11,7 @@ from orchestrator.commands.etcd.replace_member.hints import status_or_restore_hi
 from orchestrator.commands.etcd.replace_member.state import ClusterState, target_status
 from orchestrator.errors import Refused
 from orchestrator.maintenance.etcd import membership
-from orchestrator.maintenance.etcd.members import NOSPACE, keys_differ, serves_reads_despite
+from orchestrator.maintenance.etcd.members import NO_LEADER, NOSPACE, MemberStatus, keys_differ, serves_reads_despite
 from orchestrator.maintenance.etcd.status import hashes
 
 #: Values of --accept.
@@ -96,7 +96,7 @@ def _refuse_different_keys(reader: ClusterReader, state: ClusterState) -> None:
 def refuse_healthy_member(reader: ClusterReader, state: ClusterState, accept: Sequence[str]) -> None:
     """Refuse to replace a member that shows no sign of damage."""
     status = target_status(state)
-    if ACCEPT_HEALTHY_MEMBER in accept or status is None or _shows_damage(state):
+    if ACCEPT_HEALTHY_MEMBER in accept or status is None or _shows_damage(state, status):
         return
     revision = min(s.revision for s in (*state.other_statuses, status))
     hash_by_node = hashes(reader, (state.node, *state.responding_nodes), revision)
@@ -110,12 +110,12 @@ def refuse_healthy_member(reader: ClusterReader, state: ClusterState, accept: Se
     )
 
 
-def _shows_damage(state: ClusterState) -> bool:
+def _shows_damage(state: ClusterState, status: MemberStatus) -> bool:
     """Return whether etcd itself reports a problem, although the node's member responds."""
     serves_reads = serves_reads_despite(state.host.problem)
     if state.facts.alarms or not serves_reads:
         return True
-    # Apply the health check of `_refuse_unhealthy_others` to the node's member alone, by leaving out all others.
-    other_ids = [member.hex_id for member in state.other_members]
-    own_problems = membership.obstacles_to_new_member(state.facts, removed=other_ids)
-    return bool(own_problems)
+    counts_toward_quorum = not membership.quorum_problems(state.target_members, state.facts)
+    # Prefer the status that was read together with those of the other members.
+    leader = state.facts.status_by_id.get(status.id, status).leader
+    return not counts_toward_quorum or leader == NO_LEADER

@@ -15,7 +15,6 @@ import zlib
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from functools import partial
-from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -80,12 +79,6 @@ def _is_same_rollout(mark: RolloutMark, portable_key: str, steps_digest: str) ->
 def _playbook_of(key: str) -> str:
     playbook, _, _digest = key.rpartition("-")
     return playbook
-
-
-class _MergeResult(NamedTuple):
-    theirs: ClusterRecord | None  # what the cluster had stored
-    merged: ClusterRecord | None  # None if neither side has a record
-    to_store: Entries  # all of the cluster's entries, with `merged` and the latest hold
 
 
 class SharedRecords:
@@ -194,13 +187,16 @@ class SharedRecords:
                     why += f"; if it was rebuilt: --retry {name}"
                 raise FactUnreadable(why, remedy="check its context")
             if writes:
-                result = self._merge_and_store(name, identity, ours, store)
+                merged = self._merge_and_store(name, identity, ours, store)
+                now_in_cluster = merged
             else:
-                result = self._merge_entries(name, identity, ours, store.read())
-        if result.merged is None:
+                entries = store.read()
+                self._entries_by_cluster[name] = entries
+                now_in_cluster = self._stored_record(entries, identity)
+                merged = self._merge(name, ours, theirs=now_in_cluster)
+        if merged is None:
             return
-        self._update_local_record(name, ours, result.merged)
-        now_in_cluster = result.merged if writes else result.theirs
+        self._update_local_record(name, ours, merged)
         if now_in_cluster:
             self._file.record.last_synced[name] = now_in_cluster
 
@@ -211,29 +207,34 @@ class SharedRecords:
             for field, value in changed_fields(ours, merged).items():
                 setattr(cluster_record, field, value)
 
-    def _merge_and_store(self, name: str, identity: str, ours: ClusterRecord | None, store: EntryStore) -> _MergeResult:
-        results: list[_MergeResult] = []  # after a conflict, the store calls `merge_into` again
+    def _merge_and_store(
+        self, name: str, identity: str, ours: ClusterRecord | None, store: EntryStore
+    ) -> ClusterRecord | None:
+        """Store the merged record and the latest hold in the cluster. Return the merged record."""
+        merged: ClusterRecord | None = None
 
-        def merge_into(entries: Entries) -> Entries:
-            result = self._merge_entries(name, identity, ours, entries)
-            results.append(result)
-            return result.to_store
+        def updated(entries: Entries) -> Entries:  # after a conflict, the store calls this again
+            nonlocal merged
+            self._entries_by_cluster[name] = entries  # so that `self.hold()` includes this cluster's hold
+            theirs = self._stored_record(entries, identity)
+            merged = self._merge(name, ours, theirs)
+            if hold := self.hold():
+                entries = with_decision(hold, entries)
+            if merged and merged != theirs:
+                entries = with_mark(self._mark(merged), entries)
+            return entries
 
-        self._entries_by_cluster[name] = store.update(merge_into)
-        return results[-1]
+        self._entries_by_cluster[name] = store.update(updated)
+        return merged
 
-    def _merge_entries(self, name: str, identity: str, ours: ClusterRecord | None, entries: Entries) -> _MergeResult:
-        """Remember the `entries` that were just read from the cluster, and merge `ours` with them."""
-        self._entries_by_cluster[name] = entries  # first, so that `self.hold()` includes this cluster's hold
+    def _stored_record(self, entries: Entries, identity: str) -> ClusterRecord | None:
         marks = (mark for mark in marks_in(entries) if mark.key == self._rollout.key and mark.cluster_uid == identity)
-        theirs = next(map(record_in, marks), None)
+        return next(map(record_in, marks), None)
+
+    def _merge(self, name: str, ours: ClusterRecord | None, theirs: ClusterRecord | None) -> ClusterRecord | None:
+        """Combine what both sides have changed since the last exchange. None if neither has a record."""
         base = self._file.record.last_synced.get(name)
-        merged = merge(base, ours, theirs) if ours else theirs
-        if hold := self.hold():
-            entries = with_decision(hold, entries)
-        if merged and merged != theirs:
-            entries = with_mark(self._mark(merged), entries)
-        return _MergeResult(theirs, merged, to_store=entries)
+        return merge(base, ours, theirs) if ours else theirs
 
     def _mark(self, record: ClusterRecord) -> RolloutMark:
         packed = zlib.compress(msgspec.json.encode(record))

@@ -38,14 +38,13 @@ def export_to(
 ) -> tuple[Exported, list[OrchestratorError]]:
     """Store an export at each destination, and delete old ones there. Also return the destinations' errors.
 
-    Without `destinations`, use the default directory. Secret values are not encrypted individually: the whole archive
-    is encrypted for `recipients`. `keep` is the retention policy; "" deletes nothing.
+    Without `destinations`, use the default directory. With `recipients`, the whole archive is encrypted for them.
+    `keep` is the retention policy; "" deletes nothing.
     """
-    # Inside an encrypted archive, Secrets are written in plain text, but reported as encrypted.
-    reported_secrets = options.secrets
-    if recipients and reported_secrets is not SecretValues.OMIT:
-        reported_secrets = SecretValues.ENCRYPTED
-        options = replace(options, secrets=SecretValues.PLAIN)
+    # If the archive is encrypted, the Secrets inside it need no encryption of their own.
+    archive_protects_secrets = bool(recipients) and options.secrets is not SecretValues.OMIT
+    secrets_inside_archive = SecretValues.PLAIN if archive_protects_secrets else options.secrets
+    secrets_at_destination = SecretValues.ENCRYPTED if archive_protects_secrets else options.secrets
     policy = retention.parse(keep) if keep else None
     stores = _open_stores(app, destinations)
 
@@ -56,7 +55,7 @@ def export_to(
     cluster_uid = cluster_id(app)
     with temp_directory() as directory:
         path = directory / f"{name}{ARCHIVE_SUFFIX}"
-        exported = export(app, replace(options, target=path))
+        exported = export(app, replace(options, target=path, secrets=secrets_inside_archive))
         archive_info = _encrypt_or_measure(path, recipients)
         record = ExportRecord(
             name=name,
@@ -67,7 +66,7 @@ def export_to(
             objects=sum(exported.counts.values()),
             selection=selection_of(options),
             raw=options.raw,
-            secrets=reported_secrets.value,
+            secrets=secrets_at_destination.value,
             data=archive_info,
             recipients=tuple(recipients),
             tool=__version__,
@@ -77,7 +76,7 @@ def export_to(
     result = replace(
         exported,
         target=Path(name),
-        secrets=reported_secrets,
+        secrets=secrets_at_destination,
         destinations=tuple(uploads.successful_urls),
         deleted=tuple(sorted(uploads.pruned_exports)),
     )

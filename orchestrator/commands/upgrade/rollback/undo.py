@@ -44,15 +44,9 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     """Undo what a rollback did, last change first. Raise Refused if that would not restore the state before it."""
     _check_reversible(run, plan, history)
     build = PlanBuilder(undone_run=run)
-    manifest_steps = [step for step in plan.steps_of(RollBackStaticPods.Params) if step.id in history]
-    for step in reversed(manifest_steps):
-        lock_node = manifest_steps[0].node  # a run has one lock, so all steps name the same node
-        build.wave(_reinstate_static_pods(build, step, history, lock_node=lock_node))
+    reinstate_step_id = _add_static_pod_waves(build, plan, history)
     # Packages follow the manifests, because a kubelet must not be newer than its API server.
     build.wave(*(_reinstall_packages(build, plan, history, node) for node in plan.nodes()))
-    # The uncordons need the API, so they are made to depend on the first step that brings manifests back.
-    first_reinstated_node = manifest_steps[-1].node if manifest_steps else ""
-    reinstate_step_id = build.latest(first_reinstated_node, ReinstateStaticPods.Params)
     _add_uncordons(build, drains.undo(run, plan, history), reinstate_step_id)
     non_empty_waves = tuple(wave for wave in build.waves if wave.lanes)
     # "release" is the stored kind of undo plans.
@@ -78,6 +72,18 @@ def _check_reversible(run: str, plan: Plan, history: History) -> None:
         cordoned = (step.node for step in plan.steps_of(Cordon.Params) if step.id in history)
         remedies += [f"to only uncordon the node: {suggest.orchestrator('uncordon', node)}" for node in cordoned]
     raise Refused(f"run {run} cannot be undone: {reasons[0]}", remedy="\n".join(remedies))
+
+
+def _add_static_pod_waves(build: PlanBuilder, plan: Plan, history: History) -> str:
+    """Add a wave for each node whose manifests were rolled back. Return the ID of the first new step, or ""."""
+    rolled_back = [step for step in plan.steps_of(RollBackStaticPods.Params) if step.id in history]
+    first_step_id = ""
+    for step in reversed(rolled_back):
+        lock_node = rolled_back[0].node  # a run has one lock, so all steps name the same node
+        lane = list(_reinstate_static_pods(build, step, history, lock_node=lock_node))
+        build.wave(lane)
+        first_step_id = first_step_id or lane[0].id
+    return first_step_id
 
 
 def _reinstate_static_pods(

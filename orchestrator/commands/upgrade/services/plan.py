@@ -123,20 +123,22 @@ class ServicesMethod(UpgradeMethod):
     def upgrade_control_plane(self, to: Version, first_workers: Sequence[str]) -> None:
         """Upgrade all API servers, then the controller managers and schedulers, then the kubelets next to them."""
         servers = self.layout.behind(to, API_SERVER)
-        managers = _by_host(self.layout.behind(to, *MANAGERS))
-        nodes = self._outdated_control_plane_nodes(to)
+        managers_by_host = _by_host(self.layout.behind(to, *MANAGERS))
+        kubelet_hosts = self._outdated_control_plane_nodes(to)
         for server in servers:
             self.build.wave(self._api_server_steps(server, to))
             self.pause_if_requested("first-control-plane", server.host)
-        for name, services in managers.items():
+        for name, services in managers_by_host.items():
             self.build.wave(self._with_hooks(name, self._switch_steps(services, to)))
-        if servers and (nodes or first_workers):
+        drain_follows = bool(kubelet_hosts or first_workers)
+        if servers and drain_follows:
             # A kubelet that lost its watch with an API server's restart stops no pods, so a drain would stall.
             self.build.wave([self._health_gate(servers[0].host, name="followed", checks=["api", "watches"])])
-        for name in nodes:
+        for name in kubelet_hosts:
             self.build.wave(self._node_steps(name, to))
-        if hosts := [*(server.host for server in servers), *managers, *nodes]:
-            self.pause_if_requested("control-planes", hosts[-1])
+        upgraded_hosts = [*(server.host for server in servers), *managers_by_host, *kubelet_hosts]
+        if upgraded_hosts:
+            self.pause_if_requested("control-planes", upgraded_hosts[-1])
 
     def upgrade_workers(self, to: Version, workers: Sequence[str], next_workers: Sequence[str]) -> None:
         """Upgrade kubelet and kube-proxy on the workers."""

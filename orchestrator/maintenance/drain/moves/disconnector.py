@@ -74,7 +74,7 @@ class _DisconnectTask:
     pod: Pod
     ready_siblings: tuple[Pod, ...]
     record: MoveRecord
-    labels: Mapping[str, str]  # empty if the pod has to stay in its Services
+    labels_to_change: Mapping[str, str]  # empty if the pod has to stay in its Services
     has_budget: bool
     needs_dry_run: bool
 
@@ -122,21 +122,22 @@ class Disconnector:
             pod,
             ready_siblings=self._moves.ready_siblings(pod),
             record=record_of_move(pod, self._moves.serving_before(pod), self._drain.run.run_id, self._clock.wall()),
-            labels=self._labels_to_change(pod),
+            labels_to_change=self._labels_to_change(pod),
             has_budget=has_budget,
             # Without a PDB, one dry run for each Deployment is enough.
             needs_dry_run=has_budget or deployment_key_of(pod) not in self._deployments_past_dry_run,
         )
-        if task.labels:
+        if task.labels_to_change:
             self.has_relabeled = True
         self._drain.workers.submit(pod.key, partial(self._disconnect_in_worker, task, timeout_s))
 
     def _disconnect_in_worker(self, task: _DisconnectTask, timeout_s: float) -> TaskResult:
+        """Send the requests. Return the API server's answer to the loop, or the callback with which it continues."""
         drain = self._drain
         pod = task.pod
         if drain.strategy(pod).moves_first and task.ready_siblings:
             connections.await_connected(drain.writer, task.ready_siblings, self._clock, drain.waits_end_at)
-        if not task.labels:
+        if not task.labels_to_change:
             return partial(self._evict_without_relabeling, pod)
         if task.needs_dry_run and not drain.params.disable_eviction:
             answer = drain.writer.would_evict(pod, grace_s=None, timeout_s=timeout_s)
@@ -148,7 +149,7 @@ class Disconnector:
         # Annotating a sibling makes the disruption controller recount the PDB's pods.
         to_annotate = task.ready_siblings if task.has_budget else ()
         try:
-            exists = connections.leave(self._drain.writer, task.pod, task.record, task.labels, to_annotate)
+            exists = connections.leave(self._drain.writer, task.pod, task.record, task.labels_to_change, to_annotate)
         except ApiError as err:
             if not is_refusal(err):
                 raise
