@@ -243,15 +243,19 @@ def _apply_merge_patch(document: Document, patch: Document) -> dict[str, Any]:
 
 
 def apply_json_patch(document: Document, operations: Iterable[Operation]) -> dict[str, Any]:
-    """Apply `test`, `add`, `replace` and `remove`. Raise ValueError or LookupError if an operation fails."""
+    """Return a patched copy. Raise ValueError or LookupError if an operation fails."""
     result = copy.deepcopy(dict(document))
     for operation in operations:
+        value = operation.get("value")
+        if operation["op"] in ("copy", "move"):
+            source, key = _parent_and_position(result, operation["from"])
+            value = source.pop(key) if operation["op"] == "move" else source[key]
+        value = copy.deepcopy(value)
         parent, position = _parent_and_position(result, operation["path"])
-        value = copy.deepcopy(operation.get("value"))
         match operation["op"]:
-            case "add" if isinstance(parent, list):
+            case "add" | "copy" | "move" if isinstance(parent, list):
                 parent.insert(position, value)
-            case "add" | "replace":
+            case "add" | "copy" | "move" | "replace":
                 parent[position] = value
             case "remove":
                 del parent[position]

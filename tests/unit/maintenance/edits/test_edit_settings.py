@@ -101,6 +101,13 @@ def test_kubelet_patch_that_fails_is_named_without_its_contents(text):
         patches.patched_kubelet({"a": 1}, {"kubeletconfiguration+json.yaml": text})
 
 
+@pytest.mark.parametrize(("op", "expected"), [("copy", {"a": 1, "b": 1}), ("move", {"b": 1})])
+def test_kubelet_patch_may_copy_or_move_a_value(op, expected):
+    files = {"kubeletconfiguration+json.yaml": f"[{{op: {op}, from: /a, path: /b}}]"}
+
+    assert patches.patched_kubelet({"a": 1}, files) == expected
+
+
 def test_users_file_of_the_same_name_applies_first():
     name = "kubeletconfiguration~edits+merge.yaml"
 
