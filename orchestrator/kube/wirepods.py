@@ -141,6 +141,11 @@ class PodSpec(Wire):
         """Its init containers and its containers."""
         return (*(self.init_containers or ()), *(self.containers or ()))
 
+    @property
+    def containers_and_sidecars(self) -> tuple[Container, ...]:
+        """The containers that keep running after the pod has started."""
+        return (*(self.containers or ()), *(c for c in self.init_containers or () if c.is_sidecar))
+
     def container_and_variable_names(self) -> Iterator[str]:
         """Yield the names of its containers and of their environment variables, which are decoded only on demand."""
         for container in self.all_containers:
@@ -172,10 +177,9 @@ class PodSpec(Wire):
     def scheduling(self) -> Scheduling:
         """Return the pod's scheduling constraints."""
         # Source: kube-scheduler, `util/utils.go`, GetHostPorts: those of containers and sidecars.
-        sidecars = (c for c in self.init_containers or () if c.is_sidecar)
         ports = tuple(
             HostPort(port.host_port, port.protocol or "TCP", _host_address(port))
-            for container in (*(self.containers or ()), *sidecars)
+            for container in self.containers_and_sidecars
             for port in container.ports or ()
             if port.host_port
         )
@@ -227,6 +231,7 @@ class ContainerStatus(Wire):
     last_state: ContainerState | None = None
     container_id: str = msgspec.field(default="", name="containerID")
     restart_count: int = 0
+    name: str = ""
 
     @property
     def crashed(self) -> bool:
@@ -327,9 +332,15 @@ class PodObject(Wire):
             pre_stop=any(c.lifecycle and c.lifecycle.pre_stop for c in self.spec.all_containers),
             completes=self.spec.restart_policy in ("Never", "OnFailure"),
             restarts=max((c.restart_count for c in status.all_containers), default=0),
-            crashed=any(c.crashed for c in status.container_statuses or ()),
+            crashed=self._has_crashed(),
             readiness_probe=any(c.readiness_probe is not None for c in self.spec.all_containers),
         )
+
+    def _has_crashed(self) -> bool:
+        """Return whether a container or a sidecar has crashed. Other init containers are meant to exit."""
+        sidecar_names = {c.name for c in self.spec.init_containers or () if c.is_sidecar}
+        sidecars = (c for c in self.status.init_container_statuses or () if c.name in sidecar_names)
+        return any(c.crashed for c in (*(self.status.container_statuses or ()), *sidecars))
 
     def _empty_dir_mounts(self) -> tuple[EmptyDirMount, ...]:
         """Return the writable emptyDir mounts, each with a guess at what it contains."""
@@ -337,7 +348,7 @@ class PodObject(Wire):
         if not volumes:
             return ()
         volume_by_path: dict[str, str] = {}
-        for container in self.spec.containers or ():
+        for container in self.spec.containers_and_sidecars:
             for mount in container.mounts:
                 if mount.name in volumes and not mount.read_only:
                     volume_by_path[mount.mount_path] = mount.name
@@ -417,11 +428,8 @@ def _requests(spec: PodSpec) -> dict[str, float]:
 def _running_requests(spec: PodSpec) -> dict[str, float]:
     """Return the sum over containers and sidecars."""
     total: dict[str, float] = {}
-    for container in spec.containers or ():
+    for container in spec.containers_and_sidecars:
         _add(total, container.requests)
-    for container in spec.init_containers or ():
-        if container.is_sidecar:
-            _add(total, container.requests)
     return total
 
 

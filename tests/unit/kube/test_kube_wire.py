@@ -55,6 +55,25 @@ def node(spec=None, **metadata):
 # ---- pods -----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.parametrize(("policy", "counts"), [("Always", True), ("", False)])
+def test_crash_of_a_sidecar_counts_unlike_that_of_an_init_container(policy, counts):
+    crash = {"exitCode": 1, "startedAt": "2026-01-01T00:00:00Z", "finishedAt": "2026-01-01T00:00:05Z"}
+    found = pod(
+        spec={"initContainers": [{"name": "proxy", "restartPolicy": policy}]},
+        initContainerStatuses=[{"name": "proxy", "lastState": {"terminated": crash}}],
+    )
+
+    assert found.crashed is counts
+
+
+@pytest.mark.parametrize(("policy", "paths"), [("Always", ["/data"]), ("", [])])
+def test_empty_dir_of_a_sidecar_counts_unlike_that_of_an_init_container(policy, paths):
+    container = {"restartPolicy": policy, "volumeMounts": [{"name": "data", "mountPath": "/data"}]}
+    found = pod(spec={"initContainers": [container], "volumes": [{"name": "data", "emptyDir": {}}]})
+
+    assert [mount.path for mount in found.empty_dir_mounts] == paths
+
+
 def test_an_object_with_nothing_but_metadata_can_be_read():
     found = pod()
 
