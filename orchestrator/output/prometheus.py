@@ -15,7 +15,8 @@ from dataclasses import dataclass
 _NAME = r"[a-zA-Z_:][a-zA-Z0-9_:]*"
 _LABEL = r'[a-zA-Z_][a-zA-Z0-9_]*="(?:[^"\\]|\\[\\"n])*"'
 _LABELS = rf"\{{{_LABEL}(?:,{_LABEL})*\}}"  # {node="a",role="b"}
-_VALUE = r"(?:[-+]?[0-9][-+.0-9e]*|NaN|[-+]Inf)"
+_NUMBER = r"[-+]?[0-9]+(?:\.[0-9]*)?(?:e[-+]?[0-9]+)?"
+_VALUE = rf"(?:{_NUMBER}|NaN|[-+]Inf)"
 _COMMENT_LINE = re.compile(rf"# (?P<keyword>HELP|TYPE) (?P<metric>{_NAME}) .+")
 _SAMPLE_LINE = re.compile(rf"(?P<metric>{_NAME})(?:{_LABELS})? {_VALUE}")
 #: Larger floats are written with an exponent, instead of with twenty digits or more.

@@ -35,3 +35,9 @@ def test_a_metric_can_be_left_out_and_its_help_goes_with_the_last_of_its_lines()
 
 def test_sample_without_labels_survives_a_merge():
     assert merge("", gauge("run_ok", "Well.", [({}, 0)])).endswith("\nrun_ok 0\n")
+
+
+def test_samples_with_malformed_numbers_are_dropped():
+    valid = "a 1e+20\nb 2.5e-07\nc 3\n"
+
+    assert merge(f"{valid}d 1.2.3\ne 1e\n", "") == valid
