@@ -296,16 +296,17 @@ def _state_of(key: HostKey, stored: set[HostKey], presented: Sequence[HostKey]) 
 
 
 def _stored_keys(entries: Sequence[KnownHost], name: str, presented: Sequence[HostKey]) -> set[HostKey]:
-    """Return the host's keys in known_hosts. An entry without the port only counts if the host presents its key."""
-    host = _without_port(name)
-    stored: set[HostKey] = set()
-    for entry in entries:
-        if entry.marker:
-            continue
-        covers_bare_host = bool(host) and entry.covers(host)
-        if entry.covers(name) or (covers_bare_host and entry.key in presented):
-            stored.add(entry.key)
-    return stored
+    """Return the host's keys in known_hosts.
+
+    As in `evaluate_key`, entries for `host` only count if there are none for `[host]:port`. Even then they can only
+    confirm a presented key: a different key may belong to the server on port 22.
+    """
+    plain_entries = [entry for entry in entries if not entry.marker]
+    exact_keys = {entry.key for entry in plain_entries if entry.covers(name)}
+    bare_host = _without_port(name)
+    if exact_keys or not bare_host:
+        return exact_keys
+    return {entry.key for entry in plain_entries if entry.covers(bare_host) and entry.key in presented}
 
 
 # ---- change files ---------------------------------------------------------------------------------------------

@@ -318,3 +318,9 @@ def test_a_file_in_utf_16_is_named_and_not_mistaken_for_an_empty_one(tmp_path):
         known_hosts.load([path])
 
     assert f"iconv -f utf-16 -t utf-8 {path}" in caught.value.remedy
+
+
+def test_entry_without_the_port_does_not_hide_a_changed_key():
+    found = entries(line("node-1", NEW), line("[node-1]:2222", OLD))
+
+    assert known_hosts.key_states(found, "node-1", "[node-1]:2222", [NEW], replace=True) == {NEW: "changed"}
