@@ -66,10 +66,11 @@ def parse_extra_args(arguments: Any) -> list[str]:
 
 
 def yaml_section(yaml_text: str | None, *keys: str) -> Mapping[str, Any]:
-    """Return the mapping under these nested keys; {} if it is missing, or the YAML is invalid."""
+    """Return the mapping under these nested keys; {} if there is no such mapping, or the YAML is invalid."""
     section = parse_mapping(yaml_text or "") or {}
     for key in keys:
-        section = section.get(key) or {}
+        value = section.get(key)
+        section = value if isinstance(value, dict) else {}
     return section
 
 

@@ -498,3 +498,7 @@ def test_separate_gate_of_the_running_kubelet_is_reported():
     host = kubelet("", arguments=("--feature-gates", "APIServerTracing=true"))
 
     assert only(situation(plane(), host), "RemovedFeatureGates").text == Mentions("APIServerTracing")
+
+
+def test_feature_gates_that_are_not_a_mapping_are_skipped():
+    assert not found(situation(proxy_config="featureGates: [TopologyAwareHints: true]\n"), "RemovedFeatureGates")
