@@ -1,5 +1,8 @@
 """Split a shell script into tokens and here-documents, and track the quoting around them.
 
+`shell_variables` needs this to rewrite each `${NAME}` of a playbook to suit its quoting. It is not a full parser: all
+syntax that does not affect quoting is read as ordinary text.
+
 Source: the Bash manual, "Here Documents".
 """
 
@@ -9,23 +12,34 @@ import re
 import shlex
 from dataclasses import dataclass
 
-#: What is special even in double quotes: `${NAME}`, an escaped character, `$(` and `$((`.
-_EXPANSIONS = r"(?P<reference>\$\{\s*\w+\s*\})|\\.|\$\(\(?"
-_EXPANSION_OR_CHARACTER = re.compile(rf"{_EXPANSIONS}|.", re.DOTALL)
 _COMMAND_START = r"(?:^|(?<=[\n;&|(]))[ \t]*"
 _WORD_START = r"(?:^|(?<=[\s;&|(]))"
 _WORD_END = r"(?=[\s;&|)]|\Z)"
-#: `sh -c ` or `/usr/bin/bash -e -xc `.
-_SHELL_DASH_C = r"(?:/usr)?(?:/bin/)?(?:ba|da)?sh(?:[ ]+-\w+)*[ ]+-\w*c[ ]+"
-#: `EOF`, `'EOF'`, `"EOF"` or `\EOF`.
-_DELIMITER = r"""(?:'[^']*'|"[^"\\]*"|\\.|[^\s;&|<>()'"\\])+"""
-_INNER_SHELL = rf"(?P<shell>{_COMMAND_START}{_SHELL_DASH_C})'(?P<script>[^']*)'{_WORD_END}"
+
+# What is special even in double quotes.
+_REFERENCE = r"(?P<reference>\$\{\s*\w+\s*\})"  # ${NAME}
+_ESCAPED_CHARACTER = r"\\."
+_SUBSTITUTION_START = r"\$\(\(?"  # `$(` or `$((`
+_EXPANSIONS = f"{_REFERENCE}|{_ESCAPED_CHARACTER}|{_SUBSTITUTION_START}"
+_EXPANSION_OR_CHARACTER = re.compile(rf"{_EXPANSIONS}|.", re.DOTALL)
+
+# A script for another shell, as in `/usr/bin/bash -e -xc 'echo hello'`.
+_SHELL_PROGRAM = r"(?:/usr)?(?:/bin/)?(?:ba|da)?sh"
+_FLAGS_ENDING_IN_C = r"(?:[ ]+-\w+)*[ ]+-\w*c[ ]+"
+_INNER_SHELL = rf"(?P<shell>{_COMMAND_START}{_SHELL_PROGRAM}{_FLAGS_ENDING_IN_C})'(?P<script>[^']*)'{_WORD_END}"
+
+# `<<` or `<<-`, followed by `EOF`, `'EOF'`, `"EOF"` or `\EOF`.
+_SINGLE_QUOTED = r"'[^']*'"
+_DOUBLE_QUOTED = r'"[^"\\]*"'
+_WORD_CHARACTER = r"""[^\s;&|<>()'"\\]"""
+_DELIMITER = f"(?:{_SINGLE_QUOTED}|{_DOUBLE_QUOTED}|{_ESCAPED_CHARACTER}|{_WORD_CHARACTER})+"
 _HERE_DOCUMENT_OPENING = rf"(?P<redirection><<-?)[ \t]*(?P<delimiter>{_DELIMITER})"
+
 #: The outermost named group, which a match reports as `lastgroup`, is the kind of token.
 _CODE_TOKEN = re.compile(
     rf"""{_EXPANSIONS}
     | (?P<inner_shell>{_INNER_SHELL})              # sh -c 'echo hello'
-    | (?P<single_quoted>'[^']*')                   # 'hello'
+    | (?P<single_quoted>{_SINGLE_QUOTED})          # 'hello'
     | <<<                                          # a here-string
     | (?P<here_document>{_HERE_DOCUMENT_OPENING})  # <<EOF
     | (?P<case>case(?=\s[^\n]{{1,200}}\sin\b))     # the first word of: case $x in
@@ -37,6 +51,7 @@ _COMMENT = re.compile(rf"{_WORD_START}#[^\n]*")
 HERE_DOCUMENT = "<<"
 _ARITHMETIC = "$(("
 #: Each token that opens a nested construct, and the one that closes it.
+#: `case` is one, so that the `)` after its patterns does not close an enclosing `$(`.
 _CLOSING = {'"': '"', "`": "`", "(": ")", "$(": ")", _ARITHMETIC: ")", "case": "esac"}
 
 
@@ -73,9 +88,9 @@ class ShellScanner:
     @property
     def in_code(self) -> bool:
         """Whether `#`, `'` and `<<` are shell syntax here. In quotes they are text; in arithmetic, `<<` is a shift."""
-        innermost_constructs = self._nesting[-3:]  # enough for two levels of parentheses: `$(( ((1 << 2) + 1) * 3 ))`
-        in_arithmetic = _ARITHMETIC in innermost_constructs
-        return not self.in_quotes and not in_arithmetic
+        # Parentheses do not change the syntax: `$(( (1 << 2) * 3 ))` is arithmetic throughout.
+        innermost = next(construct for construct in reversed(self._nesting) if construct != "(")
+        return not self.in_quotes and innermost != _ARITHMETIC
 
     def read_token(self, *, allow_comments: bool) -> re.Match[str]:
         """Read the next token. Its `lastgroup` is its kind, such as `reference`; None for ordinary text."""

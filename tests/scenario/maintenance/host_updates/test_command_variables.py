@@ -41,6 +41,8 @@ def printed(command, value):
         ("printf %s \"`printf %s '${v}'`\"", "@"),
         ("printf %s \"$(case a in a) printf %s '${v}';; esac)'${v}'\"", "@'@'"),
         ("printf %s $((1 << 2))\nprintf %s '${v}'", "4@"),
+        ("printf %s $(( (((1 << 2))) ))\nprintf %s '${v}'", "4@"),
+        ("printf %s $(( $(printf %s ')' | wc -c) << 2 ))\nprintf %s '${v}'", "4@"),
         ("cat <<EOF\nit's ${v}\nEOF\nprintf %s '${v}'", "it's @\n@"),
         ("cat <<EOF\n$(printf %s '${v}')\nEOF", "@\n"),
         ("cat <<'EOF'\n$x `y` ${v} \\\nEOF", "$x `y` @ \\\n"),
