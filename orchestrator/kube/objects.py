@@ -53,17 +53,16 @@ class ApiObjects(ApiReader):
             answer = self._get(path, {**query, **paging}, what, allow_status=GONE if token else None)
             page = self._parse(_PAGE_DECODER, answer, what)  # the Status of a 410 decodes as an empty page with a token
             items = page.items or []
-            expired = answer.status == GONE
-            has_new_token = page.metadata.continue_ not in ("", token)
-            if expired and not has_new_token:
+            next_token = page.metadata.continue_
+            can_continue = next_token not in ("", token)
+            if answer.status == GONE and not can_continue:
                 raise self._session.failure(answer, what)
             yield items
-            token = page.metadata.continue_
+            token = next_token
             if not token:
                 return
             if items:
-                items_that_fit = _PAGE_BYTES * len(items) // len(answer.body)
-                limit = max(1, min(CHUNK_SIZE, items_that_fit))
+                limit = _next_page_limit(item_count=len(items), size_bytes=len(answer.body))
 
     def get_or_none(self, path: str) -> _JsonObject | None:
         """Read one object. Return None if it does not exist."""
@@ -130,6 +129,12 @@ class ApiObjects(ApiReader):
         what = f"{'read' if method == 'GET' else 'write'} {path}"
         answer = self._retried(retry.API_READ, lambda: self._attempt(method, path, what, **request))
         return self._parse(_OBJECT_DECODER, answer, what)
+
+
+def _next_page_limit(*, item_count: int, size_bytes: int) -> int:
+    """Return how many objects fit in a page, if they are as large as those of the last one."""
+    items_that_fit = _PAGE_BYTES * item_count // size_bytes
+    return max(1, min(CHUNK_SIZE, items_that_fit))
 
 
 def _try_create(post: Callable[[], Response]) -> bool:

@@ -115,25 +115,21 @@ def _with_addons(
     """Add how CoreDNS and kube-proxy differ from what kubeadm would install."""
     node = reference.host.node
     addons = queries.read_addons(reader, node)  # None for an absent addon; no key for an unreadable one
-    installed = {name: addon for name, addon in addons.items() if addon}
-    absent = [name for name, addon in addons.items() if addon is None]
-    unreadable = sorted(ADDON_SECTIONS.keys() - addons.keys())
+    disabled = {name for name, section in ADDON_SECTIONS.items() if disables(cluster_configuration_yaml, section)}
+    unexpectedly_absent = tuple(name for name, addon in addons.items() if addon is None and name not in disabled)
 
     # An addon that is disabled for kubeadm may still be installed: Kubespray brings its own CoreDNS.
-    disabled = {name for name, section in ADDON_SECTIONS.items() if disables(cluster_configuration_yaml, section)}
-    kubeadm_skips_disabled = all(hop.to.major_minor >= _SKIPS_DISABLED_SINCE for hop in upgrade_path)
-    skipped = disabled if kubeadm_skips_disabled else set()
-    overwritten = {name: addon for name, addon in installed.items() if name not in skipped}
-
+    untouched = disabled if _kubeadm_skips_disabled_addons(upgrade_path) else set()
+    overwritten = {name: addon for name, addon in addons.items() if addon and name not in untouched}
     comparison, rejected_by_api_server = survey.compare_addons(reference.kubeadm, overwritten, reference.user_patches)
-    if unreadable:
+
+    if unreadable := sorted(ADDON_SECTIONS.keys() - addons.keys()):
         comparison = replace(comparison, problem=f"kubectl on {node} cannot read {' and '.join(unreadable)}")
-    return replace(
-        edits,
-        addons=comparison,
-        absent_addons=tuple(name for name in absent if name not in disabled),
-        rejected_addons=rejected_by_api_server,
-    )
+    return replace(edits, addons=comparison, absent_addons=unexpectedly_absent, rejected_addons=rejected_by_api_server)
+
+
+def _kubeadm_skips_disabled_addons(upgrade_path: UpgradePath) -> bool:
+    return all(hop.to.major_minor >= _SKIPS_DISABLED_SINCE for hop in upgrade_path)
 
 
 def _try_health_check_job(reader: ClusterReader, host: HostFacts, cluster_configuration_yaml: str) -> str:

@@ -239,17 +239,23 @@ def kms_socket_script(manifest_text: str) -> str:
 
     If the host's /run/kms is mounted at /kms, `unix:///kms/a.sock` becomes `unix:///run/kms/a.sock`.
     """
-    slashes = "//*"  # one or more
-    # Group 1: what ends a directory's path in YAML or JSON: a slash, quote, comma, space, `]`, `}` or the line's end.
+    # Replaced sockets get a temporary scheme, so that the command for a later mount does not match them again.
+    temporary_scheme = "unix:@"
+    commands = [
+        _sed_replace_socket_directory(container_path, temporary_scheme + host_path)
+        for container_path, host_path in Manifest("kube-apiserver", manifest_text).mounts
+    ]
+    commands.append(f"s#{temporary_scheme}#unix://#g")
+    return "".join(f"{command}\n" for command in commands)
+
+
+def _sed_replace_socket_directory(directory: str, replacement: str) -> str:
+    """Return a sed command that replaces `unix://DIRECTORY`, but not `/kms` in `unix:///kms2`."""
+    scheme = "unix://*"  # with one or more slashes
+    # What ends a directory's path in YAML or JSON: a slash, quote, comma, space, `]`, `}` or the line's end.
     path_end = r"""\([]/"', }]\|$\)"""
-    replaced_marker = "unix:@"  # stands for `unix://` until the last line, so that no socket is replaced twice
-    lines = []
-    for container_path, host_path in Manifest("kube-apiserver", manifest_text).mounts:
-        pattern = f"unix:{slashes}{_escape_for_sed(container_path)}{path_end}"
-        replacement = f"{replaced_marker}{_escape_for_sed(host_path)}\\1"
-        lines.append(f"s#{pattern}#{replacement}#g")  # s#unix://*/kms\(…\)#unix:@/run/kms\1#g
-    lines.append(f"s#{replaced_marker}#unix://#g")
-    return "".join(f"{line}\n" for line in lines)
+    same_path_end = r"\1"
+    return f"s#{scheme}{_escape_for_sed(directory)}{path_end}#{_escape_for_sed(replacement)}{same_path_end}#g"
 
 
 def _escape_for_sed(path: str) -> str:

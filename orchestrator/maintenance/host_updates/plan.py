@@ -166,15 +166,18 @@ def in_order(hosts: Iterable[HostTask]) -> list[HostTask]:
 
 
 def add_download_wave(maintenance: MaintenanceSteps, hosts: Sequence[HostTask], order: Sequence[HostTask]) -> None:
-    """Bring all packages and files to the hosts before any drain. The first batch of `order` installs, too."""
+    """Bring all packages and files to the hosts before any drain.
+
+    `order` lists the hosts in the order of their maintenance. Its first batch also installs its updates in this wave.
+    """
     if not any(host.updates or host.command for host in hosts):
         return
     # A node's `before` hook must precede its installation, so with such a hook no node installs this early.
-    first_batch = () if maintenance.options.hooks.before else _next_batch(maintenance, order)
+    installing_hosts = () if maintenance.options.hooks.before else _next_batch(maintenance, order)
 
     def lane(host: HostTask) -> Iterator[Step[Any]]:
         yield from fetch_steps(maintenance, host)
-        if host in first_batch:
+        if host in installing_hosts:
             yield from install_in_service(maintenance, host)
 
     maintenance.build.wave(*(lane(host) for host in hosts))
@@ -199,11 +202,12 @@ def add_maintenance_waves(
         if new_workers and is_worker_batch:
             _add_replacement_waves(maintenance, batch, new_workers)
         else:
-            lanes = [_node_steps(maintenance, host, last_node) for host in batch]
             may_install_ahead = is_worker_batch and not is_first and not maintenance.options.hooks.before
-            if may_install_ahead:
-                lanes += [install_in_service(maintenance, host) for host in _next_batch(maintenance, remaining)]
-            maintenance.build.wave(*lanes)
+            installing_ahead = _next_batch(maintenance, remaining) if may_install_ahead else ()
+            maintenance.build.wave(
+                *(_node_steps(maintenance, host, last_node) for host in batch),
+                *(install_in_service(maintenance, host) for host in installing_ahead),
+            )
         is_first = False
 
     _add_tidy_wave(maintenance, hosts, new_workers)
@@ -241,7 +245,7 @@ def _node_steps(maintenance: MaintenanceSteps, host: HostTask, last_node: str) -
     if node in maintenance.control_planes:
         yield _health_gate(maintenance, node, id_suffix="before", checks=("api", "etcd"))
     yield from maintenance.begin_node(node)
-    yield from install_in_service(maintenance, host)
+    yield from install_in_service(maintenance, host)  # nothing if an earlier wave installs them
     if host.needs_drain:
         yield from _finish_with_drain(maintenance, host, last_node)
     elif host.reboot is REBOOT_IF_REQUIRED:
@@ -302,7 +306,7 @@ def _out_of_service(maintenance: MaintenanceSteps, host: HostTask, last_node: st
                 control_planes=maintenance.control_planes,
             )
             yield maintenance.build.step(node, params, host.command.timeout_s + maintenance.options.reboot_timeout_s)
-        yield from install_steps(maintenance, host)
+        yield from install_steps(maintenance, host)  # only updates that restart node services are left
         yield from reboot_steps(maintenance, host)
         if host.command and host.command.kubelet_version:
             yield maintenance.build.step(

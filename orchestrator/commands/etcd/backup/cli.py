@@ -142,14 +142,10 @@ def backup(
     if metrics_file and not is_dry_run:
         metrics_attempt = monitoring.Attempt(metrics_file.absolute(), urls, app.clock.wall())
     outcome = _run_backup(app, request, metrics_attempt, lock_wait_s=None if is_dry_run else wait, quiet=quiet)
+    if outcome.exit_code == WORK_NEEDED or not outcome.run:
+        _finish_without_snapshot(app, outcome, urls, common)
+        return
     snapshot_node = outcome.plan.nodes()[0]
-    if outcome.exit_code == WORK_NEEDED:  # only after a dry run
-        summary = f"Would back up etcd from {snapshot_node} to {', '.join(urls)}{perform.result_suffix(app)}."
-        perform.finish(app, outcome, common.output, "backed up", result_text=summary)
-        return
-    if not outcome.run:  # no step had anything to do
-        perform.finish(app, outcome, common.output, "backed up")
-        return
     result = backups.result_of_run(app, urls, outcome.run, snapshot_node)
     if metrics_attempt:
         monitoring.write_metrics(app, metrics_attempt, outcome.run)
@@ -157,6 +153,16 @@ def backup(
         return
     document = report.list_document(result.catalogues, failed=(), now=app.clock.wall())
     show(common.output, document, report.format_backup(result.record, result.copies, elapsed(outcome.took_s)))
+
+
+def _finish_without_snapshot(app: App, outcome: RunOutcome, urls: Sequence[str], common: Common) -> None:
+    """Report what a dry run would do, or that no step had anything to do."""
+    if outcome.exit_code == WORK_NEEDED:
+        snapshot_node = outcome.plan.nodes()[0]
+        summary = f"Would back up etcd from {snapshot_node} to {', '.join(urls)}{perform.result_suffix(app)}."
+        perform.finish(app, outcome, common.output, "backed up", result_text=summary)
+    else:
+        perform.finish(app, outcome, common.output, "backed up")
 
 
 def _run_backup(

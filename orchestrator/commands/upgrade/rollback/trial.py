@@ -60,12 +60,7 @@ def prepare(
     hosts = {control_plane: host for control_plane, (host, _) in hosts_and_backups.items()}
     trial = facts.find_trial(configuration, hosts.values())
     if trial is None:  # the caller only passes `only_node` after it has found a trial
-        raise BadUsage(
-            "there is no trial to roll back, and no node was given",
-            remedy=suggest.orchestrator(
-                "upgrade rollback", control_planes[0] if control_planes else "NODE", "--dry-run"
-            ),
-        )
+        raise _no_trial_error(control_planes)
 
     selected = (only_node,) if only_node else control_planes
     nodes_to_roll_back = _rollback_targets(_rollback_order(reader, selected), nodes, hosts_and_backups, trial)
@@ -76,8 +71,7 @@ def prepare(
         _check_node(app, each, hosts[each.name], choice, say)
 
     if detour is None:
-        trial_options = record.read_options(reader, control_planes, trial)
-        detour = trial_options.redirect_api_clients if trial_options else True
+        detour = _trial_used_detour(reader, control_planes, trial)
     others_are_rolled_back = all(_runs_minor_version(host, to) for name, host in hosts.items() if name not in selected)
     request = TrialRollback(
         options.name,
@@ -92,6 +86,20 @@ def prepare(
     if request.ends_trial:
         check_kubectl(reader, nodes_to_roll_back[0].name, to, choice.accept)
     return PreparedRollback(to, rollback(request), losses=(), api_address=options.api_address)
+
+
+def _no_trial_error(control_planes: Sequence[str]) -> BadUsage:
+    example_node = control_planes[0] if control_planes else "NODE"
+    return BadUsage(
+        "there is no trial to roll back, and no node was given",
+        remedy=suggest.orchestrator("upgrade rollback", example_node, "--dry-run"),
+    )
+
+
+def _trial_used_detour(reader: ClusterReader, control_planes: tuple[str, ...], trial: Trial) -> bool:
+    """Return whether the trial redirected API clients; True if it recorded no options."""
+    options = record.read_options(reader, control_planes, trial)
+    return options.redirect_api_clients if options else True
 
 
 def _rollback_targets(
