@@ -149,20 +149,16 @@ def stop(request: StopRequest) -> Plan:
         build.waves += request.backup.waves
     build.on_hosts(build.control_plane_hosts, host_steps.WriteRecord.Params(record=record))
 
-    pods_to_halt: dict[str, list[Pod]] = {stage: [] for stage in STAGES}
     if request.running:
         build.on_cluster(api_steps.TaintNodes.Params())
-        pods = _ApplicationPods(request.running)
-        _add_pod_deletions(build, record.applications, pods)
-        for stage in STAGES:
-            pods_to_halt[stage] = pods.of(
-                each for each in record.applications if each.stage == stage and each.stay_reason
-            )
+        _add_pod_deletions(build, record.applications, _ApplicationPods(request.running))
 
     # After this wave, nothing starts a container again, marks a node as lost, or evicts its pods.
     build.halt_components(request.hosts, [KUBELET, CONTROLLER_MANAGER, SCHEDULER], id_suffix="controllers")
     if request.running:
         build.on_cluster(api_steps.ReleaseLeaderLease.Params())  # releases the controller manager's leader lease
+
+    pods_to_halt = _pods_to_halt_by_stage(request)
     # Volumes are unmounted after their users have stopped, but while the storage system still runs.
     for stage in _STAGES_BEFORE_STORAGE:
         build.halt_pods(pods_to_halt[stage], stage)
@@ -182,6 +178,15 @@ def stop(request: StopRequest) -> Plan:
     build.on_hosts(remote_workers, sync_and_power_off)
     build.on_hosts(needed_until_the_end, sync_and_power_off)
     return build.plan(STOP, f"stop the cluster {request.cluster_name}")
+
+
+def _pods_to_halt_by_stage(request: StopRequest) -> dict[str, list[Pod]]:
+    """Return the pods that are not deleted. None are known if the API is down."""
+    if not request.running:
+        return {stage: [] for stage in STAGES}
+    pods = _ApplicationPods(request.running)
+    staying = [each for each in request.record.applications if each.stay_reason]
+    return {stage: pods.of(each for each in staying if each.stage == stage) for stage in STAGES}
 
 
 class _ApplicationPods:

@@ -301,19 +301,19 @@ class NodeDrain:
 
     def _await_in_flight_calls(self) -> None:
         """Wait for the answers to label changes and evictions, and evict the pods that have left their Services."""
-        needs_clean_up = self._mover.has_relabeled or self._requester is not None
-
-        def must_wait() -> bool:
-            # An eviction only matters if it could race with restoring labels or withdrawing EvictionRequests.
-            eviction_could_race = needs_clean_up and self._queue.is_evicting
-            return self._mover.is_relabeling or eviction_could_race
-
-        while must_wait():
+        # An eviction only matters if it could race with restoring labels or withdrawing EvictionRequests.
+        include_evictions = self._mover.has_relabeled or self._requester is not None
+        while self._has_calls_in_flight(include_evictions=include_evictions):
             self._drain.run.guard()
             now = self._drain.run.clock.now()
             self._evict_disconnected(now)
             idle_s = _seconds_until_earliest([now + REPORT_S, self._disconnector.next_at()], now)
             self._handle_result(self._drain.workers.take(idle_s))
+
+    def _has_calls_in_flight(self, *, include_evictions: bool) -> bool:
+        if self._mover.is_relabeling:
+            return True
+        return include_evictions and self._queue.is_evicting
 
 
 def _seconds_until_earliest(times: list[float | None], now: float) -> float:

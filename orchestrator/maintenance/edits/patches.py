@@ -118,6 +118,7 @@ def _is_patchable(edit: Edit) -> bool:
 
 
 def _set_flag(edit: Edit, pod: Document) -> Iterator[Operation]:
+    """Replace the arguments that kubeadm plans for a flag with the edited ones."""
     index = component_index(pod, edit.target)
     container = _Location(f"/spec/containers/{index}", pod["spec"]["containers"][index])
     old_args = _existing_arguments(container, edit.flag)
@@ -130,26 +131,34 @@ def _set_flag(edit: Edit, pod: Document) -> Iterator[Operation]:
         return
     # Many flags accumulate their values if they are repeated, so kubeadm's own values have to go.
     for old in reversed(old_args):  # last first, so that the other positions stay valid
-        yield {"op": "test", "path": old.pointer, "value": old.value}
-        if gates := _other_feature_gates(old.value, edit.flag):
-            yield {"op": "replace", "path": old.pointer, "value": f"{_FEATURE_GATES}={','.join(gates)}"}
-        else:
-            yield {"op": "remove", "path": old.pointer}
+        yield from _unset_flag(old, edit.flag)
     for arg in new_args:
         yield {"op": "add", "path": f"{container.pointer}/command/-", "value": arg}
 
 
+def _unset_flag(arg: _Location, flag: str) -> Iterator[Operation]:
+    """Remove an argument. If it also lists unrelated feature gates, keep those."""
+    yield {"op": "test", "path": arg.pointer, "value": arg.value}
+    if gates := _other_feature_gates(arg.value, flag):
+        yield {"op": "replace", "path": arg.pointer, "value": f"{_FEATURE_GATES}={','.join(gates)}"}
+    else:
+        yield {"op": "remove", "path": arg.pointer}
+
+
 def _existing_arguments(container: _Location, flag: str) -> list[_Location]:
-    """Find the arguments that set a flag, also under its new name in etcd 3.6, which exits if it gets both names."""
+    return [
+        _Location(f"{container.pointer}/{key}/{position}", arg)
+        for key in ("command", "args")
+        for position, arg in enumerate(container.value.get(key) or ())
+        if _sets_flag(arg, flag)
+    ]
+
+
+def _sets_flag(arg: str, flag: str) -> bool:
+    """Return whether `arg` sets a flag, also under its new name in etcd 3.6, which exits if it gets both names."""
     # Source: etcd 3.6, `embed/config.go`, `Validate`.
-    found = []
-    for key in ("command", "args"):
-        for position, arg in enumerate(container.value.get(key) or ()):
-            name, _, values = arg.partition("=")
-            has_new_name = any(_is_etcd_3_6_form(f"{name}={value}", flag) for value in values.split(","))
-            if name == flag or has_new_name:
-                found.append(_Location(f"{container.pointer}/{key}/{position}", arg))
-    return found
+    name, _, values = arg.partition("=")
+    return name == flag or any(_is_etcd_3_6_form(f"{name}={value}", flag) for value in values.split(","))
 
 
 def _other_feature_gates(arg: str, flag: str) -> list[str]:
@@ -165,8 +174,12 @@ def _other_feature_gates(arg: str, flag: str) -> list[str]:
 
 
 def _is_etcd_3_6_form(arg: str, flag: str) -> bool:
-    """Return whether `arg` sets the flag or feature gate that replaces etcd 3.5's `flag` in 3.6."""
-    return any(in_3_5 == f"{flag}=" and arg.startswith(in_3_6) for in_3_6, in_3_5 in ETCD_3_5_FLAGS.items())
+    """Return whether `arg` sets the flag or feature gate that replaces etcd 3.5's `flag` in 3.6.
+
+    For example, `--watch-progress-notify-interval=5s` replaces `--experimental-watch-progress-notify-interval`.
+    """
+    new_prefixes = tuple(in_3_6 for in_3_6, in_3_5 in ETCD_3_5_FLAGS.items() if in_3_5 == f"{flag}=")
+    return arg.startswith(new_prefixes)
 
 
 def _set_field(edit: Edit, document: Document) -> Iterator[Operation]:

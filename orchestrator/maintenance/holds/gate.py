@@ -78,14 +78,10 @@ class HoldGate:
     def check_lane(self, run_journal: Journal, lane: Lane) -> None:
         """Check for a hold before a step of a node that is in service.
 
-        - A run with `WITH_CLUSTER` pauses before any such step.
-        - Other runs finish a lane that has begun. A playbook's command, for example, may have to put a node back into
-          service, and checks for holds by itself.
-        - A playbook's shell step never counts as begun: it does not check for holds, and restarts from the beginning.
+        Only a run with `WITH_CLUSTER` pauses within a lane. Others finish it: a playbook's command, for example, may
+        have to put a node back into service, and checks for holds by itself.
         """
-        has_begun = any(step.id in run_journal.history and step.action != _SHELL_STEP for step in lane.steps)
-        must_finish_lane = has_begun and self._holding is not Holding.WITH_CLUSTER
-        if not must_finish_lane:
+        if self._holding is Holding.WITH_CLUSTER or not _has_begun(lane, run_journal):
             self.check()
 
     def _blocking_decision(self) -> OperatorDecision | None:
@@ -129,6 +125,11 @@ class HoldGate:
         except ApiError:
             pass  # an outage must not stop the run that repairs it
         return {}
+
+
+def _has_begun(lane: Lane, run_journal: Journal) -> bool:
+    """A playbook's shell step does not count: it does not check for holds, and restarts from the beginning."""
+    return any(step.id in run_journal.history for step in lane.steps if step.action != _SHELL_STEP)
 
 
 def _starts_node_maintenance(plan: Plan) -> bool:

@@ -183,26 +183,27 @@ class UpdateFacts(StepFacts, frozen=True, kw_only=True):
 
 
 def parse_installed_updates(output: str, updates: Sequence[str]) -> UpdateFacts:
-    """Parse the answer of `INSTALLED` for updates such as `curl=8.1`.
-
-    New packages count as installed automatically, because they are only dependencies. dnf tracks that by itself.
-    """
+    """Parse the answer of `INSTALLED` for updates such as `curl=8.1`."""
     parts = sections(output)
     names = [update.partition("=")[0] for update in updates]
     packages = parse_installed(parts.text("packages"))
     reached = parts.text("reached").split()  # the packages that have reached the wanted version
-    new_dependencies = set(names) - set(packages)
-    marked_automatic = set(parts.text("auto").split())
-    uses_apt = "auto" in parts  # hosts with dnf do not print this section
-    automatic = (marked_automatic | new_dependencies) if uses_apt else set()
     up_to_date = {name for name in names if name in reached and packages[name].fully_installed}
     return UpdateFacts(
         missing=[name for name in names if name not in up_to_date],
         held=[name for name in names if name in packages and packages[name].held],
-        auto=[name for name in names if name in automatic],
+        auto=_automatic_packages(parts, names, installed=set(packages)),
         outdated_services=parts.text("services").split(),
         versions=[f"{name}={packages[name].revision}" for name in names if name in packages],
     )
+
+
+def _automatic_packages(parts: Sections, names: Sequence[str], installed: set[str]) -> list[str]:
+    """Return the packages that apt has marked as automatically installed, and new ones, which are only dependencies."""
+    uses_apt = "auto" in parts  # dnf keeps these marks by itself
+    marked = parts.text("auto").split()
+    automatic = [name for name in names if name in marked or name not in installed]
+    return automatic if uses_apt else []
 
 
 def no_longer_offered(output: str) -> list[str]:

@@ -1,8 +1,13 @@
 """Decide whether the run of a rollout's cluster may start or continue now, and what a new run is to install.
 
 A rollout runs a playbook on the clusters of a fleet, stage by stage. A cluster may only get the playbook and the
-version that the earlier stages have run, and after which they have stayed healthy for a while (the soak). A cluster's
-record is kept between calls; the status only describes the current round of checks and runs.
+version that the earlier stages have run, and after which they have stayed healthy for a while (the soak).
+
+State is kept in three places:
+
+- A cluster's *record* has its progress in the rollout, and is kept between calls.
+- The *shared records* are stored in the clusters. They show holds and undos from other machines.
+- The *status* only describes the current round of checks and runs.
 """
 
 from __future__ import annotations
@@ -56,14 +61,19 @@ class RunAdmission:
         self._note_cluster_hold(name)
         if self._is_stopped_by_operator(name):
             return False
-        obstacle = self._obstacle_to_start(stage, name) if is_startable else self._obstacle_to_resume(name)
+        if is_startable:
+            obstacle = self._obstacle_to_start(stage, name)
+            if obstacle is None:
+                obstacle = self._prepare_start(stage, name)
+        else:
+            obstacle = self._obstacle_to_resume(name)
         if obstacle:
             self._note(name, obstacle)
         return obstacle is None
 
     def is_still_admitted(self, name: str) -> bool:
-        """Repeat the checks that a new exchange of records can change: read errors and holds."""
-        if obstacle := self._obstacle_in_records(name):
+        """Repeat the checks that rereading the shared records can change: read errors and holds."""
+        if obstacle := self._obstacle_in_shared_records(name):
             self._note(name, obstacle)
         if name in self._round.status.blocked:
             return False
@@ -72,7 +82,7 @@ class RunAdmission:
 
     def lacks_change(self, name: str) -> bool:
         """Sample the cluster, and return whether its finished run was reverted, or its run is outdated."""
-        self._round.soak.take_samples([name])
+        self._round.soak.take_samples([name])  # notes a reverted run in `status.lacking_change`
         record = self._round.record(name)
         is_in_progress = record.run_exists and not record.finished
         if is_in_progress and (obstacle := self._obstacle_since_start(name)):
@@ -91,17 +101,12 @@ class RunAdmission:
             status.to_approve = obstacle.stage_to_approve
 
     def _obstacle_to_start(self, stage: FleetStage, name: str) -> _StartObstacle | None:
-        obstacle = (
+        return (
             self._obstacle_in_other_runs(stage, name)
             or self._obstacle_in_stages(stage, name)
             or self._approval_obstacle(stage, name)
             or self._window_obstacle(self._round.rollout.clusters[name])
         )
-        if obstacle:
-            return obstacle
-        target_obstacle = self._record_target(stage, name)
-        # Check the other runs again: one may have failed while the clusters were sampled.
-        return target_obstacle or self._obstacle_in_other_runs(stage, name)
 
     def _obstacle_to_resume(self, name: str) -> _StartObstacle | None:
         """Check a run that has begun. It needs no approval or open window, because a node may be out of service."""
@@ -144,7 +149,7 @@ class RunAdmission:
             return _SHOWN_ELSEWHERE
         if self._round.record(name).run_exists:  # it was paused, or its resume was refused
             return self._obstacle_since_start(name)
-        return self._obstacle_in_records(name)
+        return self._obstacle_in_shared_records(name)
 
     def _obstacle_since_start(self, name: str) -> _StartObstacle | None:
         """Check that the clusters before an existing run are still healthy, and as they were when it started.
@@ -164,9 +169,9 @@ class RunAdmission:
                 received_at_start = self._round.record(name).earlier_stages_at_start.get(other)
                 if received_at_start is not None and received_at_start != earlier_record.playbook_and_version:
                     return _StartObstacle(why_outdated=f"its run has another playbook or version than {other} has now")
-        return self._obstacle_in_records(name)
+        return self._obstacle_in_shared_records(name)
 
-    def _obstacle_in_records(self, name: str) -> _StartObstacle | None:
+    def _obstacle_in_shared_records(self, name: str) -> _StartObstacle | None:
         """Check that an undo or a hold in the earlier stages cannot go unnoticed."""
         for other in self._round.clusters_before(name):
             if error := self._round.shared.errors.get(other):
@@ -206,22 +211,25 @@ class RunAdmission:
 
     # ---- what a new run gets ------------------------------------------------------------------------------------
 
-    def _record_target(self, stage: FleetStage, name: str) -> _StartObstacle | None:
-        """Write what a new run is to install into the cluster's record.
+    def _prepare_start(self, stage: FleetStage, name: str) -> _StartObstacle | None:
+        """Fill in the record of a new run, and then make the checks that have to come last."""
+        if not self._round.record(name).run_exists:
+            obstacle = self._prepare_new_run(stage, name)
+            if obstacle:
+                return obstacle
+        # Check the other runs again: one may have failed while the clusters were sampled.
+        return self._patch_release_obstacle(stage, name) or self._obstacle_in_other_runs(stage, name)
 
-        Return an obstacle if no earlier cluster has tried that, or if another cluster of this stage (a peer) is still
-        choosing the patch release.
-        """
+    def _patch_release_obstacle(self, stage: FleetStage, name: str) -> _StartObstacle | None:
+        """Check whether another cluster of this stage (a peer) is still choosing the patch release."""
         record = self._round.record(name)
-        if not record.run_exists and (obstacle := self._prepare_new_run(stage, name)):
-            return obstacle
         peers = {peer: self._round.record(peer) for peer in stage.clusters}
         if chooser := proof.peer_choosing_patch(self._round.rollout.clusters[name], record, peers):
             return _StartObstacle(why_waiting=f"waits for {chooser}, to get the same patch release")
         return None
 
     def _prepare_new_run(self, stage: FleetStage, name: str) -> _StartObstacle | None:
-        """Record the cluster's baseline, playbook and target version, unless there is an obstacle."""
+        """Store the baseline, playbook and target version, unless the cluster is unreadable or the change untried."""
         record = self._round.record(name)
         cluster = self._round.rollout.clusters[name]
         earlier = [self._finished_cluster(other) for other in self._round.clusters_before(name)]
@@ -237,13 +245,13 @@ class RunAdmission:
         record.steps_digest = cluster.steps_digest
         record.earlier_stages_at_start = {other.cluster.name: other.record.playbook_and_version for other in earlier}
         record.started_at = self._round.clock.wall()
-        self._record_baseline(name, sample)
+        self._store_baseline(name, sample)
         return None
 
     def _finished_cluster(self, name: str) -> proof.FinishedCluster:
         return proof.FinishedCluster(self._round.rollout.clusters[name], self._round.record(name))
 
-    def _record_baseline(self, name: str, sample: HealthSample) -> None:
+    def _store_baseline(self, name: str, sample: HealthSample) -> None:
         """Record the cluster's health before its run, for comparison during the soak.
 
         What an unfinished rollout or an earlier attempt broke must still count, so their baseline is inherited.

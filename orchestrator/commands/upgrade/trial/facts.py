@@ -124,12 +124,8 @@ def remaining_path(path: UpgradePath, control_planes: Sequence[HostFacts], confi
             f"some kubelets are too old for {path[-1].to}",
             remedy=f"upgrade them first: {suggest.orchestrator('upgrade apply --to', path[0].to)}",
         )
-
-    def is_reached(to: Version) -> bool:
-        running = {host.components.get(name) for host in control_planes for name in CONTROL_PLANE}
-        return running == {to} and not _needs_version_update(configuration, to)
-
-    return tuple(hop for hop in path if not is_reached(hop.to))
+    running = {host.components.get(name) for host in control_planes for name in CONTROL_PLANE}
+    return tuple(hop for hop in path if running != {hop.to} or _needs_version_update(configuration, hop.to))
 
 
 def _needs_version_update(configuration: str, to: Version) -> bool:
@@ -177,6 +173,7 @@ def rollback_target(host: HostFacts, backups: Sequence[KubeadmBackup], emulated:
             remedy=suggest.orchestrator("upgrade finish"),
         )
     current_versions = _manifest_versions(host)
+    # An interrupted trial or rollback leaves some components at the old version.
     still_old = {
         name: version for name, version in current_versions.items() if version.major_minor == emulated.major_minor
     }
@@ -184,12 +181,12 @@ def rollback_target(host: HostFacts, backups: Sequence[KubeadmBackup], emulated:
 
     backup_by_component = _latest_backups(backups, emulated, to_roll_back)
     without_backup = tuple(name for name in to_roll_back if name not in backup_by_component)
+    # Without a backup, the old image is put into the component's current manifest, so that has to exist.
+    unrecoverable = [name for name in without_backup if name not in current_versions]
 
     old_manifest_versions = {*still_old.values(), *(backup.version for backup in backup_by_component.values())}
     old_version = _version_before_trial(host, old_manifest_versions, emulated)
-    # A component without a backup is rolled back by putting the old image into its current manifest.
-    can_generate_missing_manifests = all(name in current_versions for name in without_backup)
-    if old_version is None or not can_generate_missing_manifests:
+    if old_version is None or unrecoverable:
         raise Refused(
             f"{host.node}: {BACKUPS} has no complete set of {minor(emulated)} manifests",
             remedy=f"restore kubeadm's backups, or keep the new version: {suggest.orchestrator('upgrade finish')}",
