@@ -160,14 +160,19 @@ class Machine:
 
     def _with_identity_check(self, execute: Callable[[str], Completed]) -> Completed:
         """Call `execute` with the expected boot ID. If the host has only rebooted, call it again without one."""
+        expected_boot_id = _ANY_BOOT_ID if self._identity_confirmed else self.boot_id
         try:
-            return execute(_ANY_BOOT_ID if self._identity_confirmed else self.boot_id)
+            return execute(expected_boot_id)
         except _UnexpectedBootId as unexpected:
             actual_boot_id = unexpected.boot_id
+        self._confirm_same_host(actual_boot_id)
+        return execute(_ANY_BOOT_ID)  # the first call has not started the command
+
+    def _confirm_same_host(self, actual_boot_id: str) -> None:
+        """Accept a host that has rebooted. Raise OtherMachine if `recognize` finds that it is a different one."""
         if self.recognize:
-            self.recognize(self._without_boot_id_check(), actual_boot_id)  # raises OtherMachine for the wrong host
+            self.recognize(self._without_boot_id_check(), actual_boot_id)
         self._identity_confirmed = True
-        return execute(_ANY_BOOT_ID)
 
     def _without_boot_id_check(self) -> Machine:
         """Return a new Machine on the same connection that accepts any host."""

@@ -12,7 +12,7 @@ from __future__ import annotations
 import base64
 import re
 from collections.abc import Iterable, Sequence
-from functools import partial
+from functools import cache, partial
 from typing import Any
 
 import msgspec
@@ -292,7 +292,7 @@ class WriteFiles(Converge):
         files = new_contents(
             host,
             self._remaining_changes(writer, step, host) or (),
-            issue=reissuer.issue,
+            issue=reissuer.renew if step.params.is_renewal else reissuer.issue_from_new_ca,
             read=partial(_read_file, writer, step.node),
             read_key=partial(_read_file, writer, step.params.source),
         )
@@ -320,40 +320,32 @@ class _Reissuer:
     """Issues the new certificates of one host. Each CA is read from the source node once."""
 
     def __init__(self, writer: ClusterWriter, params: WriteFiles.Params, clock: Clock) -> None:
-        self._writer = writer
         self._params = params
         self._clock = clock
-        self._issuers: dict[str, issuing.Issuer] = {}
-        self._cross_signed_pem = ""  # the new cluster CA, signed by the old one
+        self._current_ca = cache(partial(_read_current_ca, writer, params.source))
+        self._staged_ca = cache(partial(_read_staged_ca, writer, params.source))
+        self._cross_signed_pem = ""  # the new cluster CA, signed by the old one; only in the phase SWITCH
         if params.phase is Phase.SWITCH:
             self._cross_signed_pem = read_replacement(writer, params.source).pems.get("cluster.cross", "")
 
-    def issue(self, file: CertificateFile, ca_path_or_kind: str) -> tuple[bytes, bytes]:
-        """Return a new certificate for the file, followed by its chain, and the new key.
+    def renew(self, file: CertificateFile, ca_path: str) -> tuple[bytes, bytes]:
+        """Return a certificate from the same CA, followed by the same chain, and its key."""
+        certificate, key = self._reissue(file, self._current_ca(ca_path))
+        chain = "".join(link.pem for link in file.chain[1:])
+        return certificate + chain.encode(), key
 
-        A renewal identifies the issuing CA by its path on the source node, and a replacement by its `CaKind`.
-        """
+    def issue_from_new_ca(self, file: CertificateFile, ca_kind: str) -> tuple[bytes, bytes]:
+        """Return a certificate from a staged CA, and its key."""
+        certificate, key = self._reissue(file, self._staged_ca(CaKind(ca_kind)))
+        if ca_kind == CaKind.CLUSTER and file.first.is_serving:
+            certificate += self._cross_signed_pem.encode()  # for clients that only trust the old CA
+        return certificate, key
+
+    def _reissue(self, file: CertificateFile, issuer: issuing.Issuer) -> tuple[bytes, bytes]:
         # kubeadm's settings do not apply to the certificates that the controller manager signs for kubelets.
         policy = IssuingPolicy() if file.rotates else self._params.policy
         added_sans = dict(self._params.added_names).get(file.path, ())
-        if ca_path_or_kind not in self._issuers:
-            self._issuers[ca_path_or_kind] = self._read_issuer(ca_path_or_kind)
-        issuer = self._issuers[ca_path_or_kind]
-        certificate, key = issuer.reissue(file.first, self._clock.wall(), policy, added_sans=added_sans)
-        return certificate + self._chain_for(file, ca_path_or_kind).encode(), key
-
-    def _read_issuer(self, ca_path_or_kind: str) -> issuing.Issuer:
-        if self._params.is_renewal:
-            return _read_current_ca(self._writer, self._params.source, path=ca_path_or_kind)
-        return _read_staged_ca(self._writer, self._params.source, CaKind(ca_path_or_kind))
-
-    def _chain_for(self, file: CertificateFile, ca_path_or_kind: str) -> str:
-        if self._params.is_renewal:  # a renewal keeps the CA, and so the rest of the chain
-            return "".join(link.pem for link in file.chain[1:])
-        switches_cluster_ca = self._params.phase is Phase.SWITCH and ca_path_or_kind == CaKind.CLUSTER
-        if switches_cluster_ca and file.first.is_serving:
-            return self._cross_signed_pem  # for clients that only trust the old CA
-        return ""
+        return issuer.reissue(file.first, self._clock.wall(), policy, added_sans=added_sans)
 
 
 def _install_line(path: str, content: bytes | None) -> str:

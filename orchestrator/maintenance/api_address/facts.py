@@ -160,9 +160,10 @@ def _priority(tokens: Sequence[str]) -> VrrpPriority | None:
     """Return the priority of keepalived's only instance, if its checks are scripts that all have a weight."""
     # Source: keepalived.conf(5), `vrrp_script`: a positive weight is added on success, and a negative one on failure.
     # A failing script without a weight takes the instance out of the election.
-    priorities = [int(token.partition("=")[2]) for token in tokens if token.startswith("priority=")]
-    weights = [int(token.partition("=")[2]) for token in tokens if token.startswith("weight=")]
-    all_have_weights = len(weights) == tokens.count("vrrp_script") and all(weights)
+    priorities = _numbers_after("priority=", tokens)  # one for each instance
+    weights = _numbers_after("weight=", tokens)
+    script_count = tokens.count("vrrp_script")
+    all_have_weights = len(weights) == script_count and 0 not in weights  # 0 is the same as no weight
     has_other_criteria = any(token in ("nopreempt", "track_process", "track_file") for token in tokens)
     priority_alone_decides = all_have_weights and not has_other_criteria
     has_one_instance = len(priorities) == 1
@@ -172,6 +173,10 @@ def _priority(tokens: Sequence[str]) -> VrrpPriority | None:
         healthy=priorities[0] + sum(weight for weight in weights if weight > 0),
         failing=priorities[0] + sum(weight for weight in weights if weight < 0),
     )
+
+
+def _numbers_after(prefix: str, tokens: Iterable[str]) -> list[int]:
+    return [int(token.removeprefix(prefix)) for token in tokens if token.startswith(prefix)]
 
 
 def kube_vip_interface(pod: Manifest) -> str:

@@ -44,10 +44,7 @@ _BUILT_IN_CONTROLLERS = frozenset({*KNOWN_CONTROLLER_KINDS, ("CronJob", "batch")
 #: Checking this many pods is cheaper than indexing the whole cluster by a label.
 _FEW_PODS = 100
 
-#: The scope of anti-affinity terms that list or select namespaces. No namespace can have this name.
-_CROSS_NAMESPACE = "*"
-
-# `grouped` finds a cached index by its key function. So key functions are created once: here, or under `@cache`.
+# `grouped` finds a cached index by its key function. So key functions are defined at module level, or cached.
 _get_claim = attrgetter("claim")
 _get_is_cordoned = attrgetter("unschedulable")
 _get_namespace_and_name = attrgetter("namespace", "name")
@@ -74,15 +71,6 @@ def _workload_if_active(pod: Pod) -> ApplicationKey | None:
 
 def _priority_if_active(pod: Pod) -> int | None:
     return pod.scheduling.priority if _is_active(pod) else None
-
-
-def _anti_affinity_scope(pod: Pod) -> str | None:
-    """Return the pod's namespace or `_CROSS_NAMESPACE`; None if it has no anti-affinity, or is not active."""
-    terms = pod.scheduling.anti_affinity
-    if not terms or not _is_active(pod):
-        return None
-    lists_namespaces = any(term.namespaces or term.namespace_selector is not None for term in terms)
-    return _CROSS_NAMESPACE if lists_namespaces else pod.namespace
 
 
 @cache
@@ -163,6 +151,44 @@ def _distinct_anti_affinity_terms(pods: Iterable[Pod]) -> Iterable[_SharedTerm]:
     return distinct.values()
 
 
+#: Stands for terms that list or select namespaces. No namespace can have this name.
+_CROSS_NAMESPACE = "*"
+
+
+def _namespace_affected_by(pod: Pod) -> str | None:
+    """Return where the pod's anti-affinity applies: in its own namespace, `_CROSS_NAMESPACE`, or None for nowhere."""
+    terms = pod.scheduling.anti_affinity
+    if not terms or not _is_active(pod):
+        return None
+    lists_namespaces = any(term.namespaces or term.namespace_selector is not None for term in terms)
+    return _CROSS_NAMESPACE if lists_namespaces else pod.namespace
+
+
+class _AntiAffinityIndex:
+    """Finds the anti-affinity terms that may select a pod.
+
+    Most terms only apply in their own namespace, so each namespace is indexed separately, on first use. The terms that
+    reach other namespaces share one more index, which is searched for every pod.
+    """
+
+    def __init__(self, facts: ClusterFacts) -> None:
+        self._declaring_pods = grouped(facts.pods, _namespace_affected_by)
+        self._indexes: dict[str, BySelector[_SharedTerm]] = {}
+
+    def candidates_for(self, pod: Pod) -> list[_SharedTerm]:
+        """Return the terms that match the pod's labels. Their namespace selectors are not checked."""
+        return self._index_for(pod.namespace).selecting(pod) + self._index_for(_CROSS_NAMESPACE).selecting(pod)
+
+    def _index_for(self, affected_namespace: str) -> BySelector[_SharedTerm]:
+        if affected_namespace not in self._indexes:
+            self._indexes[affected_namespace] = BySelector(
+                (namespace, shared.term.selector, shared)
+                for shared in _distinct_anti_affinity_terms(self._declaring_pods.get(affected_namespace, ()))
+                for namespace in _term_namespaces(shared.term, shared.declaring_pod)
+            )
+        return self._indexes[affected_namespace]
+
+
 class Lookup:
     """The facts of a cluster, with indexes. Pods that have finished or are terminating do not count.
 
@@ -197,7 +223,6 @@ class Lookup:
         # Cached results:
         self._node_candidates: dict[str, Sequence[str]] = {}
         self._groups: dict[tuple[str, str, str], PodGroup] = {}
-        self._anti_affinity_indexes: dict[str, BySelector[_SharedTerm]] = {}
         #: Nodes per topology domain. `Scheduler` stores them here, so that all simulations share them.
         self.initial_node_counts: dict[object, Counter[str]] = {}
 
@@ -317,16 +342,9 @@ class Lookup:
             self._groups[cache_key] = PodGroup(topology_key, pods)
         return self._groups[cache_key]
 
-    def _anti_affinity_index(self, scope: str) -> BySelector[_SharedTerm]:
-        """Index the terms of the pods whose `_anti_affinity_scope` is `scope`."""
-        if scope not in self._anti_affinity_indexes:
-            declaring_pods = self._pods_where(_anti_affinity_scope, equals=scope)
-            self._anti_affinity_indexes[scope] = BySelector(
-                (namespace, shared.term.selector, shared)
-                for shared in _distinct_anti_affinity_terms(declaring_pods)
-                for namespace in _term_namespaces(shared.term, shared.declaring_pod)
-            )
-        return self._anti_affinity_indexes[scope]
+    @cached_property
+    def _anti_affinity_index(self) -> _AntiAffinityIndex:
+        return _AntiAffinityIndex(self.facts)
 
     def repelling(self, pod: Pod) -> list[PodGroup]:
         """Return the pods that must not share a domain with `pod`, by their rules or its own."""
@@ -335,8 +353,7 @@ class Lookup:
     def _pods_that_avoid(self, pod: Pod) -> list[PodGroup]:
         return [
             shared.declared_by
-            for scope in (pod.namespace, _CROSS_NAMESPACE)
-            for shared in self._anti_affinity_index(scope).selecting(pod)
+            for shared in self._anti_affinity_index.candidates_for(pod)
             if self.term_selects(shared.term, shared.declaring_pod, pod)
         ]
 

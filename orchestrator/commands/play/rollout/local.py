@@ -68,12 +68,7 @@ class LocalExecutor:
         exit_state = state_after(code)
         if newest is None:
             return ClusterRun(exit_state)
-        journal_run = _as_cluster_run(newest)
-        if journal_run.state in (RunState.RUNNING, RunState.FINISHED):  # perhaps in another process
-            return journal_run
-        if journal_run.state is not exit_state:  # the exit code wins: the journal may be from an earlier start
-            return ClusterRun(exit_state, journal_run.id)
-        return journal_run
+        return _reconcile(_as_cluster_run(newest), exit_state)
 
     def _play(self, cluster: RolloutCluster, identity: str, mode: str, show: Show, stop: Stop) -> int:
         window = [f"--window={cluster.window}"] if cluster.window else []
@@ -99,6 +94,15 @@ class LocalExecutor:
                     lines.show_new()
             lines.show_unterminated()
             return child.returncode
+
+
+def _reconcile(journal_run: ClusterRun, exit_state: RunState) -> ClusterRun:
+    """Choose between the state in a run's journal and the state that the exit code of `play` implies."""
+    if journal_run.state is exit_state:
+        return journal_run
+    if journal_run.state in (RunState.RUNNING, RunState.FINISHED):
+        return journal_run  # another process may have taken over the run
+    return ClusterRun(exit_state, journal_run.id)  # the journal may still show how an earlier attempt ended
 
 
 def _partly_undone_playbooks(oldest_first: Sequence[runs.RunSummary]) -> set[str]:

@@ -230,13 +230,14 @@ class ReinstateStaticPods(Converge):
         if not mismatched and facts.job_state != "running":
             return Done("the manifests are restored")
         for name in CONTROL_PLANE:
-            version = facts.manifest_versions.get(name)  # None if the rollback has moved the manifest aside
-            if version is not None and version not in (versions_before.get(name), step.params.version):
-                why = f"{step.node}: {name} has been changed to {version} since the rollback"
+            current = facts.manifest_versions.get(name)  # None if the rollback has moved the manifest aside
+            before_rollback = versions_before.get(name)
+            after_rollback = step.params.version
+            if current not in (None, before_rollback, after_rollback):
+                why = f"{step.node}: {name} has been changed to {current} since the rollback"
                 return Blocked(why, str(suggest.orchestrator("upgrade plan")))
-        return Needed(
-            ", ".join(f"{name} to {versions_before[name]}" for name in mismatched) or "the manifests are being replaced"
-        )
+        work = ", ".join(f"{name} to {versions_before[name]}" for name in mismatched)
+        return Needed(work or "the manifests are being replaced")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         if facts.manifest_versions.get("etcd") != step.params.versions_before.get("etcd"):

@@ -52,7 +52,8 @@ def prepare(
     """
     reader = app.reader
     discovered = _discover_services(app, host, nodes)
-    api_down = nodes is None
+    if discovered is None:
+        return None
     # With kubeadm, no API server is a service, but etcd may still be one.
     is_kubeadm_cluster = not discovered.units_by_host(API_SERVER)
     if is_kubeadm_cluster and host not in discovered.units_by_host(ETCD):
@@ -65,6 +66,7 @@ def prepare(
         return None
 
     _require_no_running_commands(reader, host)
+    api_down = nodes is None
     if api_down:
         say("The API is down, so nothing is drained and cordons are left as they are.")
     else:
@@ -111,17 +113,17 @@ def _require_no_running_commands(reader: ClusterReader, host: str) -> None:
         )
 
 
-def _discover_services(app: Connection, host: str, nodes: Sequence[Node] | None) -> ClusterServices:
-    """Find the services of a cluster without kubeadm, or if the last upgrade changed a service on this host."""
+def _discover_services(app: Connection, host: str, nodes: Sequence[Node] | None) -> ClusterServices | None:
+    """Find the cluster's services; None if nothing suggests that this host has any to roll back."""
     last_upgrade = next((run for run in runs_on(app.session) if run.plan.kind == "upgrade"), None)
     service_steps = last_upgrade.plan.steps_of(SwitchService.Params) if last_upgrade else ()
     host_had_service_upgrade = any(step.node == host for step in service_steps)
     if nodes is not None:
         has_services = host_had_service_upgrade or not app.reader.kubeadm_configuration()
-        return Topology(app, tuple(nodes)).services() if has_services else ClusterServices()
+        return Topology(app, tuple(nodes)).services() if has_services else None
     # The API is down, so only the last upgrade's journal shows whether the host has services, and how to reach it.
     if last_upgrade is None or not host_had_service_upgrade:
-        return ClusterServices()
+        return None
     return _discover_without_api(app, last_upgrade)
 
 

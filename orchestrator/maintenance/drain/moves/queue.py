@@ -220,10 +220,7 @@ class MoveQueue:
         workload = self._workload_by_pod_uid.get(pod.uid) or self._workloads.get(workload_key(pod))
         if workload is None:
             return False
-        is_terminating = change.gone or pod.finished or pod.deleting_since is not None
-        # An unready old pod ends its move, unless its replacement is failing too: then it is kept, and may recover.
-        ends_move_as_unready = not pod.ready and workload.delay not in FAILURES
-        stopped = pod.uid in workload.moves and (is_terminating or ends_move_as_unready)
+        stopped = pod.uid in workload.moves and _ends_move(change, workload.delay)
         if stopped:
             self.finish(pod, now)
         workload.record_pod(pod, now, gone=change.gone)
@@ -321,6 +318,15 @@ def _group_by_deployment(
         for pod in members[key]:
             workload.record_pod(pod, _LONG_AGO)
     return workloads
+
+
+def _ends_move(change: PodChange, delay: DelayReason) -> bool:
+    """Return whether an old pod has stopped serving, so that it need not wait for its replacement."""
+    pod = change.pod
+    is_terminating = change.gone or pod.finished or pod.deleting_since is not None
+    replacement_is_failing = delay in FAILURES
+    is_worth_keeping = pod.ready or replacement_is_failing  # an unready pod may recover, unlike such a replacement
+    return is_terminating or not is_worth_keeping
 
 
 def _is_unaccepted_failure(delay: DelayReason, strategy: EvictionStrategy) -> bool:
