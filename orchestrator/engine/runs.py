@@ -356,15 +356,15 @@ def owner_process_dead(run: str) -> bool:
 def prune(kept: int = KEPT) -> None:
     """Remove completed runs, except the newest `kept`.
 
-    Runs that can be resumed, damaged runs, and the runs of an unfinished rollout are never removed.
+    Runs that can be resumed, damaged runs, and the runs of an unfinished playbook or rollout are never removed.
     """
     listed = listing()
     open_rollouts = {run.rollout for run in listed if run.open and kind_of(run.id) == ROLLOUT_KIND}
-    runs_of_open_rollouts = {run.id for run in listed if run.rollout in open_rollouts}
+    needed_ids = {run.id for run in listed if run.open or run.rollout in open_rollouts}
 
-    def belongs_to_open_rollout(run: RunSummary) -> bool:
-        return run.id in runs_of_open_rollouts or run.playbook in runs_of_open_rollouts
+    def is_still_needed(run: RunSummary) -> bool:
+        return run.id in needed_ids or run.playbook in needed_ids
 
-    removable = [run for run in listed if run.nothing_to_resume and not belongs_to_open_rollout(run)]
+    removable = [run for run in listed if run.nothing_to_resume and not is_still_needed(run)]
     for run in removable[kept:]:
         shutil.rmtree(directory(run.id), ignore_errors=True)

@@ -94,6 +94,11 @@ def parse(text: str) -> Version | None:
     )
 
 
+def is_version(text: str) -> bool:
+    """Return whether all of the text is a version. `parse` ignores the rest, and so reads `1.37.x` as 1.37.0."""
+    return _VERSION.fullmatch(text.rstrip()) is not None
+
+
 def kubelet_skew(kubelet: str, server: str) -> Skew:
     """Return whether a kubelet may be used with an API server, by their versions.
 

@@ -151,7 +151,7 @@ class Exchange:
                 channel.exec_command(line)
             threading.Thread(target=self._send_stdin, name="ssh-stdin", daemon=True).start()
             self._read(channel.recv, self.output.feed_stdout)
-            channel.status_event.wait(max(0.0, self.deadline - time.monotonic()))
+            ended_in_time = channel.status_event.wait(max(0.0, self.deadline - time.monotonic()))
             stderr_reader.join(_STDERR_DRAIN_S)
         finally:
             channel.close()
@@ -161,7 +161,7 @@ class Exchange:
                 f"cannot read the command's input: {self._stdin_error}",
                 remedy="check the file on this machine, then try again",
             ) from self._stdin_error
-        if self._timed_out:
+        if self._timed_out or not ended_in_time:
             raise TimeoutError("the command did not exit in time")
         if channel.exit_status < 0:  # paramiko's value until the server sends one
             raise EOFError("it was closed before the command exited")

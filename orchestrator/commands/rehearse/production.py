@@ -163,7 +163,8 @@ def _portable(flags: Iterable[tuple[str, str]]) -> dict[str, str]:
     portable = {}
     for name, value in flags:
         items = [item for item in value.split(",") if item not in _PLUGINS_NEEDING_FILES]
-        needs_real_cluster = _NON_PORTABLE_FLAG.match(name) or _PATH_OR_ADDRESS.search(value)
+        has_path_or_address = name != "runtime-config" and _PATH_OR_ADDRESS.search(value)  # not `GROUP/VERSION=true`
+        needs_real_cluster = _NON_PORTABLE_FLAG.match(name) or has_path_or_address
         if items and not needs_real_cluster:
             portable[name] = ",".join(items)
     return portable

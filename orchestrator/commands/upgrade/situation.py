@@ -19,7 +19,7 @@ from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage, OrchestratorError
 from orchestrator.kube.metrics import requested_deprecated_apis
 from orchestrator.kube.model import FieldManagerUse, Node
-from orchestrator.kube.versions import UpgradePath, Version, parse
+from orchestrator.kube.versions import UpgradePath, Version, is_version, parse
 from orchestrator.maintenance.drain_rules.classification import classify_pods
 from orchestrator.maintenance.drain_rules.filters import PodAction
 from orchestrator.maintenance.drain_rules.params import DrainParams
@@ -71,8 +71,10 @@ def select_hosts(known: tuple[str, ...], names: Sequence[str]) -> tuple[str, ...
 
 def parse_target(to: str, current: Version) -> Version:
     """Parse `--to`. Without one, the target is the next minor version."""
-    wanted = parse(to) if to else Version(current.major, current.minor + 1, 0)
-    if wanted is None:
+    if not to:
+        return Version(current.major, current.minor + 1, 0)
+    wanted = parse(to)
+    if wanted is None or not is_version(to):
         raise BadUsage(f'invalid --to "{to}"', remedy="use a minor or patch version, such as 1.37 or 1.37.2")
     return wanted
 

@@ -34,7 +34,9 @@ def refuse_lone_member(etcd: Etcd) -> None:
 
 def check_hashes(reader: ClusterReader, etcd: Etcd, corrupt: Sequence[str]) -> None:
     """Refuse if members have different keys at one revision, because no snapshot would represent the cluster."""
-    revisions = [s.revision for s in etcd.facts.statuses if not s.learner]
+    # A corrupt member may be stuck at a revision that the others have compacted, and can no longer hash.
+    corrupt_ids = {member.id for member in etcd.facts.members if etcd.node_of(member) in corrupt}
+    revisions = [s.revision for s in etcd.facts.statuses if not s.learner and s.id not in corrupt_ids]
     in_other_cluster = {name for name, host in etcd.hosts.items() if host.problem == STRAY_MESSAGE}
     known_to_differ = {*in_other_cluster, *corrupt}
     comparable_nodes = [name for name, host in etcd.hosts.items() if host.is_running and name not in known_to_differ]

@@ -127,5 +127,11 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     build = PlanBuilder(undone_run=run, without_api=bool(lock_node), lock_node=lock_node)
     cleanup_steps: list[Step[Any]] = [*plan.steps_of(steps.UnstageFiles.Params), *plan.steps_of(TidyHost.Params)]
     if history.has_started and cleanup_steps:
-        build.wave([build.step(step.node, step.params, step.timeout_s) for step in cleanup_steps])
+        build.wave([_repeated(build, step) for step in cleanup_steps])
     return build.plan(_UNDO_KIND, f"undo {run}")
+
+
+def _repeated(build: PlanBuilder, step: Step[Any]) -> Step[Any]:
+    """Return the same step for another plan. It keeps the suffix of its ID, because a node may be tidied twice."""
+    _, _, id_suffix = step.id.rpartition(f"/{step.action}")
+    return build.step(step.node, step.params, step.timeout_s, id_suffix)

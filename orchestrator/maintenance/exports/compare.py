@@ -157,7 +157,8 @@ def _comparable_fields(
 
 def _outline(secret: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return what an export without values records about a Secret."""
-    return secret.get(LEFT_OUT) or {"type": secret.get("type", ""), "keys": sorted(secret.get("data") or ())}
+    keys = {*(secret.get("data") or ()), *(secret.get("stringData") or ())}
+    return secret.get(LEFT_OUT) or {"type": secret.get("type", ""), "keys": sorted(keys)}
 
 
 def _differing_parts(before: Any, after: Any, path: _Path) -> Iterator[tuple[_Path, str | None, str | None]]:

@@ -41,12 +41,22 @@ class MovingPods:
                 self._record_recovery(deployment)
                 return [event]
             case {"event": "availability.watched", "kind": "Deployment"}:
-                still_below = {counts["name"] for counts in event["below"]}
-                for recovered in self._shortages.keys() - still_below:
-                    self._record_recovery(recovered)
-                return [event]
+                return [self._corrected_list(event)]
             case _:
                 return [event]
+
+    def _corrected_list(self, event: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Return a `watched` event in whose list of shortages the moving pods count as Ready."""
+        listed = {counts["name"]: counts for counts in event["below"]}
+        for recovered in self._shortages.keys() - listed.keys():
+            self._record_recovery(recovered)
+        with_moving_pods = {counted.deployment for counted in self._counted.values()}
+        for deployment in with_moving_pods & listed.keys():
+            self._record_shortage(deployment, {**listed.pop(deployment), "kind": "Deployment"})
+            (recounted,) = self._recount(deployment, event["at"])
+            if recounted["event"] == "availability.below":
+                listed[deployment] = recounted
+        return {**event, "below": list(listed.values())}
 
     def _recount(self, deployment: str, at: str) -> list[Mapping[str, Any]]:
         """Return a `below` or `back` event that counts the moving pods as Ready; none if there is no shortage."""
@@ -71,10 +81,10 @@ class MovingPods:
         return self._recount(counted.deployment, event["at"])
 
     def _record_shortage(self, deployment: str, event: Mapping[str, Any]) -> None:
-        previous = self._shortages.get(deployment)
-        replaced = self._replaced_pods_of(deployment)
-        if replaced and previous and event["ready"] > previous["ready"]:  # it now counts one replacement
-            del self._counted[replaced[0]]
+        previous = self._shortages.get(deployment, event)
+        newly_ready = max(0, event["ready"] - previous["ready"])
+        for pod in self._replaced_pods_of(deployment)[:newly_ready]:  # the Deployment now counts their replacements
+            del self._counted[pod]
         self._shortages[deployment] = event
 
     def _record_recovery(self, deployment: str) -> None:

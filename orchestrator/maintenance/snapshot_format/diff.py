@@ -63,9 +63,10 @@ _CREATE_TABLE = (
 )
 #: `max(1, ?)` keeps a key that exists from looking absent.
 _INSERT_OLD = "INSERT INTO object (key, before, value_hash) VALUES (?, max(1, ?), ?)"
+#: SQLite before 3.35, as in RHEL 9, requires the `(key)`.
 _MERGE_NEW = (
     "INSERT INTO object (key, after, value_hash) VALUES (?, max(1, ?), ?)"
-    " ON CONFLICT DO UPDATE SET after = excluded.after, changed = {changed_if}"
+    " ON CONFLICT (key) DO UPDATE SET after = excluded.after, changed = {changed_if}"
 )
 #: The conditions for `changed_if`. `excluded` is SQLite's name for the new row.
 _VALUE_DIFFERS = "excluded.value_hash != value_hash"

@@ -252,3 +252,13 @@ def test_a_damaged_run_is_kept_for_a_person_to_look_at():
     runs.prune(kept=0)
 
     assert names() == ["drain-1"]
+
+
+def test_commands_of_a_stopped_playbook_are_kept():
+    a_run("play-1", "stopped")
+    with Journal.create(runs.directory("drain-1"), "drain-1", PLAN, meta={runs.PLAYBOOK: ("play-1", "a")}) as journal:
+        journal.mark("ended")
+
+    runs.prune(kept=0)
+
+    assert names() == ["drain-1", "play-1"]

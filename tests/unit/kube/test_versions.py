@@ -11,6 +11,7 @@ from orchestrator.kube.versions import (
     Stage,
     Version,
     WorkerOrder,
+    is_version,
     kubelet_skew,
     parse,
     target,
@@ -253,3 +254,8 @@ def test_skew_policy_holds_at_every_step_of_every_path(start, span, behind, work
         assert violations([*one_done, Component("kubelet", "w", kubelet), Component("kube-proxy", "w", kubelet)]) == ()
         current, kubelet = hop.to, hop.to if hop.workers else kubelet
     assert (current.major_minor, kubelet.major_minor) == ((1, start + span), (1, start + span))
+
+
+@pytest.mark.parametrize(("text", "valid"), [("1.37", True), ("v1.37.0-rc.1+k3s1", True), ("1.37.x", False)])
+def test_trailing_text_is_not_part_of_a_version(text, valid):
+    assert is_version(text) is valid

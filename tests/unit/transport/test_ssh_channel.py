@@ -28,3 +28,19 @@ def test_unreadable_input_file_is_reported(tmp_path):
 
     with CommandOutput() as output, pytest.raises(HostError, match="missing-snapshot"):
         Exchange(channel, stdin(), output, time.monotonic() + 30).run("cat")
+
+
+def test_command_that_closes_its_output_and_keeps_running_times_out():
+    channel = SimpleNamespace(
+        status_event=SimpleNamespace(is_set=lambda: False, wait=lambda _: False),
+        close=lambda: None,
+        shutdown_write=lambda: None,
+        exit_status=-1,
+        settimeout=lambda _: None,
+        exec_command=lambda _: None,
+        recv=lambda _: b"",
+        recv_stderr=lambda _: b"",
+    )
+
+    with CommandOutput() as output, pytest.raises(TimeoutError):
+        Exchange(channel, iter(()), output, time.monotonic() + 30).run("daemon")

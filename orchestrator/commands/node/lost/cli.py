@@ -56,14 +56,15 @@ def lost(
     for unmanaged in prepared.unmanaged_pods:  # pods that no controller will recreate
         consequence = unmanaged.on_node_loss.text
         warn(f"warning: {unmanaged.pod.key}: {unmanaged.why}: {consequence}")
+    # Read before the run: if that fails because the API is down, its result must still be shown.
+    member = losses.etcd_member(app, name)
+    advice = [losses.etcd_advice(app, member)] if member else []
 
     outcome = perform.run_plan(app, prepared.plan, summary=losses.summary(name, app.cluster_label))
 
-    member = losses.etcd_member(app, name)
     json_fields = {
         "lost": {"unmanaged": [each.pod.key for each in prepared.unmanaged_pods], "etcdMember": member or None}
     }
-    advice = [losses.etcd_advice(app, member)] if member else []
     if not outcome.exit_code:
         advice += losses.return_advice(app, name)
     result_lines = [

@@ -9,6 +9,7 @@ import tempfile
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+import msgspec
 import pyrage
 import pytest
 
@@ -36,6 +37,7 @@ from orchestrator.kube.model import Node
 from orchestrator.maintenance.backup_store import retention
 from orchestrator.maintenance.backups import command as backups
 from orchestrator.maintenance.backups import repository as library
+from orchestrator.maintenance.backups.consistency import check_hashes
 from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.backups.recovery_set import DEFAULT_PKI
 from orchestrator.maintenance.backups.repository import Copy
@@ -280,6 +282,16 @@ def test_remaining_members_must_have_the_same_keys(three):
 
     with pytest.raises(Refused, match=r"revision 4: cp-1 (\w+), cp-3 (?!\1)"):
         three.prepare()
+
+
+def test_corrupt_member_does_not_choose_the_revision_to_compare(three):
+    three.site.machines["cp-3"].faults["etcd"] = "differs"
+    etcd = etcds.survey(three.app)
+    statuses = tuple(msgspec.structs.replace(s, revision=1) if s.id == 2 else s for s in etcd.facts.statuses)
+    etcd = replace(etcd, facts=replace(etcd.facts, statuses=statuses))
+
+    with pytest.raises(Refused, match="revision 4"):
+        check_hashes(three.app.reader, etcd, corrupt=["cp-2"])
 
 
 def test_single_corrupt_member_is_refused(desk):

@@ -140,3 +140,7 @@ def test_bare_flag_is_true_and_a_separate_value_is_kept():
     command = ["kube-apiserver", "--profiling", "--v", "2", "--tls-cert-file", "/a.crt", "--runtime-config="]
 
     assert production.manifest_flags(command) == {"profiling": "true", "v": "2", "runtime-config": ""}
+
+
+def test_api_versions_are_not_taken_for_paths():
+    assert production.manifest_flags(["--runtime-config=api/beta=true"]) == {"runtime-config": "api/beta=true"}

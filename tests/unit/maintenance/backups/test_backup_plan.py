@@ -152,3 +152,11 @@ def test_files_of_a_killed_backup_are_removed_from_its_node_first():
     first, *_ = steps(leftovers_on_hosts=(("cp-1", "backup-0"),))
 
     assert (first.node, first.action, first.params.plan) == ("cp-1", "host.tidy", "backup-0")
+
+
+def test_undo_has_a_separate_step_id_for_the_files_of_each_backup():
+    plan = backup(BackupRequest("backup-1", "cp-2", ("/backups",), leftovers_on_hosts=(("cp-2", "backup-0"),)))
+
+    released = undo("run-1", plan, History({next(plan.steps()).id: {}}))
+
+    assert len({step.id for step in released.steps()}) == 3

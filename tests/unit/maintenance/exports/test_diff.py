@@ -233,3 +233,9 @@ def test_merge_conflict_in_omitted_secret_reports_the_file(tmp_path):
     file.write_text("type: Opaque\n<<<<<<< HEAD\nkeys: [a]\n=======\nkeys: [b]\n>>>>>>> main\n")
     with pytest.raises(BadUsage, match=re.escape(str(file))):
         diff(tmp_path, tmp_path)
+
+
+def test_string_data_counts_among_the_keys_of_a_secret():
+    written = secret(data={"b": "eA=="}, stringData={"a": "x"}, type="Opaque")
+
+    assert compare([written], [secret(**{LEFT_OUT: {"type": "Opaque", "keys": ["a", "b"]}})]).same

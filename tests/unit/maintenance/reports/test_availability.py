@@ -237,3 +237,24 @@ def test_silence_of_dead_connections_counts_once_as_unwatched():
     ]
 
     assert unwatched_s(events) == 85
+
+
+@pytest.mark.parametrize(("wanted", "rows"), [(1, []), (2, ["shop/web 1 of 2 for 4"])])
+def test_moving_pod_counts_in_the_list_after_a_gap(wanted, rows):
+    moving = event(1, "availability.moving", pod="shop/web-1", deployment="shop/web")
+
+    assert table(started(0), watched(0), moving, broken(2), watched(5, ("shop/web", 0, wanted)), ended(9)) == rows
+
+
+def test_replacements_that_are_reported_together_count_once():
+    pods = ("shop/web-1", "shop/web-2")
+    events = [
+        started(0),
+        *(event(1, "availability.moving", pod=pod, deployment="shop/web") for pod in pods),
+        below(2, "shop/web", 0, 3),
+        *(event(3, "availability.moved", pod=pod, replaced=True) for pod in pods),
+        below(4, "shop/web", 2, 3),
+        ended(12),
+    ]
+
+    assert table(*events) == ["shop/web 2 of 3 for 10"]
