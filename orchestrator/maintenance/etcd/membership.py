@@ -35,28 +35,29 @@ def members_of_node(members: Iterable[Member], name: str, peers: Iterable[str]) 
 
 def obstacles_to_new_member(facts: EtcdFacts, removed: Iterable[str]) -> tuple[str, ...]:
     """Return why etcd would refuse a new member after those with the hex IDs in `removed` are gone."""
-    # Source: etcd, `mayAddMember` with its strict check, which is the default. Up to 3.5.29 and 3.6.10 etcd adds a
-    # member only while every voter has been connected for five seconds. Since 3.5.30, 3.6.11 and 3.7.0 a quorum is
-    # enough, in which the new member counts as a voter that is down.
-    remaining = [m for m in facts.members if m.hex_id not in set(removed)]
+    removed_ids = set(removed)
+    remaining = [m for m in facts.members if m.hex_id not in removed_ids]
+    obstacles = [] if _has_sufficient_quorum_to_add(remaining, facts) else quorum_problems(remaining, facts)
     status_by_id = facts.status_by_id
-    voters = [m for m in remaining if not m.learner]
-    member_problems = quorum_problems(remaining, facts)  # one for each learner and each unhealthy voter
-    healthy = len(remaining) - len(member_problems)
-    version_requires_all_voters = any(_needs_all_voters(status) for status in status_by_id.values())
-    has_learners = len(voters) < len(remaining)  # then another membership change is in progress
-    new_member_breaks_quorum = healthy < quorum(len(voters) + 1)
-    all_must_be_healthy_voters = version_requires_all_voters or new_member_breaks_quorum or has_learners
-
-    obstacles: list[str] = []
-    if all_must_be_healthy_voters:
-        obstacles += member_problems
     leaders = {status_by_id[m.id].leader for m in remaining if m.id in status_by_id}
     if NO_LEADER in leaders or len(leaders) > 1:
         obstacles.append("the other members do not agree on a leader")
-    if not voters:
+    if all(m.learner for m in remaining):
         obstacles.append("there is no other voting member")
     return tuple(obstacles)
+
+
+def _has_sufficient_quorum_to_add(members: Sequence[Member], facts: EtcdFacts) -> bool:
+    """Whether etcd adds a member even if some of these are unhealthy. Otherwise, all have to be healthy voters."""
+    # Source: etcd, `mayAddMember` with its strict check, which is the default. Up to 3.5.29 and 3.6.10 etcd adds a
+    # member only while every voter has been connected for five seconds. Since 3.5.30, 3.6.11 and 3.7.0 a quorum is
+    # enough, in which the new member counts as a voter that is down.
+    version_needs_all_voters = any(_needs_all_voters(status) for status in facts.status_by_id.values())
+    is_changing_members = any(m.learner for m in members)
+    if version_needs_all_voters or is_changing_members:
+        return False
+    healthy = [m for m in members if not _why_not_in_quorum(m, facts)]
+    return len(healthy) >= quorum(len(members) + 1)
 
 
 def _needs_all_voters(status: MemberStatus) -> bool:
