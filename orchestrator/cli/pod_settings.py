@@ -1,7 +1,13 @@
 """The settings of this process, prepared for a run in a pod.
 
 Schedules and rollouts can run as Jobs, which cannot read this machine's settings file or environment. So they get a
-copy: in a Secret, or else in a ConfigMap, without the settings that may contain credentials.
+copy, in a Secret or in a ConfigMap. What is left out depends on where a setting comes from:
+
+    source                        left out of a Secret   left out of a ConfigMap
+    default file or environment   local-only settings    local-only and confidential settings
+    file that the user chose      nothing                nothing
+
+A setting has a *key* in the file (`backup.to`), and an equivalent *variable* (`ORCHESTRATOR_BACKUP_TO`).
 """
 
 from __future__ import annotations

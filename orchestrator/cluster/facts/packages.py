@@ -147,16 +147,12 @@ def parse_available(answer: str) -> AvailablePackages:
     listed = parts.get("madison", [])
     if not update or not listed:
         raise FactUnreadable("the host reported no package repository", remedy="update the package lists on that host")
-    output = update[0].text.strip().splitlines()
-    update_errors = _update_errors(output, exit_code=" ".join(update[0].fields))
     complete, incomplete = _split_by_completeness(listed[0].text)
-
+    problem = _update_problem(update[0])
     requested_minor = parts["asked"][0].fields[0] if "asked" in parts else ""
     minor_is_missing = requested_minor and requested_minor not in map(minor, complete)
-    if minor_is_missing and not update_errors:
+    if minor_is_missing and not problem.error:
         problem = _explain_missing_minor(parse_sources(parts), requested_minor)
-    else:
-        problem = _RepositoryProblem("; ".join(update_errors), _is_repository_missing(output, update_errors))
 
     keyrings = {s.fields[0]: parse_keys(base64.b64decode(s.text)) for s in parts.get("key", ())}
     published = parse_keys(base64.b64decode(parts.text("published")))
@@ -169,6 +165,13 @@ def parse_available(answer: str) -> AvailablePackages:
         keyrings=keyrings,
         published_keys=published,
     )
+
+
+def _update_problem(update: Section) -> _RepositoryProblem:
+    """Return what apt or dnf reported while it updated the package lists."""
+    output = update.text.strip().splitlines()
+    errors = _update_errors(output, exit_code=" ".join(update.fields))
+    return _RepositoryProblem("; ".join(errors), not_released=_is_repository_missing(output, errors))
 
 
 def _explain_missing_minor(sources: Sequence[RepositoryFile], minor_version: str) -> _RepositoryProblem:

@@ -2,6 +2,9 @@
 
 A move starts a pod's replacement before its eviction. For example, a node runs a web pod that moves, and its database,
 which has one replica. If the database were evicted first, the new web pod might never become ready.
+
+To *relabel* a pod is to detach it from its ReplicaSet by a label change: either to move it, or only to take it out of
+its Services. The ReplicaSet creates a new pod in both cases, so both are limited by the Deployment's maxSurge.
 """
 
 from __future__ import annotations
@@ -21,12 +24,7 @@ def held_back_pods(drain: DrainContext) -> dict[str, State]:
     """
     states = {}
     for pod in drain.pods_to_relabel:
-        if drain.strategy(pod).moves_first:
-            states[pod.uid] = State.MOVING
-        else:
-            # It is only taken out of its Services. But that also detaches it from its ReplicaSet, which then creates
-            # a pod, so it has to wait for maxSurge.
-            states[pod.uid] = State.AWAITING_SURGE
+        states[pod.uid] = State.MOVING if drain.strategy(pod).moves_first else State.AWAITING_SURGE
     for pod in _pods_to_defer(drain):
         states[pod.uid] = State.AWAITING_MOVES
     return states
@@ -46,9 +44,10 @@ def _pods_to_defer(drain: DrainContext) -> list[Pod]:
 
 def announce_moves(drain: DrainContext, queue: QueueView) -> None:
     """Tell the drains of other nodes whether this one has moves left."""
-    # The only backend of an admission webhook gets an eviction loop of its own, before the node's other pods.
-    later_loop_may_move = any(drain.strategy(pod).is_sole_webhook_backend for pod in drain.pods)
-    if later_loop_may_move or queue.pods_in(State.MOVING):
+    # `drain.pods` are only those of the current eviction loop. The sole backend of an admission webhook has a loop of
+    # its own, and the node's other pods, which may have to move, follow in another one.
+    another_loop_follows = any(drain.strategy(pod).is_sole_webhook_backend for pod in drain.pods)
+    if another_loop_follows or queue.pods_in(State.MOVING):
         drain.shared.moving.add(drain.node)
     else:
         drain.shared.moving.discard(drain.node)

@@ -105,7 +105,7 @@ class Scheduler:
     def __init__(self, lookup: Lookup, absent: Iterable[str] = ()) -> None:
         self._lookup = lookup
         self._absent = set(absent)  # nodes that have yet to join, or were removed
-        self._cordoned = set(lookup.cordoned)
+        self._cordoned = set(lookup.cordoned)  # changed in place: the tests of `_spread_eligibility` refer to it
         self._moved: dict[str, str] = {}  # key of a pod -> its node now; "" for none
         # `_pods_on` and `_free_on` add each node on first use.
         self._pods_by_node: dict[str, dict[str, Pod]] = {}  # node -> key of a pod -> the pod
@@ -210,8 +210,6 @@ class Scheduler:
         unfit = self._explain_failure(pod, search.why_unfit_by_node, candidates.why_not_others)
         if is_cacheable:
             self._unfit_cache[cache_key] = unfit
-        else:
-            self._unfit_cache.pop(cache_key, None)
         return unfit
 
     def _candidates(self, pod: Pod) -> _Candidates:
@@ -461,7 +459,10 @@ def _spread_selector(pod: Pod, constraint: Spread) -> Selector | None:
 def _spread_eligibility(
     lookup: Lookup, cordoned: Container[str], pod: Pod, constraint: Spread
 ) -> Callable[[str], bool]:
-    """Return a test for whether a node counts for the constraint. By default a cordoned or tainted one does."""
+    """Return a test for whether a node counts for the constraint. By default a cordoned or tainted one does.
+
+    The test reads `cordoned` at each call, so it follows later changes to that set.
+    """
     keys = {each.topology_key for each in pod.scheduling.spread}
     restricts_nodes = constraint.honors_affinity and (pod.node_selector or pod.scheduling.node_terms is not None)
 

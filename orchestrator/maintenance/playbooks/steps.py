@@ -79,12 +79,12 @@ class _Task(RunOnce):
     ) -> None:
         """Run a program with this terminal. A request to stop reaches it through the terminal, or is passed on.
 
-        Hidden output is still shown if the program fails.
+        `hide_output`: show its output only if it fails.
+        `save_report`: let it read the run's report at $ORCHESTRATOR_REPORT.
+        `may_pause`: the exit code of `Paused` pauses the playbook, instead of failing it.
         """
         variables = run_variables(step.params.variables, outcome="ok", run=run.run_id, save_report=save_report)
-        # With these, a child command shares the playbook's lock, and records its step for `run_of`.
-        variables[runs.PLAYBOOK_RUN_ENV] = run.run_id
-        variables[runs.PLAYBOOK_STEP_ENV] = f"{step.params.plan} {step.id}"
+        variables |= _playbook_link(run, step)
         with (
             local_environment(writer.chosen_context(), variables) as env,
             program_output(quiet=hide_output) as output,
@@ -216,6 +216,11 @@ class UndoCommand(Converge):
         with local_environment(writer.chosen_context(), {ON_END: "", runs.PLAYBOOK_RUN_ENV: run.run_id}) as env:
             code = _run_program(self.tools, argv, env, run, {"stdout": sys.stderr})
         check_exit(code, f"undoing {facts.resumable_run}", run)
+
+
+def _playbook_link(run: StepContext, step: Step[Any]) -> dict[str, str]:
+    """Return the variables with which a child command shares the playbook's lock, and records its step for `run_of`."""
+    return {runs.PLAYBOOK_RUN_ENV: run.run_id, runs.PLAYBOOK_STEP_ENV: f"{step.params.plan} {step.id}"}
 
 
 def run_of(plan: str, step: str) -> runs.RunSummary | None:

@@ -326,12 +326,13 @@ def unreachable_hosts(situation: ServiceSituation) -> Iterator[Finding]:
     layout = situation.layout
     workers = {node.name for node in situation.nodes if not node.control_plane}
     for name, (why, remedy) in sorted(situation.discovered.unreached.items()):
-        # A host that is not a node may be a load balancer, or an etcd that someone else operates.
-        may_be_accepted = name not in layout.nodes
-        if name in workers and name not in layout.selected:
+        is_skipped_worker = name in workers and name not in layout.selected
+        if is_skipped_worker:
             severity = Severity.WARNING
-        else:
-            severity = Severity.ERROR if may_be_accepted else Severity.FORBIDDEN
+        elif name in layout.nodes:
+            severity = Severity.FORBIDDEN
+        else:  # users may accept this: it could be a load balancer, or an etcd that someone else operates
+            severity = Severity.ERROR
         yield Finding("HostUnknown", severity, name, f"cannot check this host: {why}", remedy)
 
 
