@@ -228,7 +228,7 @@ class SuggestionRenderer:
             arguments.append(Argument("--ssh", value=True))
         if choice := self._kubeconfig_in_use():
             arguments += self._implicit_cluster_options(choice)
-        ordered = sorted(dict.fromkeys(arguments), key=lambda a: CONNECTION_OPTIONS.index(a.option))
+        ordered = sorted(without_duplicates(arguments), key=lambda a: CONNECTION_OPTIONS.index(a.option))
         return [a for a in ordered if a.option in supported_options]
 
     def _implicit_cluster_options(self, choice: Choice) -> list[Argument]:

@@ -44,8 +44,8 @@ class ParsedCommand:
         return tuple(str(a.value) for a in self.arguments if not a.option)
 
     def value_of(self, option: str) -> str:
-        """Return the value of an option; "" if it was not given."""
-        return next((str(a.value) for a in self.arguments if a.option == option), "")
+        """Return the last value of an option, which is the one that Click uses; "" if it was not given."""
+        return next((str(a.value) for a in reversed(self.arguments) if a.option == option), "")
 
     def with_options(self, added: Sequence[Argument]) -> ParsedCommand:
         """Return the command with more options."""

@@ -241,3 +241,15 @@ def test_last_lines_do_not_repeat_the_command_of_a_hint():
 
     assert said.count("orchestrator resume d-1") == 1
     assert said.endswith("orchestrator undo d-1\n")
+
+
+def test_repeated_option_has_its_last_value():
+    parsed = command_line.parse(ROOT, ["cordon", "n1", "--context", "prod", "--context", "staging"])
+
+    assert parsed.value_of("--context") == "staging"
+
+
+def test_suggestion_gets_the_last_of_repeated_contexts():
+    line("cordon n1 --context staging --context prod --context staging")
+
+    assert rendered("uncordon n1") == "orchestrator uncordon n1 --context staging"
