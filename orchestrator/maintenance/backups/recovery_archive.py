@@ -148,6 +148,9 @@ def _unpack(archive: IO[bytes], where: str) -> dict[str, ArchivedFile]:
                 files[_path_in_set(entry.name)] = ArchivedFile(
                     content.read(), mode=entry.mode & 0o7777, uid=entry.uid, gid=entry.gid, modified_s=entry.mtime
                 )
+            elif entry.islnk() and _path_in_set(entry.linkname) in files:
+                # Source: GNU tar with `--dereference` stores a second path to a file, even a symlink, as a hard link.
+                files[_path_in_set(entry.name)] = files[_path_in_set(entry.linkname)]
     if unsafe_paths := [name for name in files if ".." in name.split("/")]:
         raise SnapshotInvalid(
             f"{where} contains the invalid path {unsafe_paths[0]}", remedy="find out what wrote that file"
@@ -161,7 +164,7 @@ def _decode_config_files(files: Mapping[str, ArchivedFile]) -> dict[str, str]:
     def decode(paths: Iterable[str]) -> dict[str, str]:
         return {path: files[path].content.decode(errors="replace") for path in paths if path in files}
 
-    texts = decode([LAYOUT, CONFIGMAPS, *(path for path in files if path.startswith(MANIFESTS))])
+    texts = decode([LAYOUT, CONFIGMAPS, *(path for path in files if path.startswith(f"{MANIFESTS}/"))])
     layout = recovery_set.layout_of(texts)  # says where the kubelet's files are
     return texts | decode(recovery_set.kubelet_files(layout))
 
@@ -188,7 +191,7 @@ def pack_for_node(
             is_recreated_by_kubeadm = path in PER_NODE_CERTIFICATES or _is_kubeconfig(path)
             if not is_host_file or is_recreated_by_kubeadm:
                 continue
-            is_manifest = path.startswith(MANIFESTS)
+            is_manifest = path.startswith(f"{MANIFESTS}/")
             target = f"{parked_manifests_dir}/{posixpath.basename(path)}" if is_manifest else path
             content = file.content
             if is_manifest or path in source.info.kubelet_files:

@@ -64,3 +64,26 @@ def test_set_of_an_earlier_release_has_the_default_layout():
 def test_damaged_layout_is_unreadable():
     with pytest.raises(FactUnreadable, match=LAYOUT):
         sets.read(io.BytesIO(archive(texts() | {LAYOUT: "{"})), "set")
+
+
+def test_hard_link_is_read_as_a_copy_but_only_of_a_file_in_the_set():
+    buffer = io.BytesIO(archive(texts()))
+    with tarfile.open(fileobj=buffer, mode="a") as tar:
+        for name, target in (("etc/oidc-ca.crt", "etc/kubernetes/pki/ca.crt"), ("etc/dangling", "not/in/the/set")):
+            entry = tarfile.TarInfo(name)
+            entry.type, entry.linkname = tarfile.LNKTYPE, target
+            tar.addfile(entry)
+
+    files = sets.read(io.BytesIO(buffer.getvalue()), "set").files
+
+    assert files["/etc/oidc-ca.crt"] == files[f"{DEFAULT_PKI}/ca.crt"]
+    assert "/etc/dangling" not in files
+
+
+def test_file_next_to_the_manifest_directory_keeps_its_path():
+    path = "/etc/kubernetes/manifests-extra/audit.yaml"
+    node = NewMember("cp-2", "", "198.18.0.12")
+    recovery = sets.read(io.BytesIO(archive(texts() | {path: "kind: Policy\n"})), "set")
+
+    with tarfile.open(fileobj=io.BytesIO(sets.pack_for_node(recovery, node, [node], "/aside"))) as tar:
+        assert f"host{path}" in tar.getnames()
