@@ -76,13 +76,13 @@ def decide_reboot(
     host: HostUpdates, options: HostOptions, refusal: Refused | None, *, runs_command: bool
 ) -> RebootDecision:
     """Decide whether a host reboots. One that cannot has a `refusal`: raise it if a reboot is definitely needed."""
+    is_already_upgraded = options.command is not None and not runs_command
+    if is_already_upgraded:
+        return False
     reboot = planner.needs_reboot(host, options.policy)
     if refusal is not None:
         if reboot is True:
             raise refusal
-        return False
-    is_already_upgraded = options.command is not None and not runs_command
-    if is_already_upgraded:
         return False
     if runs_command and options.policy is RebootPolicy.IF_REQUIRED:
         return REBOOT_IF_REQUIRED  # only known once the command has run

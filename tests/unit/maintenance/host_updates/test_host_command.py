@@ -2,16 +2,19 @@
 
 import pytest
 
+from orchestrator.errors import Refused
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.etcd.members import EtcdFacts, MemberStatus
+from orchestrator.maintenance.host_updates.facts import HostUpdates
 from orchestrator.maintenance.host_updates.host_command import (
     HostCommand,
     api_findings,
     etcd_findings,
     is_minor_upgrade,
 )
-from orchestrator.maintenance.host_updates.options import SystemOptions
+from orchestrator.maintenance.host_updates.host_needs import decide_reboot
+from orchestrator.maintenance.host_updates.options import HostOptions, RebootPolicy, SystemOptions
 from orchestrator.maintenance.host_updates.plan import HostTask, build_plan
 from tests.fakes.world import FLAGS
 
@@ -58,3 +61,12 @@ def test_all_hosts_are_prepared_before_the_canary_is_drained():
 
     first = {lane.node: [step.action for step in lane.steps] for lane in plan.waves[0].lanes}
     assert first == {name: ["command.send", "command.prepare"] for name in ("n1", "n2")}
+
+
+def test_node_that_cannot_reboot_is_not_refused_if_it_is_already_upgraded():
+    options = HostOptions(policy=RebootPolicy.ALWAYS, command=HostCommand(("./go.sh",), 60.0))
+    refusal = Refused("it cannot reboot", remedy="skip it")
+
+    assert decide_reboot(HostUpdates(system=""), options, refusal, runs_command=False) is False
+    with pytest.raises(Refused):
+        decide_reboot(HostUpdates(system=""), options, refusal, runs_command=True)
