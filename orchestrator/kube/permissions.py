@@ -245,5 +245,5 @@ def _policy_rule(grant: _Grant, resources: list[str]) -> dict[str, Any]:
     rule = {"apiGroups": [grant.group], "resources": resources}
     if grant.object_name:
         rule["resourceNames"] = [grant.object_name]
-    rule["verbs"] = sorted(grant.verbs, key=_VERB_ORDER.index)
+    rule["verbs"] = sorted(set(grant.verbs), key=_VERB_ORDER.index)
     return rule

@@ -105,3 +105,10 @@ def test_api_only_commands_need_just_the_lock_and_the_autoscaler_status_in_a_nam
         ("configmaps", "cluster-autoscaler-status"),
         ("configmaps", "cilium-config"),
     }
+
+
+def test_verb_that_two_flags_need_is_listed_once():
+    cluster_role = manifests("drain --disable-eviction --interrupt")[0]
+
+    [pods] = [rule for rule in cluster_role["rules"] if "pods" in rule["resources"]]
+    assert pods["verbs"].count("delete") == 1
