@@ -108,7 +108,7 @@ def start_text(request: StartRequest, cluster_name: str, *, verbose: bool) -> st
         for stage in reversed(STAGES):
             in_stage = [str(each) for each in applications if each.stage == stage]
             steps.append((f"Start applications ({stage})", names(in_stage, max_names)))
-    if not request.record:
+    if api_can_start and not request.record:
         steps.append(("Wait for the desired replicas", "all applications (no stop was recorded)"))
     notes = [f"Skipped: {names(request.skipped_hosts, max_names)}"] if request.skipped_hosts else []
     return _numbered(f"Start cluster {cluster_name} ({count(len(request.hosts), 'host')})", steps, notes)

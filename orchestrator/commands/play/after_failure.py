@@ -27,11 +27,12 @@ def run(plan: Plan, failed_run: str, error: str, choice: Choice, *, quiet: bool)
 
     `choice` is the kubeconfig context. With `quiet`, the output of a step is only shown if the step fails, too.
     """
-    finished_step_ids = journal.read(runs.directory(failed_run)).done
+    recorded = journal.read(runs.directory(failed_run))
     problems = []
     for step in _steps_in_playbook_order(plan):
         params: TaskParams = step.params
-        if step.id in finished_step_ids or params.when not in _RUN_AFTER_FAILURE:
+        has_run = step.id in recorded.done or step.id in recorded.history  # includes the step that failed
+        if has_run or params.when not in _RUN_AFTER_FAILURE:
             continue
         if isinstance(params, PlayCommand.Params):
             argv = own_command(*params.args_without_prompt(quiet=quiet))

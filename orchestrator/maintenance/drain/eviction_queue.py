@@ -428,6 +428,8 @@ class EvictionQueue:
         elif is_terminating and item.state in _EVICTION_NOT_STARTED and not self._evict_terminating:
             self._set_state(item, State.TERMINATING, restart_wait_at=now)  # somebody else has deleted it
         elif item.state is State.QUEUED:
+            if item.pod.ready:
+                item.remedy = ""  # the hint about unhealthy pods no longer applies
             self._requeue(item)
 
     def budget_changed(self, budget: Budget) -> None:

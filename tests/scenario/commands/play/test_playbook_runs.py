@@ -251,3 +251,10 @@ def test_a_playbook_that_is_not_there_is_named_once(desk):
 
     assert refused.code == 2
     assert refused.err.count("no.yaml") == 1
+
+
+def test_a_failing_always_step_runs_once(desk):
+    (desk.path / "night.yaml").write_text("steps:\n  - run: echo tried >> told; false\n    when: always\n")
+
+    assert desk.run("play", "night.yaml", "--yes").code == 11
+    assert desk.told() == ["tried"]

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from orchestrator.cluster.facts.services import HostServices, SystemdService
-from orchestrator.commands.cluster import facts, order, plan
+from orchestrator.commands.cluster import facts, order, output, plan
 from orchestrator.commands.cluster.api_steps import DeletePods
 from orchestrator.commands.cluster.facts import ClusterHost, StopRecord
 from orchestrator.commands.cluster.host_steps import Halt, WriteRecord
@@ -148,3 +148,9 @@ def test_an_answer_that_was_cut_off_does_not_count_as_a_host_on_which_nothing_ru
     assert facts.parse_activity("cp", f"{answer}@@end\n").pods == {"shop/web": {"a"}}
     with pytest.raises(FactUnreadable):
         facts.parse_activity("cp", answer)
+
+
+def test_a_start_without_a_working_api_announces_no_wait():
+    start = plan.StartRequest("start-1", HOSTS, None, api_blocker=Blocked("expired", "renew"))
+
+    assert "Wait" not in output.start_text(start, "prod", verbose=False)

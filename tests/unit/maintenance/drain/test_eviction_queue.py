@@ -600,6 +600,10 @@ def test_the_hint_for_an_unready_pod_is_always_allow():
 
     assert ALLOW_UNHEALTHY in queue.progress().waiting[0].remedy
 
+    queue.pod_changed(PodChange(pod(0, ready=True), gone=False), 1.0)
+
+    assert queue.progress().waiting[0].remedy == ""
+
 
 def test_a_moving_pod_that_somebody_deletes_is_only_waited_for():
     queue = start(pods(1), initial_states=dict.fromkeys(["web-0"], State.MOVING))
