@@ -10,8 +10,8 @@ from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
-from orchestrator.cluster.stores import ReadOnlyStore, StoreEntry
-from orchestrator.errors import SnapshotInvalid
+from orchestrator.cluster.stores import RECORD_BYTES, ReadOnlyStore, StoreEntry
+from orchestrator.errors import SnapshotInvalid, StoreError
 from orchestrator.maintenance.backup_store import records
 from orchestrator.maintenance.backup_store.foreign_snapshots import looks_like_snapshot
 from orchestrator.maintenance.backup_store.records import Record
@@ -65,7 +65,7 @@ def read(store: ReadOnlyStore) -> Catalogue:
     """Read all records of a destination, and compare them with its files."""
     files = store.list_files()
     sizes = {file.name: file.size_bytes for file in files}
-    record_files = [name for name in sizes if name.endswith(records.RECORD_SUFFIX)]
+    record_files = [file.name for file in files if _may_be_record(file)]
     with ThreadPoolExecutor(MAX_PARALLEL_READS, "catalogue") as pool:
         results = list(pool.map(lambda name: _read_record(store, name), record_files))
     snapshots = []
@@ -89,6 +89,11 @@ def read(store: ReadOnlyStore) -> Catalogue:
     )
 
 
+def _may_be_record(file: StoreEntry) -> bool:
+    is_large_foreign_file = file.size_bytes > RECORD_BYTES and not records.is_snapshot_name(file.name)
+    return file.name.endswith(records.RECORD_SUFFIX) and not is_large_foreign_file
+
+
 def _has_backup_suffix(name: str) -> bool:
     """Check for `.db` or `.recovery.tar`, which may be followed by more suffixes, as in `.db.zst.age`."""
     return records.DATA_SUFFIX in name or records.RECOVERY_SUFFIX in name
@@ -100,12 +105,16 @@ def _is_foreign_snapshot(name: str) -> bool:
 
 
 def _read_record(store: ReadOnlyStore, name: str) -> Record | SnapshotInvalid | None:
-    """Return a record, or the error if it is not valid; None for a JSON file from another tool."""
+    """Return a record, or the error if it is not valid; None for a JSON file from another tool, or a deleted one."""
     try:
         content = store.get_bytes(name)
         return records.decode(content, name, store.url) if records.is_record(content) else None
     except SnapshotInvalid as err:
         return err
+    except StoreError:
+        if any(file.name == name for file in store.list_files()):
+            raise
+        return None  # another run has pruned it since it was listed
 
 
 def _problem(record: Record, sizes: dict[str, int]) -> str:

@@ -72,7 +72,7 @@ def open_store(url: str, *, resolve_host: HostResolver | None) -> Store:
                 remedy=f"use {node}:/DIR for a directory on node {node}, or ./{url} for a local one",
             )
         return HostStore(_find_host(resolve_host, node, url), path, url, sudo=True)
-    return DirectoryStore(Path(url).expanduser())
+    return DirectoryStore(_local_path(url))
 
 
 def validate_destination(text: str) -> None:
@@ -105,7 +105,7 @@ def missing_directory(text: str) -> Path | None:
     elif is_remote_file(text):
         return None
     else:
-        path = Path(text).expanduser()
+        path = _local_path(text)
     return None if path.exists() else path
 
 
@@ -166,6 +166,13 @@ def _check_syntax(url: str) -> None:
         raise BadUsage("the destination URL has an invalid host or bucket name", remedy=_FORMS) from None
 
 
+def _local_path(text: str) -> Path:
+    try:
+        return Path(text).expanduser()
+    except RuntimeError:  # as for `~backups`, if there is no such user
+        raise BadUsage(f"cannot find the home directory in {text}", remedy="use an absolute path") from None
+
+
 def _file_url_path(url: str) -> Path:
     parts = urlsplit(url)
     is_local_directory = parts.netloc in ("", "localhost") and bool(parts.path.strip("/"))
@@ -177,7 +184,8 @@ def _file_url_path(url: str) -> Path:
 def _sftp_store(url: str, resolve_host: HostResolver | None) -> Store:
     parts = urlsplit(url)
     path = unquote(parts.path)
-    directory = f"./{path.removeprefix('/~/')}" if path.startswith("/~/") else path
+    is_in_home = path == "/~" or path.startswith("/~/")
+    directory = f".{path.removeprefix('/~')}" if is_in_home else path
     has_host_and_directory = bool(parts.hostname and directory.strip("/."))
     if not has_host_and_directory or _has_query_or_fragment(parts):
         raise BadUsage(f"{url} needs a host and a directory", remedy=f"use {_SFTP_FORM}")

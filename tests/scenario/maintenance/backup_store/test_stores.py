@@ -554,6 +554,8 @@ def test_object_store_urls(text):
         ("file:///", "local directory"),
         ("sftp://vault", "directory"),
         ("sftp://vault/", "directory"),
+        ("sftp://vault/~", "directory"),
+        ("~no-such-user/backups", "home directory"),
         ("sftp:///srv", "host"),
         ("sftp://vault:0/srv", "port"),
         ("sftp://vault:ssh/srv", "port"),

@@ -235,6 +235,22 @@ def test_a_destination_that_fails_is_an_error_and_not_an_empty_one():
         catalogue.read(Away(record()))
 
 
+def test_json_file_too_large_for_a_record_is_not_read():
+    shelf = Shelf(record(), **{"cluster.json": b" " * (RECORD_BYTES + 1)})
+
+    assert len(catalogue.read(shelf).snapshots) == 1
+    assert "cluster.json" not in dict(shelf.read)
+
+
+def test_record_that_is_pruned_during_the_read_is_skipped():
+    class Pruned(Shelf):
+        def get_bytes(self, name, limit_bytes=0):
+            self.files.clear()
+            raise StoreError("not found", remedy="look")
+
+    assert catalogue.read(Pruned(record())).snapshots == ()
+
+
 # ---- read only ------------------------------------------------------------------------------------------------
 
 
