@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 import typer
 
+from orchestrator.cli.command_line import typed_arguments
 from orchestrator.cli.context import split_commas
 from orchestrator.cli.options import AllNodes, AllowEmpty, Nodes, Selector, SkipNodes
 from orchestrator.cli.output import say
@@ -42,6 +43,15 @@ class NodeSelection:
         if required and not ways:
             raise BadUsage("no nodes are selected", remedy="pass node names, -l LABEL=VALUE or --all")
         parse_selector("--selector", self.selector)
+
+    def refuse_empty_option(self) -> None:
+        """Refuse `-l "$UNSET"` and `--nodes "$UNSET"`. For commands that change all nodes if none are selected."""
+        has_selection = self.nodes or self.selector or self.all_nodes
+        if has_selection:
+            return
+        for argument in typed_arguments():
+            if argument.option in ("--selector", "--nodes"):
+                raise BadUsage(f"{argument.option} is empty", remedy="pass a value, or use --all to select all nodes")
 
     def resolve(self, app: App) -> tuple[str, ...]:
         """Return the names of the selected nodes. With `--allow-empty`, exit with code 0 if there are none."""

@@ -186,6 +186,7 @@ def renew(
     The command needs only SSH, so it works even if all certificates have expired and the API is down.
     """
     selection.check(required=False)
+    selection.refuse_empty_option()
     accepted = accepted_names(accept, (preflight.ETCD_ALARM, preflight.UNVERIFIED))
     options = Options(detour=flags.detour, kubeconfig=flags.update_kubeconfig, accept=accepted)
     app = create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S)

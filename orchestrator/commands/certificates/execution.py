@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
+from orchestrator import suggest
 from orchestrator.accepting import shown_name
 from orchestrator.cli import perform
 from orchestrator.cli.output import discard, say, warn, write_stderr
@@ -52,8 +53,13 @@ def renew_remaining_nodes(
 ) -> RunOutcome | None:
     """Renew the nodes that only the API knows, now that it is back. The user has already confirmed all nodes."""
     source = ca_node_of(outcome.plan)
+    all_nodes = hosts.list_nodes(app, source)
+    if not all_nodes:
+        check = suggest.orchestrator("certificates")
+        warn(f"warning: cannot list the nodes through {source}, so some may not have been renewed. To check: {check}")
+        return None
     survey = hosts.Survey(has_all_nodes=True)
-    survey.read(app, [node for node in hosts.list_nodes(app, source) if node.name not in known], skip=())
+    survey.read(app, [node for node in all_nodes if node.name not in known], skip=())
     if new_nodes := list(survey.hosts):
         survey.hosts[source] = read_host(app.reader, source)  # only for its CAs: it is not renewed again
         app.settings = replace(app.settings, yes=True)

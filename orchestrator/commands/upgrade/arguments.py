@@ -42,6 +42,7 @@ def plan_or_apply_options(
     if not trial:
         return select_nodes(app, options, selection)
     _refuse_flags_in_trial(flags, options, selection)
+    selection.refuse_empty_option()
     return replace(options, trial_phase=TrialPhase.BEGIN)
 
 
@@ -73,14 +74,11 @@ def select_nodes(app: App, options: UpgradeOptions, selection: NodeSelection) ->
         # An unset shell variable must not turn the upgrade of one node into an upgrade of all.
         raise BadUsage("a node name is empty", remedy="pass node names, or none to upgrade all nodes")
     named = _node_names([*(selection.nodes or ()), *options.nodes])  # the arguments, and --nodes
-    _check_one_way_of_selecting(selection, named)
+    selection = replace(selection, nodes=list(named))
+    selection.check(required=False)
+    selection.refuse_empty_option()
     nodes = selection.resolve(app) if selection.selector else named
     return replace(options, nodes=nodes, skipped=_node_names(selection.skip_nodes or []))
-
-
-def _check_one_way_of_selecting(selection: NodeSelection, named: tuple[str, ...]) -> None:
-    """Refuse names together with a selector, including the names of --nodes, which `selection` does not contain."""
-    replace(selection, nodes=list(named)).check(required=False)
 
 
 def _is_blank(argument: str) -> bool:

@@ -43,3 +43,11 @@ def test_wrong_selection_is_refused(cordon, words, mentioned):
 
 def test_empty_selection_succeeds_with_allow_empty(cordon):
     assert cordon("n1", "--skip-node", "n1", "--allow-empty")[:2] == (0, [])
+
+
+@pytest.mark.parametrize("command", ["cordon", "uncordon", "drain", "reboot", "os-upgrade", "node remove"])
+def test_empty_selector_selects_no_nodes(cli, tmp_path, command):
+    code, _, err = cli(*command.split(), "-l", "", "--kubeconfig", tmp_path / "missing")
+
+    assert code == 2
+    assert "no nodes are selected" in err

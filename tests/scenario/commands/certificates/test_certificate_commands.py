@@ -7,6 +7,7 @@ import stat
 import pytest
 from cryptography import x509
 
+from orchestrator.commands.certificates import queries
 from orchestrator.commands.certificates.facts import ADMIN_CONF, CONTROLLER_MANAGER, parse_certificates
 from tests.fakes.crash import Crash, Death, Life
 from tests.fakes.matrix import sample
@@ -445,3 +446,17 @@ def test_a_rollout_that_hangs_stops_the_run_before_the_old_ca_goes(operate):
     assert "rollout status Deployment/web -n shop" in said
     assert "exceeded quota" in said
     assert (trusted, len(cluster.machines["cp-1"].pki.certificates(CA))) == (2, 1)
+
+
+def test_empty_selector_does_not_renew_all_nodes(operate):
+    cluster = with_web()
+
+    assert "--selector is empty" in operate(cluster)("certificates", "renew", "--yes", "-l", "", code=2).err
+    assert cluster.changes == []
+
+
+def test_renewal_warns_if_it_cannot_look_for_further_nodes(operate):
+    cluster = with_web(1, days=EXPIRED)
+    cluster.machines["cp-1"].answers[queries.NODES] = lambda: "@@broken\n request timed out\n"
+
+    assert "cannot list the nodes" in operate(cluster)(*RENEW, "--via", "cp-1").err

@@ -269,3 +269,16 @@ def test_a_finish_that_is_killed_after_it_changed_the_configuration_is_resumed(o
     one.world.proceed(one.plan)
 
     assert one.planes() == {(NEW, NEW, "3.7.0-0", NEW, NEW)}
+
+
+@pytest.mark.parametrize("command", ["apply", "finish"])
+@pytest.mark.parametrize("selection", [("--nodes", ""), ("--nodes", ","), ("-l", ""), ("--selector=",)])
+def test_empty_selection_does_not_upgrade_all_nodes(tmp_path, kubeconfig, capsys, command, selection):
+    operator = Operator(tmp_path / "site", capsys)
+    if command == "finish":
+        operator.run("apply", "--trial")
+
+    result = operator.type(command, *selection)
+
+    assert (result.code, result.plan) == (2, None)
+    assert "is empty" in result.err
