@@ -130,6 +130,8 @@ def parse(text: str, *, strict: bool = False) -> Window:
     if opens == closes and hours["end_hour"] != "24":  # 00:00-24:00 is the whole day
         raise _invalid(text, "it opens and closes at the same time")
     days = _parse_days(text, plain[: hours.start()], strict=strict)
+    if hours["start_hour"] == "24":  # `sat 24:00` is `sun 00:00`
+        days = frozenset((day + 1) % 7 for day in days)
     return Window(days, opens, closes, _parse_zone(text, plain[hours.end() :].strip(" ()")))
 
 

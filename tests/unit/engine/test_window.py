@@ -195,3 +195,8 @@ def test_ambiguous_day_is_accepted_only_in_a_stored_window(days):
 
 def test_unambiguous_abbreviations_are_accepted():
     check("m., tu., thurs, sundays 22:00-23:00 UTC")
+
+
+@pytest.mark.parametrize(("day", "next_day"), [("sat", "sun"), ("sun", "mon"), ("daily", "daily")])
+def test_opening_at_24_00_means_the_end_of_the_day(day, next_day):
+    assert parse(f"{day} 24:00-04:00 UTC") == parse(f"{next_day} 00:00-04:00 UTC")
