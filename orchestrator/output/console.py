@@ -107,6 +107,7 @@ LINES: Mapping[str, str | Callable[[Mapping[str, Any]], str]] = {
     "step.skipped": _step_skipped,
     "retry.scheduled": "{why}; retrying",
     "holds.unavailable": "{why}",
+    "backups.unreadable": "{why}",
     "ssh.settings": "{why}",
     "status.waiting": "waiting: {why}",
     "lease.taken_over": "took over the cluster's lock from {holder} (run {from_run}), which stopped renewing it",

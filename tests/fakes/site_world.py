@@ -10,6 +10,7 @@ from orchestrator.commands.etcd.backup import monitoring
 from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
 from orchestrator.commands.upgrade.options import UpgradeOptions
 from orchestrator.engine import runs
+from orchestrator.engine.events import NullSink
 from orchestrator.errors import OrchestratorError
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.maintenance.backup_store import records
@@ -220,6 +221,7 @@ class Desk:
             session=SimpleNamespace(server=SERVER, ca_sha256=""),
             reader=reader,
             machines=reader.machines,
+            sink=NullSink(),
             clock=self.clock,
             check_not_locked=self._refuse_if_held,
             resume=self._resume,

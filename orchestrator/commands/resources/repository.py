@@ -147,7 +147,9 @@ def _find(app: Connection, repository: Repository, name: str) -> StoredExport:
     """Find an export by its name, a prefix of its name, or `last` for the newest complete one of this cluster."""
     catalogue = read(repository)
     if name == "last":
-        return _find_last(catalogue, cluster_id(app), app.clock.wall(), repository.urls)
+        last = _find_last(catalogue, cluster_id(app), app.clock.wall(), repository.urls)
+        repository.warn_if_newer_may_exist(last.record.name, [str(failure.error) for failure in catalogue.failed])
+        return last
     return _find_by_name(catalogue, name, repository.urls)
 
 

@@ -23,6 +23,7 @@ from orchestrator.cluster import topology
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.stores import RECORD_BYTES, Store
 from orchestrator.engine import runs
+from orchestrator.engine.events import Event
 from orchestrator.engine.host import Host
 from orchestrator.errors import (
     ApiError,
@@ -148,7 +149,17 @@ class Repository:
             raise self._not_found(name, catalogues, unreadable)
         if len(names) > 1:
             raise BadUsage(f"several snapshots begin with {name!r}", remedy=f"use one of: {', '.join(names[:5])}")
+        if name == "last":
+            read_errors = [f"cannot read {url}: {err}" for url, err in unreadable]
+            read_errors += [why for listing in catalogues for _, why in listing.invalid_records]
+            self.warn_if_newer_may_exist(names[0], read_errors)
         return next((copy for copy in copies if copy.is_complete), copies[0])
+
+    def warn_if_newer_may_exist(self, chosen: str, read_errors: Sequence[str]) -> None:
+        """Warn if `last` was chosen from a partial list. It is not refused: a restore must survive a lost disk."""
+        if read_errors:
+            why = f"`last` is {chosen}, which may not be the newest: {'; '.join(read_errors)}"
+            self._app.sink.emit(Event("backups.unreadable", {"why": why}, "warning"))
 
     def _not_found(
         self, name: str, catalogues: Sequence[Catalogue], unreadable: Sequence[DestinationFailure]

@@ -307,3 +307,14 @@ def test_a_record_that_is_wrong_or_from_a_later_version_is_reported(run, store):
     assert "other.json refers to" in out
     assert re.search(r"later\.json .*\(9\)", " ".join(out.split()))
     assert "none.json is not a valid record" in out
+
+
+def test_last_warns_if_a_newer_export_may_be_unreadable(run, store):
+    run("export", "--to", store)
+    newest = stored_name(run("export", "--to", store))
+    (store / "exports" / f"{newest}.json").write_text("{")
+
+    result = run("diff", "last", "--live", "--from", store)
+
+    assert result.code == 0
+    assert "may not be the newest" in result.err

@@ -633,3 +633,24 @@ def test_pin_protects_every_copy_and_can_be_removed(run, tmp_path):
     assert judged.out.count("pinned: before the migration") == 2
     assert loose.out == f"{name} is no longer pinned at {first}\n{name} is no longer pinned at {second}\n"
     assert {msgspec.json.decode((d / f"{name}.json").read_bytes())["pin"] for d in (first, second)} == {""}
+
+
+def test_last_warns_if_a_destination_is_unreadable(run, tmp_path):
+    record = keep(tmp_path / "good", 1)
+    (tmp_path / "broken").write_text("not a directory")
+    sources = ("--from", tmp_path / "good", "--from", tmp_path / "broken")
+
+    assert "may not be the newest" in run("verify", "last", *sources).err
+    assert "may not be the newest" not in run("verify", record.name, *sources).err
+
+
+def test_last_warns_if_a_record_is_damaged(run, tmp_path):
+    store = tmp_path / "store"
+    keep(store, 1)
+    newest = store / f"{keep(store, 2, at=AT + DAY).name}.json"
+    newest.write_text(newest.read_text()[:-20])
+
+    result = run("verify", "last", "--from", store)
+
+    assert result.code == 0
+    assert "may not be the newest" in result.err
