@@ -189,6 +189,11 @@ class Reboot(Converge):
         if step.node in step.params.control_planes:
             run.emit("step.progress", api_down=True)
         before = run.first_facts(facts)  # from before the first attempt
+        if facts.connection_error:  # only the boot ID shows whether an earlier attempt has rebooted the host
+            facts = self._wait_for_host(writer, step, run)
+            is_blocked = isinstance(self.decide(facts, step, run.read_history()), Blocked)
+            if facts.connection_error or is_blocked:
+                return  # the runner's own `probe` and `decide` report either
         is_reboot_pending = facts.boot == before.boot
         if is_reboot_pending:
             self._reboot(writer, step, run)
@@ -200,6 +205,17 @@ class Reboot(Converge):
 
         # Wait for the node. After a timeout, the runner's own `probe` and `decide` report why the node is not back.
         poll_until_resolved(run, why_not_back, step.timeout_s or math.inf)
+
+    def _wait_for_host(self, writer: ClusterWriter, step: Step[Params], run: StepContext) -> Facts:
+        """Wait until the host responds or the step times out, and return the facts at that time."""
+
+        def why_unreachable() -> str:
+            drop_cached_facts(writer, step.node)
+            error = self.probe(writer, step).connection_error
+            return f"{step.node} {error}" if error else ""
+
+        poll_until_resolved(run, why_unreachable, step.timeout_s or math.inf)
+        return self.probe(writer, step)
 
     def _reboot(self, writer: ClusterWriter, step: Step[Params], run: StepContext) -> None:
         def why_busy() -> str:

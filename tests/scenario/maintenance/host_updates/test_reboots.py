@@ -247,3 +247,34 @@ def test_machine_that_has_not_joined_is_done_once_it_has_booted():
     before = action.probe(bare, reboot)
 
     assert isinstance(action.decide(action.probe(bare, reboot), reboot, History({reboot.id: stored(before)})), Done)
+
+
+def unreachable_before_its_reboot(tmp_path):
+    """A run that stopped just before it rebooted node-1, whose host is now unreachable for two minutes."""
+    world = SiteWorld(tmp_path)
+    machine = world.machine("node-1")
+    machine.readiness = (LOCKED, float("inf"))
+    with pytest.raises(Refused):
+        world.start(reboots(world, "node-1"))
+    machine.readiness = (LOCKED, 0)
+    machine.cut = True
+    world.cluster.after(120.0, lambda: setattr(machine, "cut", False))
+    return world
+
+
+def test_resume_reboots_a_host_that_was_only_unreachable(tmp_path):
+    world = unreachable_before_its_reboot(tmp_path)
+
+    world.resume()
+
+    assert boots(world)["node-1"] == 2
+
+
+def test_node_that_was_uncordoned_while_unreachable_is_not_rebooted(tmp_path):
+    world = unreachable_before_its_reboot(tmp_path)
+    world.cluster.after(100.0, lambda: world.cluster.change_node("node-1", unschedulable=False))
+
+    with pytest.raises(Refused, match="no longer cordoned"):
+        world.resume()
+
+    assert boots(world)["node-1"] == 1
