@@ -211,6 +211,7 @@ class FakeMachine:
         self.kept, self.emulates = [], {}
         self.copied_server_flags, self.replaced_manifests = None, {}
         self.proxy_server = ENDPOINT
+        self.proxy_restarts = 0
         self.images, self.detours = (), 0
         self.errands = {}
         self.left = set()
@@ -683,6 +684,9 @@ class FakeMachine:
                 self.reboot()
             case ["sh", "-c", script, "sh", server] if script == SET_PROXY_SERVER:
                 self._set_proxy_server(server)
+                if error := self.faults.get("proxy_restart"):
+                    return 1, b"", error.encode()
+                self.proxy_restarts += 1
             case ["mkdir", *_] | ["install", "-d", *_]:
                 pass
             case ["apt-mark", "hold", *names]:

@@ -15,11 +15,19 @@ from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext
-from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
+from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams, recorded
 from orchestrator.shell import invocation, script
 
 READ_PROXY_SERVER = define("proxy-server", script(__file__, "read_proxy_server.sh"), 30.0)
 SET_PROXY_SERVER = script(__file__, "set_proxy_server.sh")
+
+_RESTART_NOTE = "kube-proxy-restart"
+
+
+class ProxyRestart(StepFacts, frozen=True, kw_only=True):
+    """A note in the journal. The ConfigMap does not show whether the restart after its change succeeded."""
+
+    is_pending: bool = False
 
 
 def local_proxy_server(reader: ClusterReader, control_plane: str) -> str:
@@ -47,7 +55,10 @@ class KeepProxyServer(Converge):
         return self.Facts(server=sections(reader.ask(step.node, READ_PROXY_SERVER)).text("server"))
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        """Done when the ConfigMap has the URL."""
+        """Done when the ConfigMap has the URL, and kube-proxy was restarted after the change."""
+        restart = recorded(history, _RESTART_NOTE, ProxyRestart)
+        if restart and restart.is_pending:
+            return Needed(f"restart kube-proxy with {step.params.server}")
         if facts.server == step.params.server:
             return Done(f"kube-proxy uses {step.params.server}")
         return Needed(f"{facts.server or 'unknown'} to {step.params.server}")
@@ -56,6 +67,8 @@ class KeepProxyServer(Converge):
         """Change the ConfigMap, and restart kube-proxy."""
         run.guard()
         argv = invocation(SET_PROXY_SERVER, server=step.params.server)
+        run.note(_RESTART_NOTE, ProxyRestart(is_pending=True))
         run_command(
             writer, step.node, argv, timeout_s=90.0, remedy=f"make sure that kubectl works on {step.node}, then resume"
         )
+        run.note(_RESTART_NOTE, ProxyRestart(is_pending=False))

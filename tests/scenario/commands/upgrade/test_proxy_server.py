@@ -7,6 +7,7 @@ import yaml
 
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.commands.upgrade.proxy_steps import READ_PROXY_SERVER, SET_PROXY_SERVER
+from orchestrator.errors import OrchestratorError
 from tests.fakes.shellhost import ShellHost
 from tests.scenario.commands.upgrade.test_trial_runs import NEW, Operator
 
@@ -39,3 +40,17 @@ def test_script_changes_only_the_server_and_restarts_kube_proxy(tmp_path, write)
     assert (key, edited["users"]) == ("kubeconfig.conf", users)
     assert edited["clusters"] == [{"name": "default", "cluster": cluster | {"server": LOCAL}}]
     assert "rollout restart" in host.calls("kubectl")[-1]
+
+
+def test_resume_repeats_a_failed_restart(tmp_path, kubeconfig, capsys):
+    operator = Operator(tmp_path / "site", capsys)
+    node = operator.site.machines["cp-1"]
+    node.proxy_server = LOCAL
+    node.faults["proxy_restart"] = "etcdserver: request timed out"
+    with pytest.raises(OrchestratorError, match="request timed out"):
+        operator.world.start(operator.type("apply").plan)
+    del node.faults["proxy_restart"]
+
+    operator.world.resume()
+
+    assert node.proxy_restarts == 1
