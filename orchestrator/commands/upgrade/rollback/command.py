@@ -156,6 +156,8 @@ def _prepare_node(
         _check_only_member(node, etcd, cached)
         _warn_about_unreachable_nodes(cached, to, say)
     restore_point = choose_restore_point(reader, host, target, to, etcd, say)
+    if restore_point.etcd_data_copy:
+        _check_members_known(node, etcd, control_planes)
 
     manifests = read_manifests(reader, node, to, restore_point.manifest_paths)
     check_decryption(app, manifests, choice, say, etcd_data_copy=restore_point.etcd_data_copy)
@@ -243,6 +245,15 @@ def _check_only_member(node: str, etcd: EtcdFacts, cached: CachedCluster) -> Non
             f"since {cached.source}",
             remedy=f"check etcd's log on {node}; if it is the only member, roll back manually:\n"
             f"{suggest.orchestrator('help rollback')}",
+        )
+
+
+def _check_members_known(node: str, etcd: EtcdFacts, control_planes: Sequence[str]) -> None:
+    """Raise if other nodes may run etcd members. Restoring the old data on only one member would split the cluster."""
+    if not etcd.members and len(control_planes) > 1:
+        raise Refused(
+            f"{node}: cannot list etcd's members, and its old data can only be restored if it is the only member",
+            remedy=f"check etcd, then try again: {suggest.orchestrator('etcd status')}",
         )
 
 

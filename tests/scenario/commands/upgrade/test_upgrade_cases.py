@@ -842,3 +842,13 @@ def test_unreachable_host_is_a_warning_without_the_api(site, upgrading, said):
     goes_back(site, said, asking(site, lambda node, _: LOST if node == "node-2" else None))
 
     assert Mentions("warning", "node-2", "v1.36.3") in said
+
+
+def test_old_data_is_not_restored_on_one_of_several_nodes_if_the_members_are_unknown(tmp_path):
+    site = FakeSite(FakeClock(), tmp_path, planes=3, workers=1)
+    for machine in site.planes():
+        upgraded(site, machine.name)
+        machine.faults["etcd"] = "mute"
+
+    with pytest.raises(Refused, match="cannot list etcd's members"):
+        back(site)
