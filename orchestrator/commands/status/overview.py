@@ -19,7 +19,12 @@ from orchestrator.kube.versions import Skew
 from orchestrator.kube.workloads import Application, Owners, applications
 from orchestrator.maintenance.components.addons import OutdatedAddons
 from orchestrator.maintenance.custom_checks.model import CheckResult
-from orchestrator.maintenance.drain_rules.budgets import ClosedBudget, reword_for_missing_pods, why_closed
+from orchestrator.maintenance.drain_rules.budgets import (
+    ClosedBudget,
+    opens_with_more_pods,
+    reword_for_missing_pods,
+    why_closed,
+)
 from orchestrator.maintenance.drain_rules.placement import REPELLING, NodeCordon, blocking_taints, cordon_of, obstacles
 from orchestrator.maintenance.forecast.facts import ClusterFacts
 from orchestrator.maintenance.forecast.lookup import Lookup
@@ -366,7 +371,7 @@ def _explain_blocking(budget: Budget, unready: tuple[str, ...], *, lacks_pods: b
     closed_budget = why_closed(budget)
     if closed_budget is None:
         return None
-    if lacks_pods:
+    if lacks_pods and opens_with_more_pods(budget):
         closed_budget = _blame_missing_pods(closed_budget)
     can_evict_unready = budget.always_allow_unhealthy and unready
     note = "; unready pods can still be evicted" if can_evict_unready else ""

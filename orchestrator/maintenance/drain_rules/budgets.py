@@ -65,13 +65,20 @@ def _explain_numbers(budget: Budget) -> ClosedBudget:
         return ClosedBudget(f"its pods have no controller, so {_NEVER}", "set its `minAvailable` to an integer")
     if budget.needed >= budget.expected:
         remedy = "relax the PDB to allow one unavailable pod"
-        has_integer_min_available = budget.rule.startswith("minAvailable") and not budget.rule.endswith("%")
-        if has_integer_min_available:
+        if opens_with_more_pods(budget):
             remedy = f"add a replica, or {remedy}"
         return ClosedBudget(f"{_NEVER} ({numbers})", remedy)
     if budget.healthy <= budget.needed:
         return ClosedBudget(numbers)
     return ClosedBudget(f"{numbers}, but it still counts recent evictions")
+
+
+def opens_with_more_pods(budget: Budget) -> bool:
+    """Return whether creating missing pods can open a PDB that needs all of its expected pods."""
+    # Source: disruption controller: only an integer `minAvailable` expects just the pods that exist. The other rules
+    # expect the workload's replicas, which already include the missing pods.
+    has_integer_min_available = budget.rule.startswith("minAvailable") and not budget.rule.endswith("%")
+    return has_integer_min_available and not budget.failed
 
 
 def reword_for_missing_pods(why: str) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from orchestrator.kube.model import Budget, Pod, Workload
-from orchestrator.maintenance.drain_rules.budgets import ALLOW_UNHEALTHY, why_closed
+from orchestrator.maintenance.drain_rules.budgets import ALLOW_UNHEALTHY, opens_with_more_pods, why_closed
 from orchestrator.maintenance.drain_rules.interrupts import serves_volumes, workload_name
 from orchestrator.maintenance.forecast.facts import PodImpact
 from orchestrator.maintenance.forecast.lookup import Lookup
@@ -56,7 +56,8 @@ class PdbImpactRules:
         blockage = why_closed(budget)
         covered = self._lookup.selected_pods(budget.selector, budget.namespace)
         missing_pods = _missing_pod_count(self._lookup.workload(pod), len(covered))
-        may_allow_later = missing_pods > 0 or _move_unblocks_pdb(departure, budget)
+        missing_pods_unblock = missing_pods > 0 and opens_with_more_pods(budget)
+        may_allow_later = missing_pods_unblock or _move_unblocks_pdb(departure, budget)
         if blockage and blockage.is_permanent and not may_allow_later:
             why = f"{pdb}: {blockage.why}{obstacle_suffix(self._move_rules, departure)}"
             is_only_pod = pod.controller is not None and len(covered) == 1

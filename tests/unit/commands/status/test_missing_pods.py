@@ -136,3 +136,13 @@ def test_the_schedulers_message_follows_the_reason():
     waits = pod(node="", ready=False, ready_since=NOW - 41, waiting_reason="Unschedulable", waiting_message=says)
 
     assert "Unschedulable: 2 Insufficient cpu" in attention(status([node()], [waits]))
+
+
+@pytest.mark.parametrize("rule", ["maxUnavailable: 0", "minAvailable: 100%"])
+def test_missing_pods_do_not_excuse_a_pdb_that_needs_all_pods(rule):
+    strict = replace(budget("db"), healthy=1, needed=3, expected=3, rule=rule)
+    cluster = status([node()], [member()], [strict], workloads=[workload(failure=WEBHOOK, pods=1)])
+
+    [blocking] = cluster.overview.blocking_budgets
+
+    assert blocking.is_permanent

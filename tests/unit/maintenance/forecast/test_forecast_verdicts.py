@@ -526,3 +526,11 @@ def test_only_moving_and_staying_are_harmless():
     harmless = {verdict for verdict in Verdict if not verdict.is_worse_than(Verdict.RESCHEDULED)}
 
     assert harmless == {Verdict.RESCHEDULED, Verdict.STAYS}
+
+
+def test_pdb_that_needs_all_pods_blocks_even_if_some_are_missing():
+    strict = budget("web", 3, of=3, healthy=1, minAvailable="100%")
+
+    found = drain(NODES, deployment("web", "n1", strategy="Recreate", wanted=3), strict)["web"]
+
+    assert_impact(found, Verdict.BLOCKED, "PDB web")
