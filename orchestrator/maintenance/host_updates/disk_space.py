@@ -10,8 +10,8 @@ from orchestrator.cluster.facts.sections import Sections
 from orchestrator.errors import Refused
 from orchestrator.text import size
 
-#: Source: Debian and RHEL: the packages that contain a kernel and generate its initrd.
-_KERNEL = re.compile(r"linux-image-.*|kernel(-rt)?(-core)?")
+#: Source: Debian, RHEL, Oracle Linux and ELRepo: the packages that contain a kernel and generate its initrd.
+_KERNEL = re.compile(r"linux-image-.*|kernel(-rt|-64k|-uek|-ml|-lt)?(-core)?")
 
 _KIB = 1024
 BYTES_PER_UNIT = {"": 1.0, "k": 1e3, "M": 1e6, "G": 1e9, "Ki": 2.0**10, "Mi": 2.0**20, "Gi": 2.0**30}

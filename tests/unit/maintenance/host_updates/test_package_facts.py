@@ -264,3 +264,11 @@ def test_spaces_and_duplicates_in_names_are_ignored():
 def test_invalid_package_list_is_refused(packages, exclude, told):
     with pytest.raises(BadUsage, match=told):
         select(packages, exclude)
+
+
+@pytest.mark.parametrize("package", ["kernel-uek", "kernel-uek-core", "kernel-64k-core", "kernel-ml", "kernel-lt"])
+def test_kernel_variants_need_space_in_boot(package):
+    answer = APT.replace("linux-image-6.1.0-38-amd64", package) + DISK.replace(" 80000\n", " 91000\n")
+
+    with pytest.raises(Refused, match="/boot"):
+        parse_updates("n", answer)
