@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import os
+import shlex
 from urllib.parse import unquote, urlsplit
 
 import urllib3
@@ -62,8 +63,9 @@ def login(url: str) -> dict[str, str]:
         credentials = netrc.netrc(os.environ.get("NETRC")).hosts.get(urlsplit(url).hostname or "")
     except FileNotFoundError:
         return {}
-    except (OSError, netrc.NetrcParseError):  # its message may have a password
-        raise BadUsage("cannot read ~/.netrc", remedy="check its syntax, and run: chmod 600 ~/.netrc") from None
+    except (OSError, UnicodeDecodeError, netrc.NetrcParseError):  # its message may have a password
+        path = shlex.quote(os.environ["NETRC"]) if "NETRC" in os.environ else "~/.netrc"
+        raise BadUsage(f"cannot read {path}", remedy=f"check its syntax, and run: chmod 600 {path}") from None
     if not credentials:
         return {}
     user, _account, password = credentials

@@ -79,7 +79,11 @@ def examine(app: Connection, commands: Sequence[str]) -> tuple[Finding, ...]:
 
 def _findings(app: Connection, commands: Sequence[str]) -> Iterator[Finding]:
     yield checks.python(sys.version_info[:3])
-    yield from _check_state()
+    try:
+        yield from _check_state()
+    except OSError as err:
+        remedy = "check the permissions along that path, or set XDG_STATE_HOME to another directory"
+        yield checks.failed("state directory", f"cannot read {err.filename or runs.root()}: {err.strerror}", remedy)
     try:
         choice = kubeconfig.choose(app.settings.kubeconfig, app.settings.context)
     except OrchestratorError as err:

@@ -15,6 +15,7 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.engine.parallel import attempt_all, merge_errors, run_all
 from orchestrator.engine.plan import Plan
+from orchestrator.errors import Refused
 from orchestrator.kube import rancher
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version
@@ -300,6 +301,8 @@ def _read_findings(
     findings = list(cluster_findings(nodes.values(), app.reader.workloads(), app.clock.wall()))
     findings += automatic_updates(outputs)
     for name, output in outputs.items():
+        if name not in nodes:
+            raise Refused(f"node {name} was deleted while its host was checked", remedy="run the command again")
         findings += host_findings(nodes[name], output, reboots=name in rebooting)
     return findings
 

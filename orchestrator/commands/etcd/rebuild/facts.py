@@ -156,6 +156,8 @@ def parse_heartbeats(output: str) -> tuple[KubeletHeartbeat, ...] | None:
     age_s_by_node = {name: int(age_s) for name, age_s, *_ in renewed_leases}
     heartbeats = []
     for node in parts.get("node", ()):
+        if not node.fields:  # without any nodes, the script prints one heading without a name
+            continue
         name, *ready_status = node.fields
         ready = "True" in ready_status
         heartbeats.append(KubeletHeartbeat(name, age_s=age_s_by_node.get(name), ready=ready, why=node.text.strip()))

@@ -293,3 +293,9 @@ def test_failure_of_the_second_request_is_a_finding(api, tmp_path):
     found = examined(api.kubeconfig(tmp_path))
 
     assert found["connection"].severity is Severity.ERROR
+
+
+def test_inaccessible_state_directory_is_a_finding(api, tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / ("x" * 300)))  # unlike a file mode, this also stops root
+
+    assert examined(api.kubeconfig(tmp_path))["state directory"].severity is Severity.ERROR

@@ -7,6 +7,7 @@ from orchestrator.cli.main import main
 from orchestrator.maintenance.host_updates.command import HostWork
 from orchestrator.maintenance.host_updates.output import result
 from orchestrator.maintenance.host_updates.plan import HostTask
+from orchestrator.maintenance.host_updates.readiness import READINESS
 from orchestrator.operations import RunOutcome
 from tests.fakes.application import SiteApps
 from tests.fakes.site import FakeSite
@@ -197,3 +198,16 @@ def test_last_lines_list_only_the_nodes_that_did_reboot(tmp_path, monkeypatch):
 
 def test_zero_soak_needs_no_canary(site):
     assert started(site, "reboot", "node-1", "--soak", "0s").plan.nodes() == ("node-1",)
+
+
+def test_node_that_is_deleted_during_the_host_checks_is_reported(site):
+    def delete_node():
+        site.remove_node("node-1")
+        return ""
+
+    site.machines["node-1"].answers[READINESS] = delete_node
+
+    session = on_terminal("reboot", "node-1", make_app=SiteApps(site))
+
+    assert session.code == 20
+    assert "node-1 was deleted" in session.text

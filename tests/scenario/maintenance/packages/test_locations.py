@@ -265,3 +265,10 @@ def test_a_password_comes_from_netrc_and_never_from_the_url(server, tmp_path):
 
     assert content_of(files(f"{server.url}/private")) == program()
     assert "secret" not in str(refused.value)
+
+
+def test_undecodable_netrc_is_reported_by_its_path(server, tmp_path):
+    (tmp_path / "netrc").write_bytes(b"machine 127.0.0.1 login ann password s\xe9cret\n")
+
+    with pytest.raises(BadUsage, match=f"cannot read {tmp_path}/netrc"):
+        content_of(files(f"{server.url}/private"))

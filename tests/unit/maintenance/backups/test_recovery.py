@@ -531,3 +531,7 @@ def test_kubelet_heartbeats_come_from_leases():
         KubeletHeartbeat("c", None, ready=False, why=""),
     )
     assert parse_heartbeats("") is None
+
+
+def test_cluster_without_nodes_has_no_heartbeats():
+    assert parse_heartbeats("@@node  \n \n@@end\n") == ()
