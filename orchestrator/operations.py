@@ -165,7 +165,9 @@ class App(Connection):
             self.use_cluster_of_run(stored)
             with runs.open_journal(stored.run, self.clock.wall) as journal:
                 self._execute(journal, resumed=True)
-            if original_run := stored.plan.undone_run:  # the resumed run is an undo: close the run that it reverted
+            # If the resumed run is an undo, close the run that it reverted, unless that has been pruned since.
+            original_run = stored.plan.undone_run
+            if original_run and runs.directory(original_run).exists():
                 with Journal.open(runs.directory(original_run), self.clock.wall) as original_journal:
                     original_journal.mark(_UNDONE)
         return RunOutcome(DONE, stored.plan, stored.run, previews=(), took_s=self.clock.now() - began)

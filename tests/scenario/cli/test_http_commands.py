@@ -1144,3 +1144,17 @@ def test_max_unavailable_cordons_all_nodes_first_and_keeps_the_nodes_of_an_appli
     assert steps[:4] == [f"0/n{number}/node.cordon" for number in range(1, 5)]
     assert steps[4:] == ["1/n1/node.drain", "1/n3/node.drain", "2/n2/node.drain", "2/n4/node.drain"]
     assert api.pods == {}
+
+
+def test_undo_is_resumed_after_its_original_run_was_pruned(run, cluster):
+    api = cluster()
+    run("cordon", "n1")
+    [original] = runs.listing()
+    api.on("PATCH", "/api/v1/nodes/*", said(403, "no", reason="Forbidden"), api._patch_node)
+    assert run("undo", original.id).code != 0
+    runs.prune(kept=0)
+
+    resumed = run("resume", "last")
+
+    assert resumed.code == 0, resumed.err
+    assert not api.nodes["n1"]["spec"]
