@@ -2,14 +2,22 @@
 
 from __future__ import annotations
 
+import contextlib
+import fcntl
+import os
 import shlex
 import tempfile
+import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
 from orchestrator.errors import BadUsage
+
+_LOCK_TIMEOUT_S = 5.0
+_LOCK_POLL_S = 0.01
 
 #: Unlike `options.MetricsFile`, which backups use, it has no `envvar`. With one, it would get its default from the key
 #: `metrics-file` of the settings file, which is meant for backups only.
@@ -36,6 +44,26 @@ def check_output_file(path: Path, flag: str = "--metrics-file") -> None:
             f'invalid {flag} "{path}": {problem}',
             remedy=f"use a file in a directory that you can write to; check `ls -ld {shlex.quote(str(path.parent))}`",
         )
+
+
+@contextlib.contextmanager
+def locked_for_update(path: Path) -> Iterator[None]:
+    """Make commands that share a metrics file take turns. If the lock is unavailable, continue without it."""
+    with contextlib.ExitStack() as stack:
+        with contextlib.suppress(OSError):
+            directory_fd = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)  # each update replaces the file itself
+            stack.callback(os.close, directory_fd)
+            _wait_for_lock(directory_fd)
+        yield
+
+
+def _wait_for_lock(fd: int) -> None:
+    deadline = time.monotonic() + _LOCK_TIMEOUT_S
+    while time.monotonic() < deadline:
+        with contextlib.suppress(BlockingIOError):
+            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            return
+        time.sleep(_LOCK_POLL_S)
 
 
 def series_in(text: str) -> set[str]:

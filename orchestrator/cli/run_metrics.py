@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from orchestrator.cli import command_line, refusal
-from orchestrator.cli.metrics_file import check_output_file, series_in
+from orchestrator.cli.metrics_file import check_output_file, locked_for_update, series_in
 from orchestrator.cli.options import Common, DryRunChoice
 from orchestrator.cli.output import warn
 from orchestrator.errors import BadUsage
@@ -108,10 +108,11 @@ def _series(labels: Mapping[str, str]) -> set[str]:
 def update_file(path: Path, add: str, *, remove: Collection[str] = ()) -> None:
     """Add metrics to a file that commands may share, and drop the series in `remove`. A failure is only a warning."""
     try:
-        previous = path.read_text(encoding="utf-8", errors="replace") if path.exists() else ""
-        merged = prometheus.merge(previous, add, without=remove)
-        if merged != previous:
-            replace_file(path, merged.encode(), 0o644)
+        with locked_for_update(path):
+            previous = path.read_text(encoding="utf-8", errors="replace") if path.exists() else ""
+            merged = prometheus.merge(previous, add, without=remove)
+            if merged != previous:
+                replace_file(path, merged.encode(), 0o644)
     except OSError as err:
         warn(f"warning: cannot write {path}: {err.strerror}; the run and its exit code are not affected")
 

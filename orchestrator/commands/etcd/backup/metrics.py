@@ -8,7 +8,7 @@ from pathlib import Path
 
 import msgspec
 
-from orchestrator.cli.metrics_file import series_in
+from orchestrator.cli.metrics_file import locked_for_update, series_in
 from orchestrator.maintenance.backup_store.destinations.base import atomic_path
 from orchestrator.output import prometheus
 from orchestrator.output.prometheus import escaped, gauge
@@ -176,13 +176,14 @@ def update(path: Path, new: Metrics, *, placeholder: str = "") -> None:
 
     `placeholder` is the cluster's label in attempts that failed before its name was known.
     """
-    try:
-        previous = path.read_bytes().decode(errors="replace")
-    except OSError:
-        previous = ""
-    if placeholder and new.attempt_ok:
-        previous = _without_placeholder_failure(previous, placeholder, new)
-    write(path, merge(previous, new))
+    with locked_for_update(path):
+        try:
+            previous = path.read_bytes().decode(errors="replace")
+        except OSError:
+            previous = ""
+        if placeholder and new.attempt_ok:
+            previous = _without_placeholder_failure(previous, placeholder, new)
+        write(path, merge(previous, new))
 
 
 def write(path: Path, text: str) -> None:

@@ -1,6 +1,7 @@
 """`--metrics-file` of commands that cron starts, by real processes on an API server in memory."""
 
 import re
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -103,3 +104,13 @@ def test_the_metrics_of_the_page_are_those_that_are_written():
     names = re.findall(rf"^{run_metrics.PREFIX}(\w+)", written, re.MULTILINE)
     assert sorted(re.findall(r"^\| `(\w+)`", table, re.MULTILINE)) == sorted(names)
     assert f"`{run_metrics.PREFIX}`" in page
+
+
+def test_concurrent_runs_keep_each_others_results(tmp_path):
+    path = tmp_path / "shared.prom"
+    results = [run_metrics.render({"cluster": f"c{n}"}, ended=1, duration_s=1, exit_code=0) for n in range(16)]
+
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda result: run_metrics.update_file(path, result), results))
+
+    assert path.read_text().count("orchestrator_run_exit_code{") == len(results)
