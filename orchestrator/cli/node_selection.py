@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import difflib
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 import typer
@@ -59,12 +60,13 @@ class NodeSelection:
             selected = self._look_up_names(app)
         else:  # with --all, the selector is empty
             selected = tuple(node.name for node in app.reader.nodes(self.selector))
+        matches_none = bool(self.selector) and not selected
         if self.skip_nodes:
             skipped = known_nodes(split_commas(self.skip_nodes), [node.name for node in app.reader.nodes()])
             selected = tuple(name for name in selected if name not in skipped)
         if selected:
             return selected
-        problem = f"no node matches the selector {self.selector}" if self.selector else "no node is left to work on"
+        problem = f"no node matches the selector {self.selector}" if matches_none else "no node is left to work on"
         if not self.allow_empty:
             raise BadUsage(problem, remedy="check the selection, or pass --allow-empty")
         if not app.settings.quiet:
@@ -72,10 +74,12 @@ class NodeSelection:
         raise typer.Exit
 
     def _look_up_names(self, app: App) -> tuple[str, ...]:
-        try:
-            return tuple(app.reader.node(name).name for name in _unique_names(self.nodes or ()))
-        except ApiNotFound:  # check against the whole list, for an error that suggests similar names
-            return known_nodes(self.nodes or (), [node.name for node in app.reader.nodes()])
+        requested = _unique_names(self.nodes or ())
+        if "" not in requested:  # for an empty name, the API server would return the list of nodes
+            with suppress(ApiNotFound):
+                return tuple(app.reader.node(name).name for name in requested)
+        # Check against the whole list, for an error that suggests similar names.
+        return known_nodes(requested, [node.name for node in app.reader.nodes()])
 
 
 def known_nodes(nodes: Sequence[str], known: Sequence[str]) -> tuple[str, ...]:

@@ -98,7 +98,7 @@ class Mirror:
         file_url = f"{self.url}/{path}"
         current_url = file_url
         try:
-            for _ in range(_REDIRECTS):
+            for _ in range(1 + _REDIRECTS):
                 with web.connections(current_url) as pool:
                     response = pool.request(
                         method,

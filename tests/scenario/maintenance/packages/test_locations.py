@@ -272,3 +272,9 @@ def test_undecodable_netrc_is_reported_by_its_path(server, tmp_path):
 
     with pytest.raises(BadUsage, match=f"cannot read {tmp_path}/netrc"):
         content_of(files(f"{server.url}/private"))
+
+
+def test_a_mirror_may_redirect_five_times(server):
+    assert content_of(files(server.url + "/moved" * 5)) == program()
+    with pytest.raises(Refused, match="more than 5"):
+        content_of(files(server.url + "/moved" * 6))
