@@ -13,7 +13,7 @@ from orchestrator.output.text import columns, count, wrap_to_terminal
 _MIN_REASON_WIDTH = 32
 
 
-class _Row(NamedTuple):
+class _ForecastRow(NamedTuple):
     verdict: str
     name: str
     pod_count: int | None  # None in the row of a single pod
@@ -42,14 +42,16 @@ def workload_table(
     return lines
 
 
-def _rows(listed: Sequence[ApplicationForecast], *, show_pods: bool, brief: bool) -> Iterator[_Row]:
+def _rows(listed: Sequence[ApplicationForecast], *, show_pods: bool, brief: bool) -> Iterator[_ForecastRow]:
     for each in listed:
-        yield _Row(each.label, each.name, len(each.impacts), explain_verdict(each, brief=brief))
+        yield _ForecastRow(each.label, each.name, len(each.impacts), explain_verdict(each, brief=brief))
         if not show_pods:
             continue
         for impact in each.impacts:
             pod_name = impact.name.partition("/")[2]
-            yield _Row(f"  {impact.label}", f"  {pod_name}", pod_count=None, why=f"on {impact.node}: {impact.why}")
+            yield _ForecastRow(
+                f"  {impact.label}", f"  {pod_name}", pod_count=None, why=f"on {impact.node}: {impact.why}"
+            )
 
 
 def explain_verdict(application: ApplicationForecast, *, brief: bool = False) -> str:

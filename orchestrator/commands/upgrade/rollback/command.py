@@ -120,7 +120,7 @@ def _prepare_without_api(
     if service_rollback := services.prepare(app, node, nodes=None, options=options, say=say):
         return _without_losses(service_rollback)
     cached = load_cached_cluster(app, node, api_error, say)
-    return _prepare_node(app, node, cached.nodes, options, choice, say, cached=cached)
+    return _prepare_node(app, node, cached.nodes, options, choice, say, offline_cluster=cached)
 
 
 def _without_losses(planned: services.ServiceRollback) -> PreparedRollback:
@@ -135,13 +135,13 @@ def _prepare_node(
     choice: SettingsChoice,
     say: Callable[[str], None],
     *,
-    cached: CachedCluster | None = None,
+    offline_cluster: CachedCluster | None = None,
 ) -> PreparedRollback:
     """Prepare the rollback of one of kubeadm's control plane nodes.
 
-    `cached` is the cluster as an earlier run recorded it. It is only given if the only API server is down.
+    While the only API server is down, `offline_cluster` is the cluster as an earlier run recorded it.
     """
-    api_down = cached is not None
+    api_down = offline_cluster is not None
     reader = app.reader
     control_planes = (node,) if api_down else tuple(n.name for n in nodes if n.control_plane)
     by_name = {n.name: n for n in nodes}
@@ -152,9 +152,9 @@ def _prepare_node(
 
     host, target, to = read_host_and_target(reader, node, nodes, api_down=api_down)
     etcd = read_members(reader, control_planes)
-    if cached:
-        _check_only_member(node, etcd, cached)
-        _warn_about_unreachable_nodes(cached, to, say)
+    if offline_cluster:
+        _check_only_member(node, etcd, offline_cluster)
+        _warn_about_unreachable_nodes(offline_cluster, to, say)
     restore_point = choose_restore_point(reader, host, target, to, etcd, say)
     if restore_point.etcd_data_copy:
         _check_members_known(node, etcd, control_planes)
