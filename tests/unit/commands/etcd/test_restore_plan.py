@@ -9,6 +9,7 @@ import pytest
 from orchestrator.cluster.facts.pod_logs import CRASHES
 from orchestrator.commands.etcd.restore import plan as restore
 from orchestrator.commands.etcd.restore.kubeadm_version_steps import KeepKubeadmVersion
+from orchestrator.commands.etcd.restore.plan import ControlPlaneBuilder
 from orchestrator.commands.etcd.restore.steps import (
     DeleteOldData,
     FetchOldData,
@@ -550,6 +551,15 @@ def test_fetch_without_old_data_reports_no_download(plan):
 
 
 def test_hosts_that_only_run_etcd_have_no_clients_to_stop():
-    plan = restore_plan([replace(host, components=("etcd",)) for host in PLANES])
+    build = ControlPlaneBuilder("restore-1", [replace(host, components=("etcd",)) for host in PLANES])
+
+    build.stop_all()
+    plan = build.plan("restore", "stop etcd")
 
     assert {step.params.names for step in plan.steps_of(StopStaticPods.Params)} == {("etcd",)}
+
+
+def test_components_that_no_host_has_are_not_started():
+    plan = restore_plan([replace(host, components=("etcd", "kube-apiserver")) for host in PLANES])
+
+    assert {step.params.names for step in plan.steps_of(StartStaticPods.Params)} == {("etcd",), ("kube-apiserver",)}

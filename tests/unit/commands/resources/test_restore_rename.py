@@ -1,6 +1,6 @@
 """Objects in a namespace with another name."""
 
-from orchestrator.commands.resources.restore.rename import rename
+from orchestrator.commands.resources.restore.rename import rename, without_health_check_port
 
 NAMES = {"shop": "copy"}
 
@@ -61,3 +61,10 @@ def test_without_new_names_an_object_stays_as_it_is():
     manifest = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}}
 
     assert rename(manifest, {}) == manifest
+
+
+def test_service_that_loses_its_health_check_port_keeps_its_node_ports():
+    ports = [{"port": 80, "nodePort": 30080}]
+    service = described("Service", spec={"ports": ports, "healthCheckNodePort": 30081})
+
+    assert without_health_check_port(service)["spec"] == {"ports": ports}
