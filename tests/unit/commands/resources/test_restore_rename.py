@@ -1,6 +1,6 @@
 """Objects in a namespace with another name."""
 
-from orchestrator.commands.resources.restore.rename import rename
+from orchestrator.commands.resources.restore.rename import rename, without_health_check_port
 
 NAMES = {"shop": "copy"}
 
@@ -75,3 +75,10 @@ def test_service_accounts_that_are_bound_as_users_or_groups_follow():
     binding = described("RoleBinding", version="rbac.authorization.k8s.io/v1", subjects=subjects("shop"))
 
     assert rename(binding, NAMES)["subjects"] == subjects("copy")
+
+
+def test_service_that_loses_its_health_check_port_keeps_its_node_ports():
+    ports = [{"port": 80, "nodePort": 30080}]
+    service = described("Service", spec={"ports": ports, "healthCheckNodePort": 30081})
+
+    assert without_health_check_port(service)["spec"] == {"ports": ports}
