@@ -141,7 +141,7 @@ def _files(source: Path, wanted: Callable[[str], bool]) -> Iterator[tuple[str, b
             yield from _unpack(source, wanted)
         else:
             for directory, subdirectories, file_names in os.walk(source, onerror=_raise):
-                subdirectories[:] = sorted(name for name in subdirectories if not name.startswith("."))
+                subdirectories[:] = sorted(name for name in subdirectories if not _is_skipped_directory(name))
                 for name in sorted(name for name in file_names if not name.startswith(".")):
                     file = Path(directory, name)
                     path = file.relative_to(source).as_posix()
@@ -149,6 +149,10 @@ def _files(source: Path, wanted: Callable[[str], bool]) -> Iterator[tuple[str, b
                         yield path, read_file(file)
     except OSError as err:
         raise _unreadable(source, err) from err
+
+
+def _is_skipped_directory(name: str) -> bool:
+    return name.startswith(".") or name == "lost+found"  # only root can list a disk's lost+found
 
 
 def _raise(err: OSError) -> None:

@@ -45,3 +45,11 @@ def test_index_is_found_in_an_archive_of_the_current_directory(tmp_path):
         tar.add(directory, ".")
 
     assert read_export(archive).index == {"format": 1, "complete": False}
+
+
+def test_lost_and_found_is_skipped(tmp_path):
+    """An export may be at the top of a disk, where only root can list this directory."""
+    (tmp_path / "lost+found").mkdir()
+    (tmp_path / "lost+found" / "a.yaml").touch()
+
+    assert list(read_export(tmp_path).files()) == []
