@@ -68,7 +68,7 @@ from orchestrator.transport.secrets import Secrets
 
 config, name, there, here = sys.argv[1:]
 with HostPool(SshConfig(Path(config), None), Secrets(), SystemClock(), retry_timeout_s=10.0) as pool:
-    pool.host(SshLocation(name, "")).fetch(there, Path(here), timeout_s={FETCH_S}, compared=False)
+    pool.host(SshLocation(name, "")).fetch(there, Path(here), timeout_s={FETCH_S}, verify_checksum=False)
 """
 # As much of a processor as the command took, in slices, with nothing to do with the cluster.
 _BUSY = """
