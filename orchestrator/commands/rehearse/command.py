@@ -99,7 +99,6 @@ class Rehearsal:
         self._settings = settings
         self._clock = clock
         self._say = say
-        self._config_file = self.directory / "settings.yaml"
         self._cluster = KindCluster(NAME, self.directory)
 
     @contextlib.contextmanager
@@ -248,6 +247,10 @@ class Rehearsal:
         for step_run in playbook_run.runs:
             step_run.id = ""
         return playbook_run.runs
+
+    @property
+    def _config_file(self) -> Path:
+        return self.directory / "settings.yaml"
 
     def _write_config_file(self) -> None:
         """Write a settings file for the copy, because the user's own refers to real hosts."""

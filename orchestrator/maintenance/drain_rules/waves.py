@@ -50,11 +50,11 @@ class _OpenWave:
 
     def can_add(self, total_nodes_by_workload: Mapping[ApplicationKey, int]) -> bool:
         """Return whether each of a node's workloads would keep a node outside this wave."""
-        for workload, total_nodes in total_nodes_by_workload.items():
-            nodes_outside_wave = total_nodes - self.node_count_by_workload[workload]
-            if nodes_outside_wave <= 1:  # the node to add is its last one
-                return False
-        return True
+        nodes_left_outside = (
+            total_nodes - self.node_count_by_workload[workload] - 1  # less the node to add
+            for workload, total_nodes in total_nodes_by_workload.items()
+        )
+        return all(count > 0 for count in nodes_left_outside)
 
     def add(self, node: str, workloads: Iterable[ApplicationKey]) -> None:
         self.nodes.append(node)
