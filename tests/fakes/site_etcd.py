@@ -112,21 +112,24 @@ class EtcdOnHost(HostPart):
     def _describe(self, _plan, data, target="", _units=""):
         machine, in_use = self.machine, self.machine.data_dir == (target or data)
         parts = [
-            section("manifests", text="\n".join(f"./{name}.yaml" for name in machine.manifests)),
-            section("aside", text="\n".join(f"./{name}.yaml" for name in self.aside)),
-            *(section("held" if name in machine.units.holds else "free", name) for name in machine.units.binaries),
-            *(section("process", name, "7") for name in machine.components),
-            section("before", self.old_directory, text="70000000") if self.old else "",
+            section("enabled_static_pods", text="\n".join(f"./{name}.yaml" for name in machine.manifests)),
+            section("stopped_static_pods", text="\n".join(f"./{name}.yaml" for name in self.aside)),
+            *(
+                section("stopped_services" if name in machine.units.holds else "enabled_services", name)
+                for name in machine.units.binaries
+            ),
+            *(section("processes", name, "7") for name in machine.components),
+            section("old_data_saved", self.old_directory, text="70000000") if self.old else "",
         ]
         marks = {
-            "beside": self.staged,
-            "staged": self.staged,
-            "raised": self.raised,
-            "released": self.discarded,
-            "occupied": target and in_use,
-            "member": self.live and (in_use or not target),
-            "pointed": in_use,
-            "elsewhere": not in_use,
+            "has_staging_dir": self.staged,
+            "has_staged_data": self.staged,
+            "has_bumped_copy": self.raised,
+            "old_data_put_back": self.discarded,
+            "target_exists": target and in_use,
+            "has_member_dir": self.live and (in_use or not target),
+            "manifest_uses_restored_dir": in_use,
+            "manifest_uses_other_dir": not in_use,
             "end": True,
         }
         return "".join([*parts, *(section(name) for name, present in marks.items() if present)])

@@ -1,4 +1,4 @@
-"""Run a playbook's failure steps (`when: failed` or `always`), such as a message to the team.
+"""Handle a failed playbook: run its failure steps (`when: failed` or `always`), such as a message to the team.
 
 The run has already stopped at the failed step, so they are started here directly. A step is either an orchestrator
 command (`PlayCommand`) or a shell script (`RunShell`).
@@ -12,17 +12,30 @@ from typing import Any
 from orchestrator import child_process
 from orchestrator.child_process import own_command
 from orchestrator.cluster.user_commands import local_environment, script_argv
+from orchestrator.commands.play.undo import cordoned_by_commands
 from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import Plan, Step
-from orchestrator.errors import CommandFailed
+from orchestrator.errors import CommandFailed, Interrupted, OrchestratorError
 from orchestrator.kube.kubeconfig import Choice
 from orchestrator.maintenance.playbooks.held_output import program_output
 from orchestrator.maintenance.playbooks.steps import PlayCommand, RunShell, TaskParams, run_variables
+from orchestrator.operations import App
 
 _RUN_AFTER_FAILURE = ("failed", "always")
 
 
-def run(plan: Plan, failed_run: str, error: str, choice: Choice, *, quiet: bool) -> list[str]:
+def handle_failure(app: App, plan: Plan, err: OrchestratorError, *, quiet: bool) -> None:
+    """Run the failure steps if a playbook failed, and note which nodes it leaves out of service."""
+    if not err.run:  # it failed before a run had started
+        return
+    if not isinstance(err, Interrupted):
+        for failed in _run_failure_steps(plan, err.run, str(err), app.session.choice, quiet=quiet):
+            err.add_note(failed)
+    for cordoned in cordoned_by_commands(app, err.run):
+        err.add_note(f"still cordoned: {cordoned}")
+
+
+def _run_failure_steps(plan: Plan, failed_run: str, error: str, choice: Choice, *, quiet: bool) -> list[str]:
     """Run each failure step to completion. Return a line for each one that failed.
 
     `choice` is the kubeconfig context. With `quiet`, the output of a step is only shown if the step fails, too.

@@ -7,15 +7,13 @@ rollout (`--fleet`) starts `play` again for each cluster, without that flag.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
-from contextlib import suppress
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Annotated, Any, NoReturn
+from typing import Annotated, Any
 
 import typer
 
-from orchestrator import suggest
 from orchestrator.cli import command_line, perform, playbooks, run_metrics
 from orchestrator.cli.command_line import options_of, root_command
 from orchestrator.cli.context import create_app
@@ -24,33 +22,25 @@ from orchestrator.cli.fleet import PANEL, FleetFile
 from orchestrator.cli.lock_wait import when_unlocked
 from orchestrator.cli.metrics_file import MetricsFile
 from orchestrator.cli.options import Common, DryRunChoice, Quiet, complete_contexts
-from orchestrator.cli.output import say, write
+from orchestrator.cli.output import write
 from orchestrator.cluster.connection import DryRun
-from orchestrator.commands.play import after_failure
+from orchestrator.commands.play.after_failure import handle_failure
 from orchestrator.commands.play.dry_run import dry_run_steps
+from orchestrator.commands.play.resume import continue_earlier_run
 from orchestrator.commands.play.risks import describe_risks
 from orchestrator.commands.play.rollout import member
 from orchestrator.commands.play.rollout.command import RolloutRequest, roll_out
 from orchestrator.commands.play.rollout.ports import RolloutPorts
 from orchestrator.commands.play.schema import schema
-from orchestrator.engine import journal, runs
-from orchestrator.engine.plan import Done, Plan
+from orchestrator.engine import runs
 from orchestrator.engine.stopping import interrupted_by_sigterm
-from orchestrator.errors import (
-    ApiError,
-    BadUsage,
-    Interrupted,
-    OrchestratorError,
-)
+from orchestrator.errors import BadUsage, OrchestratorError
 from orchestrator.kube.durations import duration
 from orchestrator.maintenance.playbooks.file import Playbook, Task
 from orchestrator.maintenance.playbooks.plan import play as plan_of
 from orchestrator.maintenance.playbooks.steps import PlayCommand
-from orchestrator.operations import WORK_NEEDED, App, RunOutcome
+from orchestrator.operations import WORK_NEEDED, App
 from orchestrator.output.text import columns, count
-
-#: The fixed JSON outcome of undoing a playbook. Only the text lists the nodes that are still cordoned.
-_UNDO_OUTCOME = "as it was found"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -199,20 +189,9 @@ def _play_on_one_cluster(
     with interrupted_by_sigterm():
         earlier = member.earlier_run() if common.dry_run is DryRunChoice.NONE else None
         if earlier:
-            _continue_earlier_run(earlier, common, quiet=quiet)
+            continue_earlier_run(earlier, common, quiet=quiet)
         else:
             _start_new_run(path, variables, common, metadata, wait=wait, quiet=quiet)
-
-
-def _continue_earlier_run(earlier: runs.RunSummary, common: Common, *, quiet: bool) -> None:
-    """Keep the playbook from running twice when a rollout starts this command again for the same cluster."""
-    app = create_app(common, quiet=quiet, live=False)
-    if earlier.state == "finished":
-        say(f"Run {earlier.id} had already finished.")
-        app.resume(earlier.id)  # runs no step, but raises if the journal is unreadable
-    else:
-        say(f"Resuming run {earlier.id}")
-        resume_with_failure_steps(app, earlier.id, resume_run=app.resume)
 
 
 def _start_new_run(
@@ -256,67 +235,6 @@ def _start_new_run(
     except OrchestratorError as err:
         handle_failure(app, plan, err, quiet=quiet)
         raise
-
-
-def handle_failure(app: App, plan: Plan, err: OrchestratorError, *, quiet: bool) -> None:
-    """Run the failure steps if a playbook failed, and note which nodes it leaves out of service."""
-    if not err.run:  # it failed before a run had started
-        return
-    if not isinstance(err, Interrupted):
-        for failed in after_failure.run(plan, err.run, str(err), app.session.choice, quiet=quiet):
-            err.add_note(failed)
-    for cordoned in cordoned_by_commands(app, err.run):
-        err.add_note(f"still cordoned: {cordoned}")
-
-
-def resume_with_failure_steps(app: App, run: str, resume_run: Callable[[str], RunOutcome]) -> RunOutcome:
-    """Resume a playbook with `resume_run`. If it fails again, run its failure steps (`RunKind.resume_wrapper`)."""
-    try:
-        return resume_run(run)
-    except OrchestratorError as err:
-        if app.origin:  # the journal of the resumed run, once it has been read
-            handle_failure(app, app.origin.plan, err, quiet=app.settings.quiet)
-        raise
-
-
-def resume_rollout(_app: App, run: str, _resume_run: object) -> NoReturn:
-    """Resume a rollout: call the command that started it again.
-
-    `orchestrator resume` calls this with the arguments of a `RunKind.resume_wrapper`; see feature.py.
-    """
-    args = journal.read(runs.directory(run)).meta["command"]
-    raise typer.Exit(root_command()(args=args, standalone_mode=False) or 0)
-
-
-def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
-    """Return the JSON outcome and the text that `orchestrator undo` shows for a playbook; see feature.py."""
-    if not outcome.previews:
-        return _UNDO_OUTCOME, ""
-    verb = "was" if app.settings.dry_run is DryRun.NONE else "would be"
-    if all(isinstance(preview.decision, Done) for preview in outcome.previews):
-        summary = f"Nothing {verb} undone"
-    else:
-        # Only the command that started last is undone. In a playbook's plan, `node` holds the name of the step.
-        step_name = outcome.previews[0].step.node
-        summary = f"{step_name} {verb} undone; installed packages stay"
-    cordoned = cordoned_by_commands(app, outcome.plan.undone_run)
-    if cordoned:
-        return _UNDO_OUTCOME, "\n  ".join([f"{summary}. Still cordoned:", *cordoned])
-    return _UNDO_OUTCOME, f"{summary}. Finished steps are not reverted."
-
-
-def cordoned_by_commands(app: App, playbook_run: str) -> list[str]:
-    """List the nodes that a playbook's commands left cordoned, each with the command that uncordons it."""
-    step_runs = {run.id: run for run in runs.listing() if run.playbook == playbook_run}
-    cordoned = []
-    with suppress(ApiError):
-        for node in app.reader.nodes():
-            step_run = step_runs.get(node.cordon.run) if node.cordon and node.unschedulable else None
-            if step_run:
-                # Undoing the playbook covers its unfinished step. A finished step needs its own undo.
-                undo = suggest.orchestrator("undo", playbook_run if step_run.open else step_run.id)
-                cordoned.append(f"{node.name}: {undo}")
-    return cordoned
 
 
 def _description(path: Path) -> str:

@@ -9,14 +9,14 @@ FEATURE = Feature(
             holding=Holding.BY_NAME,  # `hold` only pauses it if this very run was held
             undo="maintenance.playbooks.plan:undo",
             shows_progress=False,  # its commands show their own
-            resume_wrapper="commands.play.cli:resume_with_failure_steps",
-            undo_result="commands.play.cli:undo_result",
+            resume_wrapper="commands.play.resume:resume_with_failure_steps",
+            undo_result="commands.play.undo:undo_result",
         ),
         # `play --fleet`, which starts a "play" run for each cluster.
         "rollout": RunKind(
             undo="",  # it cannot be undone
             shows_progress=False,
-            resume_wrapper="commands.play.cli:resume_rollout",
+            resume_wrapper="commands.play.resume:resume_rollout",
         ),
     },
 )

@@ -4,7 +4,7 @@ A restore prepares ("stages") the snapshot's data in a separate directory, sets 
 stopped, and starts etcd on the restored data. Its undo puts the old data back.
 
 Nothing is deleted: manifests are moved next to the kubelet's directory, and data next to the data directory. A
-systemd service is kept down by a drop-in instead; only static_pod_units.sh knows the difference.
+systemd service stays stopped because of a drop-in; only static_pod_units.sh knows the difference.
 """
 
 from __future__ import annotations
@@ -72,33 +72,52 @@ class HostParams(StepParams, frozen=True, kw_only=True):
     units: tuple[str, ...] = ()  # `NAME=UNIT` of each component that is a service
 
 
-class StaticPodFacts(StepFacts, frozen=True, kw_only=True):
-    """The control plane components of a host, and etcd's data directories there.
+#: The keys under which released versions store `StaticPodFacts` in journals. They must not change.
+_JOURNAL_KEYS = {
+    "enabled_components": "manifests",
+    "stopped_by_run": "aside",
+    "stopped_services": "kept_down",
+    "kubelet_stopped": "halted",
+    "has_member_dir": "member",
+    "has_staging_dir": "beside",
+    "has_staged_data": "staged",
+    "target_exists": "occupied",
+    "manifest_uses_restored_dir": "pointed",
+    "old_data_saved": "before",
+    "old_data_bytes": "before_bytes",
+    "old_data_path": "old",
+    "has_bumped_copy": "raised",
+    "old_data_put_back": "released",
+    "deletion_started": "forgotten",
+}
 
-    Each `name=` is only the field's key in journals.
-    """
 
-    #: Components that are allowed to run: static pods with a manifest in place, and services that systemd may start.
-    enabled_components: list[str] = msgspec.field(default_factory=list, name="manifests")
-    #: Components that the run has stopped, and can start again.
-    stopped_by_run: list[str] = msgspec.field(default_factory=list, name="aside")
-    #: systemd services that the run has stopped; they are also in `stopped_by_run`.
-    stopped_services: list[str] = msgspec.field(default_factory=list, name="kept_down")
+class StaticPodFacts(StepFacts, frozen=True, kw_only=True, rename=_JOURNAL_KEYS):
+    """The control plane components of a host, and etcd's data directories there."""
+
+    # The components
+    enabled_components: list[str] = []  # static pods with a manifest in place, and services that systemd may start
+    stopped_by_run: list[str] = []  # static pods and services that the run has stopped, and can start again
+    stopped_services: list[str] = []  # the services among `stopped_by_run`
     processes: list[str] = []  # components that are running
-    kubelet_stopped: bool = msgspec.field(name="halted", default=False)  # the run has stopped the kubelet
+    kubelet_stopped: bool = False  # the host has static pods, but its kubelet is not running
+    has_member_dir: bool = False  # etcd's data directory contains a member
 
-    # etcd's data: the restored data comes from the snapshot, and the old data is what it replaces.
-    has_staging_dir: bool = msgspec.field(name="beside", default=False)  # a directory for the restored data exists
-    has_staged_data: bool = msgspec.field(name="staged", default=False)  # the restored data is complete
-    has_bumped_copy: bool = msgspec.field(name="raised", default=False)  # the old data has been given a higher revision
-    old_data_saved: bool = msgspec.field(name="before", default=False)  # the old data has been set aside
-    old_data_bytes: int = msgspec.field(name="before_bytes", default=0)
-    old_data_path: str = msgspec.field(name="old", default="")
-    has_member_dir: bool = msgspec.field(name="member", default=False)  # the data directory contains a member
-    target_exists: bool = msgspec.field(name="occupied", default=False)  # the new data directory is in use
-    old_data_put_back: bool = msgspec.field(name="released", default=False)  # by an undo
-    deletion_started: bool = msgspec.field(name="forgotten", default=False)  # the deletion of the old data has begun
-    manifest_uses_restored_dir: bool = msgspec.field(name="pointed", default=False)  # etcd.yaml does
+    # The restored data, which comes from the snapshot
+    has_staging_dir: bool = False  # the directory in which it is prepared exists
+    has_staged_data: bool = False  # it is complete in that directory
+    target_exists: bool = False  # `HostParams.new_data_dir` exists
+    manifest_uses_restored_dir: bool = False  # etcd.yaml points to where it belongs; True if etcd is a service
+
+    # The old data, which the restored data replaces
+    old_data_saved: bool = False  # it is kept at `old_data_path`, for an undo
+    old_data_bytes: int = 0
+    old_data_path: str = ""
+    #: An undo has made a copy of it with a higher revision. Clients have seen the restored data's revisions by then,
+    #: and their watches would get no events from an etcd that went back to a lower one.
+    has_bumped_copy: bool = False
+    old_data_put_back: bool = False  # by an undo
+    deletion_started: bool = False  # a cleanup has begun to delete it
 
 
 class ScriptStep(Converge):
@@ -181,34 +200,34 @@ def needed_or_blocked(
 
 
 def parse_static_pods(output: Sections) -> StaticPodFacts:
-    """Parse the output of static_pod_facts.sh. The header of static_pod_state.sh describes each section."""
+    """Parse the output of static_pod_facts.sh, whose sections are named after the fields that they set."""
 
     def components_in(heading: str) -> list[str]:
         return [section.fields[0] for section in output.get(heading, ())]
 
-    startable_services = components_in("free")
-    stopped_services = components_in("held")
-    old_data = output["before"][0] if "before" in output else None
+    enabled_services = components_in("enabled_services")
+    stopped_services = components_in("stopped_services")
+    old_data = output["old_data_saved"][0] if "old_data_saved" in output else None
     size = old_data.text.strip() if old_data else ""
     # The script checks etcd.yaml both in the kubelet's directory and where the run moves it.
-    some_manifest_matches = "pointed" in output
-    some_manifest_differs = "elsewhere" in output
+    some_manifest_matches = "manifest_uses_restored_dir" in output
+    some_manifest_differs = "manifest_uses_other_dir" in output
     return StaticPodFacts(
-        enabled_components=manifest_names(output.text("manifests")) + startable_services,
-        stopped_by_run=manifest_names(output.text("aside")) + stopped_services,
+        enabled_components=manifest_names(output.text("enabled_static_pods")) + enabled_services,
+        stopped_by_run=manifest_names(output.text("stopped_static_pods")) + stopped_services,
         stopped_services=stopped_services,
-        processes=sorted(set(components_in("process"))),
-        kubelet_stopped="halted" in output,
-        has_staging_dir="beside" in output,
-        has_staged_data="staged" in output,
-        has_bumped_copy="raised" in output,
-        old_data_saved="before" in output,
+        processes=sorted(set(components_in("processes"))),
+        kubelet_stopped="kubelet_stopped" in output,
+        has_staging_dir="has_staging_dir" in output,
+        has_staged_data="has_staged_data" in output,
+        has_bumped_copy="has_bumped_copy" in output,
+        old_data_saved="old_data_saved" in output,
         old_data_bytes=int(size) if size.isdigit() else 0,
         old_data_path=old_data.fields[0] if old_data else "",
-        has_member_dir="member" in output,
-        target_exists="occupied" in output,
-        old_data_put_back="released" in output,
-        deletion_started="forgotten" in output,
+        has_member_dir="has_member_dir" in output,
+        target_exists="target_exists" in output,
+        old_data_put_back="old_data_put_back" in output,
+        deletion_started="deletion_started" in output,
         manifest_uses_restored_dir=some_manifest_matches and not some_manifest_differs,
     )
 

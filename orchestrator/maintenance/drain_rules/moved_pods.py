@@ -87,11 +87,11 @@ def record_of_move(pod: Pod, serving: int, run: str, now: float) -> MoveRecord:
     `serving` is the number of its Deployment's pods that served before the move.
     """
     if pod.move_record:
-        return record_without_service_labels(pod)
+        return hash_only_record(pod)
     return MoveRecord(replica_set_of(pod), {HASH_LABEL: pod.labels[HASH_LABEL]}, serving, run, now)
 
 
-def record_without_service_labels(pod: Pod) -> MoveRecord:
+def hash_only_record(pod: Pod) -> MoveRecord:
     """Return a copy of the pod's move record as it was after step 1: its only label is the pod-template-hash."""
     assert pod.move_record is not None  # noqa: S101
     return replace(pod.move_record, labels={HASH_LABEL: original_labels(pod)[HASH_LABEL]})

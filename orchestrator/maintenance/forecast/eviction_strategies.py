@@ -1,6 +1,8 @@
 """Turn the simulations of a forecast into instructions for the drain. Pure.
 
-A `Departure` is what became of one pod in one simulation of the drains.
+The order of the evictions and the scheduler's choice of nodes are not known beforehand, so a forecast simulates the
+same drains several times, with different orders and choices. A `Departure` is what became of one pod in one simulation.
+
 A pod "moves first" if its replacement starts before its eviction. It `needs_move` if a plain eviction would interrupt
 its workload or be blocked by its PDB. It `tries_move` if a move is allowed, and is needed or forced by the flags.
 
@@ -11,7 +13,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
 
 from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy, Obstacle
 from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
@@ -47,42 +48,40 @@ def _strategy(
 ) -> EvictionStrategy:
     """Return the strategy of one pod, given its departure in each simulation.
 
-    Whether it moves, fits elsewhere and leaves its Services depends on all simulations. The rest comes from the first.
+    The simulations may disagree: another pod can take the last free node in only one of them. The pod moves first, or
+    fits elsewhere, if it does in any simulation. It leaves its Services only if that is safe in all of them. For the
+    other fields, the first simulation stands for all.
     """
-    first = departures[0]
-    pod = first.pod
+    departure = departures[0]
+    pod = departure.pod
     mode = rules.mode(pod)
-    moves_first = any(each.tries_move and _can_surge(each, autoscaled=autoscaled) for each in departures)
+    may_relabel = mode is not MoveFirst.NEVER and departure.removal not in _NEVER_RELABELED
+
+    moves_in_a_simulation = any(each.tries_move and _can_surge(each, autoscaled=autoscaled) for each in departures)
+    moves_first = may_relabel and moves_in_a_simulation
     fits_elsewhere = any(_replacement_fits(each, autoscaled=autoscaled) for each in departures)
-    eviction_causes_outage = _plain_eviction_causes_outage(first, fits_elsewhere=fits_elsewhere)
-    base_strategy = EvictionStrategy(
+    services = lookup.services_of(pod) if may_relabel else ()
+    service_labels = _service_labels_to_change(rules, departures, moves_first=moves_first) if may_relabel else {}
+    hands_over_traffic = moves_first or bool(service_labels)  # to its replacement, or to the other backends
+    eviction_causes_outage = _plain_eviction_causes_outage(departure, fits_elsewhere=fits_elsewhere)
+    return EvictionStrategy(
         fits_elsewhere=fits_elsewhere,
         replacement_rejected=rules.accepts_rejected_replacement(pod),
         move_required=mode is MoveFirst.ALWAYS,
-        obstacle=None if moves_first else obstacle_to_moving_first(rules, first),
+        obstacle=None if moves_in_a_simulation else obstacle_to_moving_first(rules, departure),
         exits_immediately=rules.may_drop_requests_on_exit(pod),
-        causes_downtime=eviction_causes_outage,
-        operator_releases_pdb=_waits_for_pdb_to_open(lookup, first),
-    )
-    may_relabel = mode is not MoveFirst.NEVER and first.removal not in _NEVER_RELABELED
-    if not may_relabel:  # so it can neither move first nor leave its Services
-        return base_strategy
-
-    services = lookup.services_of(pod)
-    service_labels = _service_labels_to_change(rules, departures, moves_first=moves_first)
-    hands_over_traffic = moves_first or bool(service_labels)  # to its replacement, or to the other backends
-    return replace(
-        base_strategy,
+        causes_downtime=eviction_causes_outage and not hands_over_traffic,
+        operator_releases_pdb=_waits_for_pdb_to_open(lookup, departure),
+        # The remaining fields only apply to a pod that may be relabeled.
         moves_first=moves_first,
         service_labels=service_labels,
-        causes_downtime=eviction_causes_outage and not hands_over_traffic,
-        is_sole_webhook_backend=moves_first and _is_last_webhook_backend(lookup, first),
+        is_sole_webhook_backend=moves_first and _is_last_webhook_backend(lookup, departure),
         in_service=bool(services),
         headless=any(service.headless for service in services),
-        deployment=lookup.deployment(pod),
-        startup_s=lookup.startup_time_s(workload_key_of(pod)),
-        autoscaled=autoscaled,
-        accepts_outage=rules.accepts_outage(pod),
+        deployment=lookup.deployment(pod) if may_relabel else None,
+        startup_s=lookup.startup_time_s(workload_key_of(pod)) if may_relabel else None,
+        autoscaled=may_relabel and autoscaled,
+        accepts_outage=may_relabel and rules.accepts_outage(pod),
     )
 
 

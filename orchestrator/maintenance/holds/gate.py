@@ -1,15 +1,18 @@
 """Keep a run from starting further work while an operator holds it.
 
-The commands `hold`, `continue` and `abandon` each store a decision (`OperatorDecision`) about a run, a rollout or the
-cluster.
+Each of these commands stores an `OperatorDecision` about a subject:
 
-A hold is always stored for the cluster or a rollout. To hold a run, `hold` names it in the hold on the cluster.
-Each kind of run has a policy, `Holding`:
+    command           stored subject           affected runs
+    ----------------  -----------------------  --------------------------------------------------------
+    hold RUN          the cluster, naming RUN  RUN, all node maintenance and all runs of rollouts pause
+    hold              the same                 the same, with the run in progress as RUN
+    hold ROLLOUT      the rollout              its runs pause
+    continue ...      as for `hold`            the paused runs may be resumed
+    abandon RUN       RUN                      RUN stops permanently
+    abandon ROLLOUT   the rollout              its runs stop permanently
 
-- `NEVER` ignores all holds.
-- `WITH_CLUSTER` pauses whenever the cluster is held.
-- `BY_NAME` pauses only if the cluster's hold names the run or its playbook. As an exception, the runs of a rollout and
-  playbooks with node maintenance pause whenever the cluster is held.
+If RUN is a playbook, it includes the runs of its commands. Node maintenance is a run with `Holding.WITH_CLUSTER`, such
+as a drain, or a playbook that starts one. A run with `Holding.NEVER`, such as a backup, is never affected.
 """
 
 from __future__ import annotations
@@ -76,13 +79,18 @@ class HoldGate:
         raise Abandoned(f"{decision.subject} was {decision!s}", remedy=remedy)
 
     def check_lane(self, run_journal: Journal, lane: Lane) -> None:
-        """Check for a hold before a step of a node that is in service.
-
-        Only a run with `WITH_CLUSTER` pauses within a lane. Others finish it: a playbook's command, for example, may
-        have to put a node back into service, and checks for holds by itself.
-        """
-        if self._holding is Holding.WITH_CLUSTER or not _has_begun(lane, run_journal):
+        """Like `check`, before a step of a lane: the steps of one node, or one step of a playbook."""
+        if self._may_pause_here(lane, run_journal):
             self.check()
+
+    def _may_pause_here(self, lane: Lane, run_journal: Journal) -> bool:
+        if self._holding is Holding.WITH_CLUSTER:
+            return True  # the runner only asks while the lane's node is in service
+        # Other runs finish a lane that they have started: a playbook's command may have to put a node back into
+        # service, and checks for holds by itself. A shell step does neither, and would restart from its beginning.
+        started_steps = [step for step in lane.steps if step.id in run_journal.history]
+        must_finish_lane = any(step.action != _SHELL_STEP for step in started_steps)
+        return not must_finish_lane
 
     def _blocking_decision(self) -> OperatorDecision | None:
         """Return the decision that stops the run, if there is one."""
@@ -125,11 +133,6 @@ class HoldGate:
         except ApiError:
             pass  # an outage must not stop the run that repairs it
         return {}
-
-
-def _has_begun(lane: Lane, run_journal: Journal) -> bool:
-    """A playbook's shell step does not count: it does not check for holds, and restarts from the beginning."""
-    return any(step.id in run_journal.history for step in lane.steps if step.action != _SHELL_STEP)
 
 
 def _starts_node_maintenance(plan: Plan) -> bool:

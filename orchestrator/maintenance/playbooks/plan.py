@@ -7,8 +7,9 @@ process, with a run of its own.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Any
 
-from orchestrator.engine.plan import History, Plan, PlanBuilder
+from orchestrator.engine.plan import History, Plan, PlanBuilder, Step
 from orchestrator.maintenance.playbooks.file import Playbook
 from orchestrator.maintenance.playbooks.steps import PlayCommand, RunShell, UndoCommand
 
@@ -19,7 +20,7 @@ def play(playbook: Playbook, commands: Mapping[int, PlayCommand.Params], *, name
     """Plan one step after another. `commands` maps the number of a step, from 1, to its command."""
     build = PlanBuilder(plan=name)
     for number, task in enumerate(playbook.tasks, start=1):
-        # The label is used as the step's node name. It must not contain `/`, which separates the parts of a step ID.
+        # The label becomes the step's `task_name`. It must not contain `/`, which separates the parts of a step ID.
         label = f"step {number} ({task.name.replace('/', '_')})"
         if task.shell:
             variables = playbook.environment
@@ -33,6 +34,11 @@ def play(playbook: Playbook, commands: Mapping[int, PlayCommand.Params], *, name
     return build.plan(KIND, title)
 
 
+def task_name(step: Step[Any]) -> str:
+    """Return a name such as `step 2 (drain)`. A playbook's steps have no node, so `Step.node` stores this instead."""
+    return step.node
+
+
 def undo(run: str, plan: Plan, history: History) -> Plan:
     """Plan to undo the command that was running. The user undoes finished commands by their own run IDs."""
     build = PlanBuilder(undone_run=run)
@@ -40,5 +46,5 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     if begun:
         last_command = begun[-1]
         params = UndoCommand.Params(plan=last_command.params.plan, step=last_command.id)
-        build.add(last_command.node, params, timeout_s=None)
+        build.add(task_name(last_command), params, timeout_s=None)
     return build.plan("release", f"release {run}")  # stored plans call an undo `release`

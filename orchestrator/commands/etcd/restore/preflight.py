@@ -221,4 +221,4 @@ def new_directory_findings(
 
 
 def _target_exists(reader: ClusterReader, node: str, plan: str, data_dir: str, target: str) -> bool:
-    return "occupied" in sections(reader.ask(node, STATIC_POD_FACTS, plan, data_dir, target))
+    return "target_exists" in sections(reader.ask(node, STATIC_POD_FACTS, plan, data_dir, target))

@@ -43,7 +43,7 @@ def connection_drain_s(strategy: EvictionStrategy, rounds: int = 1) -> float:
     return CONNECTION_DRAIN_S if rounds == 1 else MIN_CONNECTION_DRAIN_S
 
 
-def leave(
+def leave_services(
     writer: KubeWriter, pod: Pod, record: MoveRecord, service_labels: Mapping[str, str], ready_siblings: Iterable[Pod]
 ) -> bool:
     """Change the labels by which Services select `pod`. Return False if the pod is gone.
@@ -72,8 +72,8 @@ def _trigger_pdb_recount(writer: KubeWriter, pod: Pod, ready_siblings: Iterable[
             return
 
 
-def restore(writer: KubeWriter, pod: Pod, record: MoveRecord, labels: Mapping[str, str]) -> None:
-    """Undo the change that `leave` made to the Service labels, so that `pod` terminates with its original ones.
+def restore_service_labels(writer: KubeWriter, pod: Pod, record: MoveRecord, labels: Mapping[str, str]) -> None:
+    """Undo `leave_services`. A terminating pod needs its labels: ingress-nginx, for example, finds its peers by them.
 
     This directly follows the eviction. In the opposite order, the pod would be a ready endpoint again for a moment, and
     kube-proxy would send it connections for up to a second after it has stopped.

@@ -149,7 +149,9 @@ class Disconnector:
         # Annotating a sibling makes the disruption controller recount the PDB's pods.
         to_annotate = task.ready_siblings if task.has_budget else ()
         try:
-            exists = connections.leave(self._drain.writer, task.pod, task.record, task.labels_to_change, to_annotate)
+            exists = connections.leave_services(
+                self._drain.writer, task.pod, task.record, task.labels_to_change, to_annotate
+            )
         except ApiError as err:
             if not is_refusal(err):
                 raise
@@ -230,7 +232,7 @@ class Disconnector:
         """Restore the labels of the pod, if they were changed. Sends a request, so call it in a worker."""
         if entry := self._disconnected.pop(pod.uid, None):
             with suppress(ApiError):  # the pod's record has them, for `resume` and `undo`
-                connections.restore(self._drain.writer, entry.pod, entry.record, entry.labels)
+                connections.restore_service_labels(self._drain.writer, entry.pod, entry.record, entry.labels)
 
     def _reconnect(self, pod: Pod) -> Answered:
         self.restore_service_labels(pod)

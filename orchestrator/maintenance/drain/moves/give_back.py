@@ -17,7 +17,7 @@ from orchestrator.kube.protocols import Evicted
 from orchestrator.maintenance.drain.moves import connections
 from orchestrator.maintenance.drain.moves.queue import replaced_pods
 from orchestrator.maintenance.drain.namespaces import pods_in_namespaces
-from orchestrator.maintenance.drain_rules.moved_pods import record_without_service_labels
+from orchestrator.maintenance.drain_rules.moved_pods import hash_only_record
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -81,18 +81,19 @@ def _finish_move(
     writer: KubeWriter, pod: Pod, strategy: EvictionStrategy, ready_siblings: Sequence[Pod], run: StepContext
 ) -> bool:
     """Evict a pod whose replacement is ready, as a drain does. Return False if the eviction was not accepted."""
-    labels = strategy.service_labels  # changing these takes it out of its Services; empty if it stays in them
-    if not labels:
+    service_labels = strategy.service_labels
+    if not service_labels:  # it stays in its Services until the eviction
         return _evict_after_pause(writer, pod, connections.MIN_CONNECTION_DRAIN_S, run)
 
-    # Take it out of its Services first, so that it loses no requests. It gets the labels back after the eviction.
-    record = record_without_service_labels(pod)
-    exists = connections.leave(writer, pod, record, labels, ready_siblings)
-    if not exists:
+    # Take it out of its Services first, so that it loses no requests.
+    record = hash_only_record(pod)  # lists only pod-template-hash, the one label that the pod does not get back
+    still_exists = connections.leave_services(writer, pod, record, service_labels, ready_siblings)
+    if not still_exists:
         return True
     connections.await_disconnected(writer, pod, run.clock)
     is_evicted = _evict_after_pause(writer, pod, connections.connection_drain_s(strategy), run)
-    connections.restore(writer, pod, record, labels)
+    # Even a terminating pod needs its labels: ingress-nginx, for example, finds its peers by them as it shuts down.
+    connections.restore_service_labels(writer, pod, record, service_labels)
     return is_evicted
 
 

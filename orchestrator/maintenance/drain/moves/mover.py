@@ -39,9 +39,9 @@ from orchestrator.maintenance.drain.stranded import stranded_workloads
 from orchestrator.maintenance.drain_rules.moved_pods import (
     HASH_LABEL,
     deployment_key_of,
+    hash_only_record,
     lost_service_labels,
     record_of_move,
-    record_without_service_labels,
 )
 from orchestrator.text import names
 
@@ -90,7 +90,7 @@ class Mover:
         self._notify = notify
         self._uids = {pod.uid for pod in pods}
         #: By UID, for the pods that have left their ReplicaSets, including those of an interrupted run.
-        self._move_records = {pod.uid: record_without_service_labels(pod) for pod in pods if pod.move_record}
+        self._move_records = {pod.uid: hash_only_record(pod) for pod in pods if pod.move_record}
         self._next_read_at: dict[WorkloadKey, float] = {}  # by Deployment
         self._warned_namespaces: set[str] = set()
         self._relabels_in_flight = 0  # requests in progress that change labels outside of an eviction

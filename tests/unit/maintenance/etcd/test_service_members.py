@@ -155,7 +155,7 @@ def test_undo_also_stops_api_servers_on_hosts_without_old_data():
 
 def test_undo_does_not_mistake_held_units_for_held_packages():
     plan = restore_plan(APART)
-    facts = stored(parse_static_pods(sections("@@held etcd\n")))
+    facts = stored(parse_static_pods(sections("@@stopped_services etcd\n")))
     previous = {step.id: facts for step in plan.steps() if step.action == "restore.swap"}
 
     assert plan_undo("run-1", plan, previous) == restores.undo("run-1", plan, previous)

@@ -580,7 +580,7 @@ def test_declined_restore_shows_the_summary_and_leaves_no_staged_file(desk, kube
     monkeypatch.chdir(desk.file.parent)
     desk.store(at=desk.site.clock.wall() - 3 * 3600)
     for name in OURS:
-        desk.site.machines[name].answers[STATIC_POD_FACTS] = lambda: "@@member\n@@end\n"
+        desk.site.machines[name].answers[STATIC_POD_FACTS] = lambda: "@@has_member_dir\n@@end\n"
     apps = SiteApps(desk.site, asks=True)
 
     session = on_terminal("etcd", "restore", desk.file.name, make_app=apps, typed="no\n")

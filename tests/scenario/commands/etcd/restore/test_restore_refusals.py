@@ -25,7 +25,7 @@ class Reader:
     """A host that reports whether a path exists."""
 
     def __init__(self, *, occupied=False):
-        self.answer = "@@occupied\n@@end\n" if occupied else "@@end\n"
+        self.answer = "@@target_exists\n@@end\n" if occupied else "@@end\n"
 
     def ask(self, node, query, *words):
         assert (node, query.name, words[:2]) == ("cp-1", "restore", ("plan-1", "/var/lib/etcd"))

@@ -244,7 +244,7 @@ class Cluster(Site):
         assert (query.name, words) == ("restore", ("restore-1", "/var/lib/etcd"))
         if node in self.unreachable:
             raise HostUnreachable(f"{node}: no connection", remedy="see")
-        return "@@before /var/lib/etcd.before-restore-1\n 5000\n@@member\n@@end\n"
+        return "@@old_data_saved /var/lib/etcd.before-restore-1\n 5000\n@@has_member_dir\n@@end\n"
 
 
 class FakeApp:
