@@ -154,8 +154,16 @@ class Journey:
 
     def restore(self, command):
         screen = self.run(command)
-        self._observed.rewind = writes.Rewind(self.state.backup, screen.period)
+        self.expect_rewind(to=self.state.backup, during=screen.period)
         return screen
+
+    def expect_rewind(self, *, to, during):
+        """At some moment in the period `during`, the data went back to a moment in the period `to`."""
+        self._observed.rewind = writes.Rewind(to, during)
+
+    def expect_downtime(self):
+        """The stage itself takes a host down, so outages and PDB violations cannot be blamed on the program."""
+        self._observed.lost_a_host = True
 
     # ---- running a stage --------------------------------------------------------------------------------------------
 

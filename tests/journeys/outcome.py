@@ -52,6 +52,7 @@ class Observations:
     budgets: object  # a BudgetWatch
     rewind: writes.Rewind | None = None
     before_refusal: set | None = None  # the cluster's fingerprint, if the stage must change nothing
+    lost_a_host: bool = False
 
 
 def check_outcome(journey, observed):
@@ -68,6 +69,8 @@ def check_outcome(journey, observed):
         "PDBs": _pdbs,
         "downtime": _downtime,  # last, to include outages that outlast the command
     }
+    if observed.lost_a_host:
+        del checks["PDBs"], checks["downtime"]
     problems = []
     for name, check in checks.items():
         try:
@@ -80,6 +83,19 @@ def check_outcome(journey, observed):
 def wait_for_services(journey):
     """Wait until every node's kube-proxy knows the applications that were just deployed."""
     until("the Services to answer on all nodes", lambda: not list(_services_and_dns(journey, None)))
+
+
+def wait_for_hosts(journey):
+    """Wait until the cluster has recovered from the outage of a host."""
+
+    def has_recovered():
+        readiness = _on_hosts(journey, "curl -sk -m 5 https://127.0.0.1:6443/readyz || :", journey.control_plane_nodes)
+        pods = journey.site.real.attempt("wait", "pods", "-A", "--all", "--for=condition=Ready", "--timeout=0")
+        return set(readiness.values()) == {"ok"} and pods.returncode == 0
+
+    journey.site.real.until_ready(*journey.hosts)
+    until("all API servers and pods to be ready", has_recovered)
+    wait_for_services(journey)
 
 
 def fingerprint(journey):

@@ -6,6 +6,17 @@ from tests.lab.real import until
 
 #: Each start of the container has its own log file.
 _ETCD_STARTS = "ls /var/log/pods/kube-system_etcd-*/etcd/"
+#: Reads the expiry of the certificate that the API server presents, not of a file.
+_EXPIRY = "openssl s_client -connect 127.0.0.1:6443 2> /dev/null < /dev/null | openssl x509 -noout -enddate || :"
+
+
+def served_expiries(journey):
+    return {host: journey.site.access.ssh(host, _EXPIRY) for host in journey.site.planes}
+
+
+def assert_renewed(journey, expiries_before):
+    for host, expiry in served_expiries(journey).items():
+        assert expiry not in ("", expiries_before[host]), f"{host} serves its old certificate"
 
 
 def check_the_setup(journey):

@@ -58,6 +58,7 @@ class Terminal:
 
     Attributes:
         screens: Those since `start_stage`. Each is also saved in the stage's directory.
+        idle: Is set when a command has ended.
     """
 
     def __init__(self, home, environ):
@@ -65,21 +66,23 @@ class Terminal:
         self._environ = environ
         self._directory = home
         self.screens = []
+        self.idle = threading.Event()
 
     def start_stage(self, directory):
         self._directory, self.screens = directory, []
 
+    def kill(self):
+        """Send SIGKILL to the running command."""
+        with suppress(ProcessLookupError):
+            os.kill(int((self._home / "pid").read_text()), signal.SIGKILL)
+
     def run(self, command, *, codes=(0,), kill_at=""):
         """Run a command line, which must exit with one of `codes`. `kill_at` is the text on which it gets SIGKILL."""
-        pid_file, confirmations = self._home / "pid", []
-
-        def kill():
-            with suppress(ProcessLookupError):
-                os.kill(int(pid_file.read_text()), signal.SIGKILL)
+        confirmations = []
 
         def react(lines):
             if kill_at and any(kill_at in line for line in lines):
-                kill()
+                self.kill()
             answer = _answer(lines)
             if not answer or "\n".join(lines) in confirmations:
                 return ""
@@ -88,12 +91,14 @@ class Terminal:
 
         progress.say(f"$ {command}")
         script = f"cd {shlex.quote(str(self._home))} && echo $$ > pid && exec {command}"
-        started, watchdog = time.time(), threading.Timer(TIMEOUT_S, kill)
+        started, watchdog = time.time(), threading.Timer(TIMEOUT_S, self.kill)
         watchdog.start()
+        self.idle.clear()
         try:
             code, lines = terminal.record(["sh", "-c", script], self._environ, react, columns=COLUMNS)
         finally:
             watchdog.cancel()
+            self.idle.set()
         screen = Screen(command, code, "\n".join(lines), "\n".join(confirmations), (started, time.time()))
         self.screens.append(screen)
         (self._directory / f"screen-{len(self.screens)}.txt").write_text(f"$ {command}\n{screen.text}\n(exit {code})\n")

@@ -8,17 +8,14 @@ from tests.lab.real import lab, until
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 SPARE = "journey-spare"
-#: Reads the expiry of the certificate that the API server presents, not of a file.
-SERVED_EXPIRY = "openssl s_client -connect 127.0.0.1:6443 2> /dev/null < /dev/null | openssl x509 -noout -enddate || :"
 
 
 def renew_the_certificates(journey):
-    before = {host: journey.site.access.ssh(host, SERVED_EXPIRY) for host in journey.site.planes}
+    before = stages.served_expiries(journey)
 
     journey.run("orchestrator certificates renew")
 
-    for host, expiry in before.items():
-        assert journey.site.access.ssh(host, SERVED_EXPIRY) not in ("", expiry), f"{host} serves its old certificate"
+    stages.assert_renewed(journey, before)
 
 
 def update_two_hosts(journey):
