@@ -1,46 +1,63 @@
-"""What works on which cluster, and the test that shows it. `make docs` writes both tables into README.md.
+"""What works on which cluster, according to the recorded results of the suites.
 
-tests/lab/test_imitations.py asserts each outcome of the first table on real nodes.
+`make docs` and every finished suite write the tables in README.md and docs/reference/support.md.
 """
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from lab.state import IMITATIONS
+from lab.errors import LabError
+from lab.suites import results
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-README = Path(__file__).parents[1] / "README.md"
-_BEGIN, _END = "<!-- `make docs` writes these tables from lab/support.py -->", "<!-- end of the generated tables -->"
-_NAMES = {"kind": "kind", "minikube": "minikube", "kubespray": "Kubespray"}
-#: The only module with real nodes that CI runs.
-IN_CI = "test_exercises.py"
+    from lab.suites.results import Result
+
+#: Relative to the checkout.
+README, REFERENCE = Path("README.md"), Path("docs/reference/support.md")
+PAGES = (README, REFERENCE)
+BEGIN, END = "<!-- `make docs` writes this from tests/results.json -->", "<!-- end of the generated tables -->"
+_GENERATED = re.compile(f"{re.escape(BEGIN)}.*?{re.escape(END)}", re.DOTALL)
+
+NO_TEST, UNSUPPORTED = "no test", "not supported"
+_COLUMNS = ("drain", "reboot", "etcd backup, restore", "upgrade")
+#: Cluster -> the suites that test each of `_COLUMNS`, separated by spaces. A cell has passed if all of them have.
+CLAIMS: Mapping[str, tuple[str, str, str, str]] = {
+    "kubeadm with apt": ("drains", "os-updates", "year-maintenance", "year-upgrade"),
+    "kubeadm with dnf": (NO_TEST, "dnf", NO_TEST, "dnf"),
+    "systemd services": (NO_TEST, NO_TEST, "etcd-services", "upgrade-services"),
+    "kind (imitated)": ("imitations", UNSUPPORTED, "imitations", "imitations"),
+    "minikube (imitated)": ("imitations", UNSUPPORTED, "imitations", UNSUPPORTED),
+    "Kubespray (imitated)": ("imitations", "imitations", "imitations", "imitations"),
+    "k3s, RKE2 (imitated)": (NO_TEST, "os-updates", UNSUPPORTED, UNSUPPORTED),
+}
+#: The same for claims that only the reference lists.
+OTHER_CLAIMS: Mapping[str, str] = {
+    "the API of every supported Kubernetes version": "api-versions",
+    "etcd backup and restore on the newest Kubernetes version": "etcd-newest",
+    "renewing certificates, adding and removing a node, stopping and starting a cluster": "year-maintenance",
+    "OS updates with apt": "year-maintenance",
+    "replacing the CAs": "certificates-ha",
+    "recovery on new machines": "rebuilds",
+    "resuming runs of earlier releases": "released-runs",
+    "a worker with its own kernel and cgroup v2": "virtual-machine",
+}
 
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
     """A command that exits with code 20 before it changes anything."""
 
-    reason: str  # for the README
+    reason: str  # for the reference
     evidence: str  # the finding, object or command that the error mentions
 
 
-@dataclass(frozen=True, slots=True)
-class Evidence:
-    """A test on real nodes."""
-
-    module: str  # in tests/lab
-    test: str
-
-    def __str__(self) -> str:
-        return "test in CI" if self.module == IN_CI else "test in `lab-full`"
-
-
-#: Operation -> its row in the table of imitations.
+#: Operation -> its commands. The tests of the imitations run each one.
 OPERATIONS = {
     "status": "`status`, `etcd status`",
     "drain": "`drain`, `uncordon`",
@@ -56,7 +73,7 @@ OPERATIONS = {
     "upgrade": "`upgrade apply --files`",
     "rehearse": "`rehearse upgrade`",
 }
-#: (imitation, operation) -> why it is refused. All others pass.
+#: (imitation, operation) -> why it is refused. The tests expect all others to succeed.
 REFUSALS: Mapping[tuple[str, str], Refusal] = {
     ("kind", "reboot"): Refusal("nodes are containers", "container"),
     ("minikube", "reboot"): Refusal("nodes are containers", "container"),
@@ -65,66 +82,80 @@ REFUSALS: Mapping[tuple[str, str], Refusal] = {
     ("minikube", "rehearse"): Refusal("use `minikube start`", "minikube start"),
 }
 
-_UNTESTED, _UNSUPPORTED = "no test", "not supported"
-_COLUMNS = ("drain, status", "host updates, reboots", "etcd backup, restore", "upgrade")
-#: Other clusters -> the test of each of `_COLUMNS`, or a remark.
-OTHER_CLUSTERS: Mapping[str, tuple[Evidence | str, ...]] = {
-    "kubeadm with apt": (
-        Evidence(IN_CI, "test_2_drain_and_uncordon_the_worker"),
-        Evidence(IN_CI, "test_the_worker_is_rebooted_with_its_updates"),
-        Evidence(IN_CI, "test_6_restore_with_the_api_server_up"),
-        Evidence(IN_CI, "test_4_upgrade_without_downtime"),
-    ),
-    "kubeadm with dnf": (
-        _UNTESTED,
-        Evidence("test_dnf_nodes.py", "test_updates_of_the_system_leave_kubernetes_and_the_runtime_alone"),
-        _UNTESTED,
-        Evidence("test_dnf_nodes.py", "test_the_upgrade_is_killed_twice_and_nobody_notices"),
-    ),
-    "systemd services": (
-        _UNTESTED,
-        _UNTESTED,
-        Evidence("test_etcd_services.py", "test_the_only_member_is_backed_up_and_restored"),
-        Evidence(
-            "test_upgrade_services.py",
-            "test_three_control_planes_are_upgraded_in_order_while_api_and_application_answer",
-        ),
-    ),
-    "k3s, RKE2 (imitated)": (
-        _UNTESTED,
-        Evidence("test_rancher_hosts.py", "test_a_server_and_an_agent_of_rke2_are_updated_and_reboot"),
-        _UNSUPPORTED,
-        _UNSUPPORTED,
-    ),
-    "EKS, GKE, AKS": (_UNTESTED, _UNSUPPORTED, _UNSUPPORTED, _UNSUPPORTED),
-}
+
+def suites_of(cell: str) -> list[str]:
+    """Return the names of the suites in a cell of `CLAIMS` or `OTHER_CLAIMS`."""
+    return [] if cell in (NO_TEST, UNSUPPORTED) else cell.split()
 
 
-def tables() -> str:
-    """Return both tables as Markdown."""
-    imitations = [["on an imitation of", *(_NAMES[like] for like in IMITATIONS)]]
-    imitations += [[title, *(_cell(like, name) for like in IMITATIONS)] for name, title in OPERATIONS.items()]
-    others = [["other clusters", *_COLUMNS]]
-    others += [[name, *map(str, cells)] for name, cells in OTHER_CLUSTERS.items()]
-    return f"{_markdown(imitations)}\n\n{_markdown(others)}"
+def outcome(cell: str, recorded: Mapping[str, Result]) -> str:
+    """Return the worst result among a cell's suites."""
+    names = suites_of(cell)
+    if not names:
+        return cell
+    if any(not recorded[name].passed for name in names if name in recorded):
+        return "failed"
+    return "passed" if all(name in recorded for name in names) else "not run"
 
 
-def with_tables(readme: str) -> str:
-    """Return the text of the README with the current tables between its markers."""
-    before, rest = readme.split(_BEGIN)
-    _, after = rest.split(_END)
-    return f"{before}{_BEGIN}\n\n{tables()}\n\n{_END}{after}"
+def render(checkout: Path) -> dict[Path, str]:
+    """Return the text of each page, with tables that match the results file."""
+    recorded = results.load(checkout)
+    pages = {}
+    for page, tables in ((README, _summary(recorded)), (REFERENCE, _details(recorded))):
+        text = (checkout / page).read_text(encoding="utf-8")
+        block = _GENERATED.search(text)
+        if block is None:
+            raise LabError(f"{page} has no place for its tables", remedy=f"add {BEGIN} and {END}, then run: make docs")
+        pages[page] = text.replace(block[0], f"{BEGIN}\n\n{tables}\n\n{END}")
+    return pages
 
 
-def _cell(like: str, operation: str) -> str:
-    refusal = REFUSALS.get((like, operation))
-    return f"refused: {refusal.reason}" if refusal else "passes"
+def write(checkout: Path) -> None:
+    """Update the tables of both pages."""
+    for page, text in render(checkout).items():
+        (checkout / page).write_text(text, encoding="utf-8")
 
 
-def _markdown(rows: Sequence[Sequence[str]]) -> str:
-    header, *lines = (f"| {' | '.join(row)} |" for row in rows)
-    return "\n".join((header, "|---" * len(rows[0]) + "|", *lines))
+def without_tables(text: str) -> str:
+    """Return the part of a page that is not generated."""
+    return _GENERATED.sub(BEGIN + END, text)
+
+
+def _summary(recorded: Mapping[str, Result]) -> str:
+    rows = [(cluster, *(outcome(cell, recorded) for cell in cells)) for cluster, cells in CLAIMS.items()]
+    return _markdown(("cluster", *_COLUMNS), rows)
+
+
+def _details(recorded: Mapping[str, Result]) -> str:
+    claims = []
+    for cluster, cells in CLAIMS.items():
+        columns_by_suite: dict[str, list[str]] = {}
+        for column, cell in zip(_COLUMNS, cells, strict=True):
+            for suite in suites_of(cell):
+                columns_by_suite.setdefault(suite, []).append(column)
+        claims += [(f"{cluster}: {', '.join(columns)}", suite) for suite, columns in columns_by_suite.items()]
+    claims += [(claim, suite) for claim, cell in OTHER_CLAIMS.items() for suite in suites_of(cell)]
+
+    runs = []
+    for claim, suite in claims:
+        result = recorded.get(suite)
+        date, commit = (f"{result.finished:%Y-%m-%d}", result.commit[:8]) if result else ("", "")
+        runs.append((claim, f"`{suite}`", outcome(suite, recorded), date, commit))
+    refusals = [(like, OPERATIONS[operation], refusal.reason) for (like, operation), refusal in REFUSALS.items()]
+    return "\n\n".join(
+        (
+            _markdown(("what", "suite", "result", "date", "commit"), runs),
+            "On the imitations, the tests expect these commands to exit with code 20 before anything changes:",
+            _markdown(("cluster", "command", "reason"), refusals),
+        )
+    )
+
+
+def _markdown(header: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+    first, *lines = (f"| {' | '.join(row)} |" for row in (header, *rows))
+    return "\n".join((first, "|---" * len(header) + "|", *lines))
 
 
 if __name__ == "__main__":
-    README.write_text(with_tables(README.read_text(encoding="utf-8")), encoding="utf-8")
+    write(Path(__file__).parents[1])

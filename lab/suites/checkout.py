@@ -5,9 +5,12 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-from lab import cache
+from lab import cache, support
 from lab.processes import attempt, run
 from lab.suites import results
+
+#: A pathspec for the files that recording a result never changes.
+_OTHER_FILES = (".", *(f":!{path}" for path in (results.FILE, *support.PAGES)))
 
 
 def directory() -> Path:
@@ -21,14 +24,33 @@ def head(repository: Path) -> str:
 
 
 def has_uncommitted_changes(repository: Path) -> bool:
-    """Whether any file except the results differs from the commit."""
-    return bool(run(["git", "status", "--porcelain", "--", ".", f":!{results.FILE}"], cwd=repository))
+    """Whether anything except the results and the support tables differs from the commit."""
+    if run(["git", "status", "--porcelain", "--", *_OTHER_FILES], cwd=repository):
+        return True
+    return any(
+        _current_prose(repository / page) != _committed_prose(repository, "HEAD", page) for page in support.PAGES
+    )
 
 
 def same_code(repository: Path, one: str, other: str) -> bool:
-    """Whether two commits differ at most in the results. A commit that does not exist matches no other."""
-    compared = attempt(["git", "diff", "--quiet", one, other, "--", ".", f":!{results.FILE}"], cwd=repository)
-    return compared.returncode == 0
+    """Whether two commits differ at most in the results and the support tables.
+
+    The text around the tables counts, because tests run its commands. A commit that does not exist matches no other.
+    """
+    if attempt(["git", "diff", "--quiet", one, other, "--", *_OTHER_FILES], cwd=repository).returncode != 0:
+        return False
+    return all(
+        _committed_prose(repository, one, page) == _committed_prose(repository, other, page) for page in support.PAGES
+    )
+
+
+def _current_prose(page: Path) -> str:
+    return support.without_tables(page.read_text(encoding="utf-8")) if page.exists() else ""
+
+
+def _committed_prose(repository: Path, commit: str, page: Path) -> str:
+    """Return a page without its generated tables, or an empty string if the commit does not contain it."""
+    return support.without_tables(attempt(["git", "show", f"{commit}:{page}"], cwd=repository).stdout)
 
 
 def prepare(repository: Path, commit: str, clone: Path) -> None:

@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from lab import cluster, docker, progress, state
+from lab import cluster, docker, progress, state, support
 from lab.errors import LabError
 from lab.suites import catalog, checkout, results
 from lab.suites.runner import run_suite
@@ -41,6 +41,12 @@ def table(suites: Sequence[Suite], recorded: Mapping[str, Result]) -> list[str]:
         result = recorded.get(suite.name)
         lines.append(f"{suite.name:<{width}}  {_columns(result) if result else 'never ran'}")
     return lines
+
+
+def record(repository: Path, name: str, result: Result) -> None:
+    """Store a suite's result, and update the support tables."""
+    results.record(repository, name, result)
+    support.write(repository)
 
 
 def _columns(result: Result) -> str:
@@ -103,7 +109,7 @@ def _run(suites: Sequence[Suite]) -> int:
             f"these suites need root: {', '.join(refused)}",
             remedy="run them as root on Debian 12, or run one that needs no root: make suite-next",
         )
-    results.load(_REPOSITORY)  # if the file is unreadable, fail now instead of after the tests
+    support.render(_REPOSITORY)  # if the results or a page are unreadable, fail now instead of after the tests
     commit = checkout.head(_REPOSITORY)
     if checkout.has_uncommitted_changes(_REPOSITORY):
         progress.say(f"warning: only commit {commit} is tested, without your uncommitted changes")
@@ -118,7 +124,7 @@ def _run(suites: Sequence[Suite]) -> int:
             _power_off_kept_cluster()
         progress.say(f"running the suite {suite.name}")
         result = run_suite(suite, clone, commit, log)
-        results.record(_REPOSITORY, suite.name, result)
+        record(_REPOSITORY, suite.name, result)
         progress.say(f"{suite.name} {result.outcome}, and is recorded in {results.FILE}. Log: {log}")
         all_passed = all_passed and result.passed
     return 0 if all_passed else 1

@@ -6,12 +6,13 @@ from datetime import UTC, datetime
 
 import pytest
 
+from lab import support
 from lab.errors import LabError
 from lab.installation import CHECKOUT
 from lab.processes import run
 from lab.suites import catalog, checkout, results
 from lab.suites.catalog import SUITES, Suite
-from lab.suites.cli import table
+from lab.suites.cli import record, table
 from lab.suites.results import Result
 from lab.suites.runner import run_suite
 
@@ -108,6 +109,33 @@ def test_results_with_a_merge_conflict_are_not_overwritten(tmp_path):
         results.record(tmp_path, "example", result("passed"))
 
     assert (tmp_path / results.FILE).read_text() == "<<<<<<< HEAD\n"
+
+
+def commit_support_pages(repository):
+    (repository / support.REFERENCE).parent.mkdir(parents=True)
+    return commit(repository, dict.fromkeys(support.PAGES, f"# Title\n{support.BEGIN}\n{support.END}\n"))
+
+
+def test_recording_a_result_updates_the_support_tables_without_changing_the_code(repository):
+    tested = commit_support_pages(repository)
+    suite = support.suites_of(support.CLAIMS["kubeadm with apt"][0])[0]
+
+    record(repository, suite, result("failed", day=7, commit=tested))
+
+    assert "| kubeadm with apt | failed |" in (repository / support.README).read_text()
+    assert f"| `{suite}` | failed | 2026-12-07 | {tested[:8]} |" in (repository / support.REFERENCE).read_text()
+    assert not checkout.has_uncommitted_changes(repository)
+    assert checkout.same_code(repository, tested, commit(repository, {}))
+
+
+@pytest.mark.parametrize("page", support.PAGES, ids=str)
+def test_text_around_the_support_tables_counts_as_code(repository, page):
+    tested = commit_support_pages(repository)
+
+    (repository / page).write_text((repository / page).read_text() + "    orchestrator status\n")
+
+    assert checkout.has_uncommitted_changes(repository)
+    assert not checkout.same_code(repository, tested, commit(repository, {}))
 
 
 def test_committing_results_does_not_count_as_new_code(repository):

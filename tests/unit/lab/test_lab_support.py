@@ -1,21 +1,21 @@
-"""The README's support tables say what the tests on real nodes assert."""
+"""The support tables only say "passed" where a recorded result does."""
 
-import re
+from datetime import UTC, datetime
 
 import pytest
 
 from lab import support
+from lab.errors import LabError
+from lab.installation import CHECKOUT
 from lab.state import IMITATIONS
+from lab.suites.catalog import SUITES
+from lab.suites.results import Result
 from tests.lab.imitation_cases import CASES
 
-LAB_TESTS = support.README.parent / "tests" / "lab"
-EVIDENCE = [cell for cells in support.OTHER_CLUSTERS.values() for cell in cells if isinstance(cell, support.Evidence)]
 
-
-def test_readme_has_the_current_tables():
-    readme = support.README.read_text()
-
-    assert support.with_tables(readme) == readme, "run `make docs`"
+def test_pages_have_the_current_tables():
+    for page, text in support.render(CHECKOUT).items():
+        assert (CHECKOUT / page).read_text() == text, "run `make docs`"
 
 
 def test_every_row_of_the_imitations_has_a_test_and_every_test_has_a_row():
@@ -28,10 +28,33 @@ def test_every_exception_belongs_to_a_cell():
     assert support.REFUSALS.keys() <= cells
 
 
-@pytest.mark.parametrize("evidence", EVIDENCE, ids=lambda evidence: evidence.test)
-def test_test_behind_a_cell_exists_in_the_target_that_the_cell_names(evidence):
-    module = (LAB_TESTS / evidence.module).read_text()
-    [markers] = re.findall(r"^pytestmark = .*$", module, re.MULTILINE)
+def test_claims_refer_to_existing_suites():
+    cells = [*(cell for row in support.CLAIMS.values() for cell in row), *support.OTHER_CLAIMS.values()]
 
-    assert f"def {evidence.test}(" in module
-    assert ("lab_full" not in markers) == (evidence.module == support.IN_CI)
+    assert {name for cell in cells for name in support.suites_of(cell)} <= {suite.name for suite in SUITES}
+
+
+@pytest.mark.parametrize(
+    ("cell", "expected"),
+    [
+        ("good", "passed"),
+        ("new", "not run"),
+        ("good new", "not run"),
+        ("good bad", "failed"),
+        ("new bad", "failed"),
+        (support.NO_TEST, "no test"),
+        (support.UNSUPPORTED, "not supported"),
+    ],
+)
+def test_cell_shows_the_worst_result_of_its_suites(cell, expected):
+    run = {"commit": "b" * 12, "finished": datetime(2026, 12, 1, tzinfo=UTC), "duration_s": 1, "tests": 1}
+    recorded = {"good": Result(outcome="passed", **run), "bad": Result(outcome="failed", last_passed="a" * 12, **run)}
+
+    assert support.outcome(cell, recorded) == expected
+
+
+def test_page_without_markers_is_refused(tmp_path):
+    (tmp_path / support.README).write_text("# Title\n")
+
+    with pytest.raises(LabError, match="no place for its tables"):
+        support.write(tmp_path)
