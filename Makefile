@@ -105,7 +105,7 @@ lab-down: $(RUNS) ## stop every cluster, control plane and daemon that the lab s
 	$(BIN)/python -m lab down --all
 
 bench: $(READY) ## benchmark drains against kubectl (docs/reference/measurements.md)
-	$(BIN)/python -m lab bench
+	$(BIN)/python -m lab bench defaults
 
 screens: $(READY) ## regenerate the snapshots of all screens; then review the diff
 	$(BIN)/pytest -q tests/unit tests/scenario -m screen --snapshot-update

@@ -237,12 +237,12 @@ def text(found: Measured) -> str:
             _verdict(latency, latency <= LATENCY, LATENCY),
         ),
         (
-            "another client, p99 beside a process that is as busy as the command, without a backup / during, ms",
+            "another client, p99 with an equally busy process but no backup / during the backup, ms",
             _pair(beside, during),
             f"{during / beside:.2f}",
         ),
         (
-            "copy of that file to here, scp / orchestrator, s",
+            "download of the snapshot, scp / orchestrator, s",
             f"{taken[SCP]:.2f} / {taken[OURS]:.2f}",
             _verdict(throughput, throughput >= THROUGHPUT, THROUGHPUT),
         ),

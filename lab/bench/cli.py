@@ -57,7 +57,6 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
         "--version", default=versions.API_TIER, help=f"Kubernetes version: {', '.join(versions.KUBERNETES)}"
     )
     bench.add_argument("--json", type=Path, metavar="FILE", help="add the results to this file")
-    bench.add_argument("--write", action="store_true", help="write the tables to docs/reference/measurements.md")
     bench.set_defaults(run=_bench)
     others = bench.add_subparsers(metavar="BENCHMARK", help="run a different benchmark")
     default_drains.add(others)
@@ -88,8 +87,6 @@ def _bench(args: argparse.Namespace) -> int:
         if SSH in parts:
             _ssh(args, Path(directory))
     print(report.text(figures))
-    if args.write:
-        report.write(figures)
     return 0
 
 
@@ -102,8 +99,6 @@ def _startup(directory: Path) -> dict[str, float]:
 def _ssh(args: argparse.Namespace, directory: Path) -> None:
     table = ssh.text(ssh.measure(directory / "ssh", rounds=args.repeat or (1 if args.quick else ssh.ROUNDS)))
     print(f"## ssh\n\n{table}\n")
-    if args.write:
-        ssh.write(table)
 
 
 def _drains(

@@ -94,18 +94,6 @@ def text(figures: Figures) -> str:
     return "\n\n".join(f"## {name}\n\n{content}" for name, content in tables.items())
 
 
-def write(figures: Figures, page: Path = PAGE) -> None:
-    """Put the tables into a page, each between the comments `<!-- NAME -->` and `<!-- end -->`.
-
-    Raises:
-        LabError: The page has no place for one.
-    """
-    content = page.read_text()
-    for name, new in _tables(figures).items():
-        content = put(content, name, new, page=page)
-    page.write_text(content)
-
-
 def put(content: str, name: str, new: str, *, page: Path) -> str:
     """Return the content of a page with a new table of that name.
 

@@ -50,7 +50,9 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     parser.add_argument("--part", choices=("reading", "planning"), help="only this one (default: both)")
     parser.add_argument("--nodes", type=int, default=NODES, help=f"number of nodes in the cluster (default: {NODES})")
     parser.add_argument("--rounds", type=int, default=ROUNDS, help=f"runs of each command (default: {ROUNDS})")
-    parser.add_argument("--write", action="store_true", help="write the tables to docs/reference/measurements.md")
+    parser.add_argument(
+        "--write", action="store_true", help="write the reading table to docs/reference/measurements.md"
+    )
     parser.set_defaults(run=_bench)
 
 
@@ -62,16 +64,13 @@ def _bench(args: argparse.Namespace) -> int:
         host.check_machine()
         with tempfile.TemporaryDirectory(prefix="bench-") as directory:
             found = _measured(Path(directory), args.nodes, args.rounds)
-        _show("scale", text(found, args.nodes), write=args.write)
+        shown = text(found, args.nodes)
+        print(f"{shown}\n")
+        if args.write:
+            PAGE.write_text(put(PAGE.read_text(), "scale", shown, page=PAGE))
     if args.part != "reading":
-        _show("planning", planning.text(planning.measure(planning.SIZES)), write=args.write)
+        print(planning.text(planning.measure(planning.SIZES)))
     return 0
-
-
-def _show(name: str, shown: str, *, write: bool) -> None:
-    print(f"{shown}\n")
-    if write:
-        PAGE.write_text(put(PAGE.read_text(), name, shown, page=PAGE))
 
 
 def _measured(directory: Path, nodes: int, rounds: int) -> dict[str, list[Run]]:

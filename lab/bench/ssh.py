@@ -13,7 +13,6 @@ from statistics import median
 from typing import TYPE_CHECKING
 
 from lab import cache, progress, sshd
-from lab.bench.report import PAGE, put
 from lab.errors import LabError
 from lab.processes import TIED_TO_US, run
 
@@ -151,12 +150,3 @@ def text(taken: Mapping[str, Sequence[Taken]], hosts: int = HOSTS) -> str:
     ratio = walls[OURS] / walls[DEFAULTS]
     verdict = "reached" if ratio <= WALL else "**missed**"
     return "\n".join([*lines, "", f"To reach: <= {WALL:g} of ansible's wall time; measured {ratio:.2f}: {verdict}."])
-
-
-def write(table: str, page: Path = PAGE) -> None:
-    """Put the table into the page, between `<!-- ssh -->` and `<!-- end -->`.
-
-    Raises:
-        LabError: The page has no place for it.
-    """
-    page.write_text(put(page.read_text(), "ssh", table, page=page))

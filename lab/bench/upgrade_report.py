@@ -32,15 +32,12 @@ def text(runs: Sequence[Upgraded]) -> str:
 
 
 def write(runs: Sequence[Upgraded], page: Path = PAGE) -> None:
-    """Put the tables into a page, each between the comments `<!-- NAME -->` and `<!-- end -->`.
+    """Put the comparison into a page. The times of the steps are only printed.
 
     Raises:
-        LabError: The page has no place for one.
+        LabError: The page has no place for it.
     """
-    content = page.read_text()
-    for name, new in _tables(runs).items():
-        content = put(content, name, new, page=page)
-    page.write_text(content)
+    page.write_text(put(page.read_text(), "upgrades", compared(runs), page=page))
 
 
 def _tables(runs: Sequence[Upgraded]) -> dict[str, str]:

@@ -27,6 +27,8 @@ from orchestrator.maintenance.drain_rules.params import (
 
 #: The heading of these options in the help.
 DRAIN = "Drain"
+#: Without a PDB, 16 concurrent evictions take half the time of 4. 64 save only another fifth, and slow down other
+#: clients. With a PDB, its controller sets the pace. Source: measured, `python -m lab bench --only sweep`.
 DEFAULT_PARALLEL = 16
 Reason = Annotated[
     str, typer.Option("--reason", metavar="TEXT", help="Why the node is cordoned. It is recorded on the node.")

@@ -1,6 +1,6 @@
 """Drains of generated workloads on real nodes: what `forecast` said, next to what happened.
 
-`pytest -s` prints a line for each workload, and the summary of docs/dev/benchmarks.md. FORECAST_SEEDS=7,12 repeats
+`pytest -s` prints a line for each workload, and a summary. FORECAST_SEEDS=7,12 repeats
 single drains.
 """
 

@@ -44,7 +44,8 @@ _ENCRYPTED_SUFFIX = ".zst.age"
 _SAVE = script(__file__, "save_snapshot.sh")
 #: Throttles etcdctl, because etcd sends as fast as the client reads, which slows down all other clients. The script
 #: applies the quota in slices that are shorter than an API request.
-#: Source: measured, docs/dev/benchmarks.md; systemd.resource-control(5).
+#: Another client's p99 latency is 3 to 6 ms at rest, 5 to 6 ms at 10%, 8 to 15 ms at 50%, and up to 132 ms unlimited.
+#: Source: measured on 2 cores; systemd.resource-control(5).
 _CPU_QUOTA = "10%"
 #: The database may grow while it is copied.
 _SPACE_FACTOR = 1.1
@@ -167,6 +168,7 @@ class TakeSnapshot(Converge):
         taken_at = self.clock.wall()
 
         # The download is not compared with the host's file: `examine` verifies the snapshot's own checksum.
+        # A checksum on the host would read the file again, which slows down etcd's other clients.
         local_path = writer.download(
             step.node, remote_path, step.params.file, timeout_s=DOWNLOAD_S, verify_checksum=False
         )

@@ -11,7 +11,7 @@ from orchestrator.text import elapsed
 #: Seconds by (`step_name`, node). For nodes that have not run the step, also by (`step_name`, `node_kind`).
 Durations = dict[tuple[str, str], float]
 #: Rough durations of the slow steps, for a cluster that has not been upgraded from this machine before. Those of
-#: kubeadm and the kubelet are rounded up from docs/reference/measurements.md. The others are guesses.
+#: kubeadm and the kubelet are based on `python -m lab bench upgrade`. The others are guesses.
 _TYPICAL_S = {
     "packages.prefetch": 30.0,
     "files.stage": 30.0,
