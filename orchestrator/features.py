@@ -120,8 +120,13 @@ class Feature:
 
 def features() -> Iterator[Feature]:
     """Yield the declaration of each directory in `commands`."""
-    for directory in sorted(module.name for module in iter_modules([str(Path(__file__).parent / "commands")])):
+    for directory in _feature_directories():
         yield import_module(f"orchestrator.commands.{directory}.feature").FEATURE
+
+
+@cache
+def _feature_directories() -> tuple[str, ...]:
+    return tuple(sorted(module.name for module in iter_modules([str(Path(__file__).parent / "commands")])))
 
 
 def load(name: FunctionName) -> Any:

@@ -72,6 +72,7 @@ SUITES = (
         *_modules("scenario", "at_exit child_process crash_matrix planted_secrets released released_data"),
     ),
     _on_fakes("operations", "tests/scenario/operations"),
+    _on_fakes("random-simulated", "tests/scenario/random_journey"),
     Suite("install", ("tests/install",), needs_root=False),
     Suite("hosts", ("tests/hosts", "tests/contract")),
     _on_api(

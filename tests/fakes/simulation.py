@@ -86,7 +86,7 @@ class Simulation:
         return partial(SimulatedApp, self, life or Life())
 
     def run(self, *words, life=None, code=0):
-        """Run a command line, which must exit with `code`. If its process is killed, this raises `Crash`."""
+        """Run a command line, which must exit with `code` unless that is None. A killed process raises `Crash`."""
         argv = shlex.split(words[0]) if len(words) == 1 else [str(word) for word in words]
         life, out, err = life or Life(), io.StringIO(), io.StringIO()
         try:
@@ -97,7 +97,8 @@ class Simulation:
             if _hidden(self.site.kept).exists():
                 _hidden(self.site.kept).rename(self.site.kept)
         output = Output(end.value.code, out.getvalue(), err.getvalue())
-        assert output.code == code, f"`{shlex.join(argv)}` exited with {output.code}:\n{output.out}{output.err}"
+        if code is not None:
+            assert output.code == code, f"`{shlex.join(argv)}` exited with {output.code}:\n{output.out}{output.err}"
         return output
 
     __call__ = run

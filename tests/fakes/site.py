@@ -23,6 +23,7 @@ from orchestrator.errors import (
     ApiUnreachable,
     CommandTimedOut,
     CommandVanished,
+    HostError,
     HostFileMissing,
     HostUnreachable,
     Refused,
@@ -43,7 +44,7 @@ from tests.fakes.scripts import named, unchained
 from tests.fakes.site_answers import answer
 from tests.fakes.site_edits import KUBELET_CONFIGURATION
 from tests.fakes.site_etcd import Data
-from tests.fakes.site_machines import ENDPOINT, KEYS, FakeMachine, snapshot_of
+from tests.fakes.site_machines import ENDPOINT, KEYS, NO_SPACE, FakeMachine, snapshot_of
 from tests.fakes.site_members import Members
 from tests.fakes.site_objects import SiteLeases, SiteObjects
 from tests.fakes.site_pki import ClusterPki
@@ -662,6 +663,8 @@ class FakeHost:
             self.machine.files[path], self.machine.modes[path] = data, (mode, owner)
 
         with self._reached():
+            if not self.machine.free_bytes:
+                raise HostError(f"{self.name}: cannot write {path}: {NO_SPACE}", remedy="free some space")
             self._life.effect(("write", self.name, path), put)
 
     def fetch(self, path, local, *, timeout_s, verify_checksum=True):

@@ -26,7 +26,7 @@ from tests.fakes.membership import membership_answer
 from tests.fakes.prerequisites import PREREQUISITE_ANSWERS
 from tests.fakes.rollbacks import rollback_answers
 from tests.fakes.services import section
-from tests.fakes.site_machines import MANIFESTS, minors_named, snapshot_of
+from tests.fakes.site_machines import LEFT, MANIFESTS, minors_named, snapshot_of
 from tests.fakes.unfinished import states_of_machine
 
 #: Of the cluster.
@@ -44,7 +44,7 @@ def answer(machine, query, words, since, stdin=b""):
         return machine.part_answers[query](*words, **({"stdin": stdin} if stdin else {}))
     answers = {
         queries.HOST_VERSIONS: lambda: _look(machine),
-        queries.JOB_PLANS: lambda: "\n".join(sorted(machine.left)),
+        queries.JOB_PLANS: lambda: _plans_with_files(machine),
         queries.EXAMINE: lambda: _examine(machine),
         queries.CLOCK: lambda: section("clock", text=f"{machine.site.wall() + machine.ahead_s:.3f}"),
         LAYOUT: lambda: _layout(machine),
@@ -94,6 +94,11 @@ def without_restore_tool(tag, *, ctr=True, missing=()):
     answer = "".join(section("missing", name) for name in missing)
     answer += section("image", text=f"registry.k8s.io/etcd:{tag}") + section("tool")
     return answer + section("ctr", text="/usr/bin/ctr" if ctr else "")
+
+
+def _plans_with_files(machine):
+    paths = [path.removeprefix(f"{LEFT}/") for path in machine.files if path.startswith(f"{LEFT}/")]
+    return "\n".join(sorted(machine.left | {path.partition("/")[0] for path in paths}))
 
 
 def _layout(machine):
@@ -240,6 +245,7 @@ def _client(machine):
 def _status(machine, endpoint):
     versions = [each.components["etcd"] for each in machine.site.planes() if each.up("etcd")]
     member = machine.site.members.get(machine.etcd.member_id)
+    used_bytes = machine.db_size_bytes or len(snapshot_of(machine.name, machine.site.revision))
     reported = {
         "header": {
             "cluster_id": ID,
@@ -249,7 +255,7 @@ def _status(machine, endpoint):
         },
         "version": machine.components["etcd"].partition("-")[0],
         "storageVersion": f"{min(versions).rpartition('.')[0]}.0",
-        "dbSize": machine.db_size_bytes or len(snapshot_of(machine.name, machine.site.revision)),
+        "dbSize": used_bytes + (0 if machine.etcd.defragmented_at else machine.unused_db_bytes),
         "dbSizeInUse": machine.db_size_bytes,
         "leader": machine.site.host(machine.site.leader).etcd.member_id,
         "raftIndex": RAFT_INDEX,

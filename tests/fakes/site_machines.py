@@ -74,6 +74,10 @@ KEYS = tuple(f"/registry/pods/default/web-{number}".encode() for number in range
 #: The secret in a recovery set.
 SECRET = b"-----BEGIN RSA PRIVATE KEY-----"
 EVER_S = 86400.0
+FREE_BYTES = 90_000_000_000
+NO_SPACE = "No space left on device"
+#: The handlers of the short scripts that fail on a full disk.
+_NEED_SPACE = {"restore_data", "copy_manifest", "add_drop_in", "install_files", "create_stage", "record", "claim"}
 
 
 def minor_of(version):
@@ -159,6 +163,7 @@ class FakeMachine:
             reaches its kubelet and its pods) or `routes` (it reaches no pods of other nodes).
         free_bytes: Free disk space.
         db_size_bytes: The database size that its member reports; 0 for the size of a snapshot.
+        unused_db_bytes: How much larger the database is until it is defragmented.
         private: Commands that ran without being recorded.
         data_dir: Of its etcd. `written`: other directory -> when its data of etcd were last written.
         server_flags: Additional flags of its API server.
@@ -191,8 +196,8 @@ class FakeMachine:
         self.ahead_s, self.requested = 0.0, []
         self.lists = {}
         self.faults = {}
-        self.free_bytes = 90_000_000_000
-        self.db_size_bytes = 0
+        self.free_bytes = FREE_BYTES
+        self.db_size_bytes = self.unused_db_bytes = 0
         self.private = []
         self.taught = {}
         self.programs = {}  # the programs for `node run`, by name; each is a generator of pauses
@@ -372,6 +377,25 @@ class FakeMachine:
         spans = [(at, max(end, at + LEADS_FOR_S)) for names, at, end in self._gone if name in names]
         return min((at for at, end in spans if at <= now < end), default=now)
 
+    # ---- network and disk -------------------------------------------------------------------------------------------
+
+    def disconnect(self):
+        """Cut it off from the operator and the API. Its commands and its etcd member keep running."""
+        self.cut = True
+        self._set_not_ready("NodeStatusUnknown")
+
+    def reconnect(self):
+        self.cut = False
+        if self.units.runs("kubelet"):
+            self._tell()
+
+    def fill_disk(self):
+        self.free_bytes, self.faults["apt"] = 0, "disk"
+
+    def free_disk(self):
+        self.free_bytes = FREE_BYTES
+        del self.faults["apt"]
+
     # ---- power ------------------------------------------------------------------------------------------------------
 
     def power_off(self):
@@ -379,7 +403,11 @@ class FakeMachine:
         for errand in self.errands.values():
             if errand.state == "running":
                 errand.state = "vanished"
-        self.site.change_node(self.name, ready=False, ready_reason="NodeStatusUnknown")
+        self._set_not_ready("NodeStatusUnknown")
+
+    def _set_not_ready(self, reason):
+        if self.name in self.site.nodes:
+            self.site.change_node(self.name, ready=False, ready_reason=reason)
 
     def power_on(self):
         """Start the units that nothing holds, and with the kubelet its static pods."""
@@ -393,6 +421,9 @@ class FakeMachine:
         else:
             units.kubelet_stopped_at = None
             self.components |= self.manifests
+            if "etcd" in self.manifests and (self.etcd.damaged or not self.etcd.live):
+                del self.components["etcd"]
+                self.start_component("etcd")
             self.start_kubelet()
 
     def reboot(self):
@@ -412,7 +443,7 @@ class FakeMachine:
 
     def start_kubelet(self):
         self.running, self.replaced = self.packages["kubelet"].version, False
-        self.site.change_node(self.name, ready=False, ready_reason="KubeletNotReady")
+        self._set_not_ready("KubeletNotReady")
         self.site.after(1.5, self._tell)
         self.site.rules.look()
 
@@ -661,6 +692,8 @@ class FakeMachine:
         handler = self.handler_of(argv)
         if handler is None:
             return self._carry_out(argv)
+        if not self.free_bytes and handler.__name__ in _NEED_SPACE:
+            return 1, b"", f"{NO_SPACE}\n".encode()
         try:
             return 0, handler(stdin=stdin, **(named(argv) if argv[0] == "sh" else {})) or b"", b""
         except ScriptFailed as error:

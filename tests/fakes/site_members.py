@@ -45,6 +45,12 @@ class Members(dict):
         voters = {number for number, member in self.items() if not member.learner}
         return len(voters.intersection(among)) >= quorum(len(voters))
 
+    def elect(self):
+        """Replace a leader that does not run, if the others have quorum."""
+        running = [host.name for number, host in self.running().items() if not self[number].learner]
+        if self._site.leader not in running and self.have_quorum():
+            self._site.leader = running[0]
+
     def join(self, machine, initial_cluster):
         """Return the ID that a host without data gets, if its `--initial-cluster` lists exactly the members."""
         peer = machine.etcd.peer
