@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import functools
 import os
 import sys
@@ -146,15 +147,22 @@ def _run(typed_args: list[str], make_app: Callable[..., App] | None) -> tuple[in
     except OutputClosed:
         return BROKEN_PIPE, ""
     except OutputFailed as err:
-        message = f"cannot write the result: {err}"
-        write_stderr(f"error: {message}\nhint: free some disk space, or write it somewhere else\n")
-        return WRITE_FAILED, message
+        return _write_failed(f"cannot write the result: {err}", "free some disk space, or write it somewhere else")
+    except OSError as err:
+        if err.errno not in (errno.ENOSPC, errno.EDQUOT):
+            raise
+        hint = f"free some disk space, then look for an unfinished run: {program} runs"
+        return _write_failed(f"cannot write {err.filename or 'a file'} on this machine: {err.strerror}", hint)
     if code == INTERRUPTED:  # Typer turns Ctrl-C into this code
         write_stderr("interrupted\n")
-        return code, "stopped"
-    if not typed_args:  # the help was shown instead
+    elif not typed_args:  # the help was shown instead
         code = BadUsage.exit_code
-    return code, ""
+    return code, "stopped" if code == INTERRUPTED else ""
+
+
+def _write_failed(message: str, hint: str) -> tuple[int, str]:
+    write_stderr(f"error: {message}\nhint: {hint}\n")
+    return WRITE_FAILED, message
 
 
 def _add_outage_cause(err: OrchestratorError) -> None:

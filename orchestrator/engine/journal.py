@@ -24,7 +24,7 @@ import os
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self
@@ -327,8 +327,12 @@ class Journal:
         self.mark("failed", step=step, error=type(err).__name__, message=message, remedy=remedy, exit_code=code)
 
     def command(self, **fields: Any) -> None:
-        """Record that a command ran on a host, or that a file was copied."""
-        self.mark("command", **fields)
+        """Record that a command ran on a host, or that a file was copied.
+
+        A resume does not need this record, so a full disk must not stop the step halfway here.
+        """
+        with suppress(Refused):
+            self.mark("command", **fields)
 
     def mark(self, kind: str, **fields: Any) -> Record:
         """Write a record to disk. Return the record as decoded from JSON."""

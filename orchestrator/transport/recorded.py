@@ -6,6 +6,7 @@ import itertools
 import re
 import threading
 from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import IO, Unpack
@@ -21,9 +22,30 @@ _MAX_LOGGED_COMMAND_LENGTH = 1 << 20
 FOLDER = "hosts"
 
 
+class _CommandLog:
+    """The log file of one command. It drops what it cannot write, because a full disk must not stop the command."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self._file: IO[bytes] | None = None
+        with suppress(OSError):
+            path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            self._file = private_file(path)
+
+    def write(self, line: str) -> None:
+        if self._file:
+            with suppress(OSError):
+                self._file.write(f"{line}\n".encode())
+
+    def close(self) -> None:
+        if self._file:
+            with suppress(OSError):
+                self._file.close()
+
+
 @dataclass(eq=False, repr=False)
 class RecordingHost:
-    """Passes everything to `host` and records it, except for file contents and the output of `private` commands."""
+    """Records a host's completed file transfers, and commands with any output that is not private."""
 
     host: Host
     directory: Path  # the run's
@@ -56,13 +78,12 @@ class RecordingHost:
         on_line: Callable[[str], None] | None = None,
     ) -> Completed:
         """Record a command that `work` runs. `work` gets the function to call with each line of output."""
-        path, file = self._create_log()
-        with file:
-            file.write(f"$ {format_command(argv, _MAX_LOGGED_COMMAND_LENGTH)}\n".encode())
+        with closing(self._create_log()) as log:
+            log.write(f"$ {format_command(argv, _MAX_LOGGED_COMMAND_LENGTH)}")
 
             def write_line(line: str) -> None:
                 if not private:
-                    file.write(line.encode() + b"\n")
+                    log.write(line)
                 if on_line:
                     on_line(line)
 
@@ -72,28 +93,27 @@ class RecordingHost:
                 done = work(write_line if needs_lines else None)
             except Exception as err:
                 self._record_command(
-                    argv, file, path, rc=None, took_s=self.clock.now() - began, outcome=f"{type(err).__name__}: {err}"
+                    argv, log, rc=None, took_s=self.clock.now() - began, outcome=f"{type(err).__name__}: {err}"
                 )
-                err.add_note(f"full output: {path}")
+                err.add_note(f"full output: {log.path}")
                 raise
-            self._record_command(argv, file, path, done.rc, done.took_s, f"rc={done.rc}")
-            return replace(done, log=str(path))
+            self._record_command(argv, log, done.rc, done.took_s, f"rc={done.rc}")
+            return replace(done, log=str(log.path))
 
-    def _create_log(self) -> tuple[Path, IO[bytes]]:
+    def _create_log(self) -> _CommandLog:
         """Open the next numbered log file, skipping those that a resumed run already has."""
-        self._log_directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         with self._mutex:
             candidates = (self._log_directory / f"{number:04d}.log" for number in self._numbers)
             path = next(candidate for candidate in candidates if not candidate.exists())
-            return path, private_file(path)
+            return _CommandLog(path)
 
     def _record_command(
-        self, argv: Sequence[str], file: IO[bytes], path: Path, rc: int | None, took_s: float, outcome: str
+        self, argv: Sequence[str], log: _CommandLog, rc: int | None, took_s: float, outcome: str
     ) -> None:
         took_s = round(took_s, 3)
-        file.write(f"# {outcome} after {took_s} s\n".encode())
+        log.write(f"# {outcome} after {took_s} s")
         short_argv = [arg if len(arg) <= MAX_ARGUMENT_LENGTH else f"{arg[: MAX_ARGUMENT_LENGTH - 1]}…" for arg in argv]
-        output = str(path.relative_to(self.directory))
+        output = str(log.path.relative_to(self.directory))
         self.emit("host.command", level="debug", host=self.name, argv=short_argv, rc=rc, took_s=took_s, output=output)
         self.note(host=self.name, argv=short_argv, rc=rc, took_s=took_s, output=output)
 

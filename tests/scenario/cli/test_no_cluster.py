@@ -1,5 +1,6 @@
 """With no cluster reachable, every command gives up after about 10 seconds, and says why in plain words."""
 
+import errno
 import json
 import re
 import socket
@@ -185,3 +186,13 @@ def test_run_waits_for_a_server_that_has_never_responded(server, connection, clo
 
     with connection.writer.recording(tmp_path, journal=None, sink=Recorder()):
         assert connection.writer.node("n1").name == "n1"
+
+
+def test_full_disk_is_not_reported_as_a_bug():
+    def make_app(*_args, **_options):
+        raise OSError(errno.ENOSPC, "No space left on device", "/var/state")
+
+    result = on_terminal("status", make_app=make_app)
+
+    assert result.code == 1
+    assert "cannot write /var/state on this machine: No space left on device" in result.text

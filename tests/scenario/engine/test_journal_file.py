@@ -338,6 +338,17 @@ def test_partly_written_record_is_removed_and_stops_the_run(place):
     assert set(read(place).history) == {"a/sweep"}
 
 
+def test_full_disk_does_not_stop_a_step_between_two_commands(place):
+    disk = Disk()
+    with created(place, write=disk.write) as record:
+        before = (place / FILE).read_bytes()
+        disk.full = True
+
+        record.command(host="a", argv=["systemctl", "stop", "kubelet"])
+
+    assert (place / FILE).read_bytes() == before
+
+
 def test_a_step_whose_end_could_not_be_written_is_not_finished(place):
     disk = Disk()
     with created(place, write=disk.write) as record:

@@ -16,6 +16,7 @@ from orchestrator.transport.locate import ContainerLocation, SshLocation
 from orchestrator.transport.pool import HostPool
 from orchestrator.transport.recorded import RecordingHost
 from orchestrator.transport.secrets import Secrets
+from tests.fakes.disk import small_disk
 from tests.fakes.hosts import local
 from tests.fakes.sink import Recorder
 
@@ -169,3 +170,17 @@ def test_parallelism_is_limited():
 def test_a_bug_is_not_mistaken_for_the_failure_of_a_host():
     with pytest.raises(ZeroDivisionError):
         attempt_all([1], lambda n: n // 0)
+
+
+@pytest.mark.parametrize("lines", [1, 10_000])
+def test_full_disk_does_not_interrupt_a_command(host, lines):
+    with small_disk(1):
+        done = host.run(["seq", str(lines)], timeout_s=LONG_S)
+
+    assert (done.rc, len(done.stdout.split())) == (0, lines)
+
+
+def test_command_runs_although_its_log_cannot_be_created(host, tmp_path):
+    (tmp_path / "run-1").write_text("not a directory")
+
+    assert host.run(["true"], timeout_s=LONG_S).rc == 0

@@ -1,7 +1,6 @@
 """The steps of `resources restore` where the API server does not take everything at once."""
 
 import re
-import resource
 from types import SimpleNamespace
 
 import pytest
@@ -12,6 +11,7 @@ from orchestrator.engine.actions import StepContext
 from orchestrator.engine.events import NullSink
 from orchestrator.engine.plan import Blocked, Done, History
 from orchestrator.kube.objects import ApiObjects
+from tests.fakes.disk import small_disk
 from tests.fakes.resources import CONFIG_MAPS, WritableApi, item
 from tests.fakes.server import said
 from tests.fakes.steps import step
@@ -150,12 +150,7 @@ def test_the_value_of_a_secret_is_not_in_the_reason_of_a_failure(api, writer, re
 def test_results_stay_readable_after_the_disk_was_full(records):
     result = Result("settings", "configmaps shop/a", "created")
     records.report(result)
-    limits = resource.getrlimit(resource.RLIMIT_FSIZE)
-    resource.setrlimit(resource.RLIMIT_FSIZE, (100, limits[1]))  # enough for a part of the second line
-    try:
-        with pytest.raises(OSError, match="too large"):
-            records.report(result)
-    finally:
-        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+    with small_disk(100), pytest.raises(OSError, match="too large"):  # enough for a part of the second line
+        records.report(result)
 
     assert records.results() == (result,)

@@ -4,11 +4,8 @@ import hashlib
 import os
 import random
 import re
-import resource
-import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -21,6 +18,7 @@ from orchestrator.maintenance.backup_store.destinations.host import HostStore
 from orchestrator.maintenance.backup_store.destinations.object_store import ObjectStore, _unset, explain
 from orchestrator.maintenance.backup_store.destinations.sftp import AccountStore
 from orchestrator.maintenance.backup_store.destinations.url import missing_directory, open_store, split_file
+from tests.fakes.disk import small_disk
 from tests.fakes.hosts import HereAsRoot, local, machine
 
 #: More than one part of an upload, and of no round size.
@@ -337,19 +335,6 @@ class Broken(HereAsRoot):
 
     def execute(self, argv, **how):
         return super().execute([self.instead if self.word in word else word for word in argv], **how)
-
-
-@contextmanager
-def small_disk(size_bytes):
-    """Files of this process, and of those that it starts, cannot grow beyond a size meanwhile."""
-    handler = signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
-    before = resource.getrlimit(resource.RLIMIT_FSIZE)
-    resource.setrlimit(resource.RLIMIT_FSIZE, (size_bytes, before[1]))
-    try:
-        yield
-    finally:
-        resource.setrlimit(resource.RLIMIT_FSIZE, before)
-        signal.signal(signal.SIGXFSZ, handler)
 
 
 @pytest.fixture

@@ -18,6 +18,7 @@ from orchestrator.maintenance.backup_store import encryption as module
 from orchestrator.maintenance.backup_store.encryption import pack, unpack
 from orchestrator.maintenance.backup_store.keys import is_mounted_secret, resolve_recipients
 from orchestrator.maintenance.backup_store.records import Part
+from tests.fakes.disk import small_disk
 from tests.fakes.matrix import examples
 
 #: More than one piece, and neither all zeros nor all random.
@@ -426,7 +427,7 @@ def test_full_disk_during_encryption_leaves_nothing(plain, key, tmp_path, level,
     recipients = [key.public] if encrypted else []
 
     with (
-        limited_files(300_000),
+        small_disk(300_000),
         pytest.raises(StoreError, match=r"300000 bytes: File too large"),
     ):
         pack(plain, tmp_path / "s", level=level, recipients=recipients)
@@ -437,7 +438,7 @@ def test_full_disk_during_encryption_leaves_nothing(plain, key, tmp_path, level,
 def test_full_disk_during_decryption_leaves_nothing(sealed, key, tmp_path):
     before = sorted(tmp_path.iterdir())
 
-    with limited_files(1_000_000), pytest.raises(StoreError, match="File too large"):
+    with small_disk(1_000_000), pytest.raises(StoreError, match="File too large"):
         opened(sealed, tmp_path / "back", key)
 
     assert sorted(tmp_path.iterdir()) == before
@@ -477,29 +478,10 @@ def test_disk_that_fills_at_the_last_encrypted_bytes_is_reported(tmp_path, key):
     source = tmp_path / "small"
     source.write_bytes(bytes(3000))  # less than pyrage's buffer
 
-    with pytest.raises(StoreError, match="cannot write"), limited_files(1000):
+    with pytest.raises(StoreError, match="cannot write"), small_disk(1000):
         pack(source, tmp_path / "packed", level=None, recipients=[key.public])
 
     assert not (tmp_path / "packed").exists()
-
-
-class limited_files:  # noqa: N801  read as a verb
-    """Limit the size of this process's files. Writes then fail with EFBIG, much as a full disk gives ENOSPC."""
-
-    def __init__(self, size_bytes):
-        import resource  # noqa: PLC0415
-        import signal  # noqa: PLC0415
-
-        self._resource, self._signal, self._size = resource, signal, size_bytes
-
-    def __enter__(self):
-        self._handler = self._signal.signal(self._signal.SIGXFSZ, self._signal.SIG_IGN)
-        self._before = self._resource.getrlimit(self._resource.RLIMIT_FSIZE)
-        self._resource.setrlimit(self._resource.RLIMIT_FSIZE, (self._size, self._before[1]))
-
-    def __exit__(self, *failure):
-        self._resource.setrlimit(self._resource.RLIMIT_FSIZE, self._before)
-        self._signal.signal(self._signal.SIGXFSZ, self._handler)
 
 
 # ---- recipients -------------------------------------------------------------------------------------------------
