@@ -19,7 +19,7 @@ STAGES = bash lab/files/stages.sh "$(MAKE)"
 PYTEST := $(BIN)/pytest -q -n auto
 BY_MODULE := --dist loadscope --no-loadscope-reorder
 .PHONY: help setup demo demo-upgrade check test test-nodes lab-full suites suite-next suite lint types unit api lab \
-  lab-down bench screens picture docs image lock clean
+  lab-down bench screens picture docs dist image lock clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## (.*)/  \1\t\2/' | expand -t 16
@@ -118,6 +118,9 @@ docs: $(READY) ## regenerate the command and output references, the JSON Schema 
 	@$(BIN)/python -m lab.output_page
 	@$(BIN)/python -m lab.support
 
+dist: $(READY) ## build the wheel, the source archive and an offline bundle in dist/ (PLATFORM=… defaults to linux-amd64)
+	@$(BIN)/python -m lab.dist $(or $(PLATFORM),linux-amd64)
+
 image: $(READY) ## build the container image for `orchestrator schedule manifest` (IMAGE=… sets its name, BASE=… the base image)
 	@rm -rf build/image && mkdir -p build/image
 	@cp requirements/image.txt build/image
@@ -129,6 +132,7 @@ lock: $(READY) ## update the locked dependencies, with hashes
 	$(PIN) --upgrade --extra dev --extra demo -o requirements/dev.txt pyproject.toml
 	$(PIN) --constraint requirements/dev.txt --extra demo -o requirements/demo.txt pyproject.toml
 	$(PIN) --constraint requirements/dev.txt -o requirements/image.txt pyproject.toml
+	echo pip | $(PIN) --upgrade -o requirements/installer.txt -
 
 clean: ## delete the virtual environment and local caches (for the lab's cache, run `python -m lab clean`)
 	rm -rf $(VENV) .mypy_cache .ruff_cache .pytest_cache .coverage dist build

@@ -96,9 +96,18 @@ def _pip_settings() -> dict[str, str]:
     return variables
 
 
-def build_wheel(directory: Path) -> Path:
-    """Build a wheel of this checkout below `directory`."""
-    output = directory / "dist"
-    run([sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", str(output)], cwd=CHECKOUT)
-    [wheel] = output.glob("*.whl")
-    return wheel
+def build_wheel(directory: Path, source: Path = CHECKOUT) -> Path:
+    """Build a wheel of this checkout, or of an extracted source archive, below `directory`."""
+    return _build("wheel", source, directory / "dist")
+
+
+def build_sdist(directory: Path) -> Path:
+    """Build a source archive of this checkout below `directory`."""
+    return _build("sdist", CHECKOUT, directory / "sdist")
+
+
+def _build(target: str, source: Path, output: Path) -> Path:
+    hatchling = [sys.executable, "-m", "hatchling", "build", "--clean"]
+    run([*hatchling, "--target", target, "--directory", str(output)], cwd=source)
+    [built] = output.iterdir()
+    return built

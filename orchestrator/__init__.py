@@ -1,3 +1,3 @@
 """Kubernetes maintenance without surprises."""
 
-__version__ = "0.2.0"
+__version__ = "0.3.0"
