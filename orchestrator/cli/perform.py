@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from typing import Any, NoReturn
 
 import typer
 
 from orchestrator import suggest
+from orchestrator.cli.command_line import root_command
 from orchestrator.cli.context import has_terminal
 from orchestrator.cli.hook_summary import show_hooks
 from orchestrator.cli.options import Output
@@ -265,3 +266,8 @@ def _document(app: App, outcome: RunOutcome, json_outcome: str) -> dict[str, Any
         "outcome": "needed" if dry_run_found_work(outcome) else json_outcome,
         "steps": [preview_output.step_body(p) for p in outcome.previews],
     }
+
+
+def run_command_and_exit(args: Sequence[str]) -> NoReturn:
+    """Run another orchestrator command in this process, and exit with its code."""
+    raise typer.Exit(root_command()(args=args, standalone_mode=False) or 0)

@@ -5,12 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NoReturn
 
-import typer
-
-from orchestrator.cli.command_line import root_command
 from orchestrator.cli.context import create_app
 from orchestrator.cli.options import Common
 from orchestrator.cli.output import say
+from orchestrator.cli.perform import run_command_and_exit
 from orchestrator.commands.play.after_failure import handle_failure
 from orchestrator.engine import journal, runs
 from orchestrator.errors import OrchestratorError
@@ -33,7 +31,7 @@ def resume_rollout(_app: App, run: str, _resume_run: object) -> NoReturn:
     `orchestrator resume` calls this with the arguments of a `RunKind.resume_wrapper`; see feature.py.
     """
     args = journal.read(runs.directory(run)).meta["command"]
-    raise typer.Exit(root_command()(args=args, standalone_mode=False) or 0)
+    run_command_and_exit(args)
 
 
 def continue_earlier_run(earlier: runs.RunSummary, common: Common, *, quiet: bool) -> None:
