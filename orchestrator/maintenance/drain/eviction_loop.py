@@ -275,8 +275,10 @@ class NodeDrain:
             raise denial_error(drain.node, progress.denied)
         if drain.kept.failed:
             self._await_in_flight_calls()
-            evicted = finish_or_revert_moves(drain.writer, drain.node, drain.strategies, drain.run)
-            drain.kept.forget_recovered(evicted)
+            evicted = finish_or_revert_moves(
+                drain.writer, drain.node, drain.strategies, drain.run, grace_s=drain.params.grace_period_s
+            )
+            drain.kept.record_recoveries(evicted)
 
     def _clean_up(self) -> None:
         """Withdraw eviction requests, and return pods to their ReplicaSets. Evictions that were sent finish first."""
@@ -289,7 +291,9 @@ class NodeDrain:
                 self._await_in_flight_calls()
         finally:
             if self._mover.has_relabeled:
-                finish_or_revert_moves(drain.writer, drain.node, drain.strategies, drain.run)
+                finish_or_revert_moves(
+                    drain.writer, drain.node, drain.strategies, drain.run, grace_s=drain.params.grace_period_s
+                )
 
     def _await_calls_and_withdraw_requests(self) -> None:
         drain = self._drain

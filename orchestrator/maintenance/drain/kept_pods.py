@@ -31,10 +31,19 @@ class KeptPods:
 
     failed: dict[str, FailedMove] = field(default_factory=dict)  # by Deployment
     without_other_node: list[str] = field(default_factory=list)  # the keys of the pods that no other node can run
+    to_retry: list[str] = field(default_factory=list)  # the keys of the remaining pods of recovered Deployments
 
-    def forget_recovered(self, evicted: set[str]) -> None:
-        """Forget the failures of Deployments with an `evicted` pod: its replacement has become ready after all."""
-        self.failed = {name: move for name, move in self.failed.items() if evicted.isdisjoint(move.pods)}
+    def record_recoveries(self, evicted: set[str]) -> None:
+        """A Deployment with an `evicted` pod can start replacements after all, so its other pods get another try."""
+        recovered = [name for name, move in self.failed.items() if evicted.intersection(move.pods)]
+        for name in recovered:
+            move = self.failed.pop(name)
+            self.to_retry += [key for key in move.pods if key not in evicted]
+
+    def release_for_retry(self) -> None:
+        """Stop keeping the pods of `to_retry`, and those that were kept because of them."""
+        self.to_retry.clear()
+        self.without_other_node.clear()
 
     def lines(self) -> list[str]:
         """Describe the pods for an error message."""

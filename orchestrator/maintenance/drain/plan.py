@@ -54,7 +54,7 @@ def uncordon(
     params = Uncordon.Params(owner=owner, force_owner=force_owner)
     build = PlanBuilder()
     _add_wave(build, names, params, PATCH_TIMEOUT_S)
-    _add_end_moves_wave(build, moving)
+    _add_wave(build, moving, EndMoves.Params(), END_MOVES_TIMEOUT_S)
     rejoin_balancers(build, excluded or {})
     return build.plan("uncordon", _title("uncordon", names))
 
@@ -146,7 +146,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
 def end_drains(build: PlanBuilder, plan: Plan, history: History) -> None:
     """Add waves that end what the drains of `plan` began: eviction requests, moves, and exclusions from balancers."""
     with_requests = []
-    with_moves = []
+    end_moves_by_node = {}
     for drain_step in plan.steps_of(DrainParams):
         facts = recorded(history, drain_step.id, Drain.Facts)
         if facts is None:  # the run did not reach this drain
@@ -154,16 +154,14 @@ def end_drains(build: PlanBuilder, plan: Plan, history: History) -> None:
         if facts.uses_eviction_requests:
             with_requests.append(drain_step.node)
         if facts.moves or facts.relabels:
-            with_moves.append(drain_step.node)
+            end_moves_by_node[drain_step.node] = EndMoves.Params(grace_period_s=drain_step.params.grace_period_s)
     _add_wave(build, with_requests, WithdrawRequests.Params(), END_MOVES_TIMEOUT_S)
-    _add_end_moves_wave(build, with_moves)
+    if end_moves_by_node:
+        lanes = [[build.step(node, params, END_MOVES_TIMEOUT_S)] for node, params in end_moves_by_node.items()]
+        build.wave(*lanes)
     started_exclusions = (step for step in plan.steps_of(LeaveBalancers.Params) if step.id in history)
     # An exclusion identifies its run by the name of the run's plan.
     rejoin_balancers(build, {step.node: step.params.plan for step in started_exclusions})
-
-
-def _add_end_moves_wave(build: PlanBuilder, nodes: Iterable[str]) -> None:
-    _add_wave(build, nodes, EndMoves.Params(), END_MOVES_TIMEOUT_S)
 
 
 def _add_cordon_wave(build: PlanBuilder, nodes: Iterable[str], params: Cordon.Params) -> None:

@@ -25,6 +25,7 @@ from orchestrator.maintenance.drain.context import DrainContext
 from orchestrator.maintenance.drain.eviction_loop import NodeDrain
 from orchestrator.maintenance.drain.eviction_requests import withdraw
 from orchestrator.maintenance.drain.expectations import Expectations, expectations
+from orchestrator.maintenance.drain.moves.give_back import await_adoption
 from orchestrator.maintenance.drain.moves.mover import MOVES_DESCRIPTION
 from orchestrator.maintenance.drain.order import groups, webhooks_first
 from orchestrator.maintenance.drain.outcome import report_outcome
@@ -231,26 +232,43 @@ class Drain(Converge):
         skip_storage_pods: bool = False,
     ) -> None:
         """Evict the pods in the order of `--evict-last`, except those of `--interrupt`."""
+        kept = self._shared.kept[step.node]
+        for index in range(1 + len(step.params.evict_last)):
+            self._evict_group(writer, step, run, facts, index, skip_storage_pods=skip_storage_pods)
+            while kept.to_retry:  # they must leave before the next group does
+                await_adoption(writer, step.node, kept.to_retry, run.clock)
+                kept.release_for_retry()
+                self._evict_group(writer, step, run, facts, index, skip_storage_pods=skip_storage_pods)
+
+    def _evict_group(
+        self,
+        writer: KubeWriter,
+        step: Step[DrainParams],
+        run: StepContext,
+        facts: Facts,
+        index: int,
+        *,
+        skip_storage_pods: bool,
+    ) -> None:
+        """Evict one group. Group 0 has the pods that no `--evict-last` matches, and each selector adds a group."""
         selectors = step.params.evict_last
-        # The first group has the pods that no selector matches.
-        for index, selector in enumerate([None, *selectors]):
-            # List the pods again: they may have changed while the previous group was evicted.
-            classified = classify_pods(writer, step.node, step.params, run.clock.wall())
-            classified = replace(classified, uses_eviction_requests=facts.uses_eviction_requests)
-            remaining = _remaining_pods(classified, step.params, run.first_facts(facts))
-            if skip_storage_pods:
-                remaining = [pod for pod in remaining if not serves_volumes(pod)]
-            pods, *later_groups = groups(remaining, selectors)[index:]
-            if not pods:
-                continue
-            if selector is not None:
-                run.emit("drain.group", selector=selector, pods=len(pods))
-            try:
-                self._evict_and_report(writer, step, run, classified, pods)
-            except (GoalNotReached, Refused) as err:
-                if waiting := [pod.key for group in later_groups for pod in group]:
-                    err.add_note(f"not evicted yet because of --evict-last: {names(waiting)}")
-                raise
+        # List the pods again: they may have changed while the previous group was evicted.
+        classified = classify_pods(writer, step.node, step.params, run.clock.wall())
+        classified = replace(classified, uses_eviction_requests=facts.uses_eviction_requests)
+        remaining = _remaining_pods(classified, step.params, run.first_facts(facts))
+        if skip_storage_pods:
+            remaining = [pod for pod in remaining if not serves_volumes(pod)]
+        pods, *later_groups = groups(remaining, selectors)[index:]
+        if not pods:
+            return
+        if index > 0:
+            run.emit("drain.group", selector=selectors[index - 1], pods=len(pods))
+        try:
+            self._evict_and_report(writer, step, run, classified, pods)
+        except (GoalNotReached, Refused) as err:
+            if waiting := [pod.key for group in later_groups for pod in group]:
+                err.add_note(f"not evicted yet because of --evict-last: {names(waiting)}")
+            raise
 
     def _delete_interrupted(self, writer: KubeWriter, step: Step[DrainParams], run: StepContext, facts: Facts) -> None:
         """Delete the pods of `--interrupt`, now that all others are gone. Each gets its own grace period."""
@@ -325,6 +343,8 @@ class Drain(Converge):
                     )
                     NodeDrain(drain, classified).run()
             self._raise_if_pods_must_stay(writer, step.node, run, strategies)
+            if self._shared.kept[step.node].to_retry:
+                return  # `_evict_groups` repeats the group, with a new list of its pods
             pods = self._pop_kept_pods(step.node, pods)  # no failed move holds them any longer
 
     def _pop_kept_pods(self, node: str, pods: Iterable[Pod]) -> tuple[Pod, ...]:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from orchestrator.errors import ApiError
 from orchestrator.kube.protocols import Evicted
 from orchestrator.maintenance.drain.moves import connections
 from orchestrator.maintenance.drain.moves.queue import replaced_pods
@@ -23,12 +24,16 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from orchestrator.engine.actions import StepContext
+    from orchestrator.engine.clock import Clock
     from orchestrator.kube.model import Pod
     from orchestrator.kube.protocols import KubeReader, KubeWriter
     from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
 
 #: The timeout of one request.
 TIMEOUT_S = 30.0
+#: How long to wait for a ReplicaSet to adopt a pod after a revert, and how often to check.
+_ADOPTION_TIMEOUT_S = 10.0
+_ADOPTION_POLL_S = 0.5
 
 
 def moving_pods(reader: KubeReader, node: str) -> tuple[Pod, ...]:
@@ -37,26 +42,40 @@ def moving_pods(reader: KubeReader, node: str) -> tuple[Pod, ...]:
 
 
 def finish_or_revert_moves(
-    writer: KubeWriter, node: str, strategies: Mapping[str, EvictionStrategy], run: StepContext
+    writer: KubeWriter, node: str, strategies: Mapping[str, EvictionStrategy], run: StepContext, *, grace_s: int | None
 ) -> set[str]:
     """Finish the moves on `node` whose replacements are ready, if PDBs allow it. Revert the others.
 
-    `strategies` is by the key of the pod. Return the keys of the evicted pods.
+    `strategies` is by the key of the pod. `grace_s` is the drain's `--grace-period`; None for each pod's own.
+    Return the keys of the evicted pods. An API error is only raised after all pods have had their turn.
     """
     pods = moving_pods(writer, node)
     replaced = _find_replaced(writer, pods, strategies)
     evicted = set()
+    errors = []
     for pod in pods:
         run.guard()
-        is_evicted = False
-        if pod.uid in replaced and _is_eviction_allowed(writer, pod):
-            ready_siblings = replaced[pod.uid]
-            is_evicted = _finish_move(writer, pod, strategies[pod.key], ready_siblings, run)
-        if is_evicted:
-            evicted.add(pod.key)
-        else:
-            _revert_move(writer, pod)
+        try:
+            if pod.uid in replaced:
+                is_evicted = _finish_or_revert_move(writer, pod, strategies[pod.key], replaced[pod.uid], run, grace_s)
+                if is_evicted:
+                    evicted.add(pod.key)
+            else:
+                _revert_move(writer, pod, service_labels={})
+        except ApiError as err:
+            errors.append(err)
+    if errors:
+        raise errors[0]
     return evicted
+
+
+def await_adoption(reader: KubeReader, node: str, pod_keys: Sequence[str], clock: Clock) -> None:
+    """Wait briefly until reverted pods have a controller again. Until then, a drain treats them as unmanaged."""
+    deadline = clock.now() + _ADOPTION_TIMEOUT_S
+    while clock.now() < deadline:
+        if all(pod.controller for pod in reader.pods_on(node).pods if pod.key in pod_keys):
+            return
+        clock.sleep(_ADOPTION_POLL_S)
 
 
 def _find_replaced(
@@ -64,26 +83,54 @@ def _find_replaced(
 ) -> dict[str, tuple[Pod, ...]]:
     """Map the UID of each pod that has a ready replacement to its siblings: its Deployment's other ready pods."""
     deployment_pods = [pod for pod in pods if pod.key in strategies and strategies[pod.key].deployment]
-    namespace_pods = pods_in_namespaces(reader, {pod.namespace for pod in deployment_pods})
+    try:
+        namespace_pods = pods_in_namespaces(reader, {pod.namespace for pod in deployment_pods})
+    except ApiError:
+        return {}  # no replacement is known to be ready, so all moves are reverted
     return replaced_pods([(pod, strategies[pod.key]) for pod in deployment_pods], namespace_pods)
 
 
-def _is_eviction_allowed(writer: KubeWriter, pod: Pod) -> bool:
-    return writer.would_evict(pod, grace_s=None, timeout_s=TIMEOUT_S) == Evicted()
+def _finish_or_revert_move(
+    writer: KubeWriter,
+    pod: Pod,
+    strategy: EvictionStrategy,
+    ready_siblings: Sequence[Pod],
+    run: StepContext,
+    grace_s: int | None,
+) -> bool:
+    """Finish a move, or revert it if the eviction is refused or fails. Return whether the pod was evicted."""
+    try:
+        is_evicted = _finish_move(writer, pod, strategy, ready_siblings, run, grace_s)
+    except ApiError:
+        run.guard()
+        _revert_move(writer, pod, service_labels=strategy.service_labels)  # it may be out of its Services by now
+        raise
+    if not is_evicted:
+        _revert_move(writer, pod, service_labels={})
+    return is_evicted
 
 
-def _revert_move(writer: KubeWriter, pod: Pod) -> None:
+def _revert_move(writer: KubeWriter, pod: Pod, *, service_labels: Mapping[str, str]) -> None:
+    """Restore the labels in the pod's record, and the `service_labels` that were changed after it was read."""
     assert pod.move_record is not None  # noqa: S101  it is one of `moving_pods`
-    writer.relabel(pod, pod.move_record.labels, record=None)
+    writer.relabel(pod, {**service_labels, **pod.move_record.labels}, record=None)
 
 
 def _finish_move(
-    writer: KubeWriter, pod: Pod, strategy: EvictionStrategy, ready_siblings: Sequence[Pod], run: StepContext
+    writer: KubeWriter,
+    pod: Pod,
+    strategy: EvictionStrategy,
+    ready_siblings: Sequence[Pod],
+    run: StepContext,
+    grace_s: int | None,
 ) -> bool:
     """Evict a pod whose replacement is ready, as a drain does. Return False if the eviction was not accepted."""
+    dry_run_answer = writer.would_evict(pod, grace_s=grace_s, timeout_s=TIMEOUT_S)
+    if dry_run_answer != Evicted():
+        return False
     service_labels = strategy.service_labels
     if not service_labels:  # it stays in its Services until the eviction
-        return _evict_after_pause(writer, pod, connections.MIN_CONNECTION_DRAIN_S, run)
+        return _evict_after_pause(writer, pod, connections.MIN_CONNECTION_DRAIN_S, run, grace_s)
 
     # Take it out of its Services first, so that it loses no requests.
     record = hash_only_record(pod)  # lists only pod-template-hash, the one label that the pod does not get back
@@ -91,13 +138,13 @@ def _finish_move(
     if not still_exists:
         return True
     connections.await_disconnected(writer, pod, run.clock)
-    is_evicted = _evict_after_pause(writer, pod, connections.connection_drain_s(strategy), run)
+    is_evicted = _evict_after_pause(writer, pod, connections.connection_drain_s(strategy), run, grace_s)
     # Even a terminating pod needs its labels: ingress-nginx, for example, finds its peers by them as it shuts down.
     connections.restore_service_labels(writer, pod, record, service_labels)
     return is_evicted
 
 
-def _evict_after_pause(writer: KubeWriter, pod: Pod, pause_s: float, run: StepContext) -> bool:
+def _evict_after_pause(writer: KubeWriter, pod: Pod, pause_s: float, run: StepContext, grace_s: int | None) -> bool:
     run.clock.sleep(pause_s)  # this also lets the disruption controller update the PDB after the previous eviction
     run.guard()
-    return writer.evict(pod, grace_s=None, timeout_s=TIMEOUT_S) == Evicted()
+    return writer.evict(pod, grace_s=grace_s, timeout_s=TIMEOUT_S) == Evicted()

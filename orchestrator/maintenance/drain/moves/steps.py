@@ -42,6 +42,8 @@ class EndMoves(Converge):
     class Params(StepParams, frozen=True):
         """Clean up the moves that a drain has started."""
 
+        grace_period_s: int | None = None  # the drain's `--grace-period`; None for each pod's own
+
     class Facts(StepFacts, frozen=True, kw_only=True):
         moving: list[str]  # the pods that have left their ReplicaSets
 
@@ -61,4 +63,4 @@ class EndMoves(Converge):
             strategies = survey_node(writer, step.node, _SURVEY_FLAGS, run.clock.wall()).strategies_on(step.node)
         except (ApiError, FactUnreadable):  # without strategies, none is evicted: all go back to their ReplicaSets
             strategies = {}
-        finish_or_revert_moves(writer, step.node, strategies, run)
+        finish_or_revert_moves(writer, step.node, strategies, run, grace_s=step.params.grace_period_s)

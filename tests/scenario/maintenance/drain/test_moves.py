@@ -417,6 +417,56 @@ def test_a_run_that_is_killed_at_any_point_leaves_no_pod_behind_when_it_is_undon
         assert not any(pod.move_record for pod in world.cluster.pods.values()), death
 
 
+def kill_during_moves(world, moves, **flags):
+    with pytest.raises(Crash):
+        world.start(drain("node-1", **flags), life=Life(Death("effect", 1 + moves, "after")))
+    world.leases.record = None
+    world.cluster.pass_time(10)
+
+
+def test_undo_finishes_a_move_with_the_grace_period_of_the_drain(world, cluster):
+    web(cluster, ready_after_s=5.0, stuck=True)
+    kill_during_moves(world, 1, grace_period_s=120)
+
+    world.undo()
+
+    assert cluster.pods["shop/web-5d9c-1"].deletion_grace_s == 120
+
+
+def test_recovered_move_is_finished_with_the_grace_period_of_the_drain(world, cluster):
+    web(cluster, ready_after_s=70, waiting_reason="CrashLoopBackOff")
+    cluster.add_controller("ReplicaSet", "shop", "slow", 2, on=["node-1", "node-2"], stops_after_s=90)
+
+    world.start(drain("node-1", grace_period_s=120))
+
+    pods = [change.pod for _, change in cluster.log if isinstance(change, PodChange)]
+    assert {pod.deletion_grace_s for pod in pods if pod.deleting_since} == {120}
+
+
+def test_api_error_for_one_pod_does_not_stop_the_cleanup_of_the_others(world, cluster):
+    cluster.add_deployment("bank", "ledger", 1, on=("node-1",), ready_after_s=1e6)
+    web(cluster, ready_after_s=1e6)
+    kill_during_moves(world, 2)
+    cluster.fixed_labels.add("bank")
+
+    with pytest.raises(ApiForbidden):
+        world.undo()
+
+    assert [pod.namespace for pod in cluster.pods.values() if pod.move_record] == ["bank"]
+
+
+def test_pod_gets_all_labels_back_if_its_eviction_fails_during_the_cleanup(world, cluster):
+    web(cluster, ready_after_s=5.0)
+    labels = cluster.pods["shop/web-5d9c-1"].labels
+    kill_during_moves(world, 1)
+    cluster.forbidden.add("evict")
+
+    with pytest.raises(ApiForbidden):
+        world.undo()
+
+    assert last_labels(cluster, "web-5d9c-1") == labels
+
+
 def test_a_pod_whose_deployment_is_deleted_in_the_meantime_is_not_left_behind(world, cluster):
     for run, end in (("run-1", world.undo), ("run-3", lambda: world.resume("run-3"))):
         web(cluster, ready_after_s=1e6)

@@ -165,6 +165,20 @@ def test_spared_database_keeps_its_turn_if_the_replacement_recovers(world, clust
     assert [key for verb, key in world.effects if verb == "evict"][-2:] == ["shop/db-0", "shop/nfs-0"]
 
 
+@pytest.mark.parametrize("max_surge", [1, 2], ids=["second move not started", "second move reverted"])
+def test_all_kept_pods_of_a_deployment_keep_their_turn_if_one_replacement_recovers(world, cluster, max_surge):
+    local_database(cluster)
+    web(cluster, 2, max_surge=max_surge, ready_after_s=1e6, waiting_reason="CrashLoopBackOff")
+    cluster.after(70, lambda: cluster.change_pod("shop/web-5d9c-3", ready=True))
+    cluster.add_controller("ReplicaSet", "shop", "slow", 2, on=["node-1", "node-2"], grace_s=90, stops_after_s=90)
+    cluster.add_controller("StatefulSet", "shop", "nfs", 1, on=["node-1"])
+
+    world.start(drain("node-1", evict_last=("app=nfs",)))
+
+    evicted = [key for verb, key in world.effects if verb == "evict"]
+    assert (evicted[-1], on(cluster, "node-1")) == ("shop/nfs-0", [])
+
+
 @pytest.fixture
 def actions(world):
     return world.actions
