@@ -121,18 +121,22 @@ class HoldGate:
         return self._holding is Holding.WITH_CLUSTER or bool(self._rollout_key) or _starts_node_maintenance(self._plan)
 
     def _read(self) -> Records:
-        """Read the decisions. If that fails, assume that there are none."""
+        """Read the decisions. If that fails, warn and assume that there are none."""
         try:
             return self._app.records.read()
         except ApiForbidden:  # RBAC roles from earlier releases lack the permission, and must keep working
-            could_pause_between_nodes = bool(self._run) and len(self._plan.nodes()) > 1
-            if could_pause_between_nodes and not self._has_warned:
-                self._has_warned = True
-                why = f"this run cannot see holds; update your role with `{suggest.orchestrator('doctor --roles')}`"
-                self._app.sink.emit(Event("holds.unavailable", {"why": why}, "warning"))
-        except ApiError:
-            pass  # an outage must not stop the run that repairs it
+            self._warn_once(
+                f"this run cannot see holds; update your role with `{suggest.orchestrator('doctor --roles')}`"
+            )
+        except ApiError as err:  # an outage must not stop the run that repairs it
+            self._warn_once(f"cannot check for holds, so this run continues: {err}")
         return {}
+
+    def _warn_once(self, why: str) -> None:
+        """A run that has not started does not warn yet: it is checked again before its first step."""
+        if self._run and not self._has_warned:
+            self._has_warned = True
+            self._app.sink.emit(Event("holds.unavailable", {"why": why}, "warning"))
 
 
 def _starts_node_maintenance(plan: Plan) -> bool:

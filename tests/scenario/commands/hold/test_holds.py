@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from orchestrator.errors import ApiForbidden
+from orchestrator.errors import ApiForbidden, ApiUnreachable
 from orchestrator.maintenance.holds.model import CLUSTER, HoldState, OperatorDecision, with_decision
 from tests.fakes.crash import Crash
 from tests.fakes.simulation import Simulation, kubeadm_cluster
@@ -114,13 +114,24 @@ def test_unknown_rollout_points_to_status(cluster):
     assert "orchestrator status" in cluster.run("hold rollout", code=2).err
 
 
-def test_role_of_an_earlier_release_gets_one_warning(cluster):
+@pytest.mark.parametrize("command", [REBOOT, "drain node-1"])
+def test_role_of_an_earlier_release_gets_one_warning(cluster, command):
     def forbidden():
         raise ApiForbidden("no", remedy="none")
 
     cluster.records.before = forbidden
 
-    assert cluster.run(REBOOT).err.count("cannot see holds") == 1
+    assert cluster.run(command).err.count("cannot see holds") == 1
+
+
+@pytest.mark.parametrize("command", [REBOOT, "drain node-1"])
+def test_run_warns_once_if_an_api_error_hides_the_holds(cluster, command):
+    def unreachable():
+        raise ApiUnreachable("no answer", remedy="wait")
+
+    cluster.records.before = unreachable
+
+    assert cluster.run(command).err.count("cannot check for holds") == 1
 
 
 def test_hold_blocks_the_removal_of_a_node_but_not_a_new_node(cluster):
