@@ -17,6 +17,7 @@ from orchestrator.cluster.facts.kubeadm import load_yaml_mapping
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.model import Node
+from orchestrator.kube.pem import load_certificates
 from orchestrator.kube.versions import CGROUP_V1_FAILS, Version
 from orchestrator.maintenance.api_port import DEFAULT_API_PORT
 from orchestrator.maintenance.node_membership.add.firewalld import blocked_ports
@@ -84,7 +85,7 @@ class HostState:
     offered_containerd: str  # the version that its own apt sources offer
     offered_kubeadm_versions: tuple[str, ...]  # the versions of the package that its own apt sources offer
     has_cni_bridge: bool  # it has the network bridge of a former node
-    ca_pem: str  # the CA certificate that its kubelet trusts, in PEM; "" if it is not a node
+    ca_pem: str  # the CA certificates that its kubelet trusts, in PEM; "" if it is not a node
     occupied: tuple[str, ...]  # files and ports that show that the host is in use
     other_plans: tuple[str, ...]  # other plans that started here and did not finish
     claimed: bool  # this plan has begun here
@@ -175,14 +176,14 @@ def machine_problem(
     return next(iter(problems), None)
 
 
-def _signs_of_use(machine: HostState, nodes: Collection[str], ca: str) -> Iterator[HostProblem]:
+def _signs_of_use(machine: HostState, nodes: Collection[str], cluster_ca_pem: str) -> Iterator[HostProblem]:
     """Yield evidence that the host, or its name, is in use."""
     if machine.booting:
         yield HostProblem(
             "it is still booting, which may change its name and packages", "on that host: systemctl list-jobs"
         )
     is_node = bool(machine.ca_pem)
-    if is_node and machine.ca_pem != ca:
+    if is_node and not _share_a_ca(machine.ca_pem, cluster_ca_pem):
         yield HostProblem("it belongs to another cluster", _RESET_HINT)
     if is_node and machine.name in nodes:
         yield HostProblem(f"it is already the node {machine.name}", str(suggest.kubectl("get nodes")))
@@ -201,6 +202,14 @@ def _signs_of_use(machine: HostState, nodes: Collection[str], ca: str) -> Iterat
         yield HostProblem(
             f"its hostname is {machine.name} now, and {machine.next_name} after the next boot", _RENAME_HINT
         )
+
+
+def _share_a_ca(host_pem: str, cluster_pem: str) -> bool:
+    """Compare two bundles by their public keys: a CA rotation adds a certificate, and a renewal keeps only the key."""
+    if host_pem == cluster_pem:
+        return True
+    cluster_keys = [ca.public_key() for ca in load_certificates(cluster_pem.encode())]
+    return any(ca.public_key() in cluster_keys for ca in load_certificates(host_pem.encode()))
 
 
 def _unmet_requirements(machine: HostState, *, control_plane: bool) -> Iterator[HostProblem]:

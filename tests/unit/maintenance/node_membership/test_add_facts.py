@@ -18,6 +18,7 @@ from orchestrator.maintenance.node_membership.add.facts import (
     parse_flags,
     parse_machine,
 )
+from tests.fakes.certificates import Certificates
 from tests.fakes.joining import kubeconfig_of
 
 BARE = {
@@ -87,6 +88,15 @@ def test_a_control_plane_needs_more_than_a_worker(changes, why):
 @pytest.mark.parametrize("name", ["", "localhost", "localhost.localdomain"])
 def test_hostname_from_the_network_needs_no_hostname_file(name):
     assert problem(next_name=name) == ""
+
+
+def test_host_belongs_to_the_cluster_if_their_ca_bundles_share_a_ca(tmp_path):
+    old, new, foreign = (Certificates(tmp_path).ca_file.read_text() for _ in range(3))
+    rotating = replace(CLUSTER, ca_pem=old + new)
+
+    for bundle in (old, new + old, f"# our CA\n{new}"):
+        assert "already the node" in problem(authority=bundle, name="node-1", cluster=rotating)
+    assert "another cluster" in problem(authority=foreign, name="node-1", cluster=rotating)
 
 
 def test_old_containerd_on_offer_matters_only_if_the_cluster_has_no_other_source():
