@@ -188,17 +188,25 @@ def kubelet_requirements(situation: Situation) -> Iterator[Finding]:
             yield Finding("CriO", Severity.WARNING, host.node, text, remedy)
 
 
+def cgroup_v1_deprecation(host: HostFacts) -> Finding:
+    """Return the warning for a host that uses cgroup v1."""
+    text = "the host uses cgroup v1, which Kubernetes has deprecated"
+    return Finding("CgroupV1", Severity.WARNING, host.node, text, _cgroup_v2_hint(host))
+
+
 def _cgroup_v1(situation: Situation, host: HostFacts, target: Version) -> Finding:
-    remedy = "boot with systemd.unified_cgroup_hierarchy=1, on an OS that supports cgroup v2"
+    if target.major_minor < CGROUP_V1_FAILS or will_be_disabled(situation, host, "failCgroupV1", "--fail-cgroupv1"):
+        return cgroup_v1_deprecation(host)
+    text = "the host uses cgroup v1, on which kubelet 1.35 and later does not start by default"
+    remedy = f"{_cgroup_v2_hint(host)}\nor set `failCgroupV1: false` in {kubelet_config_location(host)}"
+    return Finding("CgroupV1", Severity.ERROR, host.node, text, remedy)
+
+
+def _cgroup_v2_hint(host: HostFacts) -> str:
     # Source: RHEL 8, "Managing, monitoring, and updating the kernel": it boots with v1.
     if host.install_method == "dnf":
-        remedy = "run `grubby --update-kernel=ALL --args=systemd.unified_cgroup_hierarchy=1`, then reboot"
-    if target.major_minor < CGROUP_V1_FAILS or will_be_disabled(situation, host, "failCgroupV1", "--fail-cgroupv1"):
-        text = "the host uses cgroup v1, which Kubernetes has deprecated"
-        return Finding("CgroupV1", Severity.WARNING, host.node, text, remedy)
-    text = "the host uses cgroup v1, on which kubelet 1.35 and later does not start by default"
-    remedy += f"\nor set `failCgroupV1: false` in {kubelet_config_location(host)}"
-    return Finding("CgroupV1", Severity.ERROR, host.node, text, remedy)
+        return "run `grubby --update-kernel=ALL --args=systemd.unified_cgroup_hierarchy=1`, then reboot"
+    return "boot with systemd.unified_cgroup_hierarchy=1, on an OS that supports cgroup v2"
 
 
 def selinux(situation: Situation) -> Iterator[Finding]:

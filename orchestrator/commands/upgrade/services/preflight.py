@@ -50,3 +50,14 @@ def run_checks(situation: Situation, service_situation: ServiceSituation) -> Ite
     for finding in (*cluster.etcd(situation), *settings.kubelet_requirements(situation)):
         if finding.check in _FINDINGS_WITHOUT_KUBEADM:
             yield finding
+    yield from _cgroup_v1_warnings(situation)
+
+
+def _cgroup_v1_warnings(situation: Situation) -> list[Finding]:
+    """Only warn: the flag check starts the new kubelet on its host, and reports FlagsRefused if it rejects cgroup v1.
+
+    Source: kubelet, `validateKubeletOSConfiguration`: `failCgroupV1` is checked with the rest of the configuration.
+    """
+    if situation.target is None:
+        return []
+    return [settings.cgroup_v1_deprecation(host) for host in situation.hosts_to_upgrade if host.cgroup == "v1"]

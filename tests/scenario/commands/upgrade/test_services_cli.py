@@ -7,10 +7,12 @@ from types import SimpleNamespace
 import pytest
 
 from orchestrator.cli.main import main
+from orchestrator.cluster.facts.queries import EXAMINE
 from orchestrator.cluster.facts.services import COMPONENTS
 from tests.fakes.application import SiteApps
 from tests.fakes.services import section
 from tests.fakes.site import FakeSite
+from tests.fakes.site_answers import answer
 from tests.fakes.site_units import ELF
 from tests.fakes.terminal import on_terminal
 from tests.fakes.time import FakeClock
@@ -134,6 +136,16 @@ def test_confirmation_screen(site, kubeconfig, files, tmp_path, monkeypatch, scr
     words = ("upgrade", "apply", "--files", "files", "--no-try-data")
 
     assert on_terminal(*words, make_app=SiteApps(site, asks=True), typed="n\n").text == screen
+
+
+def test_host_with_cgroup_v1_gets_a_warning(plan, site, files):
+    machine = site.machines["cp-2"]
+    facts = answer(machine, EXAMINE, (), 0) + section("cgroup", text="tmpfs")
+    machine.answers[EXAMINE] = lambda: facts
+
+    said = plan(files("1.37.2"))
+
+    assert (said.code, "CgroupV1" in said.out, "ConfigMap" in said.out) == (0, True, False)
 
 
 def test_in_a_kubeadm_cluster_with_packages_only_etcd_comes_from_the_files(plan, cluster, files):
