@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from lab import versions
@@ -56,12 +56,17 @@ def _journey(name: str) -> Suite:
     return Suite(name, _modules("journeys", name.replace("-", "_")), options=("--keep-going",))
 
 
+def _random_journey(seed: int) -> Suite:
+    return replace(_journey("random"), name=f"random-{seed}", environment={"JOURNEY_SEED": str(seed)})
+
+
 _NEWEST = {"LAB_VERSION": versions.NEWEST}
 
 SUITES = (
     _journey("year-upgrade"),
     _journey("year-maintenance"),
     _journey("bad-updates"),
+    *(_random_journey(seed) for seed in range(1, 6)),
     _on_fakes(
         "matrices",
         "tests/unit",

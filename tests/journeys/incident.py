@@ -47,6 +47,8 @@ class Incident:
 
     def resume_or_undo(self, journey, run):
         """Close the run. Return whether it ran to its end."""
+        if run.is_undone:  # a restore that fails early undoes itself
+            return False
         if run.is_closed or not self.prefers_undo:
             self.resume(journey, run)
             return True

@@ -25,6 +25,10 @@ class Run:
         """Whether it has finished, or was undone."""
         return any(record["kind"] in ("ended", "released") for record in self.records())
 
+    @property
+    def is_undone(self):
+        return any(record["kind"] == "released" for record in self.records())
+
     def records(self):
         *complete_lines, _being_written = (self.directory / "journal.jsonl").read_bytes().split(b"\n")
         return [json.loads(line) for line in complete_lines]

@@ -86,11 +86,12 @@ class HoldGate:
     def _may_pause_here(self, lane: Lane, run_journal: Journal) -> bool:
         if self._holding is Holding.WITH_CLUSTER:
             return True  # the runner only asks while the lane's node is in service
-        # Other runs finish a lane that they have started: a playbook's command may have to put a node back into
-        # service, and checks for holds by itself. A shell step does neither, and would restart from its beginning.
         started_steps = [step for step in lane.steps if step.id in run_journal.history]
-        must_finish_lane = any(step.action != _SHELL_STEP for step in started_steps)
-        return not must_finish_lane
+        if not started_steps:
+            return True
+        # A playbook's command that has started may have a node to put back into service, and checks for holds itself.
+        # An interrupted shell step starts over, so it counts as new work.
+        return all(step.action == _SHELL_STEP for step in started_steps)
 
     def _blocking_decision(self) -> OperatorDecision | None:
         """Return the decision that stops the run, if there is one."""
@@ -121,18 +122,23 @@ class HoldGate:
         return self._holding is Holding.WITH_CLUSTER or bool(self._rollout_key) or _starts_node_maintenance(self._plan)
 
     def _read(self) -> Records:
-        """Read the decisions. If that fails, assume that there are none."""
+        """Read the decisions. If that fails, warn and assume that there are none."""
         try:
             return self._app.records.read()
         except ApiForbidden:  # RBAC roles from earlier releases lack the permission, and must keep working
-            could_pause_between_nodes = bool(self._run) and len(self._plan.nodes()) > 1
-            if could_pause_between_nodes and not self._has_warned:
-                self._has_warned = True
-                why = f"this run cannot see holds; update your role with `{suggest.orchestrator('doctor --roles')}`"
-                self._app.sink.emit(Event("holds.unavailable", {"why": why}, "warning"))
-        except ApiError:
-            pass  # an outage must not stop the run that repairs it
+            could_pause_between_nodes = len(self._plan.nodes()) > 1
+            if could_pause_between_nodes:
+                roles = suggest.orchestrator("doctor --roles")
+                self._warn_once(f"this run cannot see holds; update your role with `{roles}`")
+        except ApiError as err:  # an outage must not stop the run that repairs it
+            self._warn_once(f"cannot check for holds, so this run continues: {err}")
         return {}
+
+    def _warn_once(self, why: str) -> None:
+        """A run that has not started does not warn yet: it is checked again before its first step."""
+        if self._run and not self._has_warned:
+            self._has_warned = True
+            self._app.sink.emit(Event("holds.unavailable", {"why": why}, "warning"))
 
 
 def _starts_node_maintenance(plan: Plan) -> bool:
