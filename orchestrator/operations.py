@@ -59,6 +59,7 @@ class App(Connection):
 
     started_journal: Journal | None = None  # this process's first run, even if it later starts an undo run
     _dead_run: str | None = None  # a run that this process undoes, and whose own process has exited
+    _journal_to_undo: Journal | None = None  # open while `undo` reverts its run
     start_process: Callable[..., ChildProcess[Any]] = ChildProcess  # starts the commands of a playbook
     _start_thread = staticmethod(in_thread)  # starts the thread that renews a lock
 
@@ -165,11 +166,6 @@ class App(Connection):
             self.use_cluster_of_run(stored)
             with runs.open_journal(stored.run, self.clock.wall) as journal:
                 self._execute(journal, resumed=True)
-            # If the resumed run is an undo, close the run that it reverted, unless that has been pruned since.
-            original_run = stored.plan.undone_run
-            if original_run and runs.directory(original_run).exists():
-                with Journal.open(runs.directory(original_run), self.clock.wall) as original_journal:
-                    original_journal.mark(_UNDONE)
         return RunOutcome(DONE, stored.plan, stored.run, previews=(), took_s=self.clock.now() - began)
 
     def undo(
@@ -204,10 +200,9 @@ class App(Connection):
             outcome = self.perform(plan, on_preview=on_preview, on_ready=lambda: on_ready(plan))
             if not abandon and _must_stay_open(stored, outcome):
                 return replace(outcome, kept_open=stored.run)
-            if self.settings.dry_run is DryRun.NONE:
+            if self.settings.dry_run is DryRun.NONE and not outcome.run:  # otherwise, `perform` has done both
                 journal.mark(_UNDONE)
-                if not _has_work(outcome.previews):  # otherwise, `perform` has announced it
-                    announce_undo(self, stored.run)
+                announce_undo(self, stored.run)
         return outcome
 
     @contextlib.contextmanager
@@ -219,7 +214,22 @@ class App(Connection):
         was_dead = runs.owner_process_dead(run)
         with runs.open_journal(run, self.clock.wall) as journal:
             self._dead_run = run if was_dead else None
-            yield journal
+            self._journal_to_undo = journal
+            try:
+                yield journal
+            finally:
+                self._journal_to_undo = None
+
+    def _close_undone_run(self, plan: Plan) -> None:
+        """If the plan is an undo, close the run that it has reverted, unless that has been pruned since.
+
+        This comes before the undo's own end. Otherwise a kill in between would leave a reverted run to be resumed.
+        """
+        if self._journal_to_undo:
+            self._journal_to_undo.mark(_UNDONE)
+        elif plan.undone_run and runs.directory(plan.undone_run).exists():
+            with Journal.open(runs.directory(plan.undone_run), self.clock.wall) as journal:
+                journal.mark(_UNDONE)
 
     def _has_process_exited(self, run: str) -> bool:
         """Return whether a run's process is gone, so that its lock on the cluster can be taken over at once."""
@@ -254,6 +264,7 @@ class App(Connection):
                 why_obsolete=self._obsolete_check(plan, journal),
                 has_process_exited=self._has_process_exited,
                 would_undo=would_undo,
+                before_end=partial(self._close_undone_run, plan),
                 cluster=self.cluster_label,
                 start_thread=self._start_thread,
             )

@@ -155,6 +155,7 @@ def execute(  # noqa: PLR0913  the engine knows no cluster, so the caller passes
     why_obsolete: Callable[[Lane], str] = lambda _: "",
     has_process_exited: Callable[[str], bool] = runs.owner_process_dead,
     would_undo: Callable[[str], bool] = lambda _: True,
+    before_end: Callable[[], None] = lambda: None,
     cluster: str = "",
 ) -> None:
     """Carry out the steps of `plan` that the journal does not mark as finished.
@@ -171,6 +172,7 @@ def execute(  # noqa: PLR0913  the engine knows no cluster, so the caller passes
     - `why_obsolete` returns why the rest of a lane is skipped, or "".
     - `has_process_exited` returns whether a run's process is known to have exited. Its lock is taken over immediately.
     - `would_undo` returns whether undoing a run would change anything.
+    - `before_end` is called after the last step. If the process is killed there, a resume calls it again.
     - `cluster` is the cluster's name on screen.
 
     The first failure is raised. Its notes list the step and the failures of other steps.
@@ -222,6 +224,7 @@ def execute(  # noqa: PLR0913  the engine knows no cluster, so the caller passes
             if resumed:
                 journal.mark("resumed", machine=runs.machine())
             run.carry_out()
+            before_end()
             journal.mark("ended", outcome="finished")
     except Exception as err:
         # If a resume never got the lock, the journal keeps the reason for the earlier stop.

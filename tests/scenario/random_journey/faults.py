@@ -48,6 +48,7 @@ class FaultyLife(Life):
         self._step = self._repair = self._triggered_at = None
         self._exited = False
         self.has_struck = False
+        self.run = ""  # the ID of its first run
 
     def write(self, fd, line):
         with self._lock:
@@ -71,6 +72,7 @@ class FaultyLife(Life):
 
     def _is_trigger(self, record):
         if self._step is None:
+            self.run = record["run"]
             steps = list(Plan.from_json(record["plan"]).steps())
             self._step = steps[int(self._fault.position * len(steps))]
         if self._fault.record in ("plan", "ended"):

@@ -8,8 +8,8 @@ from dataclasses import replace
 import pytest
 
 from orchestrator.engine import runs
-from orchestrator.errors import BadUsage, Refused
-from tests.fakes.crash import Crash, Life
+from orchestrator.errors import BadUsage
+from tests.fakes.crash import Crash
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.scenario.random_journey.checks import Expected, problems, write_to_etcd
 from tests.scenario.random_journey.faults import Fault, FaultyLife
@@ -61,7 +61,10 @@ class Journey:
         if not self.expected.stopped:
             self.expected = write_to_etcd(self.site, self.expected)
 
-        finished = self._run_with_fault(stage.line, fault) or self._recover(stage.line, prefers_undo=prefers_undo)
+        succeeded, life = self._run_with_fault(stage.line, fault)
+        assert succeeded or life.has_struck, f"`{stage.line}` failed without a fault"
+        self.faults += life.has_struck
+        finished = succeeded or self._recover(stage.line, prefers_undo=prefers_undo)
         if stage.must_finish and not finished:
             if not stage.has_effect():
                 self.run(stage.line, code=0)
@@ -107,39 +110,40 @@ class Journey:
         self.steps.append(f"      {text}")
 
     def _run_with_fault(self, line, fault):
-        """Return whether the command succeeded regardless. Afterwards, the fault is over."""
+        """Return whether the command succeeded regardless, and its process. Afterwards, the fault is over."""
         life = FaultyLife(self.site, fault, self._log)
         pause_s = self.rng.choice((0.0, 7.0, 1000.0))
         try:
             succeeded = self.run(line, life=life).code == 0
         except Crash:
             has_plan = fault.record != "plan" or fault.written == 1
-            report = self.run("runs show last", code=0 if has_plan else BadUsage.exit_code)
+            report = self.run(f"runs show {life.run}", code=0 if has_plan else BadUsage.exit_code)
             succeeded = bool(re.search(r"state +finished", report.out))
         else:
             pause_s += RECOVERY_S
-        assert succeeded or life.has_struck, "the command failed without a fault"
-        self.faults += life.has_struck
         life.end_fault()
         self.site.pass_time(pause_s)
-        return succeeded
-
-    def _undo(self, line):
-        """Return whether the run was undone. If it is too late, `undo` must change nothing, and point to `resume`."""
-        life = Life()
-        code = self.run(f"{line} --yes", life=life).code
-        is_too_late = code in (0, Refused.exit_code) and not life.effects and self.printed_command("resume")
-        assert is_too_late or code == 0, f"`{line}` failed after the fault was over"
-        return not is_too_late
+        return succeeded, life
 
     def _recover(self, line, *, prefers_undo):
         """Follow the last screen. Return whether the operation is finished, rather than undone."""
         undo = self.printed_command("undo")
-        if prefers_undo and undo and self._undo(undo):
+        if prefers_undo and undo and self._undo(f"{undo} --yes"):
             self._delete_output_of_commands()
             return False
         resume = self.printed_command("resume")
         if self.run(resume or line).code:
             assert self._let_lost_command_run_again(), f"`{resume or line}` failed after the fault was over"
             self.run(self.printed_command("resume"), code=0)
-        return not resume.startswith(("resume release", "resume undo"))
+        return not resume.startswith("resume undo-")  # a restore that fails early starts its own undo
+
+    def _undo(self, line):
+        """Undo a run, with another fault. Return False if `undo` changes nothing, and points to `resume` instead."""
+        succeeded, life = self._run_with_fault(line, Fault.pick(self.rng, self.site))
+        if not life.run and self.printed_command("resume"):
+            assert not life.effects, f"`{line}` made changes without a journal"
+            return False
+        if not succeeded:
+            assert life.has_struck, f"`{line}` failed without a fault"
+            self.run(self.printed_command("resume") or line, code=0)
+        return True
