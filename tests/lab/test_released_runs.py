@@ -1,4 +1,4 @@
-"""The last release starts a run on real nodes and is killed. Today's program resumes or undoes that run."""
+"""Each of the last two releases starts a run on real nodes and is killed. Today's program resumes or undoes it."""
 
 import pytest
 
@@ -16,20 +16,26 @@ RESTORE = ("etcd", "restore", "last")
 STOP = ("cluster", "stop", "--no-snapshot")
 
 
+@pytest.fixture(scope="module", params=RELEASES[-2:])
+def commit(request):
+    return request.param
+
+
 @pytest.fixture(scope="module")
-def site(tmp_path_factory):
-    with own_cluster("released", tmp_path_factory.mktemp("released"), shape=Shape(1, 1)) as made:
+def site(tmp_path_factory, commit):
+    """A new cluster for each release, because the last test upgrades it."""
+    with own_cluster("released", tmp_path_factory.mktemp(commit), shape=Shape(1, 1)) as made:
         made.command.extra["ORCHESTRATOR_SSH"] = "true"
         certifying.with_own_kubeconfig(made.command)
-        # The release could not restore with the etcdctl of etcd 3.5, and told its users to install etcdutl.
+        # 0dfe122 could not restore with the etcdctl of etcd 3.5, and told its users to install etcdutl.
         etcdutl = (gobuild.etcd(versions.KUBERNETES[OLD].etcd) / "etcdutl").read_bytes()
         lab("ssh", made.plane, "--", "install /dev/stdin /usr/local/bin/etcdutl", stdin=etcdutl)
         yield made
 
 
-def killed_in(site, action, *words, node=None, once=lambda: True):
-    """Run the last release until it is in a step and `once()` is true, and kill it. Return the run's ID."""
-    old = site.command.release(RELEASES[-1])
+def killed_in(site, commit, action, *words, node=None, once=lambda: True):
+    """Run a release until it is in a step and `once()` is true, and kill it. Return the run's ID."""
+    old = site.command.release(commit)
     process = old.start(*words, "--yes", "--log-format", "json")
 
     def started():
@@ -63,19 +69,19 @@ def assert_healthy(site):
 
 
 @pytest.mark.parametrize(("command", "keeps_later_data"), [("undo", True), ("resume", False)])
-def test_restore(site, command, keeps_later_data):
-    site.command.release(RELEASES[-1])("etcd", "backup", "--no-recovery-set")
+def test_restore(site, commit, command, keeps_later_data):
+    site.command.release(commit)("etcd", "backup", "--no-recovery-set")
     site.real.kubectl("create", "configmap", f"before-{command}")
 
-    finish(site, command, killed_in(site, "restore.swap", *RESTORE))
+    finish(site, command, killed_in(site, commit, "restore.swap", *RESTORE))
 
     assert has_configmap(site, f"before-{command}") == keeps_later_data
     assert_healthy(site)
 
 
 @pytest.mark.parametrize("command", ["undo", "resume"])
-def test_cluster_stop(site, command):
-    finish(site, command, killed_in(site, "power.halt", *STOP))
+def test_cluster_stop(site, commit, command):
+    finish(site, command, killed_in(site, commit, "power.halt", *STOP))
 
     if command == "resume":
         assert site.real.attempt("get", "nodes", "--request-timeout=5s").returncode != 0
@@ -83,12 +89,12 @@ def test_cluster_stop(site, command):
     assert_healthy(site)
 
 
-def test_replace_ca(site):
+def test_replace_ca(site, commit):
     """A CA replacement has no undo."""
     ca_file = (site.plane, "/etc/kubernetes/pki/ca.crt")
     before = certifying.by_file(site.command)[ca_file]
 
-    run = killed_in(site, "certificates.restart", "certificates", "replace-ca")
+    run = killed_in(site, commit, "certificates.restart", "certificates", "replace-ca")
     finish(site, "resume", run)
 
     certifying.share_kubeconfig(site)
@@ -96,8 +102,8 @@ def test_replace_ca(site):
     assert_healthy(site)
 
 
-def test_trial(site):
-    run = killed_in(site, "kubeadm.upgrade", *UPGRADE, "--trial", once=lambda: runs_kubeadm(site, site.plane))
+def test_trial(site, commit):
+    run = killed_in(site, commit, "kubeadm.upgrade", *UPGRADE, "--trial", once=lambda: runs_kubeadm(site, site.plane))
 
     finish(site, "resume", run)
     assert site.command.json("status")["trial"]["emulated"] == "1.33"
@@ -107,16 +113,16 @@ def test_trial(site):
     assert_healthy(site)
 
 
-def test_upgrade_is_undone(site):
-    finish(site, "undo", killed_in(site, "node.drain", *UPGRADE))
+def test_upgrade_is_undone(site, commit):
+    finish(site, "undo", killed_in(site, commit, "node.drain", *UPGRADE))
 
     assert_healthy(site)
 
 
-def test_upgrade_is_resumed(site):
+def test_upgrade_is_resumed(site, commit):
     [worker] = site.workers
 
-    finish(site, "resume", killed_in(site, "kubeadm.upgrade", *UPGRADE, node=worker))
+    finish(site, "resume", killed_in(site, commit, "kubeadm.upgrade", *UPGRADE, node=worker))
 
     assert {site.running()[name] for name in COMPONENTS} == {f"v{NEW}"}
     assert site.host(worker)["package"] == as_wanted()["package"]

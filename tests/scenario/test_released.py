@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 from typer.main import get_command
 
-from lab.installation import CHECKOUT
+from lab.installation import CHECKOUT, RELEASES
 from orchestrator.cli.main import main, typer_app
 from orchestrator.engine import journal
 from orchestrator.engine.actions import Actions, Tools
@@ -100,7 +100,7 @@ def test_released_commands_still_accept_their_arguments():
         assert not any(now.required for now in arguments[len(then["arguments"]) :]), path
 
 
-@pytest.mark.parametrize("commit", ["8174201", "0dfe122"])
+@pytest.mark.parametrize("commit", RELEASES[1:])
 def test_every_flag_of_the_later_releases_still_works(commit):
     commands = tree(get_command(typer_app))
     released = json.loads((RELEASED.with_name(commit) / "commands.json").read_text())
