@@ -699,7 +699,7 @@ class FakeMachine:
         except ScriptFailed as error:
             return 1, b"", f"{error}\n".encode()
 
-    def _carry_out(self, argv):  # noqa: C901, PLR0912  one case for each command
+    def _carry_out(self, argv):  # noqa: C901, PLR0911, PLR0912  one case for each command
         match list(argv):
             case ["sh", "-c", script, "sh", path, _, needed, _] if script == _SAVE:
                 return self._save(path, int(needed))
@@ -722,6 +722,8 @@ class FakeMachine:
                 self.proxy_restarts += 1
             case ["mkdir", *_] | ["install", "-d", *_]:
                 pass
+            case ["rmdir", "--", path]:
+                return self._remove_empty_directory(path)
             case ["apt-mark", "hold", *names]:
                 self._hold(names)
             case ["rm", "-f" | "-rf", "--", path]:
@@ -735,6 +737,13 @@ class FakeMachine:
                 return 0, f"{self.ca_sha256 or self.site.ca_sha256}  {path}\n".encode(), b""
             case _:
                 raise AssertionError(f"this host does not know how to run {argv}")
+        return 0, b"", b""
+
+    def _remove_empty_directory(self, path):
+        plan = path.removeprefix(f"{LEFT}/")
+        if any(name.startswith(f"{path}/") for name in self.files) or any(key[0] == plan for key in self.errands):
+            return 1, b"", b"Directory not empty\n"
+        self.left.discard(plan)
         return 0, b"", b""
 
     def _set_proxy_server(self, server):

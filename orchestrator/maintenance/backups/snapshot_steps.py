@@ -5,7 +5,8 @@ The record is a JSON file next to the snapshot that describes it. Recipients are
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import msgspec
@@ -17,7 +18,7 @@ from orchestrator.cluster.topology import saved_hosts
 from orchestrator.engine.actions import Converge, StepContext, Tools
 from orchestrator.engine.host import STATE
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
-from orchestrator.errors import FactUnreadable, OrchestratorError, Refused
+from orchestrator.errors import FactUnreadable, HostUnreachable, OrchestratorError, Refused
 from orchestrator.maintenance.backup_store import records
 from orchestrator.maintenance.backup_store.destinations.directory import DirectoryStore
 from orchestrator.maintenance.backup_store.encryption import pack
@@ -153,15 +154,15 @@ class TakeSnapshot(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         if not facts.intact:
-            self._take(writer, step, run)
+            run.guard()
+            with _removing_from_host_on_error(writer, step):
+                self._take(writer, step, run)
         if facts.pending_recipients:
             run.guard()
             _encrypt(writer, step, tuple(facts.pending_recipients))
 
     def _take(self, writer: ClusterWriter, step: Step[Params], run: StepContext) -> None:
-        run.guard()
-        name = step.params.file.rpartition("/")[2]
-        remote_path = f"{STATE}/{step.params.plan}/{name}"
+        remote_path = _remote_path(step)
         ssh = writer.host(step.node)
         etcd_host = parse_host(step.node, writer.ask(step.node, ETCD_HOST))
         _save_on_host(writer, step, etcd_host, remote_path)
@@ -191,6 +192,27 @@ class TakeSnapshot(Converge):
             keys=snapshot.keys,
             revision=snapshot.revision,
         )
+
+
+def _remote_path(step: Step[TakeSnapshot.Params]) -> str:
+    name = step.params.file.rpartition("/")[2]
+    return f"{STATE}/{step.params.plan}/{name}"
+
+
+@contextmanager
+def _removing_from_host_on_error(writer: ClusterWriter, step: Step[TakeSnapshot.Params]) -> Iterator[None]:
+    """Delete a failed snapshot, which can contain Secrets. A run that is undone now never cleans up its hosts."""
+    try:
+        yield
+    except HostUnreachable:
+        raise
+    except OrchestratorError:
+        path = _remote_path(step)
+        with suppress(OrchestratorError):  # report the first error
+            host = writer.host(step.node)
+            host.run(["rm", "-f", "--", path], timeout_s=30.0, repeatable=True)
+            host.run(["rmdir", "--", path.rpartition("/")[0]], timeout_s=30.0, repeatable=True)  # if it is empty
+        raise
 
 
 def _save_on_host(writer: ClusterWriter, step: Step[TakeSnapshot.Params], etcd_host: EtcdHost, path: str) -> None:

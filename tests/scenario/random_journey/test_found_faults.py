@@ -6,9 +6,10 @@ from contextlib import closing
 import pytest
 
 from orchestrator.engine import runs
-from orchestrator.errors import Refused
+from orchestrator.errors import Refused, SnapshotInvalid
 from tests.fakes.crash import Crash, Life
 from tests.fakes.simulation import Simulation, kubeadm_cluster
+from tests.fakes.site_machines import LEFT
 
 
 class KilledAtTheEnd(Life):
@@ -44,3 +45,14 @@ def test_undone_run_is_not_resumed_after_its_undo_was_killed_at_the_end(simulati
 
     assert not simulation.site.nodes["node-1"].unschedulable
     assert not any(run.open for run in runs.listing())
+
+
+def test_restore_whose_own_snapshot_fails_leaves_nothing_on_the_host(simulation):
+    host = simulation.site.machines["cp-1"]
+    simulation.run("etcd backup")
+    host.faults["snapshot"] = "damaged"
+
+    simulation.run("etcd restore last --yes", code=SnapshotInvalid.exit_code)
+
+    assert [path for path in host.files if path.startswith(LEFT)] == []
+    assert not host.left
