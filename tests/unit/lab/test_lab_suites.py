@@ -57,7 +57,10 @@ def run_on_head(repository):
 
 
 def test_every_test_module_belongs_to_exactly_one_suite():
-    paths = [CHECKOUT / path for suite in SUITES if "LAB_VERSION" not in suite.environment for path in suite.paths]
+    """Except that it may run again with another version or seed."""
+    with_first_seed = [suite for suite in SUITES if suite.environment.get("JOURNEY_SEED", "1") == "1"]
+    suites = [suite for suite in with_first_seed if "LAB_VERSION" not in suite.environment]
+    paths = [CHECKOUT / path for suite in suites for path in suite.paths]
     modules = list((CHECKOUT / "tests").rglob("test_*.py"))
 
     assert [module for module in modules if sum(module.is_relative_to(path) for path in paths) != 1] == []
