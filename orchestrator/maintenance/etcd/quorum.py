@@ -11,6 +11,7 @@ from dataclasses import replace
 from typing import Any
 
 from orchestrator import suggest
+from orchestrator.cluster.commands import drop_cached_facts
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import StepContext
@@ -130,6 +131,7 @@ def wait_until_member_may_restart(writer: ClusterWriter, step: Step[Any], job_st
     control_planes = step.params.control_planes
     if step.node not in control_planes or len(control_planes) < 3 or job_state == "running":
         return
+    drop_cached_facts(writer, *control_planes)  # after a short drain, they are still those of the health check
     if why := poll_until_resolved(run, lambda: why_not_restart(writer, step.node, control_planes), QUORUM_WAIT_S):
         raise Refused(
             f"etcd on {step.node} must restart, but {why}",

@@ -10,6 +10,7 @@ from orchestrator.errors import Refused, SnapshotInvalid
 from tests.fakes.crash import Crash, Life
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.fakes.site_machines import LEFT
+from tests.fakes.site_world import At
 
 
 class KilledAtTheEnd(Life):
@@ -56,3 +57,13 @@ def test_restore_whose_own_snapshot_fails_leaves_nothing_on_the_host(simulation)
 
     assert [path for path in host.files if path.startswith(LEFT)] == []
     assert not host.left
+
+
+def test_reboot_is_refused_if_another_member_fails_during_an_instant_drain(tmp_path, monkeypatch):
+    site = kubeadm_cluster(planes=3)
+    life = At(("cordon",), site.machines["cp-2"].power_off)
+
+    with closing(Simulation(site, tmp_path, monkeypatch)) as simulation:
+        simulation.run("reboot cp-3 --yes", life=life, code=Refused.exit_code)
+
+    assert site.machines["cp-3"].boots == 1
