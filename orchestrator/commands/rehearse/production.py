@@ -145,10 +145,10 @@ def parse_node(item: Mapping[str, Any], pods: Iterable[Mapping[str, Any]]) -> Pr
 def _control_plane_flags(node: str, pods: Iterable[Mapping[str, Any]]) -> dict[str, dict[str, str]]:
     """Return component -> flag -> value for the static pods on this node."""
     on_node = [pod for pod in pods if pod["spec"].get("nodeName") == node]
-    containers = {pod["metadata"].get("labels", {}).get("component"): pod["spec"]["containers"][0] for pod in on_node}
+    by_component = {pod["metadata"].get("labels", {}).get("component"): pod for pod in on_node}
     return {
-        component: manifest_flags(container.get("command", []))
-        for component, container in containers.items()
+        component: manifest_flags(pod["spec"]["containers"][0].get("command", []))
+        for component, pod in by_component.items()
         if component in COMPONENTS
     }
 

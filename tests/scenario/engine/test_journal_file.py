@@ -273,7 +273,7 @@ def test_what_is_written_after_it_was_closed_goes_into_no_other_file(place, tmp_
     others = [(tmp_path / str(number)).open("wb") for number in range(8)]  # they have its number by now
 
     with pytest.raises(Refused, match="journal"):
-        record.command(argv=["true"])
+        record.mark("command", argv=["true"])
 
     for other in others:
         other.close()
