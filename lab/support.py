@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from lab.errors import LabError
+from lab.installation import RELEASES
 from lab.suites import results
 
 if TYPE_CHECKING:
@@ -28,13 +29,13 @@ NO_TEST, UNSUPPORTED = "no test", "not supported"
 _COLUMNS = ("drain", "reboot", "etcd backup, restore", "upgrade")
 #: Cluster -> the suites that test each of `_COLUMNS`, separated by spaces. A cell has passed if all of them have.
 CLAIMS: Mapping[str, tuple[str, str, str, str]] = {
-    "kubeadm with apt": ("drains", "os-updates", "year-maintenance", "year-upgrade"),
-    "kubeadm with dnf": (NO_TEST, "dnf", NO_TEST, "dnf"),
-    "systemd services": (NO_TEST, NO_TEST, "etcd-services", "upgrade-services"),
+    "kubeadm with apt": ("drains", "ubuntu", "year-maintenance", "year-upgrade"),
+    "kubeadm with dnf": ("dnf", "dnf", "dnf", "dnf"),
+    "systemd services": ("services-upgrade", NO_TEST, "services-recovery", "services-upgrade"),
     "kind (imitated)": ("imitations", UNSUPPORTED, "imitations", "imitations"),
     "minikube (imitated)": ("imitations", UNSUPPORTED, "imitations", UNSUPPORTED),
     "Kubespray (imitated)": ("imitations", "imitations", "imitations", "imitations"),
-    "k3s, RKE2 (imitated)": (NO_TEST, "os-updates", UNSUPPORTED, UNSUPPORTED),
+    "k3s, RKE2 (imitated)": (NO_TEST, "k3s-and-rke2", UNSUPPORTED, UNSUPPORTED),
 }
 #: The same for claims that only the reference lists.
 OTHER_CLAIMS: Mapping[str, str] = {
@@ -43,8 +44,10 @@ OTHER_CLAIMS: Mapping[str, str] = {
     "renewing certificates, adding and removing a node, stopping and starting a cluster": "year-maintenance",
     "OS updates with apt": "year-maintenance",
     "replacing the CAs": "certificates-ha",
-    "recovery on new machines": "rebuilds",
-    "resuming runs of earlier releases": "released-runs",
+    "recovery on new machines": "rebuilds rebuilds-ha",
+    "several minor versions in one run": "minor-versions",
+    "sudo-rs, Rust coreutils, needrestart and unattended-upgrades": "ubuntu",
+    "resuming runs of earlier releases": " ".join(f"release-{commit}" for commit in RELEASES),
     "a worker with its own kernel and cgroup v2": "virtual-machine",
 }
 

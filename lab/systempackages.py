@@ -6,6 +6,7 @@ The newer versions are always the same, so an upgrade of a node's system works t
 from __future__ import annotations
 
 import tempfile
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
@@ -14,7 +15,7 @@ from lab.debs import _build_repository, _sign  # private: any change of lab/debs
 from lab.processes import run
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterator, Mapping
 
 RUNTIME = ("containerd", "runc", "containernetworking-plugins")
 OLDER, NEWER = "1.0", "1.1"
@@ -67,6 +68,21 @@ def _runtime() -> Path:
 
 def download(out: Path, *packages: str, suite: str = host.SUITE) -> None:
     """Download packages from Debian's archive, by default from the suite that nodes are made of."""
+    with _apt_get(suite) as apt:
+        run([*apt, "download", *packages], cwd=out)
+
+
+def download_for_nodes(out: Path, *packages: str) -> None:
+    """Download packages, and those of their dependencies that a node lacks."""
+    installed = rootfs.root() / "root/var/lib/dpkg/status"
+    options = (f"--option=Dir::State::status={installed}", f"--option=Dir::Cache::archives={out}")
+    with _apt_get(host.SUITE) as apt:
+        run([*apt, *options, "install", "--yes", "--download-only", "--no-install-recommends", *packages])
+
+
+@contextmanager
+def _apt_get(suite: str) -> Iterator[list[str]]:
+    """Yield the command line of an apt-get that knows only this suite, and leaves this machine's lists alone."""
     with tempfile.TemporaryDirectory(prefix="lab-") as scratch:
         lists = Path(scratch) / "lists"
         (lists / "partial").mkdir(parents=True)
@@ -78,7 +94,7 @@ def download(out: Path, *packages: str, suite: str = host.SUITE) -> None:
         settings |= {"Dir::Cache": scratch, "APT::Sandbox::User": "root"}
         apt = ["apt-get", "-q", *(f"--option={key}={value}" for key, value in settings.items())]
         run([*apt, "update"])
-        run([*apt, "download", *packages], cwd=out)
+        yield apt
 
 
 def _build(out: Path) -> None:

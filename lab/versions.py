@@ -47,8 +47,8 @@ AZURITE = "3.37.0"
 OPENSSH = "10.5p1"
 SHELLCHECK = "0.11.0"
 OLD_ETCD = "3.5.1"
-#: The first Debian suite with containerd 2. Its binaries also run on Debian 12. conda-forge has no containerd.
-CONTAINERD_2_SUITE = "forky"
+#: For containerd 2, sudo-rs and Rust coreutils, which Debian 12 lacks or has only in early versions.
+NEWER_SUITE = "forky"
 #: For machines that compile nothing.
 READY_MADE_ETCD = "3.4.16"
 READY_MADE_KIND = "0.31.0"

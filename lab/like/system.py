@@ -35,7 +35,7 @@ def layer(name: str, script: str) -> Path:
     The script must write /etc/containerd/config.toml. It finds kind's node files in /run/in/kind, and the lab's files
     in /run/in/own.
     """
-    containerd = cache.artifact("containerd-2", [versions.CONTAINERD_2_SUITE], _download_containerd)
+    containerd = cache.artifact("containerd-2", [versions.NEWER_SUITE], _download_containerd)
     whole = _CONTAINERD_2 + script + _KEEP_UNITS_ENABLED
 
     def build(out: Path) -> None:
@@ -66,4 +66,4 @@ def with_lab_config(version: str) -> Path:
 
 
 def _download_containerd(out: Path) -> None:
-    systempackages.download(out, "containerd", suite=versions.CONTAINERD_2_SUITE)
+    systempackages.download(out, "containerd", suite=versions.NEWER_SUITE)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from lab import versions
 from lab.errors import LabError
+from lab.installation import RELEASES
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -60,12 +61,31 @@ def _random_journey(seed: int) -> Suite:
     return replace(_journey("random"), name=f"random-{seed}", environment={"JOURNEY_SEED": str(seed)})
 
 
+def _released_runs(commit: str) -> Suite:
+    return replace(_on_nodes(f"release-{commit}", "released_runs"), options=("-k", commit))
+
+
 _NEWEST = {"LAB_VERSION": versions.NEWEST}
 
 SUITES = (
     _journey("year-upgrade"),
     _journey("year-maintenance"),
     _journey("bad-updates"),
+    _journey("minor-versions"),
+    _journey("upgrade-faults"),
+    _journey("trials"),
+    _journey("binaries"),
+    _journey("dnf"),
+    _journey("ubuntu"),
+    _journey("machines"),
+    _journey("restores"),
+    _journey("members"),
+    _journey("rebuilds"),
+    _journey("rebuilds-ha"),
+    _journey("services-upgrade"),
+    _journey("services-rollback"),
+    _journey("services-recovery"),
+    _journey("external-etcd"),
     *(_random_journey(seed) for seed in range(1, 6)),
     _on_fakes(
         "matrices",
@@ -96,38 +116,27 @@ SUITES = (
     _on_api("api-versions", "versions"),
     Suite("api-newest", ("tests/contract", "tests/api"), "api and not lab_full", needs_root=False, environment=_NEWEST),
     _on_nodes("exercises", "exercises"),
-    _on_nodes("drains", "maintenance several killed_playbook ci_jobs unnoticed_drains outages"),
+    _on_nodes("drains", "maintenance unnoticed_drains outages"),
     _on_nodes("forecasts", "forecasts field_cases"),
-    _on_nodes("between-nodes", "between_nodes rollout_jobs fleet_views"),
-    _on_nodes("os-updates", "os_upgrade reboots rancher_hosts signing_key"),
+    _on_nodes("between-nodes", "between_nodes fleet_views"),
+    _on_nodes("rollout-jobs", "rollout_jobs"),
+    _on_nodes("k3s-and-rke2", "rancher_hosts"),
     _on_nodes("virtual-machine", "own_kernel"),
-    _on_nodes("dnf", "dnf_nodes"),
-    _on_nodes("add-and-remove", "node_add node_add_containerd node_remove replaced_workers"),
     _on_nodes("lost-nodes", "node_down"),
     _on_nodes("power", "cluster_power cluster_power_data"),
     _on_nodes("certificates", "certificates certificates_field"),
     _on_nodes("certificates-ha", "certificates_full"),
     _on_nodes("backups", "etcd_backups etcd_tools restored_application"),
-    _on_nodes("restores", "etcd_restore etcd_restore_old_ca etcd_restore_preflight"),
-    _on_nodes("restores-ha", "etcd_restore_three"),
-    _on_nodes("rebuilds", "etcd_rebuild"),
-    _on_nodes("member-replacement", "etcd_replace"),
-    _on_nodes("etcd-services", "etcd_services"),
+    _on_nodes("restore-cases", "etcd_restore etcd_restore_old_ca etcd_restore_preflight"),
     Suite("etcd-newest", _modules("lab", "etcd_backups etcd_restore"), environment=_NEWEST),
-    _on_nodes("upgrade", "upgrade upgrade_shapes try_data"),
-    _on_nodes("upgrade-edits", "upgrade_edits"),
-    _on_nodes("upgrade-faults", "upgrade_faults"),
-    _on_nodes("upgrade-faults-ha", "upgrade_faults_three"),
-    _on_nodes("upgrade-services", "upgrade_services"),
-    _on_nodes("upgrade-files", "upgrade_without_packages rehearsals"),
-    _on_nodes("trials", "upgrade_trial"),
-    _on_nodes("rollbacks", "rollback_settings unfinished_states"),
+    _on_nodes("rehearsals", "rehearsals ci_jobs"),
+    _on_nodes("rollbacks", "rollback_settings unfinished_states signing_key"),
     _on_nodes("data-checks", "try_data_measure"),
-    _on_nodes("released-runs", "released_runs"),
+    *(_released_runs(commit) for commit in RELEASES),
     _on_nodes("imitations", "imitations"),
     _on_nodes("demo", "demo"),
-    _on_nodes("lab-clusters", "lifecycle from_scratch machines"),
-    _on_nodes("lab-nodes", "nodes node_hosts node_packages pod_network ssh upgrade_watchers"),
+    _on_nodes("lab-clusters", "lifecycle from_scratch machines several"),
+    _on_nodes("lab-nodes", "nodes node_hosts node_packages pod_network reboots ssh upgrade_watchers"),
 )
 
 

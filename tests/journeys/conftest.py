@@ -1,14 +1,15 @@
-"""Each stage of a journey is one test. A module lists them as `STAGES`, and passes each to `travel`."""
+"""Each stage of a journey is one test. A module has a `SETUP`, lists its `STAGES`, and passes each to `travel`."""
 
 import shlex
 
 import pytest
 
 from lab import installation, state
-from lab.state import Shape
 from lab.suites.catalog import JOURNEY_CLUSTER
 from lab.suites.runner import FAILED_CHECK
 from tests.journeys.journey import Journey
+
+pytest.register_assert_rewrite("tests.journeys.services", "tests.journeys.stages", "tests.journeys.trials")
 
 
 def pytest_generate_tests(metafunc):
@@ -26,8 +27,7 @@ def journey(request, tmp_path_factory):
     """The program is installed again each time, so that a continued journey has the latest fix."""
     with state.lock(f"tests-{JOURNEY_CLUSTER}"):
         name = request.path.stem.removeprefix("test_").replace("_", "-")
-        shape = getattr(request.module, "SHAPE", Shape(3, 1))
-        made = Journey(name, installation.install_newest(tmp_path_factory.mktemp("installed")), shape)
+        made = Journey(name, installation.install_newest(tmp_path_factory.mktemp("installed")), request.module.SETUP)
         if request.config.getoption("from_stage"):
             made.resume()
         else:

@@ -6,13 +6,11 @@ repaired the fault when it ends.
 
 import shlex
 from contextlib import contextmanager
+from functools import partial
 
-from lab import cluster
 from lab.processes import run
+from tests.journeys.interruptions import cut_the_network, cut_the_power
 
-#: How long a host is without power or network, unless the command gives up earlier. The cluster's lock expires, and
-#: etcd and keepalived elect another host.
-OUTAGE_S = 30
 #: The nodes share this machine's disk, so a directory can only fill up if it has a file system of its own.
 _MOUNT = "mount -t tmpfs -o size=512m,mode=700 small"
 _WORK_DIRECTORY = "/var/lib/orchestrator"
@@ -25,26 +23,12 @@ def kill(journey):
 
 @contextmanager
 def power_cut(journey):
-    def cause(host):
-        lab_cluster, node = cluster.find_node(host)
-        journey.expect_downtime()
-        cluster.power(node, lab_cluster, "off")
-        journey.terminal.idle.wait(OUTAGE_S)
-        cluster.power(node, lab_cluster, "on")
-
-    yield cause
+    yield partial(cut_the_power, journey)
 
 
 @contextmanager
 def network_cut(journey):
-    def cause(host):
-        lab_cluster, node = cluster.find_node(host)
-        journey.expect_downtime()
-        cluster.cut(node, lab_cluster, heal=False)
-        journey.terminal.idle.wait(OUTAGE_S)
-        cluster.cut(node, lab_cluster, heal=True)
-
-    yield cause
+    yield partial(cut_the_network, journey)
 
 
 @contextmanager

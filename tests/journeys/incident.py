@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 from lab import progress
 from tests.journeys import faults, journals, outcome
+from tests.journeys.interruptions import disturb
 from tests.journeys.journals import Trigger
 from tests.journeys.terminal import KILLED
 from tests.lab.real import until
@@ -29,6 +30,12 @@ class Incident:
     def interrupt(self, journey, command):
         """Run the command with the fault, and repair the fault. Return the run, which may have finished anyway."""
         codes = (0, KILLED) if self.fault is faults.kill else (0, *_FAILURES)
+        earlier_runs = journals.runs_in(journey.site.command.runs)
+
+        def triggering_step():
+            new_runs = journals.runs_in(journey.site.command.runs) - earlier_runs
+            return new_runs and self.trigger.reached_step(new_runs.pop().records())
+
         with self.fault(journey) as cause:
 
             def strike(step):
@@ -36,10 +43,8 @@ class Incident:
                 progress.say(f"{self.fault.__name__} ({host}) when {step['id']} has {self.trigger.kind}")
                 cause(host)
 
-            with journals.at_record(journey.site.command.runs, self.trigger, strike) as struck_run:
-                screen = journey.run(command, codes=codes)
-        assert struck_run.result(), f"the command ended before the fault:\n{screen.text}"
-        return struck_run.result()
+            disturb(journey, command, triggering_step, strike, codes=codes)
+        return journals.latest_run(journey)
 
     def resume(self, journey, run):
         self.recover_with(journey, f"orchestrator resume {run.id}")

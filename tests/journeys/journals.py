@@ -1,13 +1,8 @@
 """Read the operator's journals while a command writes them, to act at a chosen record."""
 
 import json
-import threading
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-
-_POLL_S = 0.02
 
 
 @dataclass(frozen=True)
@@ -21,6 +16,10 @@ class Run:
         return self.directory.name
 
     @property
+    def journal(self):
+        return self.directory / "journal.jsonl"
+
+    @property
     def is_closed(self):
         """Whether it has finished, or was undone."""
         return any(record["kind"] in ("ended", "released") for record in self.records())
@@ -30,7 +29,7 @@ class Run:
         return any(record["kind"] == "released" for record in self.records())
 
     def records(self):
-        *complete_lines, _being_written = (self.directory / "journal.jsonl").read_bytes().split(b"\n")
+        *complete_lines, _being_written = self.journal.read_bytes().split(b"\n")
         return [json.loads(line) for line in complete_lines]
 
     def has_started(self, action):
@@ -63,24 +62,13 @@ def runs_in(directory):
     return {Run(journal.parent) for journal in directory.glob("*/journal.jsonl")}
 
 
-@contextmanager
-def at_record(directory, trigger, act):
-    """Call `act(step)` in a thread when the next run reaches the trigger. The block ends once `act` has returned.
+def latest_run(journey):
+    return max(runs_in(journey.site.command.runs), key=lambda run: run.records()[0]["at"])
 
-    Yields a future of that run, or of None if no run got there.
-    """
-    earlier_runs, block_ended = runs_in(directory), threading.Event()
 
-    def watch():
-        while not block_ended.wait(_POLL_S):
-            for run in runs_in(directory) - earlier_runs:
-                if step := trigger.reached_step(run.records()):
-                    act(step)
-                    return run
-        return None
-
-    with ThreadPoolExecutor(1) as pool:
-        try:
-            yield pool.submit(watch)
-        finally:
-            block_ended.set()
+def steps_since(journey, moment, kind="started"):
+    """Return the IDs of the steps that have got a record of this kind since then, in order."""
+    runs = [run for run in runs_in(journey.site.command.runs) if run.journal.stat().st_mtime > moment]
+    records = [record for run in runs for record in run.records()]
+    recent = [record for record in records if record["kind"] == kind and record["at"] > moment]
+    return [record["step"] for record in sorted(recent, key=lambda record: record["at"])]

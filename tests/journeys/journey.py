@@ -5,8 +5,11 @@ later process needs to continue.
 """
 
 import os
+import shlex
 import shutil
-from contextlib import ExitStack
+import time
+import traceback
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 
 import msgspec
@@ -15,6 +18,7 @@ from lab import cache, cluster, keepalived, programs, ssh, state
 from lab.cluster import Request
 from lab.errors import LabError
 from lab.processes import attempt
+from lab.state import Shape
 from lab.suites.catalog import JOURNEY_CLUSTER
 from lab.upgrades import application
 from lab.upgrades.access import Access
@@ -26,12 +30,24 @@ from tests.journeys import customized, outcome, writes
 from tests.journeys.outcome import Observations, Problem
 from tests.journeys.terminal import Terminal
 from tests.journeys.writes import Write
-from tests.lab.real import Real
+from tests.lab.imitating import docker_host
+from tests.lab.real import Real, lab
 from tests.lab.upgrading import NEW, OLD, Site
 
 _HOST_LOGS = (
     "journalctl --no-pager -u kubelet -u containerd; tail -n 300 /var/log/pods/*/*/*.log /etc/kubernetes/manifests/*"
 )
+
+
+@dataclass(frozen=True)
+class Setup:
+    """The cluster on which a journey starts."""
+
+    shape: Shape
+    customized: bool = False  # it has the edits of `customized.py`
+    version: str = OLD
+    offered: tuple[str, ...] = (OLD, NEW)
+    form: dict = field(default_factory=dict)  # further fields of `Request`
 
 
 @dataclass
@@ -41,17 +57,20 @@ class State:
     journey: str
     applications: list[Application]
     dns_server: str
+    control_plane_nodes: list[str]
+    workers: list[str]
+    own_etcd_hosts: list[str]
+    login: str
     writes: list[Write] = field(default_factory=list)
     backup: tuple[float, float] | None = None  # when the command ran that took the snapshot to restore
     next_commands: dict[str, str] = field(default_factory=dict)  # label -> the text that a screen printed after it
-    added_control_plane_nodes: list[str] = field(default_factory=list)
 
 
 class Journey:
     """The cluster, the operator, and the clients. A stage is a function that takes this object."""
 
-    def __init__(self, name, binaries, shape):
-        self._shape = shape
+    def __init__(self, name, binaries, setup):
+        self.setup = setup
         self.name = name
         self.directory = cache.root() / "journeys" / name
         self.home = self.directory / "home"
@@ -63,7 +82,7 @@ class Journey:
     # ---- the cluster ------------------------------------------------------------------------------------------------
 
     def start(self):
-        """Create a customized cluster, in place of one that a journey has left."""
+        """Create the cluster, in place of one that a journey has left."""
         if state.load(JOURNEY_CLUSTER):
             cluster.down(JOURNEY_CLUSTER)
         shutil.rmtree(self.directory, ignore_errors=True)
@@ -71,7 +90,8 @@ class Journey:
         (self.home / ".config/orchestrator/orchestrator.yaml").write_text("ssh: true\n")
         self._connect()
         shutil.copy(self.site.real.cluster.kubeconfig, self.home / "kubeconfig")
-        customized.customize(self.site)
+        if self.setup.customized:
+            customized.customize(self.site)
 
         real, access = self.site.real, self.site.access
         real.kubectl("create", "namespace", writes.NAMESPACE)
@@ -81,7 +101,10 @@ class Journey:
             application.deploy(access, namespace="single", replicas=1, needed=0, anywhere=True, hook=False),
         ]
         dns_server = real.read("-n", "kube-system", "service/kube-dns")["spec"]["clusterIP"]
-        self.state = State(self.name, applications, dns_server)
+        etcd_hosts = [host.name for host in real.cluster.nodes() if host.role == "etcd"]
+        login = customized.LOGIN if self.setup.customized else "root"
+        self.state = State(self.name, applications, dns_server, self.site.planes, self.site.workers, etcd_hosts, login)
+        self.update_ssh_config()
         outcome.wait_for_services(self)
         self._save()
 
@@ -93,7 +116,8 @@ class Journey:
         if self.state.journey != self.name:
             raise LabError(f"the cluster belongs to {self.state.journey}", remedy="start over, without --from-stage")
         self._connect()
-        if len(self.site.planes) > 1:
+        self.update_ssh_config()
+        if self.setup.customized and len(self.site.planes) > 1:
             keepalived.unplug_load_balancer(self.site.real.cluster)  # if it was off, it has its address again
 
     def remove_cluster(self):
@@ -109,32 +133,58 @@ class Journey:
         self._state_file.write_bytes(msgspec.json.encode(self.state))
 
     def _connect(self):
-        real = Real(cluster.up(Request(JOURNEY_CLUSTER, self._shape, OLD, (OLD, NEW))))
-        command = Command(self.home / "kubeconfig", self.home)
+        setup = self.setup
+        real = Real(cluster.up(Request(JOURNEY_CLUSTER, setup.shape, setup.version, setup.offered, **setup.form)))
+        program = str(self._binaries / "orchestrator")
+        command = Command(self.home / "kubeconfig", self.home, docker_host(cluster.daemon()), program)
         self.site = Site(real, Access(real.cluster), command)
-        path = os.pathsep.join([str(self._binaries), str(programs.kubectl(OLD).parent), os.environ["PATH"]])
+        path = os.pathsep.join([str(self._binaries), str(programs.kubectl(setup.version).parent), os.environ["PATH"]])
         self.terminal = Terminal(self.home, {**command.environ, "PATH": path, "LANG": "C.UTF-8"})
-        self.update_ssh_config()
 
     def update_ssh_config(self):
-        """Give the operator the lab's hosts, with a login that is not root."""
+        """Give the operator the lab's hosts."""
         (self.home / ".ssh").mkdir(mode=0o700, exist_ok=True)
         as_root = ssh.config(self.site.real.cluster).read_text()
-        (self.home / ".ssh/config").write_text(as_root.replace("User root", f"User {customized.LOGIN}"))
+        (self.home / ".ssh/config").write_text(as_root.replace("User root", f"User {self.state.login}"))
 
     @property
     def control_plane_nodes(self):
-        return self.site.planes + self.state.added_control_plane_nodes
+        return self.state.control_plane_nodes
+
+    @property
+    def etcd_hosts(self):
+        return self.state.own_etcd_hosts or self.control_plane_nodes
+
+    @property
+    def nodes(self):
+        """The hosts that have a kubelet."""
+        if self.site.real.cluster.scratch == "hard-way":
+            return self.state.workers
+        return self.control_plane_nodes + self.state.workers
 
     @property
     def hosts(self):
-        return self.control_plane_nodes + self.site.workers
+        return list(dict.fromkeys(self.control_plane_nodes + self.state.workers + self.etcd_hosts))
 
     # ---- for stages -------------------------------------------------------------------------------------------------
 
     def run(self, command, **options):
         """Type a command line, confirm it, and return its screen."""
         return self.terminal.run(command, **options)
+
+    def read(self, command, code=0):
+        """Return the JSON result of a command line."""
+        return self.site.command.json(*shlex.split(command)[1:], code=code)
+
+    def ssh(self, host, script):
+        return self.site.access.ssh(host, script)
+
+    def add_machine(self, name):
+        """Start a bare machine that the operator can log in to."""
+        lab("machine", "add", name, "--cluster", JOURNEY_CLUSTER)
+        if self.setup.customized:
+            customized.add_login(self.site, name)
+        self.update_ssh_config()
 
     def refused(self, command):
         """Run a command that must refuse. Nothing may change for the rest of the stage."""
@@ -153,9 +203,27 @@ class Journey:
         self.state.backup = self.run(command).period
 
     def restore(self, command):
-        screen = self.run(command)
-        self.expect_rewind(to=self.state.backup, during=screen.period)
-        return screen
+        with self.restoring():
+            return self.run(command)
+
+    @contextmanager
+    def restoring(self):
+        """The commands of the block restore the snapshot of `back_up`."""
+        started = time.time()
+        yield
+        self.expect_rewind(to=self.state.backup, during=(started, time.time()))
+
+    @contextmanager
+    def discarding_writes(self):
+        """The block returns to data from an earlier moment within it, as an undone restore does."""
+        started = time.time()
+        yield
+        self.expect_rewind(to=(started, time.time()), during=(started, time.time()))
+
+    @property
+    def cordons(self):
+        """Those of this stage so far, in order."""
+        return self._observed.budgets.so_far().cordons
 
     def expect_rewind(self, *, to, during):
         """At some moment in the period `during`, the data went back to a moment in the period `to`."""
@@ -180,7 +248,7 @@ class Journey:
             try:
                 stage(self)
             except (AssertionError, LabError) as error:
-                problems.append(Problem("command", str(error)))
+                problems.append(Problem("command", f"{error}\n{_place_in_stage(error)}"))
             problems += outcome.check_outcome(self, self._observed)
 
         new_problems = [problem for problem in problems if problem not in self._reported]
@@ -197,7 +265,9 @@ class Journey:
         access = self.site.access
         stack.enter_context(writes.Writer(access.api(), self.state.writes))
         services = {
-            f"{app.namespace}/{application.NAME}": stack.enter_context(ServiceClient(access, app, every_s=0.5))
+            f"{app.namespace}/{application.NAME}": stack.enter_context(
+                ServiceClient(access, app, node=self.nodes[0], every_s=0.5)
+            )
             for app in self.state.applications
         }
         api = stack.enter_context(ApiClient(access, every_s=1.0))
@@ -209,3 +279,8 @@ class Journey:
             (directory / f"{host}.log").write_text(logs.stdout + logs.stderr)
         objects = self.site.real.attempt("get", "nodes,pods,endpointslices,leases,events", "-A", "-o", "wide")
         (directory / "objects.txt").write_text(objects.stdout + objects.stderr)
+
+
+def _place_in_stage(error):
+    frames = traceback.extract_tb(error.__traceback__)[1:3]
+    return "".join(traceback.format_list(frames)).rstrip()

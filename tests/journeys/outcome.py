@@ -8,10 +8,11 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
-from lab import images
+from lab import cluster, images
 from lab.errors import LabError
 from lab.upgrades import application
 from tests.journeys import customized, writes
+from tests.journeys.etcd import ETCDCTL
 from tests.lab.real import until
 
 SECRET_NAME, SECRET_VALUE = "sample", "only-a-sample"
@@ -19,19 +20,16 @@ SECRET_NAME, SECRET_VALUE = "sample", "only-a-sample"
 #: seconds to notice that one API server has stopped.
 SERVICE_TOLERANCE_S, API_TOLERANCE_S = 1.0, 5.0
 _PROBE = Path(__file__).with_name("probe.py").read_text()
-_ETCDCTL = (
-    "/proc/$(pidof -s etcd)/root/usr/local/bin/etcdctl --command-timeout=30s --cacert=/etc/kubernetes/pki/etcd/ca.crt "
-    "--cert=/etc/kubernetes/pki/etcd/healthcheck-client.crt --key=/etc/kubernetes/pki/etcd/healthcheck-client.key"
-)
 #: The empty files that flock(1) locks are not leftovers.
 _LEFT_ON_HOST = r"""
 iptables-save | grep -i -e orchestrator -e detour | sed 's/^/firewall rule /' || true
-ls -d /var/lib/orchestrator/* /run/orchestrator-* /etc/kubernetes/orchestrator-* 2>&- | grep -v '\.lock$' || true
+ls -d /var/lib/orchestrator/* /run/orchestrator-* /etc/kubernetes/orchestrator-* \
+  /etc/systemd/system/*.d/orchestrator-* 2>&- | grep -v '\.lock$' || true
 """
 _HOST_FINGERPRINT = """
 find /etc/kubernetes /etc/apt/sources.list.d /var/lib/kubelet/config.yaml -path /etc/kubernetes/tmp -prune -o \
-  -type f -exec sha256sum {} +
-dpkg-query -W kubeadm kubelet kubectl containerd; apt-mark showhold
+  -type f -exec sha256sum {} + 2>&- || true
+{ dpkg-query -W kubeadm kubelet kubectl containerd; apt-mark showhold; rpm -qa; } 2>&- || true
 for name in kubelet etcd kube-apiserver; do echo "$name has PID $(pidof $name)"; done
 """
 
@@ -69,6 +67,8 @@ def check_outcome(journey, observed):
         "PDBs": _pdbs,
         "downtime": _downtime,  # last, to include outages that outlast the command
     }
+    if not journey.setup.customized:
+        del checks["settings"]
     if observed.lost_a_host:
         del checks["PDBs"], checks["downtime"]
     problems = []
@@ -93,7 +93,7 @@ def wait_for_hosts(journey):
         pods = journey.site.real.attempt("wait", "pods", "-A", "--all", "--for=condition=Ready", "--timeout=0")
         return set(readiness.values()) == {"ok"} and pods.returncode == 0
 
-    journey.site.real.until_ready(*journey.hosts)
+    journey.site.real.until_ready(*journey.nodes)
     until("all API servers and pods to be ready", has_recovered)
     wait_for_services(journey)
 
@@ -124,7 +124,7 @@ def _service_name(app):
 def _services_and_dns(journey, _):
     services = [f"{_service_name(app)}={app.address}:{application.PORT}" for app in journey.state.applications]
     script = shlex.join(["python3", "-c", _PROBE, journey.state.dns_server, *services])
-    for host, failures in _on_hosts(journey, script).items():
+    for host, failures in _on_hosts(journey, script, journey.nodes).items():
         yield from (f"from {host}: {line}" for line in failures.splitlines())
 
 
@@ -134,7 +134,7 @@ def _refusal(journey, observed):
 
 
 def _etcdctl(journey, arguments):
-    answers = _on_hosts(journey, f"{_ETCDCTL} {arguments} --write-out=json", journey.control_plane_nodes)
+    answers = _on_hosts(journey, f"{ETCDCTL} {arguments} --write-out=json", journey.etcd_hosts)
     return {host: json.loads(answer) for host, answer in answers.items()}
 
 
@@ -179,13 +179,16 @@ def _writes(journey, observed):
 
 def _secrets(journey, _):
     """Each API server has its own copy of the key, and listing decrypts every Secret."""
+    access = journey.site.access
     for host in journey.control_plane_nodes:
-        kubectl = "kubectl --kubeconfig=/etc/kubernetes/admin.conf --server=https://$(hostname):6443"
-        secrets = json.loads(journey.site.access.ssh(host, f"{kubectl} get secrets -A -o json"))["items"]
+        _, node = cluster.find_node(host)
+        secrets = access.api(access.server_of(node)).get("/api/v1/secrets")["items"]
         values = [secret["data"]["value"] for secret in secrets if secret["metadata"]["name"] == SECRET_NAME]
         if values != [base64.b64encode(SECRET_VALUE.encode()).decode()]:
             yield f"{host} does not return the Secret {SECRET_NAME}"
-    stored = journey.site.access.ssh(journey.site.plane, f"{_ETCDCTL} get /registry/secrets/default/{SECRET_NAME}")
+    if not journey.setup.customized:
+        return
+    stored = access.ssh(journey.site.plane, f"{ETCDCTL} get /registry/secrets/default/{SECRET_NAME}")
     if "k8s:enc:aescbc:" not in stored:
         yield f"the Secret {SECRET_NAME} is not encrypted in etcd"
 

@@ -28,6 +28,11 @@ class Screen:
     confirmation: str = ""  # the screen at the moment of the question, if there was one
     period: tuple[float, float] = (0.0, 0.0)
 
+    @property
+    def unwrapped(self):
+        """The text on one line."""
+        return " ".join(self.text.split())
+
     def command_after(self, label):
         """Return the first command that is printed after a label, such as `To finish:`."""
         found = re.search(rf"{re.escape(label)}\s*(?:hint:\s*)?(orchestrator .*)", self.text)
@@ -58,6 +63,7 @@ class Terminal:
 
     Attributes:
         screens: Those since `start_stage`. Each is also saved in the stage's directory.
+        lines: What the running command shows at the moment.
         idle: Is set when a command has ended.
     """
 
@@ -66,23 +72,23 @@ class Terminal:
         self._environ = environ
         self._directory = home
         self.screens = []
+        self.lines = []
         self.idle = threading.Event()
 
     def start_stage(self, directory):
         self._directory, self.screens = directory, []
 
-    def kill(self):
-        """Send SIGKILL to the running command."""
+    def kill(self, signal_number=signal.SIGKILL):
+        """Send a signal to the running command."""
         with suppress(ProcessLookupError):
-            os.kill(int((self._home / "pid").read_text()), signal.SIGKILL)
+            os.kill(int((self._home / "pid").read_text()), signal_number)
 
-    def run(self, command, *, codes=(0,), kill_at=""):
-        """Run a command line, which must exit with one of `codes`. `kill_at` is the text on which it gets SIGKILL."""
+    def run(self, command, *, codes=(0,)):
+        """Run a command line, which must exit with one of `codes`."""
         confirmations = []
 
         def react(lines):
-            if kill_at and any(kill_at in line for line in lines):
-                self.kill()
+            self.lines = lines
             answer = _answer(lines)
             if not answer or "\n".join(lines) in confirmations:
                 return ""
@@ -98,6 +104,7 @@ class Terminal:
             code, lines = terminal.record(["sh", "-c", script], self._environ, react, columns=COLUMNS)
         finally:
             watchdog.cancel()
+            self.lines = []
             self.idle.set()
         screen = Screen(command, code, "\n".join(lines), "\n".join(confirmations), (started, time.time()))
         self.screens.append(screen)

@@ -7,10 +7,11 @@ import pytest
 
 from lab import faults
 from lab.state import Shape
-from tests.journeys.terminal import KILLED
+from tests.journeys.interruptions import kill, shows
+from tests.journeys.journey import Setup
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
-SHAPE = Shape(1, 2)
+SETUP = Setup(Shape(1, 2), customized=True)
 #: Fault -> what the error must say about it.
 CAUSES = {
     "no_new_sandboxes": "a new pod does not start .*failed to start shim",
@@ -32,7 +33,7 @@ def probe_the_healthy_cluster(journey):
 
 
 def undo_a_run_that_was_killed_in_a_probe(journey):
-    journey.run(f"orchestrator node run {journey.site.workers[0]} --command true", kill_at="probe pod", codes=(KILLED,))
+    kill(journey, f"orchestrator node run {journey.site.workers[0]} --command true", shows(journey, "probe pod"))
     journey.run("orchestrator undo last")
 
 

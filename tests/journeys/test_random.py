@@ -7,12 +7,15 @@ import time
 import pytest
 
 from lab import systempackages
+from lab.state import Shape
 from tests.journeys import faults, stages
 from tests.journeys.incident import Incident
 from tests.journeys.journals import Trigger
+from tests.journeys.journey import Setup
 from tests.lab.real import lab
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
+SETUP = Setup(Shape(3, 1), customized=True)
 SEED = os.environ.get("JOURNEY_SEED", "1")
 
 

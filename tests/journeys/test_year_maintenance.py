@@ -2,20 +2,15 @@
 
 import pytest
 
-from lab import cluster, systempackages
+from lab import systempackages
+from lab.state import Shape
 from tests.journeys import customized, stages
-from tests.lab.real import lab, until
+from tests.journeys.journey import Setup
+from tests.lab.real import lab
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
+SETUP = Setup(Shape(3, 1), customized=True)
 SPARE = "journey-spare"
-
-
-def renew_the_certificates(journey):
-    before = stages.served_expiries(journey)
-
-    journey.run("orchestrator certificates renew")
-
-    stages.assert_renewed(journey, before)
 
 
 def update_two_hosts(journey):
@@ -43,37 +38,22 @@ def resume_a_script_that_failed(journey):
 
 
 def add_a_control_plane_node(journey):
-    lab("machine", "add", SPARE, "--cluster", journey.site.real.cluster.name)
-    customized.add_login(journey.site, SPARE)
-    journey.update_ssh_config()
+    journey.add_machine(SPARE)
 
-    # kubeadm's SystemVerification fails on the lab's kernel, which has cgroup v1.
-    journey.run(f"orchestrator node add {SPARE} --role control-plane --accept SystemVerification")
-    journey.state.added_control_plane_nodes.append(SPARE)
+    journey.run(f"orchestrator node add {SPARE} --role control-plane {stages.CGROUP_V1}")
+    journey.state.control_plane_nodes.append(SPARE)
 
 
 def remove_that_node(journey):
     journey.run(f"orchestrator node remove {SPARE}")
-    journey.state.added_control_plane_nodes.remove(SPARE)
+    journey.state.control_plane_nodes.remove(SPARE)
 
     left = journey.site.access.ssh(SPARE, f"ls {customized.ENCRYPTION} 2> /dev/null || true")
     assert not left, "the removed host still has the encryption key"
 
 
-def power_the_cluster_off_and_on(journey):
-    hosts = [node for node in journey.site.real.cluster.nodes() if node.name in journey.hosts]
-    docker = cluster.daemon()
-    docker.run("update", "--restart=no", *journey.hosts)  # otherwise Docker starts a node that has exited
-
-    stopped = journey.run("orchestrator cluster stop --poweroff")
-    until("all hosts to be off", lambda: "true" not in docker.run("inspect", "-f{{.State.Running}}", *journey.hosts))
-    for host in hosts:
-        cluster.power(host, journey.site.real.cluster, "on")
-    journey.run(stopped.command_after("To start it:"))
-
-
 STAGES = (
-    renew_the_certificates,
+    stages.renew_the_certificates,
     update_two_hosts,
     resume_a_script_that_failed,
     stages.take_an_encrypted_backup,
@@ -82,7 +62,7 @@ STAGES = (
     stages.replace_a_member_that_lost_its_disk,
     add_a_control_plane_node,
     remove_that_node,
-    power_the_cluster_off_and_on,
+    stages.power_the_cluster_off_and_on,
 )
 
 

@@ -4,11 +4,14 @@ import re
 
 import pytest
 
+from lab.state import Shape
 from tests.journeys import customized, stages
-from tests.journeys.terminal import KILLED
+from tests.journeys.interruptions import kill, shows
+from tests.journeys.journey import Setup
 from tests.lab.upgrading import NEW
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
+SETUP = Setup(Shape(3, 1), customized=True)
 
 
 def refuse_to_overwrite_the_edits(journey):
@@ -33,7 +36,7 @@ def start_a_trial(journey):
 
 
 def finish_the_upgrade_despite_a_kill(journey):
-    journey.follow("To finish:", kill_at="replacing etcd", codes=(KILLED,))
+    kill(journey, journey.state.next_commands["To finish:"], shows(journey, "replacing etcd"))
     journey.run("orchestrator resume last")
 
     assert {version for version, _ in journey.site.kubelets().values()} == {f"v{NEW}"}

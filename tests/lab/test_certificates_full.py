@@ -145,26 +145,3 @@ class TestOneControlPlane:
 
         assert "certificates replace-ca" in refusal
         assert_only_new_cas(site, old, before)
-
-
-def test_with_etcd_as_a_service_all_are_listed_and_only_kubeadms_certificates_change(tmp_path):
-    form = {"scratch": "mixed", "packages": "none", "own_etcd_hosts": 1}
-    with own_cluster("certs-mixed", tmp_path, shape=Shape(1, 0), **form) as site:
-        before = by_file(certifying.with_own_kubeconfig(site.command))
-
-        said = run(site, *RENEW)
-        plan = site.command("certificates", "replace-ca", "--dry-run", "--ssh", code=3).stderr
-
-        of_etcd = {place: each for place, each in before.items() if "etcd" in each["usedBy"]}
-        assert {node for node, _ in of_etcd} == {"certs-mixed-etcd"}
-        assert of_etcd.items() <= by_file(site.command).items()
-        assert "not renewed" in said
-        assert "cluster, front-proxy, service-accounts" in plan
-
-
-def test_without_kubeadm_the_certificates_of_services_are_listed_and_not_renewed(tmp_path):
-    with own_cluster("certs-units", tmp_path, shape=Shape(1, 0), scratch="services", packages="none") as site:
-        users = {user for each in by_file(site.command).values() if not each["authority"] for user in each["usedBy"]}
-
-        assert users >= {"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kube-proxy"}
-        assert "kubeadm" in site.command(*RENEW, code=20).stderr

@@ -1,4 +1,4 @@
-"""Each of the last two releases starts a run on real nodes and is killed. Today's program resumes or undoes it."""
+"""Each release starts a run on real nodes and is killed. Today's program resumes or undoes it."""
 
 import pytest
 
@@ -11,14 +11,17 @@ from tests.lab.upgrading import COMPONENTS, NEW, OLD, RETRY_TIMEOUT_S, as_wanted
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 
-UPGRADE = ("upgrade", "apply", "--to", "1.34", "--no-try-data", "--accept", "EtcdVersion")
+UPGRADE = ("upgrade", "apply", "--to", "1.34", "--accept", "EtcdVersion")
 RESTORE = ("etcd", "restore", "last")
 STOP = ("cluster", "stop", "--no-snapshot")
 
 
-@pytest.fixture(scope="module", params=RELEASES[-2:])
-def commit(request):
-    return request.param
+def pytest_generate_tests(metafunc):
+    """The first two releases had no `cluster stop`, `certificates` or `--trial`."""
+    is_newer_command = metafunc.function in (test_cluster_stop, test_replace_ca, test_trial)
+    # pytest groups tests by a parameter's index, so the lists must begin alike.
+    newest_first = RELEASES[::-1]
+    metafunc.parametrize("commit", newest_first[:-2] if is_newer_command else newest_first, scope="module")
 
 
 @pytest.fixture(scope="module")
@@ -27,7 +30,7 @@ def site(tmp_path_factory, commit):
     with own_cluster("released", tmp_path_factory.mktemp(commit), shape=Shape(1, 1)) as made:
         made.command.extra["ORCHESTRATOR_SSH"] = "true"
         certifying.with_own_kubeconfig(made.command)
-        # 0dfe122 could not restore with the etcdctl of etcd 3.5, and told its users to install etcdutl.
+        # Early releases could not restore with the etcdctl of etcd 3.5, and told their users to install etcdutl.
         etcdutl = (gobuild.etcd(versions.KUBERNETES[OLD].etcd) / "etcdutl").read_bytes()
         lab("ssh", made.plane, "--", "install /dev/stdin /usr/local/bin/etcdutl", stdin=etcdutl)
         yield made
@@ -36,7 +39,7 @@ def site(tmp_path_factory, commit):
 def killed_in(site, commit, action, *words, node=None, once=lambda: True):
     """Run a release until it is in a step and `once()` is true, and kill it. Return the run's ID."""
     old = site.command.release(commit)
-    process = old.start(*words, "--yes", "--log-format", "json")
+    process = old.start(*words, "--yes", "--ssh", "--log-format", "json")
 
     def started():
         steps = (each for each in events(old) if each["event"] == "step.started")
@@ -70,7 +73,7 @@ def assert_healthy(site):
 
 @pytest.mark.parametrize(("command", "keeps_later_data"), [("undo", True), ("resume", False)])
 def test_restore(site, commit, command, keeps_later_data):
-    site.command.release(commit)("etcd", "backup", "--no-recovery-set")
+    site.command.release(commit)("etcd", "backup", "--no-recovery-set", "--ssh")
     site.real.kubectl("create", "configmap", f"before-{command}")
 
     finish(site, command, killed_in(site, commit, "restore.swap", *RESTORE))

@@ -10,10 +10,11 @@ from orchestrator.cluster.facts.emulation import dump_as_kubeadm
 from tests.fakes.encryption import IDENTITY, configuration, provider
 from tests.fakes.encryption import NEW as KEY
 from tests.lab.real import until
-from tests.lab.trials import ROLLBACK, TRIAL, undisturbed
 from tests.lab.upgrading import APPLY, NEW, OLD, RETRY_TIMEOUT_S, own_cluster, until_reported
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
+TRIAL = (*APPLY, "--trial")
+ROLLBACK = ("upgrade", "rollback", "--yes", "--ssh", "--log-format", "json")
 MANIFESTS = "/etc/kubernetes/manifests"
 KEYS = "/etc/kubernetes/enc/keys.yaml"
 ENCRYPTION = f"--encryption-provider-config={KEYS}"
@@ -77,7 +78,7 @@ def test_encryption_that_began_in_a_trial_survives_undo_and_rollback(site):
     for node in site.nodes:
         site.access.ssh(node, "echo 127.0.0.1 registry.k8s.io >> /etc/hosts")
         site.access.ssh(node, "ctr -n k8s.io images rm registry.k8s.io/pause:3.10.1")
-    undisturbed(site.command, (*TRIAL, "--no-try-data"))
+    site.command(*TRIAL, "--no-try-data", timeout_s=RETRY_TIMEOUT_S)
     encrypt_secrets(site, NEW_FLAG)
 
     undecryptable = site.command(*ROLLBACK, "--old-settings", code=20, timeout_s=RETRY_TIMEOUT_S).stderr
@@ -98,7 +99,7 @@ def test_encryption_that_began_in_a_trial_survives_undo_and_rollback(site):
     edit(site, "kube-apiserver", lambda _, container: container["command"].remove(NEW_FLAG))
     wait_for_server(site, NEW_FLAG, present=False)
     site.access.ssh(site.plane, "rm /etc/kubernetes/tmp/kubeadm-backup-manifests-*/kube-scheduler.yaml")
-    undisturbed(site.command, ROLLBACK)
+    site.command(*ROLLBACK, timeout_s=RETRY_TIMEOUT_S)
 
     assert server_version(site) == f"v{OLD}"
     assert site.real.read("secret/paid")["data"] == {"order": "MQ=="}
@@ -109,14 +110,14 @@ def test_encryption_that_began_in_a_trial_survives_undo_and_rollback(site):
 
 def test_rollback_onto_older_data_checks_the_keys_and_keeps_etcd_flags(site):
     quota = "--quota-backend-bytes=4294967296"
-    undisturbed(site.command, (*APPLY, "--no-try-data", "--nodes", site.plane))
+    site.command(*APPLY, "--no-try-data", "--nodes", site.plane, timeout_s=RETRY_TIMEOUT_S)
     edit(site, "etcd", lambda _, container: container["command"].append(quota))
     encrypt_secrets(site)
     write(site, KEYS, configuration(provider("aescbc", k1=KEY)))
 
     plain_data = site.command(*ROLLBACK, site.plane, code=20, timeout_s=RETRY_TIMEOUT_S).stderr
     write(site, KEYS, configuration(provider("aescbc", k1=KEY), IDENTITY))
-    undisturbed(site.command, (*ROLLBACK, site.plane))
+    site.command(*ROLLBACK, site.plane, timeout_s=RETRY_TIMEOUT_S)
 
     assert "--accept UndecryptableData" in plain_data
     assert server_version(site) == f"v{OLD}"

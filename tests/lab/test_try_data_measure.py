@@ -12,7 +12,7 @@ from statistics import median
 
 import pytest
 
-from lab import kms, programs, progress, releasefiles, ssh
+from lab import programs, progress, ssh
 from lab.bench.measure import at_rest, percentile, probing
 from lab.state import Shape
 from orchestrator.commands.upgrade.try_data.command import TRY_DATA
@@ -21,7 +21,6 @@ from orchestrator.shell import command_line
 from tests.lab import planted_data as planted
 from tests.lab.planted_data import described, pod_spec, workload
 from tests.lab.real import until
-from tests.lab.test_etcd_rebuild import ENCRYPT, aescbc, reaching
 from tests.lab.upgrading import NEW, OLD, own_cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
@@ -309,45 +308,3 @@ def test_five_thousand_objects_take_less_than_a_minute_and_others_wait_as_during
     assert median(times) < LIMIT_S
     # The bound that the benchmark of backups has for their own effect.
     assert figures["try"][1] <= 1.5 * figures["backup"][1]
-
-
-def test_secrets_are_read_with_the_keys_of_a_kms_plugin(tmp_path):
-    provider = kms.provider("unix:///etc/kubernetes/enc/kms.sock")
-    with (
-        own_cluster("try-kms", tmp_path, shape=Shape(1, 0)) as site,
-        kms.running(tmp_path / "kms") as plugin,
-        reaching(site, plugin),
-    ):
-        before = site.access.ssh(site.plane, "pidof kube-apiserver")
-        configuration = json.dumps(kms.configuration(provider, aescbc(), {"identity": {}}))
-        site.access.ssh(site.plane, ENCRYPT.replace("CONFIGURATION", configuration))
-        until("a new server", lambda: site.access.ssh(site.plane, "pidof kube-apiserver || true") not in ("", before))
-        until("the API", lambda: site.real.attempt("get", "--raw", "/readyz").returncode == 0)
-        create(site, described("v1", "Secret", "kept", "default", stringData={"password": planted.PASSWORD}))
-        stored = site.access.ssh(
-            site.plane, f"{planted.ETCDCTL} get /registry/secrets/default/kept | grep -a -c k8s:enc:kms"
-        )
-
-        result = tried(site, "--accept", "EditedManifests")
-
-    assert (stored.strip(), result["failure"], result["problems"]) == ("1", "", [])
-
-
-def test_an_api_server_that_is_a_service_is_checked_with_the_binary_from_files(tmp_path):
-    with own_cluster("try-units", tmp_path, shape=Shape(1, 0), scratch="services", packages="none") as site:
-        create(site, described("v1", "Secret", "encrypted", "default", stringData={"password": planted.PASSWORD}))
-        create(site, described("v1", "Namespace", planted.NAMESPACE, ""), planted.AUTOSCALER.value)
-
-        result = tried(site, "--files", str(releasefiles.directory([NEW])))
-
-    planted.check_named(result, [planted.AUTOSCALER])
-
-
-def test_a_host_without_packages_gets_the_image_from_the_files(tmp_path):
-    with own_cluster("try-plain", tmp_path, shape=Shape(1, 0), offered=(), packages="none") as site:
-        before = site.access.ssh(site.plane, "ctr --namespace k8s.io images ls -q").split()
-
-        result = tried(site, "--files", str(releasefiles.directory([NEW])))
-
-    assert IMAGE not in before
-    assert (result["version"], result["failure"], result["problems"]) == (f"v{NEW}", "", [])

@@ -2,22 +2,13 @@
 
 import json
 import shutil
-import subprocess
-import threading
-import urllib.request
 from contextlib import contextmanager
 from dataclasses import dataclass
-from functools import partial
-from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 
-import pytest
-
-from lab import aptsite, cluster, network, progress, ssh, state
+from lab import cluster, progress, ssh, state
 from lab.cluster import Request
 from lab.state import Shape
 from lab.upgrades.access import Access
-from lab.upgrades.askers import ServiceClient
-from lab.upgrades.budgets import BudgetWatch
 from tests.api.command import Command
 from tests.lab.real import Real, lab, until
 
@@ -40,61 +31,7 @@ ls /etc/apt/sources.list.d | sed 's/^/file /'
 echo "kubelet $(/proc/$(pidof -s kubelet)/exe --version | cut -d' ' -f2)"
 """
 
-ARCHIVES = "/var/cache/apt/archives"
 LIST = "/etc/apt/sources.list.d/kubernetes.list"
-FRONTEND = "/var/lib/dpkg/lock-frontend"
-FILL = f"mount -t tmpfs -o size=1m,mode=755 full {ARCHIVES}"
-
-# Saves a worker's original state on it, and makes dpkg pause once half-way, for as long as /run/slow says.
-PREPARE = r"""
-mkdir -p /root/before
-cd /var/lib/kubelet
-for file in config.yaml instance-config.yaml kubeadm-flags.env; do  # kubeadm 1.33 does not write all of them
-  [ ! -e "$file" ] || cp -a "$file" /root/before/
-done
-cp -a /etc/apt/sources.list.d/kubernetes.list /root/before.list
-cat > /usr/local/sbin/lab-slow <<'SCRIPT'
-#!/bin/sh
-[ -e /run/slow ] || exit 0
-mv /run/slow /run/slowed
-sleep "$(cat /run/slowed)"
-SCRIPT
-chmod 755 /usr/local/sbin/lab-slow
-echo post-invoke=/usr/local/sbin/lab-slow > /etc/dpkg/dpkg.cfg.d/lab-slow
-"""
-RESET = rf"""
-umount -q {ARCHIVES} || true
-rm -f /run/slow /run/slowed /var/log/apt/history.log /etc/apt/sources.list.d/*.bak
-rm -rf /var/lib/orchestrator
-cp -a /root/before.list /etc/apt/sources.list.d/kubernetes.list
-export DEBIAN_FRONTEND=noninteractive
-{{
-  dpkg --configure -a
-  apt-get update -q
-  apt-get install -y -q --allow-downgrades --allow-change-held-packages \
-    kubeadm={OLD}-1.1 kubelet={OLD}-1.1 kubectl={OLD}-1.1
-  apt-mark hold kubeadm kubectl kubelet
-}} >&2
-rm -f /var/log/apt/history.log
-cp -a /root/before/. /var/lib/kubelet/
-systemctl daemon-reload
-systemctl restart kubelet
-"""
-# Holds dpkg's lock, as apt does, until it is asked to release it.
-HOLDER = f"""
-cat > /run/holder.py <<'PROGRAM'
-import fcntl, os, time
-lock = open({FRONTEND!r}, "w")
-fcntl.lockf(lock, fcntl.LOCK_EX)
-open("/run/holds", "w").write(str(os.getpid()))
-while not os.path.exists("/run/let-go"):
-    time.sleep(0.1)
-PROGRAM
-rm -f /run/holds /run/let-go
-systemd-run -q --collect --unit=lab-holder python3 /run/holder.py
-while [ ! -s /run/holds ]; do sleep 0.1; done
-cat /run/holds
-"""
 
 
 @dataclass
@@ -207,24 +144,6 @@ def machine(name, cluster, command):
         lab("machine", "remove", name)
 
 
-@contextmanager
-def stale_mirror(directory):
-    """The address of a mirror of the old minor version that also claims to be the new one."""
-    there = directory / "old"
-    there.mkdir()
-    for name in ("InRelease", "Packages.gz"):
-        with urllib.request.urlopen(aptsite.url("1.33") + name) as answer:
-            (there / name).write_bytes(answer.read())
-    for minor in ("1.33", "1.34"):
-        place = directory / f"core:/stable:/v{minor}"
-        place.mkdir(parents=True)
-        (place / "deb").symlink_to(there)
-    with ThreadingHTTPServer((network.GATEWAY, 0), partial(SimpleHTTPRequestHandler, directory=directory)) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        yield f"{network.GATEWAY}:{server.server_port}"
-        server.shutdown()
-
-
 def as_wanted(version=NEW, *, moved=True):
     """Check that a host is as it should be at a version, whether it was upgraded or created that way."""
     minor = version.rpartition(".")[0]
@@ -266,38 +185,12 @@ def until_reported(command, process, action, *, event="step.started", node="", b
     return nodes[0]
 
 
-def until_in_the_middle_of_kubeadm(command, process, component="kube-apiserver", *, node=""):
-    """Wait until it has replaced the earlier components and reaches this one."""
-    middle = f'Preparing for "{component}"'
-
-    def so():
-        assert process.poll() is None, command.stderr
-        said = [e for e in events(command) if e["event"] == "kubeadm.said" and node in (e["node"], "")]
-        return any(middle in each["line"] for each in said)
-
-    until("kubeadm to be in the middle", so, 300)
-
-
 def ended(command, process, *, code=0, timeout_s=RETRY_TIMEOUT_S):
     """Wait for the background command to exit with `code`, and return its output."""
     process.wait(timeout_s)
     said = (command.home / "stdout").read_text() + command.stderr
     assert process.returncode == code, f"exit code {process.returncode}\n{said}"
     return said
-
-
-@contextmanager
-def watched(site, *, by=""):
-    """Send requests to the application and watch its PDB. Log the results at the end."""
-    with ServiceClient(site.access, site.app, node=by or site.plane) as client, BudgetWatch(site.access) as watch:
-        yield client, watch
-        answers, held = client.stop(), watch.stop()
-        progress.say(f"application: {answers}; shortages: {held.shortages}")
-
-
-def unharmed(client, watch):
-    assert client.stop().failures == (), str(client.stop())
-    assert watch.stop().shortages == ()
 
 
 def seen(command, *actions):
@@ -307,13 +200,3 @@ def seen(command, *actions):
             not actions or each.get("action") in actions
         ):
             progress.say(f"{each['event']} {each.get('action')} {each.get('took_s', '')} {each.get('why', '')[:200]}")
-
-
-def cut(site, node, process):
-    """Cut a node's network for a while, and check that the command does not give up."""
-    lab("network", node, "cut")
-    try:
-        with pytest.raises(subprocess.TimeoutExpired):
-            process.wait(CUT_S)
-    finally:
-        lab("network", node, "heal")

@@ -1,15 +1,10 @@
-"""A trial on a real cluster that is rolled back: what was written meanwhile, and which API requests failed."""
+"""Roll a trial back, and check that it keeps what was written meanwhile."""
 
 import json
 from collections import Counter
+from contextlib import contextmanager
 
-from lab import progress
-from lab.upgrades.askers import ApiClient
-from tests.lab.real import until
-from tests.lab.upgrading import APPLY, COMPONENTS, NEW, OLD, RESUME, RETRY_TIMEOUT_S, as_wanted, ended, events
-
-TRIAL = (*APPLY, "--trial")
-ROLLBACK = ("upgrade", "rollback", "--yes", "--ssh", "--log-format", "json")
+from tests.journeys import stages
 
 _LABELS = {"app": "shop"}
 _POD = {"metadata": {"labels": _LABELS}, "spec": {"containers": [{"name": "shop", "image": "shop"}]}}
@@ -70,7 +65,7 @@ spec:
 """
 
 
-def create_objects(real, prefix):
+def _create_objects(real, prefix):
     """Create 200 objects of 20 kinds. Return the `kubectl get` arguments that list them."""
     real.kubectl("apply", "-f", "-", stdin=_WIDGETS)
     real.kubectl("wait", "--for=condition=Established", "crd/widgets.example.org")
@@ -84,65 +79,20 @@ def create_objects(real, prefix):
     return ",".join(["namespace", *(name.split()[1] for name in _KINDS)]), "-A", "-l", f"trial={prefix}"
 
 
-def undisturbed(command, words):
-    """Run a command to completion."""
-    command(*words, timeout_s=3 * RETRY_TIMEOUT_S)
+@contextmanager
+def keeping_new_objects(journey):
+    """Create objects during a trial. The block rolls it back, and they must still exist afterwards."""
+    real = journey.site.real
+    selection = _create_objects(real, "trial")
 
+    def kinds_by_uid():
+        return {item["metadata"]["uid"]: item["kind"] for item in real.read(*selection)["items"]}
 
-def killed_at_each_step(command, words):
-    """Run a command; kill it when a step has started for the first time, and resume it."""
-    seen, process = set(), command.start(*words)
-
-    def started():
-        return {event["step"] for event in events(command) if event["event"] == "step.started"} - seen
-
-    while True:
-        until("another step", lambda running=process: running.poll() is not None or started(), 3 * RETRY_TIMEOUT_S)
-        if process.poll() is not None:
-            break
-        process.kill()
-        process.wait()
-        seen |= started()
-        process = command.start(*RESUME)
-    ended(command, process)
-    progress.say(f"{' '.join(words[:2])}: killed at {len(seen)} steps")
-    assert seen
-
-
-def trial_and_roll_back(site, prefix, carry_out=undisturbed):
-    """Begin a trial, create objects, roll back, and check everything. Return the API's responses in both runs."""
-    real, command, export = site.real, site.command, str(site.command.home / prefix)
-    served, before = real.kubectl("api-versions").split(), site.running()
-    command("resources", "export", export)
-
-    def uids(words):
-        return {item["metadata"]["uid"]: item["kind"] for item in real.read(*words)["items"]}
-
-    there = asked_meanwhile(site, carry_out, TRIAL)
-
-    assert command.json("status")["trial"]["emulated"] == "1.33"
-    assert site.running() == before | dict.fromkeys(COMPONENTS, f"v{NEW}")
-    assert real.kubectl("api-versions").split() == served
-    created = uids(listed := create_objects(real, prefix))
+    created = kinds_by_uid()
     assert list(Counter(created.values()).values()) == [10] * 20
-
-    back = asked_meanwhile(site, carry_out, ROLLBACK)
-
-    assert (site.running(), command.json("status")["trial"]) == (before, None)
-    assert uids(listed) == created
-    changes = command.json("resources", "diff", export, "--live", code=3)["objects"]
-    ours = [c for c in changes if c["change"] == "added" and (c["namespace"] or c["name"]).startswith(prefix)]
-    assert len(ours) == 200
-    assert [c for c in changes if c not in ours and c["name"] != "widgets.example.org"] == []
-    for node in site.planes:
-        assert site.host(node) | {"file": ()} == as_wanted(OLD) | {"file": ()}
-    return there, back
-
-
-def asked_meanwhile(site, carry_out, words):
-    """Run a command. Return the responses to a client that polls the API ten times a second."""
-    with ApiClient(site.access, every_s=0.1) as client:
-        carry_out(site.command, words)
-        answers = client.stop()
-    progress.say(f"API during {' '.join(words[:2])}: away for {answers.longest_outage_s:.1f} s at most; {answers}")
-    return answers
+    yield
+    assert kinds_by_uid() == created
+    real.kubectl("delete", "namespaces", "-l", "trial", "--wait=false")
+    assert journey.read("orchestrator status")["trial"] is None
+    assert "emulated" not in real.kubectl("-n", "kube-system", "get", "configmap/kubeadm-config", "-o", "yaml")
+    stages.assert_version(journey, journey.setup.version)
