@@ -30,7 +30,7 @@ from orchestrator.features import load, run_kind
 from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.protocols import EvictionAnswer
 from orchestrator.maintenance.holds.gate import HoldGate, announce_undo
-from orchestrator.maintenance.lock_location import LockLocation, explicit_lock_node, lock_location
+from orchestrator.maintenance.lock_location import LockLocation, explicit_lock_node, lock_location, lock_node
 from orchestrator.maintenance.playbooks.lock import ChildCommandLeaseStore, PlaybookLease
 from orchestrator.maintenance.undo import has_begun_work, plan_abandon, plan_undo, undoes_everything, would_undo
 from orchestrator.output.console import stopping_text
@@ -114,6 +114,8 @@ class App(Connection):
     def _report_skipped(self, previews: Iterable[Preview]) -> None:
         for each in previews:
             fields = {"node": each.step.node, "step": each.step.id, "action": each.step.action}
+            if isinstance(each.decision, Done) and each.decision.warning:
+                self.sink.emit(Event("step.warning", {**fields, "why": each.decision.warning}, "warning"))
             result = {"outcome": "skipped", "took_s": 0.0, "why": each.decision.why}
             self.sink.emit(Event("step.skipped", {**fields, **result}))
 
@@ -288,12 +290,9 @@ class App(Connection):
         return AvailabilityRecorder(self.session, sink)
 
     def _lock(self, plan: Plan) -> LeaseStore:
-        if lock_location(plan) is LockLocation.API:
-            return self._api_lock(plan)
-
-        # The first node by name, so that every process with these nodes looks for the lock on the same host.
-        node = explicit_lock_node(plan) or min(plan.nodes())
-        return NodeLock(self.host(node), self.clock)
+        if node := lock_node(plan):
+            return NodeLock(self.host(node), self.clock)
+        return self._api_lock(plan)
 
     def _api_lock(self, plan: Plan) -> LeaseStore:
         """Return the cluster's Lease; in a playbook, the one that the playbook's run holds."""

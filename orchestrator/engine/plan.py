@@ -293,6 +293,8 @@ class Done:
     """The step has reached its goal."""
 
     why: str
+    #: What the step had to leave to the operator. Unlike `why`, it is shown without `-v`.
+    warning: str = field(default="", kw_only=True)
 
 
 @dataclass(frozen=True, slots=True)

@@ -503,6 +503,8 @@ class _Run:
         else:
             # If an interrupted step is Done now, its earlier attempt made the change.
             outcome = "changed" if was_started_before_resume else "skipped"
+        if isinstance(decision, Done) and decision.warning:  # before the journal, so that a kill cannot lose it
+            self.emit_step(step, "step.warning", level="warning", why=decision.warning)
         self.journal.finished(step.id, outcome)
         name = "step.skipped" if outcome == "skipped" else "step.finished"
         self.emit_step(step, name, outcome=outcome, took_s=round(self.clock.now() - started_at, 3), why=decision.why)

@@ -26,6 +26,14 @@ def lock_location(plan: Plan) -> LockLocation:
     return LockLocation.BOTH if LockLocation.BOTH in required else LockLocation.API
 
 
+def lock_node(plan: Plan) -> str:
+    """Return the node whose disk has the run's lock; "" if the lock is only in the API."""
+    if lock_location(plan) is LockLocation.API:
+        return ""
+    # The first node by name, so that every process with these nodes looks for the lock on the same host.
+    return explicit_lock_node(plan) or min(plan.nodes())
+
+
 def explicit_lock_node(plan: Plan) -> str:
     """Return the node that a step has chosen for the run's lock, or ""."""
     return next((step.params.lock_node for step in plan.steps() if step.params.lock_node), "")

@@ -11,7 +11,7 @@ from dataclasses import replace
 from orchestrator import suggest
 from orchestrator.engine import journal, runs
 from orchestrator.engine.journal import Contents
-from orchestrator.engine.plan import History, Plan, display_title
+from orchestrator.engine.plan import History, Plan, Wave, display_title
 from orchestrator.errors import OrchestratorError, Refused
 from orchestrator.features import FunctionName, RunKind, load, run_kind
 from orchestrator.maintenance.packages.hold_steps import hold_again
@@ -22,6 +22,8 @@ _UNCORDON_PLANNER: FunctionName = RunKind().undo
 _CORDON = "node.cordon"
 _UNCORDON = "node.return"
 _BASELINE = "cluster.baseline"
+_TAKE_SNAPSHOT = "etcd.snapshot"
+_DISCARD_SNAPSHOT = "etcd.discard"
 #: The step with which a playbook undoes the run of its current command.
 _UNDO_CHILD_RUN = "playbook.release"
 
@@ -56,11 +58,24 @@ def plan_abandon(run_id: str, plan: Plan, history: History) -> Plan:
 
 
 def _plan_with(planner: str, run_id: str, plan: Plan, history: History) -> Plan:
-    """Call the named planner. Every undo also restores package holds, and deletes leftover probe pods."""
+    """Call the named planner. Every undo also restores package holds, and deletes leftover probes and snapshots."""
     undo_plan: Plan = load(planner)(run_id, plan, history)
-    return replace(
-        undo_plan, waves=(*undo_plan.waves, *hold_again(run_id, plan, history), *remove_probes(run_id, plan, history))
+    cleanup = (
+        *hold_again(run_id, plan, history),
+        *remove_probes(run_id, plan, history),
+        *_discard_snapshot(run_id, plan, history, undo_plan),
     )
+    return replace(undo_plan, waves=(*undo_plan.waves, *cleanup))
+
+
+def _discard_snapshot(run_id: str, plan: Plan, history: History, undo_plan: Plan) -> tuple[Wave, ...]:
+    """Return the waves that an undo needs if the run stopped while it took a snapshot."""
+    started = [step for step in plan.steps() if step.id in history]
+    if not started or started[-1].action != _TAKE_SNAPSHOT:
+        return ()
+    from orchestrator.maintenance.backups.snapshot_steps import discard_snapshot  # noqa: PLC0415  slow to import
+
+    return discard_snapshot(run_id, plan, started[-1].id, undo_plan)
 
 
 def undoes_everything(kind_name: str, undo_plan: Plan) -> bool:
@@ -107,7 +122,7 @@ def _has_effect(undo_plan: Plan, run_id: str, contents: Contents) -> bool:
     if run_kind(contents.plan.kind).keeps_versions:
         # Such an undo only uncordons, so nodes that are back in service need nothing.
         back_in_service = {node for node, cordoned in _still_cordoned_by_node(contents).items() if not cordoned}
-        steps = [step for step in steps if step.node not in back_in_service]
+        steps = [step for step in steps if step.node not in back_in_service and step.action != _DISCARD_SNAPSHOT]
     return bool(steps)
 
 

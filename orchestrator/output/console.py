@@ -105,6 +105,7 @@ LINES: Mapping[str, str | Callable[[Mapping[str, Any]], str]] = {
     "step.progress": lambda f: f"{f['node']}: {f['doing']}" if f.get("doing") else "",
     "step.finished": _step_finished,
     "step.skipped": _step_skipped,
+    "step.warning": "{node}: WARNING: {why}",
     "retry.scheduled": "{why}; retrying",
     "holds.unavailable": "{why}",
     "backups.unreadable": "{why}",

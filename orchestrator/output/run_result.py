@@ -18,7 +18,8 @@ class StepShape(Shape):
     #: `balancer.rejoin`. Your commands: `command.send`, `command.prepare`, `command.run`, `kubelet.await`,
     #: `command.remove`.
     #: Backups: `etcd.snapshot`, `etcd.drill`, `etcd.recovery`, `etcd.store`, `etcd.retain`, `etcd.complete`,
-    #: `etcd.unstage`, `etcd.supersede`. etcd maintenance: `etcd.compact`, `etcd.defragment`, `etcd.disarm`. Restores:
+    #: `etcd.unstage`, `etcd.supersede`, `etcd.discard`.
+    #: etcd maintenance: `etcd.compact`, `etcd.defragment`, `etcd.disarm`. Restores:
     #: `restore.collect`, `restore.stage`, `restore.stop`, `restore.swap`, `restore.start`, `restore.quorum`,
     #: `restore.kept`, `restore.fetch`, `restore.raise`, `restore.back`, `restore.forget`, `restore.datadir`,
     #: `restore.version`, `restore.compare`.

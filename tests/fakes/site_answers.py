@@ -13,6 +13,7 @@ from orchestrator.cluster.unfinished.facts import STATES
 from orchestrator.commands.upgrade.proxy_steps import READ_PROXY_SERVER
 from orchestrator.commands.upgrade.read_membership import MEMBERSHIP
 from orchestrator.commands.upgrade.try_data.command import FIND_IMAGE, TRY_DATA
+from orchestrator.maintenance.backups.snapshot_steps import REMOVABLE_PATHS
 from orchestrator.maintenance.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HASH, ETCD_HOST, ETCD_KEYS, RESTORE_TOOL
 from orchestrator.maintenance.host_updates.command_steps import READ_PENDING_SHUTDOWN, READ_WORKING_DIRECTORY
 from orchestrator.maintenance.host_updates.facts import INSTALLED, UPDATES
@@ -45,6 +46,7 @@ def answer(machine, query, words, since, stdin=b""):
     answers = {
         queries.HOST_VERSIONS: lambda: _look(machine),
         queries.JOB_PLANS: lambda: _plans_with_files(machine),
+        REMOVABLE_PATHS: lambda: "\n".join(p for p in words if p in machine.files or machine.is_empty_directory(p)),
         queries.EXAMINE: lambda: _examine(machine),
         queries.CLOCK: lambda: section("clock", text=f"{machine.site.wall() + machine.ahead_s:.3f}"),
         LAYOUT: lambda: _layout(machine),

@@ -739,11 +739,15 @@ class FakeMachine:
                 raise AssertionError(f"this host does not know how to run {argv}")
         return 0, b"", b""
 
-    def _remove_empty_directory(self, path):
+    def is_empty_directory(self, path):
         plan = path.removeprefix(f"{LEFT}/")
-        if any(name.startswith(f"{path}/") for name in self.files) or any(key[0] == plan for key in self.errands):
+        has_files = any(name.startswith(f"{path}/") for name in self.files)
+        return plan in self.left and not has_files and not any(key[0] == plan for key in self.errands)
+
+    def _remove_empty_directory(self, path):
+        if not self.is_empty_directory(path):
             return 1, b"", b"Directory not empty\n"
-        self.left.discard(plan)
+        self.left.discard(path.removeprefix(f"{LEFT}/"))
         return 0, b"", b""
 
     def _set_proxy_server(self, server):

@@ -13,12 +13,24 @@ import msgspec
 
 from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.facts.sections import define
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.cluster.topology import saved_hosts
-from orchestrator.engine.actions import Converge, StepContext, Tools
+from orchestrator.engine.actions import Converge, StepContext, Tools, action_types
 from orchestrator.engine.host import STATE
-from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
-from orchestrator.errors import FactUnreadable, HostUnreachable, OrchestratorError, Refused
+from orchestrator.engine.plan import (
+    Decision,
+    Done,
+    History,
+    Needed,
+    Plan,
+    PlanBuilder,
+    Step,
+    StepFacts,
+    StepParams,
+    Wave,
+)
+from orchestrator.errors import FactUnreadable, HostError, HostUnreachable, OrchestratorError, Refused
 from orchestrator.maintenance.backup_store import records
 from orchestrator.maintenance.backup_store.destinations.directory import DirectoryStore
 from orchestrator.maintenance.backup_store.encryption import pack
@@ -29,7 +41,9 @@ from orchestrator.maintenance.backups.snapshot_record import build_record
 from orchestrator.maintenance.etcd.hosts import EtcdHost, parse_host
 from orchestrator.maintenance.etcd.queries import ETCD_HOST
 from orchestrator.maintenance.etcd.quorum import read_external_members
+from orchestrator.maintenance.lock_location import lock_node
 from orchestrator.maintenance.packages.steps import host_facts
+from orchestrator.maintenance.rolling.steps import TidyHost, left_on_host
 from orchestrator.maintenance.snapshot_format.snapshot import examine, is_intact
 from orchestrator.shell import invocation, script
 from orchestrator.text import names
@@ -39,6 +53,8 @@ DOWNLOAD_S = 1800.0
 #: The local directory of files on their way to a destination.
 STAGING = "staging"
 _ENCRYPTED_SUFFIX = ".zst.age"
+#: Prints those of its arguments that are files or empty directories.
+REMOVABLE_PATHS = define("removable-paths", r'find "$@" -maxdepth 0 \( -type f -o -empty \) 2> /dev/null || true', 30.0)
 
 #: Runs `etcdctl snapshot save` under systemd-run, with a timeout: etcdctl waits forever for an endpoint that is down.
 #: Source: etcdctl; systemd 252, `is_clean_exit`.
@@ -183,8 +199,9 @@ class TakeSnapshot(Converge):
         self._verified[local_path] = _file_version(local_path)
 
         record = build_record(writer, step, etcd_host, api_server_host, snapshot, taken_at, run.run_id)
-        write_record(local_path, record)
+        # The record comes last: with it, a resumed run would consider the step done, and leave the host's copy.
         ssh.run(["rm", "-f", "--", remote_path], timeout_s=30.0, repeatable=True)
+        write_record(local_path, record)
         run.emit(
             "etcd.snapshot",
             file=str(local_path),
@@ -194,6 +211,55 @@ class TakeSnapshot(Converge):
         )
 
 
+class DiscardSnapshot(Converge):
+    """In an undo: delete the unencrypted snapshot that an interrupted `TakeSnapshot` has left on its host."""
+
+    name = "etcd.discard"
+    label = "delete the snapshot from the host"
+
+    class Params(StepParams, frozen=True):
+        path: str  # on the host
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        has_leftovers: bool = False
+        connection_error: str = ""  # why the host is unreachable
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        directory = step.params.path.rpartition("/")[0]
+        try:
+            leftovers = reader.ask(step.node, REMOVABLE_PATHS, directory, *_files_of(step.params.path))
+        except HostError as err:
+            return self.Facts(connection_error=str(err))
+        return self.Facts(has_leftovers=bool(leftovers.strip()))
+
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
+        if facts.connection_error:
+            return left_on_host(step, step.params.path, facts.connection_error)
+        return Needed(f"delete {step.params.path}") if facts.has_leftovers else Done("no snapshot is left")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        _delete_from_host(writer, step.node, step.params.path)
+
+
+def discard_snapshot(run: str, plan: Plan, snapshot_step_id: str, undo_plan: Plan) -> tuple[Wave, ...]:
+    """Return the waves to add to the undo of a run that stopped in this `TakeSnapshot` step."""
+    [snapshot] = [step for step in plan.steps_of(TakeSnapshot.Params) if step.id == snapshot_step_id]
+    tidied = {(step.node, step.params.plan) for step in undo_plan.steps_of(TidyHost.Params)}
+    if (snapshot.node, snapshot.params.plan) in tidied:
+        return ()
+    typed_plan = plan.with_typed_params({name: kind.Params for name, kind in action_types().items()})
+    params = DiscardSnapshot.Params(
+        path=_remote_path(snapshot),
+        lock_node=lock_node(typed_plan),  # a run that repairs etcd cannot rely on the API, and neither can its undo
+        address=snapshot.params.address,
+        provider=snapshot.params.provider,
+    )
+    build = PlanBuilder(undone_run=run)
+    build.add(snapshot.node, params, timeout_s=120.0)
+    return tuple(build.waves)
+
+
 def _remote_path(step: Step[TakeSnapshot.Params]) -> str:
     name = step.params.file.rpartition("/")[2]
     return f"{STATE}/{step.params.plan}/{name}"
@@ -201,18 +267,27 @@ def _remote_path(step: Step[TakeSnapshot.Params]) -> str:
 
 @contextmanager
 def _removing_from_host_on_error(writer: ClusterWriter, step: Step[TakeSnapshot.Params]) -> Iterator[None]:
-    """Delete a failed snapshot, which can contain Secrets. A run that is undone now never cleans up its hosts."""
+    """Delete a failed snapshot, which can contain Secrets."""
     try:
         yield
     except HostUnreachable:
         raise
     except OrchestratorError:
-        path = _remote_path(step)
         with suppress(OrchestratorError):  # report the first error
-            host = writer.host(step.node)
-            host.run(["rm", "-f", "--", path], timeout_s=30.0, repeatable=True)
-            host.run(["rmdir", "--", path.rpartition("/")[0]], timeout_s=30.0, repeatable=True)  # if it is empty
+            _delete_from_host(writer, step.node, _remote_path(step))
         raise
+
+
+def _files_of(path: str) -> tuple[str, str]:
+    """Return the file that etcdctl writes, and the one that it then renames it to."""
+    # Source: etcd, client/v3/snapshot/v3_snapshot.go.
+    return f"{path}.part", path
+
+
+def _delete_from_host(writer: ClusterWriter, node: str, path: str) -> None:
+    for file in _files_of(path):  # in this order, because etcdctl may still be running
+        run_command(writer, node, ["rm", "-f", "--", file], timeout_s=30.0)
+    writer.host(node).run(["rmdir", "--", path.rpartition("/")[0]], timeout_s=30.0, repeatable=True)  # if it is empty
 
 
 def _save_on_host(writer: ClusterWriter, step: Step[TakeSnapshot.Params], etcd_host: EtcdHost, path: str) -> None:

@@ -25,7 +25,7 @@ from orchestrator.maintenance.etcd.quorum import wait_until_member_may_restart
 from orchestrator.maintenance.host_updates.host_command import LocalFile, has_version
 from orchestrator.maintenance.packages.files.checksums import digest
 from orchestrator.maintenance.packages.steps import job_status, run_job
-from orchestrator.maintenance.rolling.steps import CLEAR
+from orchestrator.maintenance.rolling.steps import CLEAR, left_on_host
 from orchestrator.shell import invocation, script
 from orchestrator.text import names, printable_line, without_passwords
 from orchestrator.transport.detached import Unit
@@ -312,7 +312,7 @@ class RemoveCommandFiles(Converge):
             stop = f"systemctl stop {Unit(step.params.plan, step.params.step).name}"
             return Blocked(f"the command is still running on {step.node}", f"wait for it, or stop it there: {stop}")
         if facts.connection_error:
-            return Done(f"{_plan_directory(step)} stays on the host: {facts.connection_error}")
+            return left_on_host(step, _plan_directory(step), facts.connection_error)
         return Needed("files to remove") if facts.has_files else Done("no files are left")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from typing import Any
+
+from orchestrator import suggest
 from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
@@ -12,6 +15,13 @@ from orchestrator.errors import Paused
 from orchestrator.shell import invocation, script
 
 CLEAR = script(__file__, "remove_plan_files.sh")
+
+
+def left_on_host(step: Step[Any], path: str, connection_error: str) -> Done:
+    """Return the decision of an undo that cannot reach a host to delete a path. A dead host must not block an undo."""
+    why = f"{path} may still be on the host: {connection_error}"
+    undo = suggest.orchestrator("undo", step.params.undone_run)
+    return Done(why, warning=f"{why}\nIt can contain secrets. To delete it when the host is back: {undo}")
 
 
 class PauseRun(RunOnce):

@@ -19,6 +19,10 @@ def back_up(simulation):
     simulation.site.revision = LATER_REVISION
 
 
+def has_no_snapshot_on_a_host(site):
+    return not any(path.endswith("-before.db") for host in site.planes() for path in host.files)
+
+
 def take_backups_and_kill_one(simulation):
     for _ in range(2):
         simulation.run(FULL_BACKUP)
@@ -168,6 +172,7 @@ OPERATIONS = {
     "restore after a manual stop": Operation(RESTORE, is_restored, back_up_and_stop_by_hand),
     "restore after an upgrade": Operation(f"{RESTORE} --from ./backups", is_restored, back_up_and_upgrade, NEW, ONE),
     "undo of a restore": Operation(UNDO, has_its_old_data, restore, site=THREE),
+    "undo of a snapshot": Operation(UNDO, has_no_snapshot_on_a_host, killed(RESTORE, after="save", first=back_up)),
     "cleanup of a restore": Operation("etcd cleanup {run} --yes", has_one_copy_of_the_data, restore),
     "disarm": Operation("etcd disarm --yes", is_defragmented_without_an_alarm, raise_an_alarm, site=THREE),
     "member replacement": Operation(REPLACE_MEMBER, has_a_new_member, damage_a_member, site=THREE),

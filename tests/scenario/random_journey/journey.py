@@ -65,6 +65,7 @@ class Journey:
         assert succeeded or life.has_struck, f"`{stage.line}` failed without a fault"
         self.faults += life.has_struck
         finished = succeeded or self._recover(stage.line, prefers_undo=prefers_undo)
+        self._delete_files_as_warned()
         if stage.must_finish and not finished:
             if not stage.has_effect():
                 self.run(stage.line, code=0)
@@ -147,3 +148,8 @@ class Journey:
             assert life.has_struck, f"`{line}` failed without a fault"
             self.run(self.printed_command("resume") or line, code=0)
         return True
+
+    def _delete_files_as_warned(self):
+        """Follow the warning of an undo that could not reach a host."""
+        if hint := re.search(r"when the host is back: orchestrator (undo .*)", "".join(self.screens)):
+            self.run(f"{hint[1]} --yes", code=0)

@@ -11,6 +11,8 @@ from tests.fakes.crash import Crash, Life
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.fakes.site_machines import LEFT
 from tests.fakes.site_world import At
+from tests.scenario.operations.etcd import REPLACE_MEMBER, RESTORE, damage_a_member
+from tests.scenario.operations.nodes import FLASH, install_flash
 
 
 class KilledAtTheEnd(Life):
@@ -26,6 +28,10 @@ class KilledAtTheEnd(Life):
             super().write(fd, line)
         self.dead = is_last
         self.check()
+
+
+def temporary_files(host):
+    return [path for path in host.files if path.startswith(LEFT)]
 
 
 @pytest.fixture
@@ -55,7 +61,7 @@ def test_restore_whose_own_snapshot_fails_leaves_nothing_on_the_host(simulation)
 
     simulation.run("etcd restore last --yes", code=SnapshotInvalid.exit_code)
 
-    assert [path for path in host.files if path.startswith(LEFT)] == []
+    assert temporary_files(host) == []
     assert not host.left
 
 
@@ -67,3 +73,79 @@ def test_reboot_is_refused_if_another_member_fails_during_an_instant_drain(tmp_p
         simulation.run("reboot cp-3 --yes", life=life, code=Refused.exit_code)
 
     assert site.machines["cp-3"].boots == 1
+
+
+@pytest.mark.parametrize("is_cordoned", [True, False], ids=["with other work", "without other work"])
+def test_undo_warns_about_the_files_of_a_command_on_an_unreachable_host(simulation, is_cordoned):
+    host = simulation.site.machines["node-1"]
+    install_flash(simulation)
+    simulation.kill(FLASH, after="cordon")
+    run = runs.resolve("last")
+    if not is_cordoned:
+        simulation.run("uncordon node-1")
+    host.disconnect()
+
+    output = simulation.run("undo", run, "--yes")
+
+    assert f"node-1: WARNING: {LEFT}/node-run-" in output.err
+    assert f"orchestrator undo {run}" in output.err
+    assert temporary_files(host)
+    host.reconnect()
+    simulation.run("undo", run, "--yes")
+    assert not temporary_files(host)
+
+
+@pytest.mark.parametrize("line", [RESTORE, REPLACE_MEMBER, "upgrade apply --to 1.37 --yes"])
+def test_undo_deletes_a_snapshot_that_was_not_downloaded(tmp_path, monkeypatch, line):
+    site = kubeadm_cluster(planes=3)
+    with closing(Simulation(site, tmp_path, monkeypatch)) as simulation:
+        simulation.run("etcd backup")
+        if line == REPLACE_MEMBER:
+            damage_a_member(simulation)
+        simulation.kill(line, after="save")
+        [host] = [host for host in site.planes() if temporary_files(host)]
+
+        simulation.run("undo last --yes")
+
+    assert not temporary_files(host)
+
+
+def test_undo_deletes_a_partial_snapshot_while_the_api_is_down(simulation):
+    host = simulation.site.machines["cp-1"]
+    simulation.run("etcd backup")
+    simulation.kill(RESTORE, after="save")
+    [path] = temporary_files(host)
+    host.files[f"{path}.part"] = host.files.pop(path)
+    host.stop_component("kube-apiserver")
+
+    simulation.run("undo last --yes")
+
+    assert not temporary_files(host)
+
+
+def test_undo_warns_about_a_snapshot_on_an_unreachable_host(simulation):
+    host = simulation.site.machines["cp-1"]
+    simulation.run("etcd backup")
+    simulation.kill(RESTORE, after="save")
+    run = runs.resolve("last")
+    [path] = temporary_files(host)
+    host.disconnect()
+
+    output = simulation.run("undo", run, "--yes")
+
+    assert f"cp-1: WARNING: {path}" in output.err
+    host.reconnect()
+    simulation.run("undo", run, "--yes")
+    assert not temporary_files(host)
+
+
+def test_undo_removes_the_empty_directory_of_a_downloaded_snapshot(simulation):
+    host = simulation.site.machines["cp-1"]
+    simulation.run("etcd backup")
+    simulation.kill(RESTORE, after="save")
+    [path] = temporary_files(host)
+    del host.files[path]
+
+    simulation.run("undo last --yes")
+
+    assert not host.left
