@@ -49,6 +49,7 @@ class EtcdOnHost(HostPart):
         aside: Component -> version, of the manifests that a run has moved. `moved_by_hand`: those in /root.
         stray: The live data is that of a new cluster, which etcd started on an empty disk.
         joins: The `--initial-cluster` of an existing cluster, from the manifest or from a drop-in.
+        fails_once: The script that fails the next time it runs: `restore`, `swap` or `stop COMPONENT`.
     """
 
     def __init__(self, machine):
@@ -59,6 +60,7 @@ class EtcdOnHost(HostPart):
         self.aside, self.moved_by_hand = {}, {}
         self.stray = False
         self.joins = ""
+        self.fails_once = ""
         self.compacted, self.defragmented_at = 1, None
         self._old_is_damaged = False
 
@@ -201,6 +203,7 @@ class EtcdOnHost(HostPart):
     def stop(self, plan, names, **_):
         machine = self.machine
         for name in names:
+            self._fail_if_due(f"stop {name}")
             if name == "etcd" and name in machine.components:
                 replaces_member = plan.startswith("replace")
                 (self.site.rules.etcd_stops if replaces_member else self.site.rules.etcd_stops_for_a_restore)(machine)
@@ -236,6 +239,11 @@ class EtcdOnHost(HostPart):
             if name in self.moved_by_hand:
                 self.aside[name] = self.moved_by_hand.pop(name)
 
+    def _fail_if_due(self, script):
+        if script == self.fails_once:
+            self.fails_once = ""
+            raise ScriptFailed("Input/output error")
+
     def _require_stopped(self, *names):
         for name in names:
             if name in self.machine.components:
@@ -250,12 +258,14 @@ class EtcdOnHost(HostPart):
         return Data(token, found.revision + int(bump), alarms, self.site.configurations.get(found.revision))
 
     def restore_data(self, purpose, snapshot, token, bump, **_):
+        self._fail_if_due("restore")
         if purpose == "raise":
             self.raised = self.data_from(snapshot, token, bump)
         else:
             self.staged = self.data_from(snapshot, token, bump)
 
     def swap(self, plan, data, target, **_):
+        self._fail_if_due("swap")
         self._require_stopped("etcd", "kube-apiserver")
         if self.old:
             return

@@ -66,6 +66,17 @@ def has_a_new_updated_worker(site):
     return new.system.installed["curl"] == "8.1" and not site.spares["node-1"].on
 
 
+def offer_updates_everywhere_and_two_spares(simulation):
+    site = simulation.site
+    for machine in (*site.machines.values(), site.add_spare("new-1"), site.add_spare("new-2")):
+        machine.system.offered = {"curl": "8.1"}
+
+
+def is_updated_with_both_spares(site):
+    installed = {name: machine.system.installed["curl"] for name, machine in site.machines.items()}
+    return installed == dict.fromkeys(("cp-1", "new-1", "new-2"), "8.1")
+
+
 def install_flash(simulation):
     machine = simulation.site.machines["node-1"]
     machine.flashed = 0
@@ -135,6 +146,11 @@ OPERATIONS = {
         "os-upgrade node-1 --strategy replace --create-machine create-machine --destroy-machine destroy-machine --yes",
         has_a_new_updated_worker,
         offer_updates_and_machines,
+    ),
+    "OS updates of all nodes with spares": Operation(
+        "os-upgrade --all --strategy replace --machines new-1,new-2 --yes",
+        is_updated_with_both_spares,
+        offer_updates_everywhere_and_two_spares,
     ),
     "script": Operation(FLASH, lambda site: site.machines["node-1"].flashed == 1, install_flash, None),
     "undo of a script": Operation(

@@ -12,7 +12,7 @@ from tests.fakes.crash import Crash, Life
 from tests.fakes.pki import DAY_S, NOW
 from tests.fakes.site_edits import edit_by_hand, has_edits
 from tests.fakes.site_units import ELF
-from tests.scenario.operations.operation import NEW, OLD, ONE, Operation, runs
+from tests.scenario.operations.operation import NEW, OLD, ONE, THREE, Operation, runs
 
 UPGRADE, TRIAL = "upgrade apply --to 1.37 --yes", "upgrade apply --trial --yes"
 KEYRING, PROXY_SERVER = "/etc/apt/keyrings/k.gpg", "https://127.0.0.1:6443"
@@ -104,6 +104,9 @@ OPERATIONS = {
     "upgrade with new machines": Operation(REPLACE, has_a_new_worker, lambda s: s.provide_machines(), NEW, ONE),
     "upgrade of services": Operation(
         f"{UPGRADE} --files files --no-try-data", has_new_services, use_services, None, ONE
+    ),
+    "upgrade of services on three hosts": Operation(
+        f"{UPGRADE} --files files --no-try-data", has_new_services, use_services, None, THREE
     ),
     "trial": Operation(TRIAL, lambda site: versions(site) == {(NEW, "1.36")}, version=None, site=ONE),
     "rollback of a trial": Operation(

@@ -1,7 +1,10 @@
 """The rules by which a journey judges writes, and reads what a screen announces or advises."""
 
+from types import SimpleNamespace
+
 import pytest
 
+from tests.journeys.interruptions import kill, shows
 from tests.journeys.terminal import Screen, Terminal
 from tests.journeys.writes import Rewind, Write, write_problems
 
@@ -75,7 +78,9 @@ def test_operator_confirms_and_keeps_the_screen(tmp_path, prompt, answer):
 
 def test_operator_kills_a_command_when_a_text_appears(tmp_path):
     (tmp_path / "work").write_text("echo replacing etcd; read -r never")
+    terminal = Terminal(tmp_path, {"PATH": "/usr/bin:/bin"})
+    journey = SimpleNamespace(terminal=terminal, run=terminal.run)
 
-    screen = Terminal(tmp_path, {"PATH": "/usr/bin:/bin"}).run("sh work", kill_at="replacing etcd", codes=(-9,))
+    screen = kill(journey, "sh work", shows(journey, "replacing etcd"))
 
     assert screen.text == "replacing etcd"

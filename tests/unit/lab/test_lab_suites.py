@@ -8,7 +8,7 @@ import pytest
 
 from lab import support
 from lab.errors import LabError
-from lab.installation import CHECKOUT
+from lab.installation import CHECKOUT, RELEASES
 from lab.processes import run
 from lab.suites import catalog, checkout, results
 from lab.suites.catalog import SUITES, Suite
@@ -57,10 +57,11 @@ def run_on_head(repository):
 
 
 def test_every_test_module_belongs_to_exactly_one_suite():
-    """Except that it may run again with another version or seed."""
+    """Except that it may run again with another version, seed or release."""
+    later_releases = {f"release-{commit}" for commit in RELEASES[1:]}
     with_first_seed = [suite for suite in SUITES if suite.environment.get("JOURNEY_SEED", "1") == "1"]
     suites = [suite for suite in with_first_seed if "LAB_VERSION" not in suite.environment]
-    paths = [CHECKOUT / path for suite in suites for path in suite.paths]
+    paths = [CHECKOUT / path for suite in suites if suite.name not in later_releases for path in suite.paths]
     modules = list((CHECKOUT / "tests").rglob("test_*.py"))
 
     assert [module for module in modules if sum(module.is_relative_to(path) for path in paths) != 1] == []

@@ -99,6 +99,7 @@ def test_the_leader_of_etcd_is_switched_last(plan, site, files):
     said = plan(files("3.7.3"), "-o", "json")
 
     assert switches(said) == [("cp-2", "etcd"), ("cp-3", "etcd"), ("cp-1", "etcd")]
+    assert json.loads(said.out)["etcdHops"] == ["v3.7.3"]
 
 
 @pytest.mark.parametrize(
