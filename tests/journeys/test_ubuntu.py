@@ -70,7 +70,7 @@ def keep_needrestart_from_restarting_services(journey):
     screen = journey.run(f"orchestrator os-upgrade {worker} --packages lab-plain --reboot never")
 
     assert journey.ssh(worker, pids) == before
-    assert "containerd" in screen.text
+    assert "containerd.service" in screen.unwrapped.partition("use old files")[2]
     assert journey.ssh(worker, f"cat {SETTINGS}") == "mine\n"
     journey.ssh(worker, "DEBIAN_FRONTEND=noninteractive apt-get install -y -q lab-security < /dev/null")
     assert journey.ssh(worker, pids) != before, "needrestart does nothing after a plain apt-get either"
@@ -79,7 +79,7 @@ def keep_needrestart_from_restarting_services(journey):
 def wait_for_unattended_upgrades(journey):
     worker = journey.state.workers[1]
     journey.ssh(worker, f"{PAUSE_DPKG}\nsystemd-run -q --collect unattended-upgrade")
-    until("unattended-upgrades to hold the lock", lambda: journey.ssh(worker, DPKG_IS_PAUSED), 60)
+    until("unattended-upgrades to hold the lock", lambda: journey.ssh(worker, DPKG_IS_PAUSED))
 
     command = f"orchestrator os-upgrade {worker}"
     disturb(journey, command, shows(journey, "unattended-upgr"), lambda _: journey.ssh(worker, "rm /run/paused"))
@@ -105,11 +105,14 @@ def stop_at_a_worker_that_does_not_come_back(journey):
     (first, second), before = journey.state.workers, _boot_ids(journey)
     cluster.daemon().run("update", "--restart=no", first)
 
-    stopped = journey.run(f"orchestrator os-upgrade {first} {second} --reboot-timeout 60s", codes=(30,))
-    assert [cordon.node for cordon in journey.cordons] == [first]
+    # The timeout also applies to the reboots that succeed, which are slow on a busy machine.
+    stopped = journey.run(f"orchestrator os-upgrade {first} {second} --reboot-timeout 3m", codes=(30,))
+    cordoned = [cordon.node for cordon in journey.cordons]
+    cluster.daemon().run("update", "--restart=unless-stopped", first)
     lab("power", first, "on")
     journey.run(stopped.command_after("To continue:"))
 
+    assert cordoned == [first]
     assert [node for node, boot_id in _boot_ids(journey).items() if boot_id != before[node]] == [first, second]
     assert all(earlier.until <= later.since for earlier, later in pairwise(journey.cordons))
     for worker in (first, second):

@@ -122,7 +122,8 @@ class InstallUpdates(Converge):
         if not outdated_services or reboot_restarts_services:
             return Done("installed")
         listed = names(outdated_services, _MAX_NAMES)
-        return Done(f"installed; these services use old files until they restart: {listed}")
+        warning = f"these services use old files until they restart or the host reboots: {listed}"
+        return Done(f"installed; {warning}", warning=warning)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: UpdateFacts, run: StepContext) -> None:
         """Install only what is missing, so that no package is downgraded."""

@@ -30,13 +30,21 @@ def test_updates_are_installed_when_versions_and_marks_are_right(facts, before, 
     assert word in decision.why
 
 
+def test_outdated_services_are_shown_as_a_warning():
+    install = step("system.install", updates=("curl=8",))
+
+    decision = decision_of(InstallUpdates(), {**NOTHING, "services": ["ssh"]}, install, {})
+
+    assert "ssh" in decision.warning
+
+
 def test_outdated_services_are_not_listed_if_a_reboot_follows():
     install = step("system.install", updates=("curl=8", "libc6=3"))
 
     decision = decision_of(InstallUpdates(), {**NOTHING, "services": ["ssh"]}, install, {})
 
     assert isinstance(decision, Done)
-    assert "ssh" not in decision.why
+    assert "ssh" not in decision.why + decision.warning
 
 
 @pytest.mark.parametrize(
