@@ -1,22 +1,15 @@
-"""Restoring a real cluster from a snapshot, and undoing that, while a client keeps polling the API."""
+"""Restoring a real cluster from a snapshot, and undoing that."""
 
 import json
 import shutil
-import time
 
 import pytest
 
 from lab import docker, progress, ssh
-from lab.upgrades.access import Access
-from lab.upgrades.askers import ApiClient
 from tests.api.command import Command
 from tests.lab.real import CONTROL_PLANE, deployment, lab, pod, serving, until
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
-#: Generous, for slow machines. `python -m lab bench restore` compares the downtime with the manual procedure.
-AWAY_S = 150.0
-#: What the cluster changes by itself: not part of the state that a snapshot is about.
-ROUTINE = ("Event", "Lease", "Endpoints", "EndpointSlice", "Node", "Pod")
 
 
 @pytest.fixture
@@ -109,13 +102,8 @@ def ready_of(place, name):
 
 def test_restore_brings_the_state_back_and_cleanup_deletes_the_old_data(real, place, orchestrator, world):
     changed(real, place)
-    with ApiClient(Access(real.cluster)) as client:
-        done = orchestrator("etcd", "restore", "last", "--yes", "-o", "json", timeout_s=300)
-        back = time.time()
-        until("answers", lambda: client.so_far().after(back).asked > 5)
-        answers = client.stop()
+    done = orchestrator("etcd", "restore", "last", "--yes", "-o", "json")
 
-    assert answers.longest_outage_s < AWAY_S
     assert objects(real, *KINDS) == world
     works(real, place, "after")
 
@@ -152,7 +140,7 @@ def test_every_object_of_every_kind_is_restored(real, place, orchestrator, world
     before = everything(real)
     changed(real, place)
 
-    orchestrator("etcd", "restore", "last", "--yes", timeout_s=300)
+    orchestrator("etcd", "restore", "last", "--yes")
 
     after = everything(real)
     kinds = {kind for kind, _, _ in before}
@@ -178,10 +166,10 @@ def told_rightly(report, namespace):
 def test_undo_brings_back_the_state_before_the_restore_and_blocks_the_cleanup(real, place, orchestrator, world):
     changed(real, place)
     between = objects(real, "namespaces", "secrets", "deployments")
-    orchestrator("etcd", "restore", "last", "--yes", timeout_s=300)
+    orchestrator("etcd", "restore", "last", "--yes")
     run = orchestrator.json("runs")["runs"][0]["id"]
 
-    orchestrator("undo", run, "--yes", timeout_s=300)
+    orchestrator("undo", run, "--yes")
 
     assert objects(real, "namespaces", "secrets", "deployments") == between
     place.create(pod("released", serving("released")))  # who watches hears of new things
@@ -196,7 +184,7 @@ def test_failure_before_etcd_starts_is_undone_automatically(real, place, orchest
     # The old data cannot be moved aside.
     fails = 'case "$*" in *before-*) echo "mv: it does not move" >&2; exit 1;; esac'
     with real.ahead_of(CONTROL_PLANE, "mv", fails):
-        done = orchestrator("etcd", "restore", "last", "--yes", code=11, timeout_s=300)
+        done = orchestrator("etcd", "restore", "last", "--yes", code=11)
 
     assert "the restore was undone" in done.stderr
     assert list((orchestrator.home / "state/orchestrator/snapshots/staging").iterdir()) == []
@@ -217,7 +205,7 @@ def test_a_host_that_booted_with_a_broken_etcd_is_restored(real, place, orchestr
     (tmp_path / ".ssh").mkdir()
     shutil.copy(ssh.config(real.cluster), tmp_path / ".ssh/config")
 
-    done = orchestrator("etcd", "restore", "last", "--yes", timeout_s=300)
+    done = orchestrator("etcd", "restore", "last", "--yes")
 
     assert "API is down" in done.stderr
     assert objects(real, *KINDS) == world

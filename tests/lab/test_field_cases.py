@@ -17,7 +17,6 @@ from tests.lab.real import WORKER, WORKER2, deployment, lab, serving, until
 from tests.lab.upgrading import APPLY, RETRY_TIMEOUT_S, Site, own_cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
-#: Without the acceptance that it asks for, the plan always ends with exit code 20.
 PLAN = ("upgrade", "plan", "--to", "1.34", "--ssh")
 SERVED_S = 300
 
@@ -31,9 +30,9 @@ def site(real, tmp_path):
     made.command.end()
 
 
-def findings(command, check):
+def findings(command, check, *, code=20):
     """What the plan of an upgrade says of one check."""
-    return [each for each in command.json(*PLAN, code=20)["findings"] if each["check"] == check]
+    return [each for each in command.json(*PLAN, code=code)["findings"] if each["check"] == check]
 
 
 def paste(site, commands):
@@ -91,7 +90,7 @@ def test_upgrade_never_starts_etcd_on_data_from_before_a_restore(site, restored_
     assert reported["text"].index(RESTORED) < reported["text"].rindex(DATA)
     assert "EtcdData" in refused.stderr
     assert "nothing was changed" in refused.stderr
-    assert findings(site.command, "EtcdData") == []
+    assert findings(site.command, "EtcdData", code=0) == []
 
 
 # ---- the machine has another address --------------------------------------------------------------------------------
@@ -217,7 +216,7 @@ def test_expired_certificates_have_one_remedy_which_brings_the_api_back(tmp_path
         }
         run("certificates", "renew", "--yes", "--ssh", timeout_s=600)
 
-        assert [name for name, text in said.items() if RENEWAL not in plain(text)] == []
+        assert [name for name, text in said.items() if RENEWAL.plain() not in plain(text)] == []
         assert [name for name, text in said.items() if "certs renew" in plain(text)] == []
         run("status")
         assert run.json("etcd", "status", "--ssh")["troubles"] == []

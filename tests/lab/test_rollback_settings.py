@@ -1,4 +1,4 @@
-"""Rollbacks on real nodes keep the settings that were changed since the upgrade, and `release` undoes a rollback."""
+"""Rollbacks on real nodes keep the settings that were changed since the upgrade, and `undo` reverts a rollback."""
 
 import base64
 
@@ -84,7 +84,7 @@ def test_encryption_that_began_in_a_trial_survives_undo_and_rollback(site):
     undecryptable = site.command(*ROLLBACK, "--old-settings", code=20, timeout_s=RETRY_TIMEOUT_S).stderr
     unknown = site.command(*ROLLBACK, code=20, timeout_s=RETRY_TIMEOUT_S).stderr
     assert "--accept UndecryptableData" in undecryptable
-    assert NEW_FLAG.partition("=")[0] in unknown.partition("does not know")[2]
+    assert NEW_FLAG.partition("=")[0] in unknown.partition("does not support")[2]
 
     # With the flag, the older API server does not start.
     process = site.command.start(*ROLLBACK, "--accept", "unknown-flags")
@@ -93,7 +93,7 @@ def test_encryption_that_began_in_a_trial_survives_undo_and_rollback(site):
     process.kill()
     process.wait()
     until("the kubelet", lambda: site.access.ssh(site.plane, "systemctl is-active kubelet || true").strip() == "active")
-    site.command("release", "last", "--yes", timeout_s=RETRY_TIMEOUT_S)
+    site.command("undo", "last", "--yes", timeout_s=RETRY_TIMEOUT_S)
     assert server_version(site) == f"v{NEW}"
 
     edit(site, "kube-apiserver", lambda _, container: container["command"].remove(NEW_FLAG))

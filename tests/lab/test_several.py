@@ -99,6 +99,6 @@ def test_the_load_balancer_can_be_powered_off_but_not_logged_in_to(made):
     lab("power", balancer, "on")
 
     ha.until_served()
-    assert f"{balancer} has no ssh" in done.stderr
+    assert f"{balancer} is a load balancer" in done.stderr
     assert "hint: docker exec" in done.stderr
     assert without.returncode != 0
