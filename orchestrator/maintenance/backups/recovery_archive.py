@@ -17,6 +17,7 @@ from typing import IO
 import msgspec
 
 from orchestrator.cluster.facts.layout import HostLayout
+from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.errors import BackupError, OrchestratorError, SnapshotInvalid
 from orchestrator.maintenance.backups import recovery_set
 from orchestrator.maintenance.backups.recovery_set import (
@@ -28,6 +29,7 @@ from orchestrator.maintenance.backups.recovery_set import (
     NewMember,
     RecoverySetInfo,
 )
+from orchestrator.maintenance.site.facts import is_kubeadm_pod
 
 #: etcd's binaries make up most of a set.
 LIMIT_BYTES = 1 << 30
@@ -181,7 +183,8 @@ def pack_for_node(
 ) -> bytes:
     """Pack the tar archive from which `node` is rebuilt: the set's files, adapted to its name and address.
 
-    Its manifests go into `parked_manifests_dir`, so that the kubelet does not start them before etcd's data is there.
+    kubeadm's manifests go into `parked_manifests_dir`, so that they do not start before etcd's data is there. Other
+    static pods start with the kubelet, because the API's address may depend on them, as with kube-vip.
     """
     members = tuple(members)
     archive = io.BytesIO()
@@ -192,7 +195,8 @@ def pack_for_node(
             if not is_host_file or is_recreated_by_kubeadm:
                 continue
             is_manifest = path.startswith(f"{MANIFESTS}/")
-            target = f"{parked_manifests_dir}/{posixpath.basename(path)}" if is_manifest else path
+            is_parked = is_manifest and is_kubeadm_pod(Manifest(path, file.content.decode()))
+            target = f"{parked_manifests_dir}/{posixpath.basename(path)}" if is_parked else path
             content = file.content
             if is_manifest or path in source.info.kubelet_files:
                 content = recovery_set.file_for_node(path, content.decode(), source.info, node, members).encode()

@@ -104,10 +104,11 @@ def _site_paths(paths: Iterable[str], pki: str) -> tuple[str, ...]:
 
 def site_pods(manifests: Iterable[Manifest]) -> tuple[Manifest, ...]:
     """Return the static pods that are not kubeadm's. A stray copy of one of kubeadm's manifests is not the site's."""
-    return tuple(each for each in manifests if each.pod_name and not _is_kubeadm_pod(each))
+    return tuple(each for each in manifests if each.pod_name and not is_kubeadm_pod(each))
 
 
-def _is_kubeadm_pod(manifest: Manifest) -> bool:
+def is_kubeadm_pod(manifest: Manifest) -> bool:
+    """Return whether a file defines etcd or a control plane component, under any file name."""
     return manifest.pod_name in STATIC_PODS or manifest.name in STATIC_PODS
 
 

@@ -414,6 +414,22 @@ def test_each_node_gets_shared_files_but_no_per_node_files():
     assert found[sets.CONFIGURATION][1:4] == (0o600, 0, 0)
 
 
+@pytest.mark.parametrize(
+    ("name", "text", "directory"),
+    [
+        ("kube-vip.yaml", "metadata: {name: kube-vip}", MANIFESTS),
+        (".kubelet-keep", "", MANIFESTS),
+        ("etcd.yaml.bak", "metadata: {name: etcd}", "/aside"),
+    ],
+)
+def test_only_kubeadms_static_pods_wait_for_the_restored_data(name, text, directory):
+    recovery = sets.read(io.BytesIO(archive(texts() | {f"{MANIFESTS}/{name}": text})), "set")
+
+    packed = contents(sets.pack_for_node(recovery, TWO, [ONE, TWO], "/aside"))
+
+    assert [path for path in packed if path.endswith(name)] == [f"host{directory}/{name}"]
+
+
 @pytest.mark.parametrize("content", [b"not a tar" * 100, archive(texts())[:3000]])
 def test_non_archive_is_refused(content):
     with pytest.raises((SnapshotInvalid, Refused)):
