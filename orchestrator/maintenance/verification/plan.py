@@ -55,7 +55,9 @@ def with_verification(plan: Plan, request: VerificationRequest) -> Plan:
     elif request.mode is Verification.BY_A_LATER_RUN:
         waves = list(plan.waves)  # the run leaves the cluster stopped, so it only records the baseline
     else:  # AT_THE_END or AFTER_A_REPAIR
-        final = VerifyCluster.Params(changed=plan.nodes(), probes_sample=True, may_lack_access=True)
+        final = VerifyCluster.Params(
+            changed=plan.nodes(), probes_sample=True, may_lack_access=True, skipped_nodes=_skipped_nodes(plan)
+        )
         last = list(plan.steps())[-1]
         waves = [*plan.waves, _single_step_wave(_step_next_to(last, final, request))]
 
@@ -64,6 +66,11 @@ def with_verification(plan: Plan, request: VerificationRequest) -> Plan:
     first_step = next(plan.steps())
     baseline = _step_next_to(first_step, _baseline_params(plan, cluster_checks, request), request)
     return replace(plan, waves=(_single_step_wave(baseline), *waves))
+
+
+def _skipped_nodes(plan: Plan) -> tuple[str, ...]:
+    """Return the nodes that the operator has declared gone, as with `etcd restore --skip-node`."""
+    return tuple(node for step in plan.steps() for node in getattr(step.params, "skipped_nodes", ()))
 
 
 def _baseline_params(

@@ -215,6 +215,7 @@ class VerifyCluster(RunOnce):
         probe_step_ids: tuple[str, ...] = msgspec.field(name="probes", default=())
         probes_sample: bool = False  # probe the sample instead of `changed`, because the control plane has changed
         may_lack_access: bool = False  # skip the comparison if this machine has no access to the API
+        skipped_nodes: tuple[str, ...] = ()  # they are gone, even if the baseline or restored data shows them as Ready
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> ChangedNodes:
         """Only record the nodes as changed. The probe pods run in `apply`."""
@@ -226,7 +227,9 @@ class VerifyCluster(RunOnce):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: ChangedNodes, run: StepContext) -> None:
         # The run may have replaced the certificates in the kubeconfig.
         writer.reload_credentials()
-        verifier = Verifier(writer, run, self.tools, affects_all=step.params.probes_sample)
+        verifier = Verifier(
+            writer, run, self.tools, affects_all=step.params.probes_sample, skipped_nodes=step.params.skipped_nodes
+        )
         for node in step.params.changed:
             latest = recorded(run.read_history(), notes.PROBED + node, NodeProbe)
             has_just_passed = latest is not None and latest.step in step.params.probe_step_ids

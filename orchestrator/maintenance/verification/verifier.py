@@ -75,7 +75,15 @@ def _pod_start_timeout_s(step_timeout_s: float) -> float:
 class Verifier:
     """The checks of one step. `compare` and `probe` check once; `wait_until_healthy` repeats such a check."""
 
-    def __init__(self, writer: ClusterWriter, run: StepContext, tools: Tools, *, affects_all: bool = False) -> None:
+    def __init__(
+        self,
+        writer: ClusterWriter,
+        run: StepContext,
+        tools: Tools,
+        *,
+        affects_all: bool = False,
+        skipped_nodes: Collection[str] = (),
+    ) -> None:
         """With `affects_all`, the latest change may have broken any node, as a new control plane or CA can."""
         self._writer = writer
         self._run = run
@@ -87,7 +95,7 @@ class Verifier:
         affected = self.baseline.health.nodes if affects_all and self.baseline.health else ()
         self._scope = RunScope(
             changed_nodes=notes.changed_nodes(history).union(affected),
-            accepted=accepted_in(history),
+            accepted={*accepted_in(history), *skipped_nodes},
             displaced=self.baseline.displaced,
         )
         self.summary = HealthSummary(not_compared=self.baseline.why_unreadable)
