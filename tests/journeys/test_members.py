@@ -71,9 +71,10 @@ def undo_after_ctrl_c(journey):
     before = etcd.member_ids(journey)
     etcd.make_leader(journey, HOST)
 
-    command, moment = f"{REPLACE} --accept HealthyMember", in_step(journey, "member.stop")
+    command, moment = f"{REPLACE} --accept HealthyMember", in_step(journey, "member.aside")
     disturb(journey, command, moment, lambda _: journey.terminal.kill(signal.SIGINT), codes=(130,))
     journey.run("orchestrator undo last")
+    outcome.wait_for_hosts(journey)  # an undo does not wait for the old member, which is normally broken
 
     assert etcd.member_ids(journey) == before
     assert stages.old_etcd_data(journey) == set()
@@ -81,6 +82,7 @@ def undo_after_ctrl_c(journey):
 
 def replace_an_outdated_member_despite_a_kill_in_each_step(journey):
     with _replacing(journey):
+        etcd.make_leader(journey, OTHER)  # a new leader would not know that the member has lost entries
         journey.ssh(HOST, "rm -rf /root/old; cp -a /var/lib/etcd/member /root/old")
         journey.site.real.kubectl("create", "configmap", f"later-{time.time_ns()}")
         journey.ssh(HOST, RETURN_TO_OLD_DATA)

@@ -39,8 +39,8 @@ KMS_SOCKET = "/etc/kubernetes/enc/kms.sock"
 # A static pod with a directory that its host does not have is not started. Source: Kubernetes, "hostPath volume types".
 BREAK_THE_API_SERVER = r"""
 m=/etc/kubernetes/manifests/kube-apiserver.yaml
-sed -e 's#^    volumeMounts:#&\n    - {mountPath: /no/such, name: no}#' \
-  -e 's#^  volumes:#&\n  - {hostPath: {path: /no/such, type: Directory}, name: no}#' "$m" > /root/new.yaml
+sed -e 's#^    volumeMounts:#&\n    - {mountPath: /no/such, name: missing}#' \
+  -e 's#^  volumes:#&\n  - {hostPath: {path: /no/such, type: Directory}, name: missing}#' "$m" > /root/new.yaml
 mv /root/new.yaml "$m"
 i=0; while pidof kube-apiserver > /dev/null; do i=$((i + 1)); [ $i -lt 180 ]; sleep 1; done
 """
@@ -71,7 +71,7 @@ def _reinstall_sshd(journey):
     """A reinstalled machine has other host keys, and is refused until the operator confirms them."""
     journey.ssh(HOST, "rm /etc/ssh/ssh_host_*; ssh-keygen -q -A; systemctl restart ssh")
     assert "hosts trust" in journey.run(REBUILD, codes=(11,)).unwrapped
-    journey.run(f"orchestrator hosts trust {HOST} --replace --yes")
+    journey.run(f"orchestrator hosts trust {HOST} --accept HostKeyChanged --yes")
 
 
 @contextmanager
@@ -106,7 +106,7 @@ def rebuild_once_the_machine_is_clean_and_matches(journey):
     lose_the_control_plane(journey)
     _reinstall_sshd(journey)
     clean = journey.ssh(HOST, STATE)
-    journey.ssh(HOST, "hostname elsewhere")
+    journey.ssh(HOST, "echo 127.0.0.1 elsewhere >> /etc/hosts; hostname elsewhere")  # sudo resolves the name
     with journey.site.real.ahead_of(HOST, "kubeadm", f"echo v{NEW}; exit"):
         different = journey.run(REBUILD, codes=(20,))
     journey.ssh(HOST, f"hostname {HOST}")

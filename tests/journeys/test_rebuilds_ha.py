@@ -3,7 +3,7 @@
 import pytest
 
 from lab.state import Shape
-from tests.journeys import stages
+from tests.journeys import outcome, stages
 from tests.journeys.journey import Setup
 from tests.journeys.rebuilding import lose_the_control_plane, rebuild, unencrypted_files
 
@@ -28,6 +28,7 @@ def rebuild_two_and_add_the_third(journey):
     screen = journey.restore(rebuild(*some))
     journey.site.real.kubectl("delete", "node", third)
     journey.run(f"orchestrator node add {third} --role control-plane {stages.CGROUP_V1}")
+    outcome.wait_for_hosts(journey)  # `node add` does not wait for the pods that were lost with the old node
 
     assert f"delete node {third}" in screen.unwrapped
 

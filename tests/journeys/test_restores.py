@@ -72,6 +72,7 @@ def undo_a_restore_to_a_new_path(journey):
 
 def restore_to_a_new_path_from_before_a_node_joined(journey):
     [worker], real = journey.site.workers, journey.site.real
+    journey.expect_downtime()  # the stage deletes a node that runs applications
     journey.run(f"orchestrator drain {worker} --ignore-daemonsets")
     real.kubectl("delete", "node", worker)
     journey.back_up(BACKUP)

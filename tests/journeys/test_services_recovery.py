@@ -70,7 +70,7 @@ def restore_from_another_machine_without_data_api_or_etcdutl(journey):
     journey.back_up(BACKUP)
     with services.keeping_settings(journey):
         for host in journey.etcd_hosts:
-            journey.ssh(host, f"systemctl kill -s KILL {SERVERS}; systemctl stop {SERVERS} etcd")
+            journey.ssh(host, f"systemctl kill -s KILL {SERVERS} || :; systemctl stop {SERVERS} etcd")
             journey.ssh(host, "rm -rf /var/lib/etcd/*; mv /usr/local/bin/etcdutl /root/")
         journey.ssh(first, "rmdir /var/lib/etcd; mv /usr/local/bin/etcdctl /root/")
         # As a manual restore leaves it. Source: Kubespray #980, k0s #891.
