@@ -7,11 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import replace
+from typing import Any
 
 from orchestrator import suggest
 from orchestrator.engine import journal, runs
 from orchestrator.engine.journal import Contents
-from orchestrator.engine.plan import History, Plan, Wave, display_title
+from orchestrator.engine.plan import History, Plan, Step, Wave, display_title
 from orchestrator.errors import OrchestratorError, Refused
 from orchestrator.features import FunctionName, RunKind, load, run_kind
 from orchestrator.maintenance.packages.hold_steps import hold_again
@@ -70,12 +71,20 @@ def _plan_with(planner: str, run_id: str, plan: Plan, history: History) -> Plan:
 
 def _discard_snapshot(run_id: str, plan: Plan, history: History, undo_plan: Plan) -> tuple[Wave, ...]:
     """Return the waves that an undo needs if the run stopped while it took a snapshot."""
-    started = [step for step in plan.steps() if step.id in history]
-    if not started or started[-1].action != _TAKE_SNAPSHOT:
+    snapshot = next((step for step in _last_started_steps(plan, history) if step.action == _TAKE_SNAPSHOT), None)
+    if snapshot is None:
         return ()
     from orchestrator.maintenance.backups.snapshot_steps import discard_snapshot  # noqa: PLC0415  slow to import
 
-    return discard_snapshot(run_id, plan, started[-1].id, undo_plan)
+    return discard_snapshot(run_id, plan, snapshot.id, undo_plan)
+
+
+def _last_started_steps(plan: Plan, history: History) -> Iterable[Step[Any]]:
+    """Return the step that each lane of the latest wave has reached."""
+    for wave in reversed(plan.waves):
+        if last_by_node := {step.node: step for step in wave.steps() if step.id in history}:
+            return last_by_node.values()
+    return ()
 
 
 def undoes_everything(kind_name: str, undo_plan: Plan) -> bool:

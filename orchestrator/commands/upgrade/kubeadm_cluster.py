@@ -204,7 +204,8 @@ def _oldest_kubelet(cluster: KubeadmCluster) -> Version:
     for node in cluster.nodes:
         if node.name in cluster.selected:
             host = cluster.hosts.get(node.name)
-            versions.append(host.kubelet if host else parse(node.kubelet_version))
+            # After an interrupted upgrade, the old kubelet can still be running although the new one is installed.
+            versions += [host.kubelet, host.running_kubelet_version] if host else [parse(node.kubelet_version)]
     return min([*filter(None, versions), cluster.current])
 
 

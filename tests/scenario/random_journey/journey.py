@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from orchestrator.engine import runs
-from orchestrator.errors import BadUsage
+from orchestrator.errors import BadUsage, Refused
 from tests.fakes.crash import Crash
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.scenario.random_journey.checks import Expected, problems, write_to_etcd
@@ -68,7 +68,7 @@ class Journey:
         self._delete_files_as_warned()
         if stage.must_finish and not finished:
             if not stage.has_effect():
-                self.run(stage.line, code=0)
+                self._run_again(stage.line)
             finished = True
 
         if finished:
@@ -92,6 +92,13 @@ class Journey:
         """Return the last command on the last screen that begins with these words, or ""."""
         found = re.findall(rf"(?m)orchestrator ({words} [^`\n]*)$", self.screens[-1])
         return found[-1] if found else ""
+
+    def _run_again(self, line):
+        """Repeat a command that was undone. An undo does not finish what dpkg began, so the preflight must refuse."""
+        if any(host.unfinished for host in self.site.machines.values()):
+            self.run(line, code=Refused.exit_code)
+            line += " --accept UnfinishedPackages"
+        self.run(line, code=0)
 
     def _delete_output_of_commands(self):
         """An undo keeps the output of commands on hosts (docs/reference/files.md). Any other file is a leftover."""

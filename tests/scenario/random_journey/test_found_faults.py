@@ -5,14 +5,18 @@ from contextlib import closing
 
 import pytest
 
-from orchestrator.engine import runs
-from orchestrator.errors import Refused, SnapshotInvalid
+from orchestrator.engine import journal, runs
+from orchestrator.engine.plan import History
+from orchestrator.errors import CommandFailed, Refused, SnapshotInvalid
+from orchestrator.maintenance.undo import plan_undo
 from tests.fakes.crash import Crash, Life
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.fakes.site_machines import LEFT
 from tests.fakes.site_world import At
 from tests.scenario.operations.etcd import REPLACE_MEMBER, RESTORE, damage_a_member
 from tests.scenario.operations.nodes import FLASH, install_flash
+from tests.scenario.operations.operation import NEW
+from tests.scenario.operations.upgrades import UPGRADE
 
 
 class KilledAtTheEnd(Life):
@@ -95,7 +99,7 @@ def test_undo_warns_about_the_files_of_a_command_on_an_unreachable_host(simulati
     assert not temporary_files(host)
 
 
-@pytest.mark.parametrize("line", [RESTORE, REPLACE_MEMBER, "upgrade apply --to 1.37 --yes"])
+@pytest.mark.parametrize("line", [RESTORE, REPLACE_MEMBER, UPGRADE])
 def test_undo_deletes_a_snapshot_that_was_not_downloaded(tmp_path, monkeypatch, line):
     site = kubeadm_cluster(planes=3)
     with closing(Simulation(site, tmp_path, monkeypatch)) as simulation:
@@ -149,3 +153,26 @@ def test_undo_removes_the_empty_directory_of_a_downloaded_snapshot(simulation):
     simulation.run("undo last --yes")
 
     assert not host.left
+
+
+def test_undo_of_an_upgrade_deletes_the_snapshot_although_other_nodes_got_further(simulation):
+    simulation.kill(UPGRADE, after="save")
+    stopped = journal.read(runs.directory(runs.resolve("last")))
+    *_, last_download = (step for step in stopped.plan.steps() if step.action == "packages.prefetch")
+    history = History({last_download.id: {}, **stopped.history})
+
+    undo = plan_undo(stopped.run, stopped.plan, history)
+
+    assert [step.node for step in undo.steps() if step.action == "etcd.discard"] == ["cp-1"]
+
+
+def test_upgrade_is_not_complete_while_the_last_node_runs_its_old_kubelet(simulation):
+    *_, host = simulation.site.machines.values()
+    simulation.run(UPGRADE, life=At(("cordon", host.name), host.fill_disk), code=CommandFailed.exit_code)
+    host.free_disk()
+    simulation.run("undo last --yes")
+
+    simulation.run(UPGRADE, code=Refused.exit_code)
+    simulation.run(f"{UPGRADE} --accept UnfinishedPackages")
+
+    assert host.running == NEW
