@@ -15,7 +15,7 @@ from typing import Any
 from orchestrator import suggest
 from orchestrator.child_process import ChildProcess
 from orchestrator.cluster.connection import Connection, DryRun
-from orchestrator.cluster.node_lock import FilteredSink, NodeLock, hold_api_lock_too
+from orchestrator.cluster.node_lock import FilteredSink, NodeLock, deleting_restored_lease, hold_api_lock_too
 from orchestrator.engine import runs
 from orchestrator.engine.actions import Action, Actions, Tools
 from orchestrator.engine.event_log import EventLog
@@ -165,6 +165,7 @@ class App(Connection):
             raise Refused(f"run {stored.run} cannot be resumed: it was undone", remedy="start a new run")
         began = self.clock.now()
         if not stored.ended:
+            self.settings = replace(self.settings, owner=stored.meta.get("owner") or self.settings.owner)
             self.use_cluster_of_run(stored)
             with runs.open_journal(stored.run, self.clock.wall) as journal:
                 self._execute(journal, resumed=True)
@@ -305,7 +306,10 @@ class App(Connection):
 
     def _hold_api_lock_too(self, plan: Plan, run: str) -> contextlib.AbstractContextManager[None]:
         """Also hold the Lease if the API server responds, because other runs only check the Lease."""
-        if lock_location(plan) is not LockLocation.BOTH:
+        location = lock_location(plan)
+        if location is LockLocation.HOST and any(step.params.reverts_etcd for step in plan.steps()):
+            return deleting_restored_lease(self._api_lock(plan), self.clock.wall())
+        if location is not LockLocation.BOTH:
             return contextlib.nullcontext()
 
         # A restore reverts etcd, including the Lease. Plans that choose their lock node, such as backups, do not.

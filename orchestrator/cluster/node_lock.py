@@ -143,6 +143,13 @@ def hold_api_lock_too(
         _delete_restored_lease(store, began)
 
 
+@contextlib.contextmanager
+def deleting_restored_lease(store: LeaseStore, began: float) -> Iterator[None]:
+    """Clean up after a run that restores etcd's data, but cannot hold the Lease because the API is down."""
+    yield
+    _delete_restored_lease(store, began)
+
+
 def _delete_restored_lease(store: LeaseStore, began: float) -> None:
     """Delete a Lease that came back with restored data, such as that of the backup which took the snapshot."""
     with contextlib.suppress(ApiError):  # the next run then takes it over

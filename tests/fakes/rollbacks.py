@@ -18,8 +18,9 @@ def rollback_answers(machine, words):
     """For `site_answers.answer`."""
 
     def manifests():
+        backups = [path for path in words if "/kubeadm-backup-manifests-" in path]
         before = copy.copy(machine)
-        before.emulates, before.manifests = {}, dict(_copied(machine, path) for path in words)
+        before.emulates, before.manifests = {}, dict(_copied(machine, path) for path in backups)
         before.data_dir = DEFAULT_ETCD_DATA_DIR  # as kubeadm wrote it
         before.server_flags = _old_flags(machine)
         parts = [section("copy", name, text=before.manifest(name)) for name in before.manifests]
@@ -45,7 +46,7 @@ def _copied(machine, path):
 
 
 def restore_static_pods(machine, plan, given):
-    """Do what `restore_static_pods.sh` does if etcd keeps its data."""
+    """Do what `restore_static_pods.sh` does, except that etcd always keeps its data."""
     present = (dict(machine.manifests), dict(machine.emulates), machine.server_flags)
     if given[0] in machine.replaced_manifests:
         manifests, machine.emulates, machine.server_flags = machine.replaced_manifests[given[0]]

@@ -514,7 +514,9 @@ class FakeMachine:
             case ["sh", "-c", script, "sh", held, sources, *wanted] if script == apt_scripts.DOWNGRADE:
                 install = self._install_and_restart if wanted[0].startswith("kubelet=") else self._install
                 return install(errand, held.split(), sources.split(), wanted)
-            case ["sh", "-c", script, "sh", "", plan, *copies] if script == RESTORE_STATIC_PODS:
+            case ["env", *words] if RESTORE_STATIC_PODS in words:
+                return self._program(words[words.index("sh") :], errand)
+            case ["sh", "-c", script, "sh", _data, plan, *copies] if script == RESTORE_STATIC_PODS:
                 return restore_static_pods(self, plan, copies)
             case ["sh", "-c", script, "sh", *wanted] if script == FETCH:
                 return self.system.fetch(wanted)

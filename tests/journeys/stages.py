@@ -101,7 +101,8 @@ def control_plane_versions(journey):
 
 def assert_packages(journey, host, version):
     """The host has this version's packages, held, and its repository. Backups of earlier sources may remain."""
-    assert journey.site.host(host) | {"file": ()} == as_wanted(version) | {"file": ()}
+    ignored = {"file": (), "left": ()}  # leftovers are checked after each stage
+    assert journey.site.host(host) | ignored == as_wanted(version) | ignored
 
 
 def old_etcd_data(journey):

@@ -40,8 +40,11 @@ class Screen:
         return found[1]
 
     def _announcement(self, label):
-        """Return the text after a label in the confirmation, with its indented continuation lines."""
-        found = re.search(rf"(?m)^{label}:\s*(.*(?:\n +\D.*)*)", self.confirmation)
+        """Return the text after a label in the confirmation, with its indented continuation lines.
+
+        A command for a single node may print the same summary without asking.
+        """
+        found = re.search(rf"(?m)^{label}:\s*(.*(?:\n +\D.*)*)", self.confirmation or self.text)
         return found[1] if found else ""
 
     @property
@@ -53,7 +56,7 @@ class Screen:
 
     def announces_downtime_of(self, workload):
         """Whether the confirmation said that this workload (`namespace/name`) would be down."""
-        if "all applications" in self._announcement("Downtime"):
+        if "all applications" in self._announcement("Downtime") + self._announcement("Workload downtime"):
             return True
         return workload in re.findall(r"[\w/-]+", self._announcement("Workload downtime"))
 

@@ -77,7 +77,8 @@ def finish_despite_a_kill_a_power_cut_a_lost_member_and_a_network_cut(journey):
         second = on_the_next_node(RESUME, partial(cut_the_power, journey), 11)
         outcome.wait_for_hosts(journey)
 
-        kill(journey, RESUME, in_step(journey, "node.cordon", on=[second]))
+        # After the drain, whose pods could not start on a node that has lost its API server.
+        kill(journey, RESUME, in_step(journey, "node.drain", on=[second], kind="finished"))
         journey.ssh(first, f"mv {ETCD_MANIFEST} /root/; while pidof -q etcd; do sleep 0.2; done")
         refused = journey.run(RESUME, codes=(20,))
         assert journey.site.host(second)["kubelet"] == [f"v{OLD}"]

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from lab.state import Shape
-from tests.journeys import stages
+from tests.journeys import outcome, stages
 from tests.journeys.apt_faults import ARCHIVES, DPKG_IS_PAUSED, FILL, FRONTEND, HOLDER, PAUSE_DPKG, stale_mirror
 from tests.journeys.interruptions import (
     RESUME,
@@ -42,8 +42,9 @@ def _disturb_kubeadm(journey, command, component, script):
 
 
 def _before_node(script):
-    """Flags that run a script on the node, after the preflight checks."""
-    return f"--hooks-on-node --before-node {shlex.quote(shlex.join(['sh', '-c', script]))}"
+    """Flags that run a script on the node, after the preflight checks. Only once: a resume may repeat the hook."""
+    once = f"[ ! -e /root/hook-ran ] || exit 0\ntouch /root/hook-ran\n{script}"
+    return f"--hooks-on-node --before-node {shlex.quote(shlex.join(['sh', '-c', once]))}"
 
 
 def find_host_problems_before_any_change(journey):
@@ -93,12 +94,12 @@ def roll_back_a_hanging_kubeadm_without_the_api(journey):
     rollback = f"orchestrator upgrade rollback {plane}"
     with journey.discarding_writes():
         script = f"pkill -STOP -x kubeadm; {BREAK_THE_API_SERVER}"
-        hung = _disturb_kubeadm(journey, f"{APPLY} {plane} --kubeadm-timeout 2m", "kube-apiserver", script)
+        hung = _disturb_kubeadm(journey, f"{APPLY} {plane} --kubeadm-timeout 3m", "kube-apiserver", script)
         assert not journey.ssh(plane, "pidof kubeadm || true")
         journey.run(rollback, codes=(20,))  # it would keep the flag
         done = journey.run(f"{rollback} --old-settings")
 
-    assert "timed out after 2m" in hung.unwrapped
+    assert "timed out after 3m" in hung.unwrapped
     assert "already down" in done.confirmation
     stages.assert_version(journey, OLD)
     journey.run(rollback, codes=(20,))
@@ -110,6 +111,7 @@ def survive_kubeadms_own_rollback_and_a_network_cut(journey):
     failed = _disturb_kubeadm(journey, f"{APPLY} {plane}", "kube-controller-manager", "systemctl stop kubelet")
     journey.ssh(plane, "systemctl start kubelet")
     until("the old API server", lambda: journey.site.running().get("kube-apiserver") == f"v{OLD}")
+    outcome.wait_for_hosts(journey)
 
     disturb(journey, RESUME, kubeadm_replaces(journey, "kube-apiserver"), partial(cut_the_network, journey))
 
@@ -147,6 +149,7 @@ def upgrade_a_worker_despite_a_full_disk_and_colleagues(journey):
 
 def upgrade_a_worker_despite_a_lock_a_network_cut_and_a_power_cut(journey):
     worker = journey.site.workers[1]
+    has_kubeadm = in_step(journey, "packages.install", kind="finished")
     is_draining = in_step(journey, "node.drain")
 
     def apt_waits():
@@ -154,8 +157,9 @@ def upgrade_a_worker_despite_a_lock_a_network_cut_and_a_power_cut(journey):
 
     def cause_the_faults(_):
         journey.ssh(worker, "touch /run/let-go")
-        until("the drain", is_draining)
+        until("the new kubeadm", has_kubeadm)
         journey.ssh(worker, PAUSE_DPKG)
+        until("the drain", is_draining)
         cut_the_network(journey, worker)
         until("dpkg to pause", lambda: journey.ssh(worker, DPKG_IS_PAUSED))
         cut_the_power(journey, worker)

@@ -69,6 +69,13 @@ def workload_downtime(findings: Sequence[Finding]) -> str:
     return "none expected"
 
 
+def rollback_workload_downtime(rollback: PreparedRollback) -> str:
+    """Say which workloads go down during a rollback."""
+    if rollback.data_dir:
+        return "possible for all applications, because etcd's data is replaced"
+    return workload_downtime(rollback.findings)
+
+
 def affected_workloads(findings: Iterable[Finding], *checks: str) -> list[str]:
     """Return the workloads that these checks have reported."""
     return [name for finding in findings if finding.check in checks for name in finding.workloads]

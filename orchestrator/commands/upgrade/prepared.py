@@ -90,3 +90,4 @@ class PreparedRollback:
     losses: tuple[str, ...]  # descriptions of the data that the rollback loses
     api_address: ApiAddress | None = None  # None unless control plane nodes hold the API's address
     data_dir: str = ""  # etcd's data directory, if its contents are replaced
+    findings: tuple[Finding, ...] = ()  # what its drain does to workloads

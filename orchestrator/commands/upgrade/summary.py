@@ -17,6 +17,7 @@ from orchestrator.commands.upgrade.downtime import (
     MAX_NAMES,
     affected_workloads,
     rollback_api_downtime,
+    rollback_workload_downtime,
     upgrade_api_downtime,
     workload_downtime,
 )
@@ -105,6 +106,7 @@ def rollback_confirmation(rollback: PreparedRollback, cluster: str, accepted: Co
         *wrap_to_terminal(f"{title} ({estimated_duration(plan, no_measured_durations)})", _HANGING_INDENT),
         *outline(plan),
         *_labelled("API downtime", rollback_api_downtime(rollback)),
+        *_labelled("Workload downtime", rollback_workload_downtime(rollback)),
         *_labelled("DATA LOSS" if rollback.losses else "Data loss", ". ".join(rollback.losses) or "none"),
     ]
     if rollback.data_dir:

@@ -22,7 +22,7 @@ from orchestrator.maintenance.forecast.survey import read_facts, survey_plan
 SHOWN = 10
 
 
-def _read_and_forecast(app: Connection, plan: Plan) -> NodeForecast:
+def read_and_forecast(app: Connection, plan: Plan) -> NodeForecast:
     """Forecast a plan. The whole cluster is read only if the plan affects workloads."""
     now = app.clock.wall()
     if not _affects_workloads(app, plan, now):
@@ -52,7 +52,7 @@ def _removes_nodes(plan: Plan) -> bool:
 
 def precheck(app: Connection, plan: Plan) -> tuple[Blocked, ...]:
     """Report the impact of a plan's drains on workloads, and return what blocks the command."""
-    forecast = _read_and_forecast(app, plan)
+    forecast = read_and_forecast(app, plan)
     _report(app, forecast)
     return (output.blocked(forecast),) if any(each.blocks_command for each in forecast.applications) else ()
 
@@ -64,7 +64,7 @@ def displaced_workloads(app: Connection, plan: Plan) -> tuple[str, ...]:
     """
     if not _removes_nodes(plan):
         return ()
-    applications = _read_and_forecast(app, plan).applications
+    applications = read_and_forecast(app, plan).applications
     return tuple(each.name for each in applications if each.worst_impact.verdict.is_worse_than(Verdict.RESCHEDULED))
 
 

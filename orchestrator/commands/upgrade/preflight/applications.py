@@ -13,7 +13,7 @@ from orchestrator import suggest
 from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.maintenance.drain_rules.params import AT_RISK
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
-from orchestrator.maintenance.forecast.facts import ApplicationForecast, PodImpact, Verdict
+from orchestrator.maintenance.forecast.facts import ApplicationForecast, NodeForecast, PodImpact, Verdict
 from orchestrator.maintenance.forecast.output import refusal
 from orchestrator.text import names
 
@@ -29,7 +29,11 @@ _WARNINGS = (
 
 def applications(situation: Situation) -> Iterator[Finding]:
     """Find workloads that block the upgrade, delay it, or will have downtime."""
-    forecast = situation.forecast
+    return forecast_findings(situation.forecast)
+
+
+def forecast_findings(forecast: NodeForecast) -> Iterator[Finding]:
+    """Report what the drains of an upgrade or a rollback do to workloads."""
     if blocking := [each for each in forecast.applications if each.blocks_command]:
         _, remedy = refusal(forecast)
         yield _finding(AT_RISK, Severity.FORBIDDEN, blocking, _RISK, remedy)

@@ -8,6 +8,7 @@ older etcd cannot read the current data, kubeadm's copy of the data is restored 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 
 from orchestrator import suggest
 from orchestrator.cluster.cached import CachedCluster, load_cached_cluster
@@ -17,6 +18,7 @@ from orchestrator.cluster.facts.emulation import configured_trial
 from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.unfinished.check import refuse_unfinished
+from orchestrator.commands.upgrade.preflight.applications import forecast_findings
 from orchestrator.commands.upgrade.prepared import PreparedRollback
 from orchestrator.commands.upgrade.rollback import trial as trials
 from orchestrator.commands.upgrade.rollback.checks import (
@@ -26,7 +28,7 @@ from orchestrator.commands.upgrade.rollback.checks import (
 )
 from orchestrator.commands.upgrade.rollback.decryption import check_decryption
 from orchestrator.commands.upgrade.rollback.kubeadm_backups import RollbackTarget
-from orchestrator.commands.upgrade.rollback.plan import RollbackRequest, rollback
+from orchestrator.commands.upgrade.rollback.plan import RollbackRequest, rollback, with_upgrade_cleanup
 from orchestrator.commands.upgrade.rollback.restore_point import (
     RestorePoint,
     choose_restore_point,
@@ -52,8 +54,10 @@ from orchestrator.maintenance.etcd.hosts import refuse_foreign_data
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import read_members
 from orchestrator.maintenance.etcd.status import read_hosts
+from orchestrator.maintenance.forecast.command import read_and_forecast
 from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
+from orchestrator.maintenance.verification.earlier_runs import unfinished_run
 from orchestrator.transport.locate import network_address, provider_of
 
 #: The values of --accept.
@@ -90,7 +94,8 @@ def prepare(
         nodes = app.reader.nodes()
     except ApiUnreachable as err:
         if node:
-            return _prepare_without_api(app, node, err, options_with(api_address=None), choice, say)
+            prepared = _prepare_without_api(app, node, err, options_with(api_address=None), choice, say)
+            return _with_cleanup_and_forecast(app, prepared)
         err.remedy = f"if the only API server is down, pass its node: {suggest.orchestrator(_COMMAND, 'NODE')}"
         raise
 
@@ -102,10 +107,19 @@ def prepare(
 
     node_is_in_trial = node in control_planes and configured_trial(reader.kubeadm_configuration())
     if not node or node_is_in_trial:
-        return trials.prepare(app, nodes, node, options, detour=detour, choice=choice, say=say)
-    if service_rollback := services.prepare(app, node, nodes, options, say):
-        return _without_losses(service_rollback)
-    return _prepare_node(app, node, nodes, options, choice, say)
+        prepared = trials.prepare(app, nodes, node, options, detour=detour, choice=choice, say=say)
+    elif service_rollback := services.prepare(app, node, nodes, options, say):
+        prepared = _without_losses(service_rollback)
+    else:
+        prepared = _prepare_node(app, node, nodes, options, choice, say)
+    return _with_cleanup_and_forecast(app, prepared)
+
+
+def _with_cleanup_and_forecast(app: Connection, prepared: PreparedRollback) -> PreparedRollback:
+    plan = prepared.plan
+    if upgrade := unfinished_run("upgrade", app.session.server):
+        plan = with_upgrade_cleanup(plan, upgrade.plan)
+    return replace(prepared, plan=plan, findings=tuple(forecast_findings(read_and_forecast(app, plan))))
 
 
 def _prepare_without_api(

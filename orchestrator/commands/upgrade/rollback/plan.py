@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
@@ -99,6 +99,17 @@ def rollback(node: str, to: Version, manifest_backups: RollbackTarget | None, re
     tidy = step(TidyHost.Params(), FILE_S)
     build.wave([*with_hooks, tidy])
     return build.plan(KIND, f"roll back {node} to {to}")
+
+
+def with_upgrade_cleanup(plan: Plan, upgrade: Plan) -> Plan:
+    """Also remove the files that an unfinished upgrade has left on the hosts that are rolled back."""
+    build = PlanBuilder()
+    build.waves.extend(plan.waves)
+    name_by_host = {step.node: step.params.plan for step in upgrade.steps_of(TidyHost.Params)}
+    hosts = [host for host in plan.nodes() if host in name_by_host]
+    if hosts:
+        build.wave(*([build.step(host, TidyHost.Params(plan=name_by_host[host]), FILE_S)] for host in hosts))
+    return replace(plan, waves=tuple(build.waves))
 
 
 def _downgrade_steps(
