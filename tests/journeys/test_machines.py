@@ -15,7 +15,7 @@ from tests.lab.upgrading import NEW
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 SETUP = Setup(Shape(1, 1))
-FIRST, SECOND, FLATCAR = "journey-first", "journey-second", "journey-flatcar"
+FIRST, FLATCAR = "journey-first", "journey-flatcar"
 ADD = f"orchestrator node add --role worker {stages.CGROUP_V1}"
 #: Source: the unit in Flatcar's containerd system extension. With these settings, no kubelet could work.
 LIKE_FLATCAR = r"""
@@ -69,7 +69,6 @@ def remove_that_worker(journey):
     journey.state.workers.remove(FLATCAR)
 
     stages.assert_removed(journey, FLATCAR)
-    lab("machine", "remove", FLATCAR)
 
 
 def replace_the_worker_in_an_os_update(journey):
@@ -85,10 +84,9 @@ def replace_the_worker_in_an_os_update(journey):
 
 
 def replace_the_worker_in_an_upgrade_despite_a_kill_in_each_step(journey):
-    journey.add_machine(SECOND)
-
-    kill_in_each_step(journey, f"orchestrator upgrade apply --strategy replace --machines {SECOND}")
-    journey.state.workers = [SECOND]
+    """The new machine is the one that was removed earlier."""
+    kill_in_each_step(journey, f"orchestrator upgrade apply --strategy replace --machines {FLATCAR}")
+    journey.state.workers = [FLATCAR]
 
     stages.assert_version(journey, NEW)
     stages.assert_removed(journey, FIRST)

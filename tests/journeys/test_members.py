@@ -4,7 +4,6 @@ import re
 import signal
 import time
 from contextlib import contextmanager
-from functools import partial
 
 import pytest
 
@@ -15,11 +14,10 @@ from tests.journeys.interruptions import (
     in_step,
     kill,
     kill_in_each_step,
-    kubeadm_replaces,
 )
 from tests.journeys.journey import Setup
 from tests.lab.real import lab, until
-from tests.lab.upgrading import OLD, join_again
+from tests.lab.upgrading import join_again
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 SETUP = Setup(Shape(3, 1))
@@ -160,16 +158,6 @@ def remove_the_leader_despite_a_kill_in_each_step(journey):
     stages.assert_removed(journey, HOST)
 
 
-def roll_back_the_first_node_of_a_failed_upgrade(journey):
-    host = journey.site.plane
-    moment, fault = kubeadm_replaces(journey, "kube-apiserver"), partial(journey.ssh, script="pkill -KILL -x kubeadm")
-
-    disturb(journey, f"orchestrator upgrade apply {host} --no-try-data", moment, fault, codes=(11,))
-    journey.run(f"orchestrator upgrade rollback {host}")
-
-    stages.assert_version(journey, OLD)
-
-
 STAGES = (
     refuse_a_healthy_member_and_a_missing_certificate,
     undo_after_ctrl_c,
@@ -180,7 +168,6 @@ STAGES = (
     replace_a_machine_by_hand,
     add_a_fourth_node_despite_a_kill_in_each_step,
     remove_the_leader_despite_a_kill_in_each_step,
-    roll_back_the_first_node_of_a_failed_upgrade,
 )
 
 

@@ -6,6 +6,7 @@ import pytest
 
 from lab import versions
 from lab.state import Shape
+from lab.upgrades.askers import ServiceClient
 from tests.journeys import stages
 from tests.journeys.interruptions import (
     kill_in_each_step,
@@ -27,8 +28,13 @@ def plan_and_refuse_to_start_with_a_worker(journey):
 
 
 def upgrade_by_two_versions(journey):
-    journey.run("orchestrator upgrade apply --to 1.33")
+    _, with_one_replica = journey.state.applications
 
+    with ServiceClient(journey.site.access, with_one_replica, every_s=0.05) as client:
+        journey.run("orchestrator upgrade apply --to 1.33")
+        answers = client.stop()
+
+    assert answers.failures == (), str(answers)
     stages.assert_version(journey, OLD)
     assert [cordon.node for cordon in journey.cordons] == journey.nodes * 2
     assert all(earlier.until <= later.since for earlier, later in pairwise(journey.cordons))

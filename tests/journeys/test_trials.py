@@ -38,6 +38,7 @@ def _no_failed_request(journey):
 
 def start_a_trial(journey):
     served = journey.site.real.kubectl("api-versions")
+    journey.run("orchestrator resources export ./before --namespace kube-system")
 
     with _no_failed_request(journey):
         journey.run(TRIAL)
@@ -53,6 +54,7 @@ def roll_back_despite_a_kill_in_each_step(journey):
 
     for host in journey.control_plane_nodes:
         stages.assert_packages(journey, host, OLD)
+    journey.run("orchestrator resources diff ./before --live --namespace kube-system")
 
 
 def start_again_despite_a_kill_in_each_step(journey):
