@@ -54,7 +54,7 @@ def roll_back_despite_a_kill_in_each_step(journey):
 
     for host in journey.control_plane_nodes:
         stages.assert_packages(journey, host, OLD)
-    journey.run("orchestrator resources diff ./before --live --namespace kube-system")
+    journey.run("orchestrator resources diff ./before --live")
 
 
 def start_again_despite_a_kill_in_each_step(journey):
