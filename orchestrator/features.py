@@ -100,6 +100,8 @@ class RunKind(NamedTuple):
     #: `(run, plan, history)`: return the plan that undoes the run.
     #: The default undoes a drain. Use "" if the run cannot be undone.
     undo: FunctionName = "maintenance.drain.plan:undo"
+    #: `(undo_plan)`: return lines about what the undo destroys, for its confirmation.
+    undo_consequences: FunctionName = ""
     #: `(app, outcome)`: return the JSON outcome and the text for the result of an undo.
     undo_result: FunctionName = ""
 

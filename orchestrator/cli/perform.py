@@ -171,7 +171,12 @@ def _announce_plan(app: App, plan: Plan, summary: str = "") -> None:
             say("\n".join(aligned(next_commands(stopped))))
         say(summary.rstrip("\n"))
     elif app.needs_confirmation(plan):
-        say(describe_plan(plan, app.cluster_label))
+        say("\n".join([describe_plan(plan, app.cluster_label), *_undo_consequences(plan)]))
+
+
+def _undo_consequences(plan: Plan) -> list[str]:
+    import_path = plan.undone_run and run_kind(runs.kind_of(plan.undone_run)).undo_consequences
+    return list(load(import_path)(plan)) if import_path else []
 
 
 def describe_plan(plan: Plan, cluster: str) -> str:

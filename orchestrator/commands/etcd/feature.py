@@ -37,10 +37,15 @@ FEATURE = Feature(
         "restore": RunKind(
             verification=Verification.AFTER_A_REPAIR,
             undo="commands.etcd.restore.plan:undo",
+            undo_consequences="commands.etcd.restore.summary:restore_undo_consequences",
             resume_wrapper="commands.etcd.recovery.cli:resume_restore",
             result="commands.etcd.recovery.cli:resumed_restore_result",
         ),
-        "rebuild": RunKind(verification=Verification.AFTER_A_REPAIR, undo="commands.etcd.rebuild.plan:undo"),
+        "rebuild": RunKind(
+            verification=Verification.AFTER_A_REPAIR,
+            undo="commands.etcd.rebuild.plan:undo",
+            undo_consequences="commands.etcd.restore.summary:rebuild_undo_consequences",
+        ),
         "replace-member": RunKind(
             verification=Verification.AFTER_A_REPAIR,
             undo="commands.etcd.replace_member.plan:undo",

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 
 from orchestrator.accepting import shown_name
 from orchestrator.commands.etcd.restore.snapshot_time import last_heartbeat
-from orchestrator.commands.etcd.restore.steps import CompareStates, SwapData
+from orchestrator.commands.etcd.restore.steps import CompareStates, PutOldDataBack, SwapData
 from orchestrator.engine.plan import Plan
 from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
@@ -15,6 +15,7 @@ from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.output.text import short_duration, wrap_to_terminal
 
 _DATA_LOSS = "Data loss: everything written to the cluster after the snapshot"
+_API_DOWNTIME = "Downtime:  the API, usually less than a minute"
 
 
 def restore_summary(
@@ -33,11 +34,25 @@ def restore_summary(
         f"restore etcd from {params.snapshot_name}",
         f"Taken:     {_when_taken(verified, now)}",
         _DATA_LOSS,
-        "Downtime:  the API, usually less than a minute",
+        _API_DOWNTIME,
         *wrap_to_terminal(f"Workload downtime: {downtime}", 2),
         *_data_directories(plan),
     ]
     return layout(head, steps, accepted)
+
+
+def restore_undo_consequences(undo: Plan) -> list[str]:
+    """Say what the undo of a restore costs. It costs nothing if etcd has never run on the restored data."""
+    if any(step.params.etcd_was_started for step in undo.steps_of(PutOldDataBack.Params)):
+        return ["Data loss: everything written to the cluster since the restore", _API_DOWNTIME]
+    return []
+
+
+def rebuild_undo_consequences(undo: Plan) -> list[str]:
+    """Say what the undo of a rebuild costs. With `--abandon`, it leaves the control plane alone."""
+    if any(step.action == "rebuild.undo" for step in undo.steps()):
+        return ["Downtime:  the API, until you rebuild the control plane again"]
+    return []
 
 
 def _when_taken(verified: VerifiedSnapshot, now: float) -> str:
