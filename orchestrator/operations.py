@@ -359,7 +359,8 @@ class App(Connection):
         """Return whether the user must confirm the plan: it changes several nodes, or can lose data."""
         must_type_cluster_name = any(step.params.cluster_name for step in plan.steps())
         step_needs_confirmation = any(step.params.NEEDS_CONFIRMATION for step in plan.steps())
-        risky = must_type_cluster_name or step_needs_confirmation or _ignores_budgets(plan)
+        step_asks = self._confirm is not None and any(step.params.ASKS_ON_A_TERMINAL for step in plan.steps())
+        risky = must_type_cluster_name or step_needs_confirmation or step_asks or _ignores_budgets(plan)
         return not self.settings.yes and (risky or len(plan.nodes()) > 1)
 
     def _ask(self, plan: Plan) -> None:

@@ -55,6 +55,8 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     # ---- how a kind of step is confirmed and shown ------------------------------------------------------------------
     #: The step can lose data, so the operator confirms the plan even if it changes only one node.
     NEEDS_CONFIRMATION: ClassVar[bool] = False
+    #: The same, but only on a terminal, because a release has let scripts run the step without `--yes`.
+    ASKS_ON_A_TERMINAL: ClassVar[bool] = False
     #: False if `Step.node` is not a node's name, but that of another part of the plan, such as a step of a playbook.
     ON_NODE: ClassVar[bool] = True
     #: The node's result after this step, such as `added`, if it differs from the command's result for other nodes.

@@ -55,6 +55,7 @@ class Simulation:
         self.host_lock, self.object_server = FakeLeases(site.clock), None
         self._servers, self.records = ExitStack(), FakeRecords()
         self.stalled_steps = set()  # see `CheckedActions`
+        self.confirm = None  # set it to answer confirmations, as on a terminal
         home.mkdir(exist_ok=True)
         self.kubeconfig = home / "config"
         self.kubeconfig.write_bytes(site.planes()[0].files[ADMIN_CONF])
@@ -141,6 +142,7 @@ class SimulatedApp(App):
         super().__init__(*args, **kwargs)
         self._simulation, self._site, self._life = simulation, simulation.site, life
         self.clock, self.records = self._site.clock, simulation.records
+        self._confirm = simulation.confirm or self._confirm
         self.settings = replace(self.settings, owner=self.settings.owner or self._site.rules.owner)
         self._site.leases.life = simulation.host_lock.life = life
 

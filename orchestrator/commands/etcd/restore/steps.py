@@ -461,6 +461,8 @@ class PutOldDataBack(HostStep):
     script_text = script(__file__, "put_old_data_back.sh")
 
     class Params(HostParams, frozen=True):
+        ASKS_ON_A_TERMINAL = True
+
         stop_step_id: str = msgspec.field(name="stopped")  # the step that stopped etcd; "" if there is none
         use_bumped_copy: bool = msgspec.field(name="raised")  # the copy of the old data that has a higher revision
         etcd_was_started: bool = msgspec.field(name="served")  # on the restored data

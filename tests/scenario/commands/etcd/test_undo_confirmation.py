@@ -17,5 +17,17 @@ def test_undo_says_what_is_lost_before_it_asks(tmp_path, monkeypatch, prepare, c
     simulation = Simulation(kubeadm_cluster(), tmp_path, monkeypatch)
     prepare(simulation)
     simulation.run(command)
+    simulation.confirm = lambda _plan: False
 
     assert consequence in simulation.run("undo last", code=20).err
+
+
+@pytest.mark.slow
+def test_scripts_still_undo_the_restore_of_one_node_without_yes(tmp_path, monkeypatch):
+    simulation = Simulation(kubeadm_cluster(), tmp_path, monkeypatch)
+    etcd.back_up(simulation)
+    simulation.run(etcd.RESTORE)
+
+    simulation.run("undo last")
+
+    assert etcd.data_of(simulation.site) == {"original"}
