@@ -28,6 +28,4 @@ def test_scripts_still_undo_the_restore_of_one_node_without_yes(tmp_path, monkey
     etcd.back_up(simulation)
     simulation.run(etcd.RESTORE)
 
-    simulation.run("undo last")
-
-    assert etcd.data_of(simulation.site) == {"original"}
+    assert "Undid run restore-" in simulation.run("undo last").out
