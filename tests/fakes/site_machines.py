@@ -399,6 +399,8 @@ class FakeMachine:
     # ---- power ------------------------------------------------------------------------------------------------------
 
     def power_off(self):
+        if self.on and "etcd" in self.components and self.etcd.live:
+            self.etcd.stops()  # acknowledged writes are on its disk
         self.on, self.off_at = False, self.site.wall()
         for errand in self.errands.values():
             if errand.state == "running":
