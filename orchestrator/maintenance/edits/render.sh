@@ -19,6 +19,7 @@ for target; do
     *) phase addon "$target" --print-manifest && { heading addon "$target"; body < printed; } ;;
   esac || { heading failed "$target"; body < errors; }
 done
-for file in written/*.yaml; do
+# kubeadm 1.31 creates a subdirectory for each phase. Source: a run of kubeadm 1.31.4.
+for file in written/*.yaml written/tmp/*/*.yaml written/*/*.yaml; do
   if [ -f "$file" ]; then heading manifest "$file"; body < "$file"; fi
 done
