@@ -2,6 +2,7 @@
 
 import pytest
 
+from lab import versions
 from orchestrator.errors import FactUnreadable
 from orchestrator.maintenance.edits import patches, survey
 from orchestrator.maintenance.edits.settings import describe
@@ -63,6 +64,17 @@ def test_unedited_manifests_have_no_edits_even_for_the_next_kubeadm(host):
     assert (before.edits, host.compare().edits) == ((), ())
     assert set(before.planned) == {"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"}
     assert not list(host.path("/var/tmp").iterdir())
+
+
+@pytest.mark.lab_full
+@pytest.mark.parametrize("version", [versions.OLDEST, "1.32.3"])
+def test_older_kubeadm_renders_all_manifests(host, version):
+    host.install(version)
+    host.write_manifests()
+
+    found = host.compare()
+
+    assert (len(found.planned), found.edits) == (4, ())
 
 
 def test_edits_survive_the_next_kubeadm_along_with_its_own_changes(host):

@@ -21,12 +21,12 @@ class KubeadmHost(ShellHost):
 
     def __init__(self, root):
         super().__init__(root)
-        self.shared_directories = tuple(programs.node(version).resolve() for version in (OLD, NEW))
         self.configuration = {"apiVersion": "kubeadm.k8s.io/v1beta4", "kind": "ClusterConfiguration"}
         self.install(OLD)
 
     def install(self, version):
         self.version = version
+        self.shared_directories = (*self.shared_directories, programs.node(version).resolve())
         self.path("/usr/bin/kubeadm").unlink(missing_ok=True)
         self.path("/usr/bin/kubeadm").symlink_to(programs.node(version).resolve() / "kubeadm")
 

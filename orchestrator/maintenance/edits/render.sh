@@ -20,6 +20,6 @@ for target; do
   esac || { heading failed "$target"; body < errors; }
 done
 # kubeadm 1.31 creates a subdirectory for each phase. Source: a run of kubeadm 1.31.4.
-for file in written/*.yaml written/tmp/*/*.yaml written/*/*.yaml; do
+for file in written/*.yaml written/tmp/*/*.yaml; do
   if [ -f "$file" ]; then heading manifest "$file"; body < "$file"; fi
 done

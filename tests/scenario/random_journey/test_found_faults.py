@@ -125,6 +125,7 @@ def test_undo_deletes_a_partial_snapshot_while_the_api_is_down(simulation):
     simulation.run("undo last --yes")
 
     assert not temporary_files(host)
+    assert list(simulation.site.kept.glob("staging/*")) == []
 
 
 def test_undo_warns_about_a_snapshot_on_an_unreachable_host(simulation):

@@ -238,7 +238,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     """Put the old data back, and start the control plane on it."""
     has_changed_hosts = any(step.id in history for step in plan.steps() if step.action.startswith("restore."))
     if not has_changed_hosts:
-        return Plan("release", f"release {run}", waves=())
+        return _undo_staging(run, plan)
     control_planes, stage_params = _read_restore_plan(plan)
     build = ControlPlaneBuilder(
         stage_params.plan, control_planes, new_data_dir=stage_params.new_data_dir, undone_run=run
@@ -270,6 +270,14 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
         original_data_dir = stage_params.link or stage_params.data_dir
         build.on_first_member(steps.UpdateKubeadmDataDir.Params(path=original_data_dir), FILE_S)
     build.clean_up()
+    return build.plan("release", f"release {run}")
+
+
+def _undo_staging(run: str, plan: Plan) -> Plan:
+    """Only delete the unencrypted copy of the snapshot on this machine."""
+    build = PlanBuilder(undone_run=run, without_api=True, lock_node=min(plan.nodes()))
+    for step in plan.steps_of(UnstageFiles.Params):
+        build.add(step.node, UnstageFiles.Params(plan=step.params.plan), FILE_S)
     return build.plan("release", f"release {run}")
 
 
