@@ -75,6 +75,8 @@ def test_older_kubeadm_renders_all_manifests(host, version):
     found = host.compare()
 
     assert (len(found.planned), found.edits) == (4, ())
+    addons = host.kubeadm()[0].render(["coredns", "kube-proxy"], {})
+    assert [addon["kind"] for addon in addons.values()] == ["Deployment", "DaemonSet"]
 
 
 def test_edits_survive_the_next_kubeadm_along_with_its_own_changes(host):

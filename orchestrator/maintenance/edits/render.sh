@@ -12,11 +12,17 @@ at_exit 'rm -rf -- "$dir"'
 cd "$dir" && mkdir patches written && tar -x -m -o -f - || exit 1
 export KUBEADM_INIT_DRYRUN_DIR="$dir/written"
 phase() { with_proxies kubeadm init phase "$@" --config=configuration.yaml > printed 2> errors; }
+addon() {
+  phase addon "$1" --print-manifest && return
+  # Source: a run of kubeadm 1.31.4. It refuses that flag with --config. Its dry run prints each object, indented.
+  grep -q 'can not mix' errors && phase addon "$1" --dry-run || return
+  awk '/^\[dryrun\] Attached object/ { print "---" } sub(/^\t/, "")' printed > objects && mv objects printed
+}
 for target; do
   case $target in
     control-plane) phase control-plane all --dry-run ;;
     etcd) phase etcd local --dry-run ;;
-    *) phase addon "$target" --print-manifest && { heading addon "$target"; body < printed; } ;;
+    *) addon "$target" && { heading addon "$target"; body < printed; } ;;
   esac || { heading failed "$target"; body < errors; }
 done
 # kubeadm 1.31 creates a subdirectory for each phase. Source: a run of kubeadm 1.31.4.
