@@ -10,5 +10,5 @@ install -m 4755 "$1/usr/lib/cargo/bin/sudo" /usr/bin/sudo
 printf '%s\n' 'Defaults env_reset, use_pty' 'Defaults secure_path="/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin"' \
   'root ALL=(ALL:ALL) ALL' '@includedir /etc/sudoers.d' > /etc/sudoers
 for path in $(dpkg-query --listfiles coreutils | grep 'bin/' | grep -vE '/(cp|mv|rm)$'); do
-  [ ! -e "$1/usr/lib/cargo/bin/coreutils/${path##*/}" ] || busybox ln -sf "$1/usr/bin/coreutils" "$path"
+  [ ! -e "$1/usr/lib/cargo/bin/coreutils/${path##*/}" ] || cp --symbolic-link --remove-destination "$1/usr/bin/coreutils" "$path"
 done

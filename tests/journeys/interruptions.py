@@ -17,7 +17,10 @@ _POLL_S = 0.05
 
 
 def in_step(journey, action, *, on=(), kind="started"):
-    """The moment at which the next step with this action starts, on one of these hosts or any. It returns the host."""
+    """The moment at which the next step with this action starts, on one of these hosts or any. It returns the host.
+
+    A resumed step does not start again.
+    """
     since = time.time()
 
     def host():
@@ -36,8 +39,12 @@ def shows(journey, text):
 
 def kubeadm_replaces(journey, component, *, on=()):
     """The moment at which kubeadm has written a new manifest. It returns the host."""
-    host, is_replacing = in_step(journey, "kubeadm.upgrade", on=on), shows(journey, f"replacing {component}")
-    return lambda: is_replacing() and host()
+
+    def host():
+        hosts = [row.split()[0] for row in journey.terminal.lines if f"replacing {component}" in row]
+        return next((name for name in hosts if name in on or not on), None)
+
+    return host
 
 
 def disturb(journey, command, moment, act, *, codes=(0,)):

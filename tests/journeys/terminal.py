@@ -44,8 +44,8 @@ class Screen:
 
         A command for a single node may print the same summary without asking.
         """
-        found = re.search(rf"(?m)^{label}:\s*(.*(?:\n +\D.*)*)", self.confirmation or self.text)
-        return found[1] if found else ""
+        found = re.search(rf"(?m)^( *){label}:\s*(.*(?:\n\1 +\D.*)*)", self.confirmation or self.text)
+        return found[2] if found else ""
 
     @property
     def announces_api_downtime(self):
