@@ -15,7 +15,13 @@ from typing import Any
 from orchestrator import suggest
 from orchestrator.child_process import ChildProcess
 from orchestrator.cluster.connection import Connection, DryRun
-from orchestrator.cluster.node_lock import FilteredSink, NodeLock, deleting_restored_lease, hold_api_lock_too
+from orchestrator.cluster.node_lock import (
+    FilteredSink,
+    NodeLock,
+    deleting_leftover_lease,
+    deleting_restored_lease,
+    hold_api_lock_too,
+)
 from orchestrator.engine import runs
 from orchestrator.engine.actions import Action, Actions, Tools
 from orchestrator.engine.event_log import EventLog
@@ -249,7 +255,8 @@ class App(Connection):
             self._record_availability(plan, sink),
             stopping(lambda stop: self._say(stopping_text(stop))) as stop,
             _rollback_hint_on_error(plan, journal),
-            self._hold_api_lock_too(plan, journal.run),
+            self._deleting_leftover_lease(plan, journal.run),
+            self._hold_api_lock_too(plan, journal.run, resumed=resumed),
         ):
             execute(
                 plan,
@@ -304,7 +311,18 @@ class App(Connection):
             return PlaybookLease(self.session, self.clock)
         return KubeLeases(self.session, self.clock)
 
-    def _hold_api_lock_too(self, plan: Plan, run: str) -> contextlib.AbstractContextManager[None]:
+    def _deleting_leftover_lease(self, plan: Plan, run: str) -> contextlib.AbstractContextManager[None]:
+        if lock_location(plan) is LockLocation.API:  # such a run takes a leftover Lease over when it starts
+            return contextlib.nullcontext()
+
+        def has_stopped(holder_run: str) -> bool:
+            return holder_run == run or self._has_process_exited(holder_run)
+
+        return deleting_leftover_lease(self._api_lock(plan), has_stopped)
+
+    def _hold_api_lock_too(
+        self, plan: Plan, run: str, *, resumed: bool = False
+    ) -> contextlib.AbstractContextManager[None]:
         """Also hold the Lease if the API server responds, because other runs only check the Lease."""
         location = lock_location(plan)
         if location is LockLocation.HOST and any(step.params.reverts_etcd for step in plan.steps()):
@@ -328,7 +346,9 @@ class App(Connection):
             title=display_title(plan.title),
         )
         is_undo = bool(plan.undone_run)  # an undo continues even if another run holds the Lease
-        return hold_api_lock_too(store, lease, run, self.sink, fail_if_held=not is_undo)
+        return hold_api_lock_too(
+            store, lease, run, self.sink, fail_if_held=not is_undo, expects_downtime=is_undo or resumed
+        )
 
     def _window_check(self, plan: Plan, journal: Journal) -> Callable[[Lane], str]:
         """Return a function that says why the maintenance window keeps work from starting on a node, if it does."""

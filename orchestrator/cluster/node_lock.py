@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import secrets
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import msgspec
 
@@ -17,7 +17,7 @@ from orchestrator.engine.clock import Clock
 from orchestrator.engine.events import Event, Sink
 from orchestrator.engine.host import Host
 from orchestrator.engine.lease import Lease, LeaseRecord, LeaseStore
-from orchestrator.errors import ApiConflict, ApiError, ApiNotFound, ApiUnreachable, HostError, Locked
+from orchestrator.errors import ApiConflict, ApiError, ApiNotFound, ApiUnreachable, HostError, Locked, OrchestratorError
 from orchestrator.shell import command_line, script
 
 #: The timeout of each operation on the lock file.
@@ -119,7 +119,7 @@ class FilteredSink:
 
 @contextlib.contextmanager
 def hold_api_lock_too(
-    store: LeaseStore, lease: Lease, run: str, sink: Sink, *, fail_if_held: bool = True
+    store: LeaseStore, lease: Lease, run: str, sink: Sink, *, fail_if_held: bool = True, expects_downtime: bool = False
 ) -> Iterator[None]:
     """Hold the cluster's Lease in addition to the lock on a disk, if the API server responds. Other runs check it.
 
@@ -127,6 +127,8 @@ def hold_api_lock_too(
 
     If another run holds the Lease, raise Locked. An undo passes `fail_if_held=False` to continue anyway, because the
     failed run may still hold it.
+
+    With `expects_downtime`, an unreachable API causes no warning: a resumed or undone run may have stopped it.
     """
     began = lease.clock.wall()
     with contextlib.ExitStack() as held:
@@ -137,7 +139,8 @@ def hold_api_lock_too(
             if fail_if_held:
                 raise
         except ApiError as err:
-            sink.emit(Event("lease.unseen", {"run": run, "why": str(err)}, "warning"))
+            if not (expects_downtime and isinstance(err, ApiUnreachable)):
+                sink.emit(Event("lease.unseen", {"run": run, "why": str(err)}, "warning"))
         yield
     if lease.reverts_etcd:  # the run may have reverted etcd to an earlier state
         _delete_restored_lease(store, began)
@@ -150,11 +153,33 @@ def deleting_restored_lease(store: LeaseStore, began: float) -> Iterator[None]:
     _delete_restored_lease(store, began)
 
 
+@contextlib.contextmanager
+def deleting_leftover_lease(store: LeaseStore, has_stopped: Callable[[str], bool]) -> Iterator[None]:
+    """After a run that may bring the API back, delete a Lease that could not be released while the API was down.
+
+    `has_stopped` returns whether the run with an ID is known to have stopped, so that its Lease need not expire first.
+    """
+
+    def is_leftover(record: LeaseRecord) -> bool:
+        return has_stopped(record.run)
+
+    try:
+        yield
+    except OrchestratorError:
+        _delete_lease_if(store, is_leftover)
+        raise
+    _delete_lease_if(store, is_leftover)
+
+
 def _delete_restored_lease(store: LeaseStore, began: float) -> None:
     """Delete a Lease that came back with restored data, such as that of the backup which took the snapshot."""
+    _delete_lease_if(store, lambda record: not record.is_held(began))
+
+
+def _delete_lease_if(store: LeaseStore, is_stale: Callable[[LeaseRecord], bool]) -> None:
     with contextlib.suppress(ApiError):  # the next run then takes it over
         record = store.read()
-        if record is not None and not record.is_held(began):
+        if record is not None and is_stale(record):
             store.delete(record)
 
 

@@ -116,6 +116,16 @@ def test_lease_of_a_run_that_began_after_the_restore_stays(store, clock, sink):
     assert store.record.run == "drain-1"
 
 
+@pytest.mark.parametrize(("holder", "is_deleted"), [("restore-1", True), ("drain-1", False)])
+def test_failed_run_only_deletes_the_lease_of_a_stopped_run(store, clock, holder, is_deleted):
+    lease(store, clock, holder).__enter__()
+
+    with pytest.raises(Refused), node_lock.deleting_leftover_lease(store, lambda run: run == "restore-1"):
+        raise Refused("a step is blocked", remedy="resume")
+
+    assert (store.record is None) == is_deleted
+
+
 def test_api_that_is_down_is_not_waited_for(store, clock, sink):
     store.down, began = True, clock.now()
 

@@ -83,6 +83,8 @@ def undisturbed(tmp_path_factory):
         life = Life()
         with prepared(OPERATIONS[name], tmp_path_factory.mktemp("operation")) as (simulation, line):
             simulation.run(line, life=life)
+            if simulation.site.serves():
+                assert simulation.site.leases.record is None
             deaths = [point for point in life.points() if point.kind == "write"]
             return Reference(
                 problems(OPERATIONS[name], simulation.site), executed_kinds(), deaths, simulation.stalled_steps

@@ -23,3 +23,20 @@ def test_failure_on_one_host_is_undone_on_all(tmp_path, monkeypatch, script):
     assert etcd.data_of(site) == {"original"}
     assert etcd.has_one_copy_of_the_data(site)
     assert shortcomings(site, OLD) == []
+    assert site.leases.read() is None
+    assert "cannot take the cluster's lock" not in failed.err
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("line", ["undo last --yes", "resume last"])
+def test_lease_is_free_after_a_restore_was_killed_with_the_api_down(tmp_path, monkeypatch, line):
+    site = kubeadm_cluster()
+    simulation = Simulation(site, tmp_path, monkeypatch)
+    etcd.back_up(simulation)
+    simulation.kill(etcd.RESTORE, after="swap")
+    assert not site.serves()
+
+    output = simulation.run(line)
+
+    assert site.leases.read() is None
+    assert "cannot take the cluster's lock" not in output.err
