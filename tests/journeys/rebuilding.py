@@ -4,7 +4,9 @@
 #: stays, because no DaemonSet would write it again. So does an empty disk for etcd.
 _ERASE = r"""
 systemctl stop kubelet
-for task in $(ctr -n k8s.io tasks ls -q); do ctr -n k8s.io tasks kill --signal KILL "$task" > /dev/null 2>&1 || true; done
+for task in $(ctr -n k8s.io tasks ls -q); do
+  ctr -n k8s.io tasks kill --signal KILL "$task" > /dev/null 2>&1 || true
+done
 rm -rf /etc/kubernetes
 cp -a /etc/cni/net.d/10-lab.conflist /root/
 kubeadm reset --force > /dev/null 2>&1
