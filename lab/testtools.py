@@ -15,6 +15,11 @@ def openssh() -> Path:
     return readymade.environment("openssh", f"openssh =={versions.OPENSSH}") / "bin"
 
 
+def sftp_server() -> Path:
+    """Return OpenSSH's sftp-server."""
+    return openssh().parent / "libexec/sftp-server"
+
+
 def procps() -> Path:
     """Return a directory with ps."""
     return readymade.environment("procps", "procps-ng") / "bin"

@@ -137,7 +137,6 @@ def lived(etcd):
     return etcd
 
 
-# The 3.5 tools also count deleted keys, and report no storage version.
 @pytest.mark.parametrize("etcd", ETCDS, indirect=True)
 def test_snapshot_facts_match_etcds_tools(lived, tmp_path):
     path = lived.save(tmp_path / "s.db")
@@ -146,9 +145,15 @@ def test_snapshot_facts_match_etcds_tools(lived, tmp_path):
 
     found = examine(path)
 
-    assert (found.revision, found.keys) == (status["revision"], status["totalKey"])
+    assert found.revision == status["revision"]
     assert found.size_bytes == status["totalSize"] + 32
-    assert found.storage.split(".")[:2] == status["version"].split(".")[:2]
+    if endpoint["version"].startswith("3.5."):
+        # The 3.5 tools also count deleted keys, and report no storage version.
+        assert found.keys == lived.count("") < status["totalKey"]
+        assert (found.storage, status.get("version")) == ("", None)
+    else:
+        assert found.keys == status["totalKey"]
+        assert found.storage.split(".")[:2] == status["version"].split(".")[:2]
     assert (found.revision, found.term) == (endpoint["header"]["revision"], endpoint["raftTerm"])
     assert 0 < found.consistent_index <= endpoint["raftAppliedIndex"]
     assert [(int(each.id, 16), each.name, list(each.peer_urls)) for each in found.members] == [

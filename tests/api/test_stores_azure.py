@@ -103,7 +103,7 @@ def test_wrong_credentials_are_reported(container, cloud, source, tmp_path, name
     store = open_store(f"az://{container}", resolve_host=None)
 
     for said in refused(store, source, tmp_path, only=("list_files", "put_bytes")).values():
-        assert "refuses" in said
+        assert "rejected the request" in said
         assert "AZURE_STORAGE_ACCOUNT_KEY" in said
         assert "bm90IHRoaXMgb25l" not in said
 

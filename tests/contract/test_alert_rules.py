@@ -124,12 +124,12 @@ class TestWithPromtool:
 
     def test_refusal_is_a_failure_but_a_hold_only_alerts_when_it_is_old(self, cluster, expect):
         cluster.run("drain node-9 --metrics-file run.prom", code=2)
-        expect("Run|OperatorDecision", {5: "RunFailed"})
+        expect("Run|Hold", {5: "RunFailed"})
 
         cluster.run("hold --reason incident")
         cluster.run("drain node-1 --metrics-file run.prom", code=4)
         cluster.run(STATUS)
-        expect("Run|OperatorDecision", {71 * HOUR: "", 73 * HOUR: "HoldForgotten"})
+        expect("Run|Hold", {71 * HOUR: "", 73 * HOUR: "HoldForgotten"})
 
     @pytest.mark.parametrize("repair", ["resume last", "undo last --abandon --yes", REBOOT])
     def test_killed_run(self, cluster, expect, repair):

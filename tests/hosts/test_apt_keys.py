@@ -76,7 +76,7 @@ def planned(node, trusted=(), confirm=None):
     found.add_steps(build)
     steps = [step.params for step in build.plan("upgrade", "").steps()]
     notes = [note.text for note in found.notes]
-    return SimpleNamespace(before=offer, after=found.packages["n"]["1.37"], steps=steps, notes=notes)
+    return SimpleNamespace(before=offer, after=found.packages_after_renewal["n"]["1.37"], steps=steps, notes=notes)
 
 
 def carry_out(node, steps):

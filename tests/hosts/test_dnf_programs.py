@@ -1,5 +1,6 @@
 """Kubernetes from signed rpm repositories, with a real dnf 4 or 5. The binaries only print their versions."""
 
+import shlex
 import threading
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
@@ -16,6 +17,7 @@ from orchestrator.errors import CommandFailed
 from orchestrator.maintenance.node_membership.add.steps import PREPARE, SETTINGS, UNDO
 from orchestrator.maintenance.packages.sources import DNF
 from orchestrator.maintenance.packages.steps import InstallPackages, PrefetchPackages, SetPackageRepository, host_facts
+from orchestrator.shell import invocation
 from tests.fakes.dnfhost import DnfHost
 from tests.fakes.updating import Node, apply
 
@@ -177,8 +179,9 @@ def test_an_installation_that_lost_power_is_finished_or_rolled_back(node, versio
 def test_another_transaction_is_waited_for(node):
     hold = "use Fcntl; open F, q(>/var/lib/rpm/.rpm.lock); fcntl F, F_SETLKW, $l = pack q(s@32), F_WRLCK; sleep 8"
     apply(node, SetPackageRepository(), minor="1.37")
+    argv = invocation(DNF.install_script(), held="", sources="", packages=["kubeadm=1.37.2-*"])
 
-    node.machine.do(f"perl -e '{hold}' & " + 'set -- "" "" "kubeadm=1.37.2-*"\n' + DNF.script("install"))
+    node.machine.do(f"perl -e '{hold}' & {shlex.join(argv)}")
 
     assert node.machine.do("kubeadm") == "Kubernetes v1.37.2\n"
 
@@ -240,7 +243,7 @@ def test_a_bare_host_gets_the_repositories_of_the_cluster_and_is_put_back(node, 
     plane.do("mkdir /x; cd /x; tar -xf /cluster.tar; : > kernel; : > swap; tar -cf /cluster.tar .")
     (plane.upper / "cluster.tar").rename(host.upper / ADDED[1:] / "cluster.tar")
 
-    prepared = host.run(PREPARE, "add-1", "1.36.3-*")
+    prepared = host.run('exec "$@"', *invocation(PREPARE, plan="add-1", version="1.36.3-*"))
     assert prepared.returncode == 0, prepared.stdout + prepared.stderr
     installed = state(Node(host)), host.do("rpm -q containerd.io; ls /etc/yum.repos.d").split()
     undone = host.run(UNDO, "add-1")

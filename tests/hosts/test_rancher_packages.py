@@ -1,5 +1,7 @@
 """The packages of RKE2, with a real dnf."""
 
+import shlex
+
 import pytest
 
 from orchestrator.cli.playbooks import built_in_playbooks
@@ -38,8 +40,10 @@ def test_playbook_downloads_the_next_minor_version_from_the_mirror_and_installs_
     host.do("dnf install -y rke2-server && cd /job/bin && touch rke2 && chmod +x * && ln -s /usr/bin/dnf yum")
 
     def script(key, version="v1.37.2+rke2r1"):
-        playbook, _ = parse(built_in_playbooks()["rke2-upgrade"].read_text(), {"version": version, "backup": "false"})
-        return f"set -e; cd /job; PATH=/job/bin:$PATH\n{playbook.tasks[0].flags[key][0].text}"
+        given = {"version": version, "backup": "false", "releases": "file:///nonexistent"}
+        playbook, _ = parse(built_in_playbooks()["rke2-upgrade"].read_text(), given)
+        variables = shlex.join(f"{name}={value}" for name, value in playbook.environment.items())
+        return f"set -e; cd /job; export {variables}; PATH=/job/bin:$PATH\n{playbook.tasks[0].flags[key][0].text}"
 
     assert "1.37.9~rke2r1" in host.run(script("prepare", "v1.37.9+rke2r1")).stderr
     host.do(script("prepare"))

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from lab import sshd
+from lab import sshd, testtools
 from orchestrator.errors import HostUnreachable, StoreError
 from orchestrator.maintenance.backup_store.destinations.host import HostStore
 from orchestrator.maintenance.backup_store.destinations.sftp import SftpStore
@@ -175,7 +175,7 @@ class TestSftpWithoutExtensions(Hosts):
     @pytest.fixture
     def store(self, server, place):
         without = "posix-rename,fsync,statvfs"
-        return SftpStore(Piped("/usr/lib/openssh/sftp-server", "-P", without), str(place), f"sftp://vault{place}")
+        return SftpStore(Piped(testtools.sftp_server(), "-P", without), str(place), f"sftp://vault{place}")
 
 
 def parts_in(place):
