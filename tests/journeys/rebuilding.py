@@ -5,7 +5,7 @@
 _ERASE = r"""
 systemctl stop kubelet
 for task in $(ctr -n k8s.io tasks ls -q); do
-  ctr -n k8s.io tasks kill --signal KILL "$task" > /dev/null 2>&1 || true
+  ctr -n k8s.io tasks kill -s KILL "$task" > /dev/null 2>&1 || true
 done
 rm -rf /etc/kubernetes
 cp -a /etc/cni/net.d/10-lab.conflist /root/
