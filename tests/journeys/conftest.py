@@ -1,6 +1,7 @@
 """Each stage of a journey is one test. A module has a `SETUP`, lists its `STAGES`, and passes each to `travel`."""
 
 import shlex
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -27,11 +28,15 @@ def journey(request, tmp_path_factory):
     """The program is installed again each time, so that a continued journey has the latest fix."""
     with state.lock(f"tests-{JOURNEY_CLUSTER}"):
         name = request.path.stem.removeprefix("test_").replace("_", "-")
-        made = Journey(name, installation.install_newest(tmp_path_factory.mktemp("installed")), request.module.SETUP)
-        if request.config.getoption("from_stage"):
-            made.resume()
-        else:
-            made.start()
+        venv = tmp_path_factory.mktemp("installed")
+        made = Journey(name, venv / "bin", request.module.SETUP)
+        with ThreadPoolExecutor(1) as pool:
+            installing = pool.submit(installation.install_newest, venv)
+            if request.config.getoption("from_stage"):
+                made.resume()
+            else:
+                made.start()
+        installing.result()
         failures_before = request.session.testsfailed
         yield made
         if made.finished and request.session.testsfailed == failures_before:
