@@ -275,14 +275,11 @@ class NodeDrain:
             raise denial_error(drain.node, progress.denied)
         if drain.kept.failed:
             self._await_in_flight_calls()
-            evicted = finish_or_revert_moves(
-                drain.writer, drain.node, drain.strategies, drain.run, grace_s=drain.params.grace_period_s
-            )
+            evicted = self._end_moves()
             drain.kept.record_recoveries(evicted)
 
     def _clean_up(self) -> None:
         """Withdraw eviction requests, and return pods to their ReplicaSets. Evictions that were sent finish first."""
-        drain = self._drain
         try:
             if self._requester:
                 self._requester.disable()
@@ -291,9 +288,14 @@ class NodeDrain:
                 self._await_in_flight_calls()
         finally:
             if self._mover.has_relabeled:
-                finish_or_revert_moves(
-                    drain.writer, drain.node, drain.strategies, drain.run, grace_s=drain.params.grace_period_s
-                )
+                self._end_moves()
+
+    def _end_moves(self) -> set[str]:
+        """Finish or revert the remaining moves, and return the keys of the evicted pods."""
+        drain = self._drain
+        return finish_or_revert_moves(
+            drain.writer, drain.node, drain.strategies, drain.run, grace_s=drain.params.grace_period_s
+        )
 
     def _await_calls_and_withdraw_requests(self) -> None:
         drain = self._drain

@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import nullcontext
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -219,7 +220,8 @@ class Drain(Converge):
         """Remove the ordinary pods, then those of `--interrupt`, and last the pods that serve their volumes."""
         self._evict_groups(writer, step, run, facts, skip_storage_pods=True)
         if step.params.interrupt:
-            self._delete_interrupted(writer, step, run, facts)
+            delete = partial(self._delete_interrupted, writer, step, run, facts)
+            self._repeat_for_kept_pods(writer, step.node, run, delete)
         self._evict_groups(writer, step, run, facts)  # only the storage pods are left
 
     def _evict_groups(
@@ -232,13 +234,21 @@ class Drain(Converge):
         skip_storage_pods: bool = False,
     ) -> None:
         """Evict the pods in the order of `--evict-last`, except those of `--interrupt`."""
-        kept = self._shared.kept[step.node]
         for index in range(1 + len(step.params.evict_last)):
-            self._evict_group(writer, step, run, facts, index, skip_storage_pods=skip_storage_pods)
-            while kept.to_retry:  # they must leave before the next group does
-                await_adoption(writer, step.node, kept.to_retry, run.clock)
-                kept.release_for_retry()
-                self._evict_group(writer, step, run, facts, index, skip_storage_pods=skip_storage_pods)
+            evict = partial(self._evict_group, writer, step, run, facts, index, skip_storage_pods=skip_storage_pods)
+            self._repeat_for_kept_pods(writer, step.node, run, evict)
+
+    def _repeat_for_kept_pods(self, reader: KubeReader, node: str, run: StepContext, evict: Callable[[], None]) -> None:
+        """Call `evict` until it keeps no pods, so that they leave before the next group does.
+
+        `evict` raises while a move is failing. So if it returns with kept pods, that move has recovered.
+        """
+        kept = self._shared.kept[node]
+        evict()
+        while kept.to_retry or kept.without_other_node:
+            await_adoption(reader, node, kept.to_retry, run)
+            kept.release_for_retry()
+            evict()
 
     def _evict_group(
         self,
@@ -322,38 +332,22 @@ class Drain(Converge):
         pods: tuple[Pod, ...],
         strategies: Mapping[str, EvictionStrategy],
     ) -> None:
-        """Evict `pods`, the backends of admission webhooks first. A failed move raises only after all phases.
-
-        After a failed move on any node, the eviction loop keeps the pods that no other node can run. If that move
-        has recovered by the end, the kept pods are evicted in another pass.
-        """
-        while pods:
-            for phase in webhooks_first(pods, strategies):
-                with self.tools.make_workers(step.params.parallel) as workers:
-                    drain = DrainContext(
-                        node=step.node,
-                        pods=phase,
-                        strategies=strategies,
-                        params=step.params,
-                        started_at=run.clock.now(),
-                        writer=writer,
-                        run=run,
-                        workers=workers,
-                        shared=self._shared,
-                    )
-                    NodeDrain(drain, classified).run()
-            self._raise_if_pods_must_stay(writer, step.node, run, strategies)
-            if self._shared.kept[step.node].to_retry:
-                return  # `_evict_groups` repeats the group, with a new list of its pods
-            pods = self._pop_kept_pods(step.node, pods)  # no failed move holds them any longer
-
-    def _pop_kept_pods(self, node: str, pods: Iterable[Pod]) -> tuple[Pod, ...]:
-        """Return those `pods` that were kept because no other node can run them, and stop keeping them."""
-        kept_keys = self._shared.kept[node].without_other_node
-        released = tuple(pod for pod in pods if pod.key in kept_keys)
-        if released:
-            kept_keys.clear()
-        return released
+        """Evict `pods`, the backends of admission webhooks first. A failed move raises only after all phases."""
+        for phase in webhooks_first(pods, strategies):
+            with self.tools.make_workers(step.params.parallel) as workers:
+                drain = DrainContext(
+                    node=step.node,
+                    pods=phase,
+                    strategies=strategies,
+                    params=step.params,
+                    started_at=run.clock.now(),
+                    writer=writer,
+                    run=run,
+                    workers=workers,
+                    shared=self._shared,
+                )
+                NodeDrain(drain, classified).run()
+        self._raise_if_pods_must_stay(writer, step.node, run, strategies)
 
     def _raise_if_pods_must_stay(
         self, writer: KubeWriter, node: str, run: StepContext, strategies: Mapping[str, EvictionStrategy]

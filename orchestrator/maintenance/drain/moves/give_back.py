@@ -19,21 +19,21 @@ from orchestrator.maintenance.drain.moves import connections
 from orchestrator.maintenance.drain.moves.queue import replaced_pods
 from orchestrator.maintenance.drain.namespaces import pods_in_namespaces
 from orchestrator.maintenance.drain_rules.moved_pods import hash_only_record
+from orchestrator.maintenance.poll import poll_until_resolved
+from orchestrator.text import elapsed, names
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from orchestrator.engine.actions import StepContext
-    from orchestrator.engine.clock import Clock
     from orchestrator.kube.model import Pod
     from orchestrator.kube.protocols import KubeReader, KubeWriter
     from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
 
 #: The timeout of one request.
 TIMEOUT_S = 30.0
-#: How long to wait for a ReplicaSet to adopt a pod after a revert, and how often to check.
+#: How long to wait for a ReplicaSet to adopt a pod after a revert.
 _ADOPTION_TIMEOUT_S = 10.0
-_ADOPTION_POLL_S = 0.5
 
 
 def moving_pods(reader: KubeReader, node: str) -> tuple[Pod, ...]:
@@ -69,13 +69,16 @@ def finish_or_revert_moves(
     return evicted
 
 
-def await_adoption(reader: KubeReader, node: str, pod_keys: Sequence[str], clock: Clock) -> None:
+def await_adoption(reader: KubeReader, node: str, pod_keys: Sequence[str], run: StepContext) -> None:
     """Wait briefly until reverted pods have a controller again. Until then, a drain treats them as unmanaged."""
-    deadline = clock.now() + _ADOPTION_TIMEOUT_S
-    while clock.now() < deadline:
-        if all(pod.controller for pod in reader.pods_on(node).pods if pod.key in pod_keys):
-            return
-        clock.sleep(_ADOPTION_POLL_S)
+
+    def describe_orphans() -> str:
+        orphans = [pod.key for pod in reader.pods_on(node).pods if pod.key in pod_keys and not pod.controller]
+        return f"no ReplicaSet has adopted {names(orphans)}" if orphans else ""
+
+    if problem := poll_until_resolved(run, describe_orphans, _ADOPTION_TIMEOUT_S):
+        why = f"{problem} after {elapsed(_ADOPTION_TIMEOUT_S)}"
+        run.emit("drain.degraded", level="warning", what="a controller for some pods", why=why)
 
 
 def _find_replaced(

@@ -1,11 +1,14 @@
 """Moves come first, then the pods that will be down, and then those that serve volumes."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from orchestrator.errors import GoalNotReached
 from orchestrator.kube.model import Webhook
 from orchestrator.maintenance.drain import plan as planners
 from orchestrator.maintenance.drain.kept_pods import FailedMove
+from orchestrator.maintenance.drain.moves.give_back import await_adoption
 from orchestrator.maintenance.drain.shared_state import SharedState
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from tests.fakes.crash import Crash
@@ -177,6 +180,18 @@ def test_all_kept_pods_of_a_deployment_keep_their_turn_if_one_replacement_recove
 
     evicted = [key for verb, key in world.effects if verb == "evict"]
     assert (evicted[-1], on(cluster, "node-1")) == ("shop/nfs-0", [])
+
+
+def test_pod_that_no_replica_set_adopts_is_reported(cluster):
+    cluster.add_pod("shop", "orphan", node="node-1")
+    events = {}
+    run = SimpleNamespace(
+        clock=cluster.clock, raise_if_stopping=lambda: None, emit=lambda name, **fields: events.update({name: fields})
+    )
+
+    await_adoption(cluster.reader(), "node-1", ["shop/orphan"], run)
+
+    assert "no ReplicaSet has adopted shop/orphan" in events["drain.degraded"]["why"]
 
 
 @pytest.fixture
