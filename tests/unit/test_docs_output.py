@@ -37,6 +37,7 @@ ADDED_LATER = {
     "step.skipped": POSITION,
     "step.waiting": {"api_down"},
     "retry.scheduled": {"api_down"},
+    "holds.unavailable": {"api_down"},
 }
 #: Values of fields, which the page quotes like the fields themselves.
 VALUES = {"finished", "changed", "skipped", "failed", "explain"}

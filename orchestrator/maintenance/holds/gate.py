@@ -23,7 +23,7 @@ from functools import partial
 from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.engine import journal, runs
-from orchestrator.engine.events import Event
+from orchestrator.engine.events import Event, failure_fields
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import Lane, Plan
 from orchestrator.errors import Abandoned, ApiError, ApiForbidden, BadUsage, FactUnreadable, Paused
@@ -124,21 +124,24 @@ class HoldGate:
     def _read(self) -> Records:
         """Read the decisions. If that fails, warn and assume that there are none."""
         try:
-            return self._app.records.read()
-        except ApiForbidden:  # RBAC roles from earlier releases lack the permission, and must keep working
+            records = self._app.records.read()
+        except ApiForbidden as err:  # RBAC roles from earlier releases lack the permission, and must keep working
             could_pause_between_nodes = len(self._plan.nodes()) > 1
             if could_pause_between_nodes:
                 roles = suggest.orchestrator("doctor --roles")
-                self._warn_once(f"this run cannot see holds; update your role with `{roles}`")
+                self._warn_once(f"this run cannot see holds; update your role with `{roles}`", err)
         except ApiError as err:  # an outage must not stop the run that repairs it
-            self._warn_once(f"cannot check for holds, so this run continues: {err}")
+            self._warn_once(f"cannot check for holds, so this run continues: {err}", err)
+        else:
+            self._has_warned = False  # announced downtime hides the warning, so a later outage needs its own
+            return records
         return {}
 
-    def _warn_once(self, why: str) -> None:
+    def _warn_once(self, why: str, err: ApiError) -> None:
         """A run that has not started does not warn yet: it is checked again before its first step."""
         if self._run and not self._has_warned:
             self._has_warned = True
-            self._app.sink.emit(Event("holds.unavailable", {"why": why}, "warning"))
+            self._app.sink.emit(Event("holds.unavailable", {**failure_fields(err), "why": why}, "warning"))
 
 
 def _starts_node_maintenance(plan: Plan) -> bool:

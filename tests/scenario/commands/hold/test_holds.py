@@ -134,6 +134,18 @@ def test_run_warns_once_if_an_api_error_hides_the_holds(cluster, command):
     assert cluster.run(command).err.count("cannot check for holds") == 1
 
 
+def test_announced_api_downtime_causes_no_warning_about_holds(cluster):
+    def unreachable():
+        raise ApiUnreachable("no answer", remedy="wait")
+
+    cluster.records.before = unreachable
+
+    output = cluster.run("certificates replace-ca --yes")
+
+    assert "API downtime: during each restart" in output.err
+    assert "cannot check for holds" not in output.err
+
+
 def test_hold_blocks_the_removal_of_a_node_but_not_a_new_node(cluster):
     provide_a_host(cluster)
     cluster.run("hold")
