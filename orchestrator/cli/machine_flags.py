@@ -17,6 +17,7 @@ from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
 from orchestrator.maintenance.rolling.provisioning import COMMAND_S, Machines, parse_hosts
 from orchestrator.text import decode_text
+from orchestrator.transport.locate import is_ssh_url
 
 #: The heading of the options that decide how workers are handled.
 STRATEGY = "Strategy"
@@ -81,7 +82,7 @@ def read_machines(flags: MachineFlags, timeout: str) -> Machines:
 def _read_host_list(text: str) -> str:
     """Return the value of `--machines`, or the contents of the file if it is a path."""
     path = Path(os.path.expanduser(text))  # noqa: PTH111  `Path.expanduser` raises an error for an unknown user
-    has_directory = "/" in text and "://" not in text
+    has_directory = any("/" in entry and not is_ssh_url(entry.strip()) for entry in text.split(","))
     # `Path.is_file` raises an error for a list of hosts that is too long to be a file name.
     is_file_name = bool(text) and (has_directory or os.path.isfile(path))  # noqa: PTH113
     if not is_file_name:

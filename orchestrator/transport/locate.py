@@ -83,6 +83,11 @@ def parse_destination(text: str) -> SshLocation | None:
     return SshLocation(match["host"].strip("[]"), address="", user=match["user"] or "", port=int(match["port"] or 0))
 
 
+def is_ssh_url(text: str) -> bool:
+    """Return whether a destination is written as a URL, whose slashes do not make it a path."""
+    return text.startswith(_SSH)
+
+
 def format_destination(host: str, port: int) -> str:
     """Return `host[:port]` for `parse_destination`."""
     return join_host_port(host, port) if port else host
