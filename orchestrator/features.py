@@ -90,6 +90,8 @@ class RunKind(NamedTuple):
     #: `(plan, server)`: return the journal of the run that this one reverses, or None. For example, `cluster start`
     #: finds the last `cluster stop`, and has to restore the health from before it.
     find_baseline_run: FunctionName = ""
+    #: `(journal, server, wall)`: close the runs that this one has made obsolete, after its last step.
+    close_earlier_runs: FunctionName = ""
     #: `(plan, history, error)`: return a hint on how to roll back a failed run, or "".
     rollback_hint: FunctionName = ""
     #: `(app, run, default_resume)`: wrap `default_resume(run)`, and return its outcome.

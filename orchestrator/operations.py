@@ -229,6 +229,11 @@ class App(Connection):
             finally:
                 self._journal_to_undo = None
 
+    def _close_earlier_runs(self, plan: Plan, journal: Journal) -> None:
+        self._close_undone_run(plan)
+        if close := run_kind(plan.kind).close_earlier_runs:
+            load(close)(journal, self.session.server, self.clock.wall)
+
     def _close_undone_run(self, plan: Plan) -> None:
         """If the plan is an undo, close the run that it has reverted, unless that has been pruned since.
 
@@ -274,7 +279,7 @@ class App(Connection):
                 why_obsolete=self._obsolete_check(plan, journal),
                 has_process_exited=self._has_process_exited,
                 would_undo=would_undo,
-                before_end=partial(self._close_undone_run, plan),
+                before_end=partial(self._close_earlier_runs, plan, journal),
                 cluster=self.cluster_label,
                 start_thread=self._start_thread,
             )

@@ -167,12 +167,13 @@ def next_commands(run_id: str) -> list[tuple[str, str]]:
     if would_undo(run_id):
         label = "To undo the cordons (the nodes keep their versions)" if kind.keeps_versions else "To undo"
         commands.append((label, suggest.orchestrator("undo", run_id)))
-    elif kind.takes_nodes_out_of_service and _has_cordoned_nodes(run_id):
+    elif kind.takes_nodes_out_of_service and has_cordoned_nodes(run_id):
         commands.append(("To give up and only uncordon the nodes", suggest.orchestrator("undo", run_id, "--abandon")))
     return [(label, str(command)) for label, command in commands]
 
 
-def _has_cordoned_nodes(run_id: str) -> bool:
+def has_cordoned_nodes(run_id: str) -> bool:
+    """Return whether a run has left a node cordoned, according to its journal."""
     contents = journal.read(runs.directory(run_id))
     return any(_still_cordoned_by_node(contents).values())
 

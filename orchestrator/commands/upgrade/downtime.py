@@ -2,27 +2,42 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
+from orchestrator.commands.upgrade.steps import UpgradeKubelet, UpgradeWithKubeadm
 from orchestrator.maintenance.api_address.output import holders_causing_downtime
-from orchestrator.maintenance.drain_rules.params import AT_RISK
-from orchestrator.maintenance.findings import Finding
+from orchestrator.maintenance.forecast.findings import workload_downtime
 from orchestrator.maintenance.rolling.durations import restarts_api
 from orchestrator.text import names
 
 if TYPE_CHECKING:
     from orchestrator.commands.upgrade.prepared import PreparedRollback, PreparedUpgrade
-    from orchestrator.engine.plan import Plan
+    from orchestrator.engine.plan import Plan, Step
     from orchestrator.maintenance.api_address.facts import ApiAddress
 
 MAX_NAMES = 3
 
 
+def restarted_api_nodes(plan: Plan) -> list[str]:
+    """Return the node of each step that will restart an API server."""
+    return [step.node for step in plan.steps() if restarts_api(step) and not is_already_upgraded(step, plan)]
+
+
+def is_already_upgraded(step: Step[Any], plan: Plan) -> bool:
+    """Return whether this is the kubeadm step of a node that an earlier run has upgraded, including its kubelet."""
+    params = step.params
+    if not isinstance(params, UpgradeWithKubeadm.Params):
+        return False
+    if params.mode == "apply" or params.emulated is not None:  # these have work to do whatever the kubelet's version
+        return False
+    kubelet_steps = plan.steps_of(UpgradeKubelet.Params)
+    return not any(each.node == step.node and each.params.version == params.version for each in kubelet_steps)
+
+
 def upgrade_api_downtime(upgrade: PreparedUpgrade) -> str:
     """Say when the API is down during an upgrade."""
     by_check = {finding.check: finding for finding in upgrade.findings}
-    restarts = any(map(restarts_api, upgrade.plan.steps()))
+    restarts = bool(restarted_api_nodes(upgrade.plan))
     outages = []
     if restarts and (single_control_plane := by_check.get("SingleControlPlane")):
         per_version = " for each version" if len(upgrade.hops) > 1 else ""
@@ -42,7 +57,7 @@ def upgrade_api_downtime(upgrade: PreparedUpgrade) -> str:
 def rollback_api_downtime(rollback: PreparedRollback) -> str:
     """Say when the API is down during a rollback."""
     plan = rollback.plan
-    restarted = [step.node for step in plan.steps() if restarts_api(step)]
+    restarted = restarted_api_nodes(plan)
     if any(step.params.without_api for step in plan.steps()):
         return "the API is already down"
     if restarted and len(plan.control_planes) == 1:
@@ -52,21 +67,10 @@ def rollback_api_downtime(rollback: PreparedRollback) -> str:
 
 def _address_outages(address: ApiAddress | None, plan: Plan) -> list[str]:
     """Describe the downtime of an address on the control plane nodes that cannot be handed over."""
-    restarted = {step.node for step in plan.steps() if restarts_api(step)}
+    restarted = set(restarted_api_nodes(plan))
     if address and (holders := holders_causing_downtime(address, restarted)):
         return [f"for clients of {address.address} while the API server on {names(holders, MAX_NAMES)} restarts"]
     return []
-
-
-def workload_downtime(findings: Sequence[Finding]) -> str:
-    """Say which workloads go down, according to the preflight checks."""
-    if down := affected_workloads(findings, "ApplicationsDown", AT_RISK):
-        return ", ".join(down)
-    if unknown := affected_workloads(findings, "ApplicationsUnknown"):
-        return f"possible for {names(unknown, MAX_NAMES)}"
-    if any(finding.check in ("ForecastIncomplete", "PodsRefused") for finding in findings):
-        return "unknown"
-    return "none expected"
 
 
 def rollback_workload_downtime(rollback: PreparedRollback) -> str:
@@ -74,8 +78,3 @@ def rollback_workload_downtime(rollback: PreparedRollback) -> str:
     if rollback.data_dir:
         return "possible for all applications, because etcd's data is replaced"
     return workload_downtime(rollback.findings)
-
-
-def affected_workloads(findings: Iterable[Finding], *checks: str) -> list[str]:
-    """Return the workloads that these checks have reported."""
-    return [name for finding in findings if finding.check in checks for name in finding.workloads]

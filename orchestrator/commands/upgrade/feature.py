@@ -40,6 +40,7 @@ FEATURE = Feature(
             verification=Verification.AFTER_A_REPAIR,
             # Finds the run whose baseline of health the rollback has to reach again.
             find_baseline_run="maintenance.verification.earlier_runs:unfinished_upgrade",
+            close_earlier_runs="commands.upgrade.rollback.open_upgrades:close_rolled_back",
             undo="commands.upgrade.rollback.undo:undo",
             undoes_hosts=True,  # its undo also reverts what was installed on hosts
             takes_nodes_out_of_service=True,

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
+from orchestrator.commands.upgrade.downtime import is_already_upgraded
 from orchestrator.maintenance.api_address.steps import HandOverAddress
 from orchestrator.maintenance.rolling.durations import restarts_api
 
@@ -94,7 +95,7 @@ def _target_version(lane: Lane) -> str:
 def _activities(lane: Lane, plan: Plan) -> Iterator[str]:
     for step in lane.steps:
         activity = _ACTIVITIES.get(step.action, "")
-        if step.action == "kubeadm.upgrade" and restarts_api(step):
+        if step.action == "kubeadm.upgrade" and restarts_api(step) and not is_already_upgraded(step, plan):
             activity = "upgrade control plane"
         elif step.action == "packages.downgrade":
             activity = f"downgrade {step.params.packages[0]}"

@@ -14,6 +14,7 @@ from orchestrator.cluster.facts.services import ETCD
 from orchestrator.cluster.unfinished.trial_output import ways_to_end
 from orchestrator.commands.upgrade import kubeadm_cluster, offers
 from orchestrator.commands.upgrade import plan as planner
+from orchestrator.commands.upgrade.downtime import restarted_api_nodes
 from orchestrator.commands.upgrade.edits import kept_flags, next_server_flags, read_edits, with_edits
 from orchestrator.commands.upgrade.inputs import UpgradeInputs
 from orchestrator.commands.upgrade.kubeadm.plan import KubeadmMethod, KubeadmSetup, UpgradeNode
@@ -232,6 +233,7 @@ def _read_situation(
         situation,
         host_findings=inputs.host_findings,
         missing_minor=scope.missing_minor,
+        restarts_api=bool(restarted_api_nodes(plan)),
         at_once=options.strategy == "all-at-once",
         renews_certificates=options.renews_certificates,
         skips_etcd=options.trial_phase is TrialPhase.BEGIN,

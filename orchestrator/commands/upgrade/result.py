@@ -23,8 +23,10 @@ if TYPE_CHECKING:
 
 #: The key in a run's metadata for the version of the oldest API server before the upgrade. Older runs lack it.
 FROM_VERSION = "from_version"
+#: The prefix of a rollback's note about an upgrade that it has closed, and whose cordons remain. Its run ID follows.
+NEEDS_UNDO = "needs-undo/"
 #: Actions that give a node its new Kubernetes version.
-_UPGRADING = frozenset({"kubeadm.upgrade", "kubelet.upgrade", "service.switch", "machine.join"})
+UPGRADING = frozenset({"kubeadm.upgrade", "kubelet.upgrade", "service.switch", "machine.join"})
 
 
 def last_lines(run_id: str, cluster: str, reader: ClusterReader) -> str:
@@ -60,7 +62,7 @@ def _achievement(run: Contents, cluster: str) -> str:
         return f"Started a trial of {to} on {cluster}"
     if _upgrades_only_addons(run):
         return f"Upgraded the add-ons of {cluster} to {to}"
-    nodes = {step.node for step in plan.steps() if step.action in _UPGRADING}
+    nodes = {step.node for step in plan.steps() if step.action in UPGRADING}
     deleted_during_run = noted_nodes(run.history, DELETED)
     nodes -= set(deleted_during_run)
     origin = f" from {before}" if before and before != to else ""
@@ -70,7 +72,9 @@ def _achievement(run: Contents, cluster: str) -> str:
 def _next_steps(run: Contents) -> list[tuple[str, str]]:
     plan = run.plan
     if plan.kind == "rollback":
-        return [("To retry", str(suggest.orchestrator("upgrade plan")))]
+        upgrades = [name.removeprefix(NEEDS_UNDO) for name in run.history if name.startswith(NEEDS_UNDO)]
+        uncordons = [("To uncordon", str(suggest.orchestrator("undo", upgrade))) for upgrade in upgrades]
+        return [*uncordons, ("To retry", str(suggest.orchestrator("upgrade plan")))]
     if _starts_trial(plan):
         return [
             ("To finish", str(suggest.orchestrator("upgrade finish"))),
@@ -85,7 +89,7 @@ def _next_steps(run: Contents) -> list[tuple[str, str]]:
     guide = suggest.orchestrator("help rollback")
     if upgraded_control_planes:
         return [("Rollback", f"downgrade the workers manually first: {guide}")]
-    if any(step.action in _UPGRADING for step in plan.steps()):
+    if any(step.action in UPGRADING for step in plan.steps()):
         return [("Rollback", f"see the guide: {guide}")]
     return []
 
@@ -105,7 +109,7 @@ def _workers_block_rollback(run: Contents) -> bool:
 
 def _upgrades_only_addons(run: Contents) -> bool:
     plan = run.plan
-    upgrade_actions = {step.action for step in plan.steps()} & _UPGRADING
+    upgrade_actions = {step.action for step in plan.steps()} & UPGRADING
     runs_only_kubeadm = upgrade_actions == {"kubeadm.upgrade"}
     is_trial = _starts_trial(plan) or _ends_trial(plan)
     return runs_only_kubeadm and run.meta.get(FROM_VERSION) == _target_version(plan) and not is_trial

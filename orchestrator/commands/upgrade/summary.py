@@ -15,11 +15,9 @@ from orchestrator.cluster.unfinished import trial_output as trials
 from orchestrator.commands.upgrade import output
 from orchestrator.commands.upgrade.downtime import (
     MAX_NAMES,
-    affected_workloads,
     rollback_api_downtime,
     rollback_workload_downtime,
     upgrade_api_downtime,
-    workload_downtime,
 )
 from orchestrator.commands.upgrade.options import TrialPhase
 from orchestrator.commands.upgrade.outline_rows import OutlineRow, outline_rows
@@ -38,6 +36,7 @@ from orchestrator.maintenance.findings import (
     is_accepted,
     is_hidden_note,
 )
+from orchestrator.maintenance.forecast.findings import affected_workloads, workload_downtime
 from orchestrator.maintenance.host_updates import output as host_updates_output
 from orchestrator.maintenance.rolling import safeguards
 from orchestrator.maintenance.rolling.durations import estimated_duration

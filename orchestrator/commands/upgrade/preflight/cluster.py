@@ -46,7 +46,8 @@ def servers(situation: Situation) -> Iterator[Finding]:
             yield Finding("ApiServer", Severity.FORBIDDEN, host.node, text, remedy)
     unreachable = any(node.control_plane and node.name in situation.unreachable for node in situation.nodes)
     is_only_control_plane = len(control_planes) == 1 and not unreachable
-    if is_only_control_plane and control_planes[0].node in situation.upgrading and situation.hops:
+    upgrades_api = situation.restarts_api and bool(situation.hops)
+    if is_only_control_plane and control_planes[0].node in situation.upgrading and upgrades_api:
         times = "" if len(situation.hops) == 1 else f", {len(situation.hops)} times"
         # Measured on hosts with two cores.
         text = f"this is the only control plane node: expect 15-45s of API downtime{times}; pods keep running"

@@ -63,6 +63,7 @@ class Situation:
     hops: UpgradePath  # the versions to go through; empty if Kubernetes keeps its version
     upgrading: tuple[str, ...]  # nodes to upgrade
     now: float  # seconds since the epoch
+    restarts_api: bool = True  # False if the plan leaves all API servers running
     at_once: bool = False  # all workers are out of service together, and drains ignore PDBs
     keeps_edits: bool = False  # patches carry manual edits over
     renews_certificates: bool = True  # kubeadm renews certificates

@@ -18,7 +18,6 @@ from orchestrator.cluster.facts.emulation import configured_trial
 from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.unfinished.check import refuse_unfinished
-from orchestrator.commands.upgrade.preflight.applications import forecast_findings
 from orchestrator.commands.upgrade.prepared import PreparedRollback
 from orchestrator.commands.upgrade.rollback import trial as trials
 from orchestrator.commands.upgrade.rollback.checks import (
@@ -42,6 +41,7 @@ from orchestrator.commands.upgrade.rollback.settings import (
     read_manifests,
 )
 from orchestrator.commands.upgrade.services import rollback as services
+from orchestrator.commands.upgrade.trial import record as trial_record
 from orchestrator.engine import runs
 from orchestrator.errors import ApiUnreachable, BadUsage, Refused
 from orchestrator.kube.model import Node
@@ -50,11 +50,13 @@ from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.api_address.survey import find_address
 from orchestrator.maintenance.backups.decryption import check as decryption
 from orchestrator.maintenance.drain_rules.params import DrainParams
+from orchestrator.maintenance.edits.queries import read_file
 from orchestrator.maintenance.etcd.hosts import refuse_foreign_data
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import read_members
 from orchestrator.maintenance.etcd.status import read_hosts
 from orchestrator.maintenance.forecast.command import read_and_forecast
+from orchestrator.maintenance.forecast.findings import forecast_findings
 from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.maintenance.verification.earlier_runs import unfinished_run
@@ -197,6 +199,7 @@ def _prepare_node(
         updates_kubeadm_config=is_last_to_roll_back,
         uses_packages=host.install_method != "files",
         api_down=api_down,
+        ends_trial=api_down and bool(read_file(reader, node, trial_record.PATH)),
         hooks=options.hooks,
         node_address=network_address(by_name[node]),
         provider=provider_of(by_name[node]),

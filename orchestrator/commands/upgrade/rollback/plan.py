@@ -14,6 +14,7 @@ from orchestrator.commands.upgrade.rollback.steps import DowngradePackages, Rest
 from orchestrator.commands.upgrade.services.steps import SwitchService
 from orchestrator.commands.upgrade.steps import UpgradeWithKubeadm, is_only_control_plane
 from orchestrator.commands.upgrade.timeouts import FETCH_S, FILE_S, KUBEADM_S, PACKAGE_S, SNAPSHOT_S
+from orchestrator.commands.upgrade.trial.steps import store_options
 from orchestrator.engine.plan import History, Plan, PlanBuilder, Step
 from orchestrator.errors import ApiUnreachable, GoalNotReached, LeaseLost
 from orchestrator.kube.versions import Version, minor
@@ -49,6 +50,7 @@ class RollbackRequest:
     pulls_images: bool = False  # the kubelet has deleted images of the older version
     uses_packages: bool = True  # the binaries come from packages
     api_down: bool = False  # the only API server is down: no drain is possible, and the lock is on the node's disk
+    ends_trial: bool = False  # only while the API is down: otherwise, a trial has its own rollback plan
     hooks: NodeHooks = NO_HOOKS
     api_address: ApiAddress | None = None
 
@@ -152,3 +154,5 @@ def _downgrade_steps(
     yield from handover.take_back(build, node, request.api_address)
     if request.updates_kubeadm_config:
         yield step(RestoreKubeadmSettings.Params(version=version), FILE_S)
+    if request.ends_trial:
+        yield store_options(build, node, text="")  # deletes the trial's stored options

@@ -1,12 +1,14 @@
-"""The downtime that a rollback announces, and what remains of the upgrade afterwards."""
+"""The downtime that upgrades and rollbacks announce, and what remains of an upgrade after its rollback."""
 
 import re
 from contextlib import closing
 
 import pytest
 
+from orchestrator.commands.upgrade.trial import record
+from orchestrator.engine import runs
 from orchestrator.engine.lease import LeaseRecord
-from orchestrator.errors import CommandFailed
+from orchestrator.errors import CommandFailed, Refused
 from orchestrator.operations import WORK_NEEDED
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 
@@ -60,3 +62,68 @@ def test_rollback_without_the_api_deletes_the_lease_in_the_restored_data(simulat
 
     assert "already down" in output.err
     assert site.leases.read() is None
+
+
+def test_upgrade_of_the_remaining_workers_announces_no_api_downtime(simulation):
+    assert "15-45s" in simulation.run(UPGRADE).err
+
+    output = simulation.run("upgrade apply --to 1.37 --no-try-data --yes")
+
+    assert re.search("API downtime: +none expected", output.err)
+    assert "15-45s" not in output.err
+    assert "upgrade control plane" not in output.err
+
+
+def test_rollback_of_a_trial_without_the_api_deletes_its_options(simulation):
+    host = simulation.site.machines["cp-1"]
+    simulation.run("upgrade apply --trial --yes")
+    assert record.PATH in host.files
+    simulation.site.pass_time(60)
+    del host.components["kube-apiserver"]
+
+    assert "already down" in simulation.run(ROLLBACK).err
+
+    assert record.PATH not in host.files
+
+
+def open_runs():
+    return [run.id for run in runs.listing() if run.open]
+
+
+def test_rollback_closes_the_failed_upgrade(simulation):
+    fail_an_upgrade(simulation, "fails late")
+    [upgrade] = open_runs()
+
+    output = simulation.run(ROLLBACK)
+
+    assert open_runs() == []
+    assert "To uncordon" not in output.out
+    assert "it was undone" in simulation.run("resume", upgrade, code=Refused.exit_code).err
+
+
+def test_rollback_says_how_to_remove_the_cordon_of_the_closed_upgrade(simulation):
+    host = simulation.site.machines["cp-1"]
+    old_manifests = dict(host.manifests)
+    simulation.kill(UPGRADE, after="cordon cp-1")
+    host.kept = [("2026-11-24-10-00-00", old_manifests, True)]
+    simulation.site.pass_time(60)
+    [upgrade] = open_runs()
+
+    assert f"To uncordon: orchestrator undo {upgrade}" in simulation.run(ROLLBACK).out
+
+    simulation.run("undo", upgrade, "--yes")
+    assert not any(simulation.site.cordons().values())
+
+
+def test_upgrade_stays_open_until_all_of_its_nodes_are_rolled_back(tmp_path, monkeypatch):
+    simulation = Simulation(kubeadm_cluster(planes=3), tmp_path, monkeypatch)
+    simulation.site.machines["cp-1"].faults["kubeadm"] = "refuses"  # etcd's leader comes last
+    simulation.run("upgrade apply --trial --yes", code=CommandFailed.exit_code)
+    simulation.site.machines["cp-1"].faults.clear()
+
+    for node in ("cp-1", "cp-3", "cp-2"):
+        assert open_runs()
+        simulation.site.pass_time(60)
+        simulation.run(f"upgrade rollback {node} --yes")
+
+    assert open_runs() == []
