@@ -102,7 +102,8 @@ def remove(
         say(findings)
     for warning in prepared.warnings:
         warn(f"warning: {warning}")
-    outcome = perform.run_plan(app, prepared.plan, summary=removals.summary(prepared.plan, app.cluster_label))
+    downtime = removals.forecast_downtime(app, prepared.plan)
+    outcome = perform.run_plan(app, prepared.plan, summary=removals.summary(prepared.plan, app.cluster_label, downtime))
     result_text = _last_lines(prepared.plan.nodes(), f" in {elapsed(outcome.took_s)}") if outcome.run else ""
     perform.finish(app, outcome, common.output, "removed", result_text=result_text)
 

@@ -20,6 +20,8 @@ from orchestrator.maintenance.api_address.survey import find_address
 from orchestrator.maintenance.drain_rules.params import AT_RISK, DrainParams
 from orchestrator.maintenance.etcd.members import Member
 from orchestrator.maintenance.findings import Finding
+from orchestrator.maintenance.forecast.command import read_and_forecast
+from orchestrator.maintenance.forecast.findings import forecast_findings, workload_downtime
 from orchestrator.maintenance.node_membership.distribution import refuse_rancher
 from orchestrator.maintenance.node_membership.remove import plan as planner
 from orchestrator.maintenance.node_membership.remove.control_plane_checks import (
@@ -35,6 +37,7 @@ from orchestrator.maintenance.node_membership.remove.replicas import forecast_re
 from orchestrator.maintenance.node_membership.remove.site_files import find_site_files
 from orchestrator.maintenance.node_membership.remove.steps import LEFTOVERS, DeleteSiteFiles, LeaveEtcd, ResetHost
 from orchestrator.maintenance.rolling import safeguards
+from orchestrator.output.text import wrap_to_terminal
 
 #: The name for --accept that removes a node whose host is down.
 UNREACHABLE = "NodeUnreachable"
@@ -103,7 +106,14 @@ def prepare(
     return PreparedRemoval(plan, tuple(warnings), replicas.findings)
 
 
-def summary(plan: Plan, cluster: str) -> str:
+def forecast_downtime(app: Connection, plan: Plan) -> str:
+    """Say which workloads the plan's drains take down; "" if it has no drain."""
+    if not any(plan.steps_of(DrainParams)):
+        return ""
+    return workload_downtime(tuple(forecast_findings(read_and_forecast(app, plan))))
+
+
+def summary(plan: Plan, cluster: str, downtime: str) -> str:
     """Return the text above the confirmation. It lists every node, because a selector may have chosen them."""
     nodes = plan.nodes()
     resets_hosts = any(plan.steps_of(ResetHost.Params))  # false only if the hosts were accepted as unreachable
@@ -115,6 +125,8 @@ def summary(plan: Plan, cluster: str) -> str:
     if len(nodes) > 1:
         lines.append(f"For each of the {len(nodes)} nodes, one at a time:")
     lines += [f"  {number}. {step}" for number, step in enumerate(steps, start=1)]
+    if downtime:
+        lines += wrap_to_terminal(f"Workload downtime: {downtime}", 2)
     lines += [f"{label}: {text}" for label, text in safeguards.describe(plan).items()]
     if accepted:
         lines.append(f"Accepted: {', '.join(accepted)}")

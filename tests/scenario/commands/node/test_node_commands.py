@@ -39,6 +39,13 @@ def test_resumed_removal_says_how_to_join_the_host_again(simulation):
     assert "To join a host again: orchestrator node add" in simulation.run("resume last").out
 
 
+@pytest.mark.parametrize(("node", "downtime"), [("node-1", "shop/cache"), ("node-2", "none expected")])
+def test_removal_announces_the_downtime_of_its_drain(simulation, node, downtime):
+    simulation.site.add_controller("StatefulSet", "shop", "cache", 1, on=("node-1",))
+
+    assert f"Workload downtime: {downtime}\n" in simulation.run(f"node remove {node} --yes").err
+
+
 def test_host_that_is_off_fails_at_once_with_a_command_that_skips_it(simulation):
     simulation.site.machines["node-2"].power_off()
     began = simulation.site.wall()
