@@ -171,16 +171,16 @@ def _build_plan(
 def _nodes_for_plan(
     options: UpgradeOptions, cluster: KubeadmCluster, path: UpgradePath, files: ReleaseFiles, tasks: Sequence[HostTask]
 ) -> list[UpgradeNode]:
-    names = [node.name for node in cluster.nodes]
+    selected = set(cluster.selected)
     if options.trial_phase is TrialPhase.BEGIN:
-        # A trial leaves the workers alone. They are still checked, because `upgrade finish` will upgrade them.
-        names = [name for name in names if name in cluster.control_planes]
+        # A trial upgrades no worker. Workers still get images, because kubeadm runs a test Job on any node.
+        selected &= set(cluster.control_planes)
     leaders = leader_member_names(cluster.etcd)
     task_by_node = {task.name: task for task in tasks}
     nodes = []
-    for name in names:
+    for name in (each.name for each in cluster.nodes):
         is_control_plane = name in cluster.control_planes
-        is_selected = name in cluster.selected
+        is_selected = name in selected
         node = UpgradeNode(
             name,
             is_control_plane,

@@ -22,7 +22,7 @@ from orchestrator.cluster.protocols import ClusterReader, JobStatus
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Step, StepFacts
 from orchestrator.errors import HostError
-from orchestrator.maintenance.packages.steps import host_facts, target_version
+from orchestrator.maintenance.packages.steps import host_facts
 
 
 class StaticPodVersions(StepFacts, frozen=True, kw_only=True):
@@ -130,7 +130,7 @@ def recovery_commands(step: Step[Any], run: str, *, control_plane: bool) -> str:
 
 
 def _failed_upgrade_hints(step: Step[Any], run: str, *, control_plane: bool) -> list[str]:
-    hints = [_retry_hint(step, run)]
+    hints = [_retry_hint(run)]
     if control_plane:
         is_only_control_plane = len(step.params.control_planes) == 1
         note = " (works even while the API server is down)" if is_only_control_plane else ""
@@ -154,19 +154,8 @@ def _failed_rollback_hints(step: Step[Any], *, control_plane: bool) -> list[str]
     return hints
 
 
-def _retry_hint(step: Step[Any], run: str) -> str:
-    """Return how to start the upgrade again with different options."""
-    version = str(target_version(step)).removeprefix("v")
-    # In a trial upgrade, the control plane emulates the previous minor version. `emulated` is that version when a
-    # trial starts, "" when it finishes, and None or missing in a plain upgrade.
-    emulated_version = getattr(step.params, "emulated", None)
-    starts_trial = bool(emulated_version)
-    finishes_trial = emulated_version == ""
-    if starts_trial:
-        again = suggest.orchestrator("upgrade apply --trial --to", version)
-    elif finishes_trial:
-        again = suggest.orchestrator("upgrade finish --to", version)
-    else:
-        again = suggest.orchestrator("upgrade apply --to", version)
+def _retry_hint(run: str) -> str:
+    """Return how to start again. Only the user's own command has all of its flags, such as the selected nodes."""
     options = "--no-certificate-renewal, --patches DIR, --kubeadm-timeout 1h, --accept NAME"
-    return f"to retry with other options ({options}): {suggest.orchestrator('undo', run, '--abandon')} && {again}"
+    abandon = suggest.orchestrator("undo", run, "--abandon")
+    return f"to repeat your command with other options ({options}), first abandon this run: {abandon}"

@@ -9,6 +9,7 @@ from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.kubeadm import STATIC_PODS
 from orchestrator.cluster.facts.layout import LAYOUT
 from orchestrator.commands.upgrade import command as upgrades
+from orchestrator.commands.upgrade.options import TrialPhase
 from orchestrator.commands.upgrade.rollback import command as rollbacks
 from orchestrator.commands.upgrade.summary import rollback_confirmation
 from orchestrator.engine import runs
@@ -28,6 +29,7 @@ from tests.fakes.site_answers import without_restore_tool
 from tests.fakes.site_machines import FakeErrand
 from tests.fakes.time import FakeClock
 from tests.fakes.world import FLAGS
+from tests.scenario.maintenance.packages.test_locations import image, program, put
 
 SERVER = "https://198.18.0.11:6443"
 
@@ -365,6 +367,23 @@ def test_a_host_without_packages_needs_files_or_is_left_out(site):
         prepared(site, app=asking(site, plain))
     assert "--files" in refused.value.remedy
     assert "--skip-node" in refused.value.remedy
+
+
+def test_a_trial_gives_workers_the_image_of_kubeadms_test_job(site, tmp_path):
+    def plain(node, query):
+        if query.name == "preflight":
+            return HostUnreachable("the simulated hosts cannot run a kubeadm from files", remedy="")
+        return ("@@boot", "@@install-method files\n@@boot") if node == "node-2" else None
+
+    release = tmp_path / "files/v1.37.2/bin/linux/amd64"
+    for name in ("kubeadm", "kubectl", "kubelet"):
+        put(release / name, program(name))
+    put(release / "pause.tar", image("example.org/pause:3.11"))
+
+    found = prepared(site, app=asking(site, plain), files=(str(tmp_path / "files"),), trial_phase=TrialPhase.BEGIN)
+
+    [staged] = [step.params for step in found.plan.steps() if step.node != "cp-1"]
+    assert (staged.programs, [each.names for each in staged.images]) == ((), [("example.org/pause:3.11",)])
 
 
 def test_version_missing_on_one_node_is_a_finding(site):

@@ -66,7 +66,7 @@ def test_failed_kubeadm_stops_the_run_and_reports_the_state(root):
     assert str(err) == Mentions("etcd v3.7.0", "kube-apiserver v1.36.3")
     assert "resume" in err.remedy
     assert "orchestrator upgrade rollback cp-1" in err.remedy
-    assert err.remedy == Mentions("undo run-1 --abandon", "upgrade apply --to 1.37.2")
+    assert err.remedy == Mentions("undo run-1 --abandon", "repeat your command")
     assert set(world.order("cordon")) == set()
 
 
