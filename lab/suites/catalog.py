@@ -70,6 +70,7 @@ _NEWEST = {"LAB_VERSION": versions.NEWEST}
 SUITES = (
     _journey("year-upgrade"),
     _journey("year-maintenance"),
+    _journey("docs"),
     _journey("bad-updates"),
     _journey("minor-versions"),
     _journey("upgrade-faults"),

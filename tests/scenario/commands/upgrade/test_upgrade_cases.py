@@ -383,7 +383,7 @@ def test_a_trial_gives_workers_the_image_of_kubeadms_test_job(site, tmp_path):
     found = prepared(site, app=asking(site, plain), files=(str(tmp_path / "files"),), trial_phase=TrialPhase.BEGIN)
 
     [staged] = [step.params for step in found.plan.steps() if step.node != "cp-1"]
-    assert (staged.programs, [each.names for each in staged.images]) == ((), [("example.org/pause:3.11",)])
+    assert (staged.programs, [each.names for each in staged.images]) == ((), [{"example.org/pause:3.11"}])
 
 
 def test_version_missing_on_one_node_is_a_finding(site):
