@@ -185,7 +185,8 @@ def test_plan_contains_what_a_resume_needs_for_the_report():
 
 def test_undo_only_deletes_local_files_before_anything_changed(plan):
     assert [step.action for step in restore.undo("run-1", plan, {}).steps()] == ["etcd.unstage"]
-    assert restore.undo("run-1", plan, past_until(plan, 1)).waves == ()  # a snapshot only
+    after_snapshot = restore.undo("run-1", plan, past_until(plan, 1))
+    assert [step.action for step in after_snapshot.steps()] == ["etcd.unstage"]
 
 
 @pytest.mark.parametrize("wave", [2, 3, 4, 5])
