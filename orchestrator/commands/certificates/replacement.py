@@ -33,7 +33,10 @@ from orchestrator.commands.certificates.facts import ADMIN_CONF, CaKind, HostCer
 from orchestrator.commands.certificates.hosts import Survey
 from orchestrator.commands.certificates.pods import trusts_new_cas_since
 from orchestrator.commands.certificates.replaceable import default_cas, refuse_unreplaceable
+from orchestrator.commands.certificates.steps import api_server_responds, is_restart_pending
+from orchestrator.engine.events import Event
 from orchestrator.errors import BadUsage, Refused
+from orchestrator.maintenance.poll import PAUSE_S
 from orchestrator.output.text import short_duration
 from orchestrator.text import names
 
@@ -56,6 +59,8 @@ _PHASE_DESCRIPTIONS = {
 }
 #: The phases of a run that only brings the API and the nodes back. A later run restarts the pods.
 REPAIR_ONLY_PHASES = (Phase.DROP,)
+#: How long to wait for a restart that an interrupted run has started.
+_RESTART_WAIT_S = 120.0
 
 
 def prepare_replacement(app: Connection, survey: Survey, options: ReplacementOptions) -> PreparedRun:
@@ -71,7 +76,10 @@ def prepare_replacement(app: Connection, survey: Survey, options: ReplacementOpt
     phases = _choose_phases(app, survey, source, rollout, keep_old=options.keep_old)
     # If invalid CAs have taken the API down, this run only repairs the hosts. Clients are checked in the next one.
     only_repairs_hosts = phases == REPAIR_ONLY_PHASES
-    _check_heartbeats(app, source, repairs_api=only_repairs_hosts or rollout.api_is_down, is_new=is_new)
+    repairs_api = only_repairs_hosts or rollout.api_is_down
+    if not is_new and not repairs_api:
+        _await_restart(app, source.node)
+    _check_heartbeats(app, source, repairs_api=repairs_api, is_new=is_new)
 
     settings = read_settings(app, survey, notes)
     if settings.policy.ca_validity_s and is_new:
@@ -93,6 +101,21 @@ def prepare_replacement(app: Connection, survey: Survey, options: ReplacementOpt
     preflight.check_restarts(app.reader, plan)
     summary = (*_describe_scope(cas, rollout, phases, is_new=is_new), *notes.summary)
     return PreparedRun(plan, summary, tuple(notes.warnings), pod_restarts.not_restarted)
+
+
+def _await_restart(app: Connection, node: str) -> None:
+    """Wait for the API server that the checks read from. Its restart continues after a run is killed."""
+    if not _is_down_for_restart(app, node):
+        return
+    app.sink.emit(Event("status.waiting", {"why": f"the API server on {node} has not finished restarting"}))
+    deadline = app.clock.now() + _RESTART_WAIT_S
+    while app.clock.now() < deadline and _is_down_for_restart(app, node):
+        app.clock.sleep(PAUSE_S)
+
+
+def _is_down_for_restart(app: Connection, node: str) -> bool:
+    """Return whether a node's API server is down in a restart that an interrupted run has left unfinished."""
+    return is_restart_pending(app.reader, node) and not api_server_responds(app.reader, node)
 
 
 def _check_heartbeats(app: Connection, source: HostCertificates, *, repairs_api: bool, is_new: bool) -> None:

@@ -135,6 +135,11 @@ def api_server_responds(reader: ClusterReader, node: str) -> bool:
         return False
 
 
+def is_restart_pending(reader: ClusterReader, node: str) -> bool:
+    """Return whether a host's files have changed since its last completed restart."""
+    return "pending" in sections(reader.ask(node, queries.PENDING))
+
+
 def run_script(writer: ClusterWriter, node: str, file: str, /, *, lines: Iterable[str] = (), **arguments: str) -> None:
     """Run one of this directory's scripts. Keys go through `lines`, its standard input."""
     argv = invocation(script(__file__, file), **arguments)
@@ -378,7 +383,7 @@ class RestartComponents(Converge):
         job_state: str = msgspec.field(name="trace")  # the `JobStatus.state` of the restart
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        pending = "pending" in sections(reader.ask(step.node, queries.PENDING))
+        pending = is_restart_pending(reader, step.node)
         return self.Facts(pending=pending, job_state=reader.job_status(step.node, _job(step)).state if pending else "")
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
