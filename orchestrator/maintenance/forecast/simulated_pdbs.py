@@ -28,9 +28,9 @@ class SimulatedPdbs:
         """Return whether the PDB has at least as many ready pods as it requires."""
         return _has_valid_status(budget) and self._ready_count(budget) >= budget.needed
 
-    def has_spare_pod(self, budget: Budget) -> bool:
-        """Return whether the PDB has more ready pods than it requires."""
-        return _has_valid_status(budget) and self._ready_count(budget) > budget.needed
+    def has_spare_pod(self, budget: Budget, *, moving_count: int = 0) -> bool:
+        """Return whether the PDB has more ready pods than it requires, apart from `moving_count` that will leave."""
+        return _has_valid_status(budget) and self._ready_count(budget) - moving_count > budget.needed
 
     def evictions_per_round(self, budget: Budget) -> int:
         """Return how many ready pods may be evicted together; at least 1."""

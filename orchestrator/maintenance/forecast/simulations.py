@@ -11,14 +11,14 @@ from __future__ import annotations
 
 import math
 from collections import Counter, defaultdict
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 
 from orchestrator.kube.model import Budget, Node, Pod
 from orchestrator.kube.scheduling import HOSTNAME
 from orchestrator.kube.workloads import ApplicationKey
-from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
+from orchestrator.maintenance.drain_rules.moved_pods import is_serving, workload_key_of
 from orchestrator.maintenance.forecast.facts import ClusterFacts, NodeStage
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.scheduler import PODS, OldPod, Scheduler, Unfit
@@ -255,8 +255,15 @@ class _Simulation:
         losing_ready_pods = {workload_key_of(each.pod) for each in departures if each.pod.ready}
         # These need a move even if a ready pod stays for now, because any cordoned node may be drained next.
         only_on_cordoned = {workload for workload in losing_ready_pods if not self._serves_on_uncordoned_node(workload)}
+        moving_by_pdb = self._count_moving_pods(losing_ready_pods)
         for departure in departures:
-            departure.needs_move = self._needs_move(departure, only_on_cordoned)
+            departure.needs_move = self._needs_move(departure, only_on_cordoned, moving_by_pdb)
+
+    def _count_moving_pods(self, workloads: Iterable[ApplicationKey]) -> Counter[str]:
+        """Count the pods whose move has begun, by PDB. They look like spare pods, but only until their eviction."""
+        pods = (pod for workload in workloads for pod in self._lookup.pods_of(workload))
+        moving = (pod for pod in pods if pod.move_record and is_serving(pod))
+        return Counter(budget.key for pod in moving for budget in self._lookup.budgets_of(pod) if budget.covers(pod))
 
     def _keeps_ready_pod(self, workload: ApplicationKey, leaving_keys: Container[str]) -> bool:
         pods = self._lookup.pods_of(workload)
@@ -266,9 +273,12 @@ class _Simulation:
         nodes = (self._scheduler.node_of(pod) for pod in self._lookup.pods_of(workload) if pod.ready)
         return any(node != _NO_NODE and not self._scheduler.is_cordoned(node) for node in nodes)
 
-    def _needs_move(self, departure: Departure, only_on_cordoned: Container[ApplicationKey]) -> bool:
+    def _needs_move(
+        self, departure: Departure, only_on_cordoned: Container[ApplicationKey], moving_by_pdb: Counter[str]
+    ) -> bool:
         risks_outage = workload_key_of(departure.pod) in only_on_cordoned
-        pdb_blocks = departure.budget is not None and not self._pdbs.has_spare_pod(departure.budget)
+        budget = departure.budget
+        pdb_blocks = budget is not None and not self._pdbs.has_spare_pod(budget, moving_count=moving_by_pdb[budget.key])
         has_begun_move = departure.pod.move_record is not None
         return risks_outage or pdb_blocks or has_begun_move or _second_round_may_hang(departure)
 

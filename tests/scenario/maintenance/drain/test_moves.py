@@ -424,6 +424,18 @@ def kill_during_moves(world, moves, **flags):
     world.cluster.pass_time(10)
 
 
+def test_pod_of_an_unfinished_move_is_not_a_spare_pod_of_its_pdb(world, cluster):
+    web(cluster, 2, max_surge=1, ready_after_s=5.0)
+    cluster.add_budget("shop", "web", max_unavailable=0, app="web")
+    cluster.pass_time(1)
+    kill_during_moves(world, 1)
+
+    drain_again(world)
+
+    assert on(cluster, "node-1") == []
+    assert least_serving(cluster) == 2
+
+
 def test_undo_finishes_a_move_with_the_grace_period_of_the_drain(world, cluster):
     web(cluster, ready_after_s=5.0, stuck=True)
     kill_during_moves(world, 1, grace_period_s=120)
