@@ -185,7 +185,22 @@ def repeated(effects, reference):
     """
     evictions = Counter(of for of in effects if of[0] == "evict" and "/web-" in of[1])
     others = Counter(of for of in effects if of[0] != "evict") - Counter(reference)
+    # A snapshot that is taken again must be deleted from its host again. Together, that is one repetition.
+    others -= Counter(("rm", of[1]) for of in others.elements() if of[0] == "save")
     return sum(others.values()) + sum(evictions.values()) - len(evictions)
+
+
+def test_snapshot_is_taken_again_after_a_kill_between_its_cleanup_and_its_record(root):
+    reference, world = SiteWorld(root / "reference"), SiteWorld(root / "killed")
+    reference.start(reference.upgrade(TO))
+    with pytest.raises(Crash):
+        world.start(world.upgrade(TO), life=At(("rm", "cp-1")))
+
+    world.resume()
+
+    assert world.shortcomings(TO) == []
+    assert [verb for verb, *_ in world.effects if verb in ("save", "rm")] == ["save", "rm", "save", "rm"]
+    assert repeated(world.effects, reference.effects) == 1
 
 
 @pytest.mark.matrix
