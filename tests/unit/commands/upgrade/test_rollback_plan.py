@@ -5,11 +5,12 @@ from dataclasses import replace
 import pytest
 
 from orchestrator.commands.upgrade.rollback.kubeadm_backups import RollbackTarget
-from orchestrator.commands.upgrade.rollback.plan import RollbackRequest, rollback, rollback_hint
+from orchestrator.commands.upgrade.rollback.plan import RollbackRequest, rollback, rollback_hint, with_upgrade_cleanup
 from orchestrator.commands.upgrade.rollback.undo import undo
-from orchestrator.engine.plan import Lane, Plan, Wave
+from orchestrator.engine.plan import Lane, Plan, PlanBuilder, Wave
 from orchestrator.errors import ApiUnreachable, GoalNotReached, LeaseLost, Refused
 from orchestrator.kube.versions import parse
+from orchestrator.maintenance.rolling.steps import TidyHost
 from tests.fakes import steps
 from tests.fakes.site_world import SiteWorld
 from tests.fakes.world import FLAGS
@@ -199,3 +200,19 @@ def test_undo_of_a_finished_rollback_suggests_a_new_upgrade():
         release(plan(), "host.tidy")
 
     assert refused.value.remedy.endswith("orchestrator upgrade plan")
+
+
+def test_only_the_rollback_of_a_trial_deletes_the_trials_options():
+    assert "trial.options" in [step.action for step in plan(api_down=True, ends_trial=True).steps()]
+    assert "trial.options" not in [step.action for step in plan(api_down=True).steps()]
+
+
+@pytest.mark.parametrize(("hosts", "cleaned"), [(["cp-1", "node-1"], [("cp-1", "upgrade-1")]), (["node-1"], [])])
+def test_files_of_an_unfinished_upgrade_are_only_removed_from_the_node_that_is_rolled_back(hosts, cleaned):
+    upgrade = PlanBuilder(plan="upgrade-1")
+    upgrade.wave(*([upgrade.step(host, TidyHost.Params(), 60)] for host in hosts))
+    own_steps = list(plan().steps())
+
+    steps = list(with_upgrade_cleanup(plan(), upgrade.plan("upgrade", "upgrade")).steps())
+
+    assert [(step.node, step.params.plan) for step in steps[len(own_steps) :]] == cleaned
