@@ -91,12 +91,11 @@ SUITES = (
     _on_fakes(
         "matrices",
         "tests/unit",
-        *(
-            f"tests/scenario/{name}"
-            for name in ("add_ons", "cli", "cluster", "commands", "engine", "kube", "maintenance", "transport")
-        ),
+        *(f"tests/scenario/{name}" for name in ("add_ons", "cli", "cluster", "engine", "kube", "transport")),
         *_modules("scenario", "at_exit child_process crash_matrix planted_secrets released released_data"),
     ),
+    _on_fakes("matrices-commands", "tests/scenario/commands"),
+    _on_fakes("matrices-maintenance", "tests/scenario/maintenance"),
     _on_fakes("operations", "tests/scenario/operations"),
     _on_fakes("random-simulated", "tests/scenario/random_journey"),
     Suite("install", ("tests/install",), needs_root=False),

@@ -11,7 +11,15 @@ from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.sections import Query
 from orchestrator.cluster.stores import OpenStore, ReadOnlyStore, Store
 from orchestrator.engine.host import Completed, Host
-from orchestrator.kube.model import Answer, DnsService, FieldManagerUse, LeaseRenewal, LoadBalancer, WebAnswer
+from orchestrator.kube.model import (
+    Answer,
+    DnsService,
+    FieldManagerUse,
+    LeaseRenewal,
+    LoadBalancer,
+    ProbeService,
+    WebAnswer,
+)
 from orchestrator.kube.protocols import KubeReader, KubeWriter
 
 if TYPE_CHECKING:
@@ -73,8 +81,8 @@ class ProbeObjects(Protocol):
     def dns_service(self) -> DnsService | None:
         """Return the Service of the cluster's DNS servers; None if there is none."""
 
-    def create_service(self, owner: str, dns: DnsService) -> tuple[str, ...]:
-        """Create another Service for the DNS servers, on TCP port 53. Return its address in each IP family."""
+    def create_service(self, owner: str, dns: DnsService) -> ProbeService:
+        """Create another Service for the DNS servers, on TCP port 53."""
 
     def create_pod(self, owner: str, node: str, image: str) -> str:
         """Create a pod on a node, even a cordoned one, from an image that is already there. Return its UID."""

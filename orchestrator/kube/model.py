@@ -475,6 +475,14 @@ class DnsService:
 
 
 @dataclass(frozen=True, slots=True)
+class ProbeService:
+    """A temporary second Service for the DNS servers, in kube-system."""
+
+    name: str
+    addresses: tuple[str, ...]  # one for each IP family
+
+
+@dataclass(frozen=True, slots=True)
 class LoadBalancer:
     """A Service of type LoadBalancer."""
 

@@ -13,7 +13,7 @@ from typing import Any
 
 from orchestrator.decoding import decoder
 from orchestrator.errors import ApiForbidden
-from orchestrator.kube.model import DNS_PORT, PROBE_LABEL, DnsService
+from orchestrator.kube.model import DNS_PORT, PROBE_LABEL, DnsService, ProbeService
 from orchestrator.kube.objects import ApiObjects
 from orchestrator.kube.workloads import SYSTEM_NAMESPACE
 
@@ -39,11 +39,12 @@ class ApiProbes(ApiObjects):
                     return DnsService(spec["selector"], port["targetPort"])
         return None
 
-    def create_service(self, owner: str, dns: DnsService) -> tuple[str, ...]:
-        """Create another Service for the DNS servers. Return its address in each IP family."""
+    def create_service(self, owner: str, dns: DnsService) -> ProbeService:
+        """Create another Service for the DNS servers."""
         port = {"port": DNS_PORT, "targetPort": dns.target_port}
         spec = {"selector": dict(dns.selector), "ipFamilyPolicy": "PreferDualStack", "ports": [port]}
-        return tuple(self._create(_SERVICES, "Service", owner, spec)["spec"]["clusterIPs"])
+        created = self._create(_SERVICES, "Service", owner, spec)
+        return ProbeService(created["metadata"]["name"], tuple(created["spec"]["clusterIPs"]))
 
     def create_pod(self, owner: str, node: str, image: str) -> str:
         """Create a probe pod from an image that is already on the node. Return its UID."""

@@ -1,7 +1,10 @@
-"""Probe pods on the simulated cluster. The faults `network`, `udp` and `stale-rules` of a host fail their requests."""
+"""Probe pods on the simulated cluster.
+
+The faults `network`, `udp`, `stale-rules` and `stale-dns` of a host fail their requests.
+"""
 
 from orchestrator.errors import ApiForbidden
-from orchestrator.kube.model import PROBE_LABEL, DnsService
+from orchestrator.kube.model import PROBE_LABEL, DnsService, ProbeService
 from orchestrator.maintenance.probe.facts import PAUSE_IMAGE, TRY_NETWORK
 from tests.fakes.site_parts import HostPart
 
@@ -32,7 +35,7 @@ class SiteProbes:
     def create_service(self, owner, dns):
         with self._asked("create_service"):
             self._life.effect(("probe_service",), lambda: self._site.probe_services.add(owner))
-        return (SERVICE_ADDRESS,)
+        return ProbeService("orchestrator-probe", (SERVICE_ADDRESS,))
 
     def create_pod(self, owner, node, image):
         site = self._site
@@ -65,5 +68,7 @@ class ProbesOnHost(HostPart):
 
     def _error(self, kind, address):
         faults = self.machine.faults
+        if kind.startswith("record:") and "stale-dns" in faults:
+            return "NXDOMAIN"
         is_stale = address == SERVICE_ADDRESS and "stale-rules" in faults
         return "no response" if "network" in faults or is_stale or (kind != "tcp" and "udp" in faults) else ""

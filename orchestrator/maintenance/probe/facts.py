@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.engine.plan import StepFacts
-from orchestrator.kube.model import DNS_PORT, DnsService, Pod
+from orchestrator.kube.model import DNS_PORT, DnsService, Pod, ProbeService
 from orchestrator.shell import script
 
 PAUSE_IMAGE = define("pause-image", script(__file__, "pause_image.sh"), 30.0)
@@ -23,6 +23,7 @@ OTHER_NODES = "pod network"
 DNS = "DNS"
 UDP = "UDP"
 SERVICE = "new Service"
+RECORD = "new DNS record"
 UPSTREAM = "upstream DNS"
 _IPV4_SUFFIX = ""
 _IPV6_SUFFIX = " (IPv6)"
@@ -33,6 +34,7 @@ _FAILURE_MESSAGES = {
     DNS: "a new pod cannot resolve names",
     UDP: "a new pod gets no DNS response from pods on other nodes",
     SERVICE: "a new pod cannot reach a new Service, so the node's Service rules may be stale",
+    RECORD: "a DNS server does not know a new Service, so its records may be stale",
     UPSTREAM: "a new pod cannot resolve names outside the cluster",
 }
 _MAX_PEERS = 3
@@ -61,7 +63,7 @@ class NetworkRequest:
     """One request of `try_network.sh`."""
 
     check: str
-    kind: str  # `tcp`, `dns` or `upstream`
+    kind: str  # `tcp`, `dns`, `record:NAME` or `upstream`
     addresses: tuple[str, ...] = ()  # one has to respond; without any, the pod's own name server is asked
     port: int = DNS_PORT
 
@@ -72,7 +74,7 @@ class NetworkRequest:
 
 
 def network_requests(
-    node: str, dns: DnsService, dns_pods: Iterable[Pod], service_addresses: Sequence[str]
+    node: str, dns: DnsService, dns_pods: Sequence[Pod], service: ProbeService | None
 ) -> Iterator[NetworkRequest]:
     """Yield the requests of a pod on `node`. They all go to DNS servers, which no NetworkPolicy should block."""
     yield NetworkRequest(DNS, "dns")
@@ -83,8 +85,12 @@ def network_requests(
         if addresses := _of_family(peers, suffix)[:_MAX_PEERS]:
             yield NetworkRequest(OTHER_NODES + suffix, "tcp", addresses, port)
             yield NetworkRequest(UDP + suffix, "dns", addresses, port)
-        if addresses := _of_family(service_addresses, suffix):
+        if service and (addresses := _of_family(service.addresses, suffix)):
             yield NetworkRequest(SERVICE + suffix, "tcp", addresses)
+    if service:
+        for pod in dns_pods:  # each server has its own copy of the Services
+            addresses = tuple(dict.fromkeys(address for address, _ in pod.endpoints))
+            yield NetworkRequest(RECORD, f"record:{service.name}", addresses, port)
 
 
 def _of_family(addresses: Iterable[str], suffix: str) -> tuple[str, ...]:
@@ -100,16 +106,21 @@ def parse_network(requests: Sequence[NetworkRequest], answer: str) -> ProbeResul
         return ProbeResult(passed=(START,), not_checked=parts.text("impossible"))
     # Each request prints its number, and then its error or nothing.
     outputs = {int(section.fields[0]): section.text.strip() for section in parts.get("request", ())}
-    errors = {request.check: outputs.get(number, "no result") for number, request in enumerate(requests)}
+    errors: dict[str, str] = {}
+    for number, request in enumerate(requests):  # a check with several requests keeps its first error
+        errors[request.check] = errors.get(request.check) or outputs.get(number, "no result")
     return ProbeResult(
         passed=(START, *(check for check, error in errors.items() if not error)),
         failed={check: error for check, error in errors.items() if error},
     )
 
 
-ALL_CHECKS = frozenset(check + suffix for check in _FAILURE_MESSAGES for suffix in (_IPV4_SUFFIX, _IPV6_SUFFIX))
+#: Only repairs also wait for `RECORD`, because they can replace the data that the DNS servers have loaded.
+BASELINE_CHECKS = frozenset(
+    check + suffix for check in _FAILURE_MESSAGES.keys() - {RECORD} for suffix in (_IPV4_SUFFIX, _IPV6_SUFFIX)
+)
 #: What every working cluster passes, even without internet access.
-BASIC_CHECKS = ALL_CHECKS - {UPSTREAM}
+BASIC_CHECKS = BASELINE_CHECKS - {UPSTREAM}
 
 
 def required_checks(before: Mapping[str, ProbeResult], node: str) -> frozenset[str]:

@@ -18,7 +18,7 @@ from orchestrator.engine.clock import Clock
 from orchestrator.engine.parallel import AT_ONCE, run_all
 from orchestrator.errors import ApiError, ApiForbidden, HostError
 from orchestrator.kube.causes import newest_warning, pods_in
-from orchestrator.kube.model import PROBE_LABEL, DnsService, Node
+from orchestrator.kube.model import PROBE_LABEL, DnsService, Node, ProbeService
 from orchestrator.kube.workloads import SYSTEM_NAMESPACE
 from orchestrator.maintenance.probe import facts
 from orchestrator.maintenance.probe.facts import SERVICE, START, ProbeResult
@@ -58,7 +58,7 @@ class _Targets:
     """What the pods of one batch connect to."""
 
     dns: DnsService | None = None
-    service_addresses: tuple[str, ...] = ()
+    service: ProbeService | None = None
     error: ApiError | None = None  # why there is no new Service
 
 
@@ -111,12 +111,12 @@ class Prober:
         dns = None
         try:
             dns = self.writer.probes().dns_service()
-            addresses = self.writer.probes().create_service(self.owner, dns) if dns else ()
+            service = self.writer.probes().create_service(self.owner, dns) if dns else None
         except ApiError as err:
             if err.status is None:  # the API server did not respond
                 raise
             return _Targets(dns, error=err)
-        return _Targets(dns, service_addresses=addresses)
+        return _Targets(dns, service)
 
     def _probe_node(self, node: Node, checks: Collection[str], targets: _Targets) -> ProbeResult:
         if node.labels.get("kubernetes.io/os", "linux") != "linux":
@@ -174,7 +174,7 @@ class Prober:
 
         dns_pods = pods_in(self.writer, SYSTEM_NAMESPACE, targets.dns.selector)
         ready_dns_pods = [pod for pod in dns_pods if pod.ready and pod.deleting_since is None]
-        possible = facts.network_requests(node, targets.dns, ready_dns_pods, targets.service_addresses)
+        possible = facts.network_requests(node, targets.dns, ready_dns_pods, targets.service)
         requests = [request for request in possible if request.check in checks]
         if requests and not ready_dns_pods:  # nothing would respond, with or without the new Service
             failed = {request.check: "no DNS pod is Ready" for request in requests}

@@ -1,6 +1,7 @@
 # Make requests from the network namespace of a probe pod, with the host's bash.
 # $1 the pod's UID; $2 for how many seconds a failed request is repeated; then `KIND ADDRESSES PORT` for each request.
-# KIND is `tcp`, `dns` for a name in the cluster, or `upstream` for a query that the cluster's DNS has to forward.
+# KIND is `tcp`, `dns` for a name in the cluster, `record:NAME` for a Service in kube-system, or `upstream` for a query
+# that the cluster's DNS has to forward.
 # ADDRESSES are separated by spaces, and one has to respond. Without any, the pod's own name server is asked.
 # Each request prints `@@request NUMBER` and its error, if it failed.
 . ./cluster/facts/frame.sh
@@ -25,6 +26,7 @@ error_of() {
   case $1 in
     tcp) tcp_error "$2" "$3" 1 in_pod ;;
     dns) dns_error "$2" "$3" "kubernetes.default.$domain" in_pod ;;
+    record:*) dns_error "$2" "$3" "${1#record:}.kube-system.$domain" in_pod ;;
     upstream) dns_error "$2" "$3" "" in_pod ;;
   esac
 }

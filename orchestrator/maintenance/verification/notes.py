@@ -28,6 +28,7 @@ class RunBaseline(StepFacts, frozen=True, kw_only=True):
     health: ClusterHealth | None = None
     why_unreadable: str = msgspec.field(name="unread", default="")  # why `health` is None
     probes: dict[str, ProbeResult] | None = None  # by node; None if no probe could run before the change
+    is_repair: bool = False  # the cluster may have been broken, so this run did not probe it first
     probes_enabled: bool = False
     checks: tuple[HealthCheck, ...] = ()  # the user's checks, unless the plan has steps of its own for them
     skipped_checks: dict[str, str] = {}  # name of a check -> why it could not be run for the baseline

@@ -20,7 +20,7 @@ from orchestrator.kube.model import Node
 from orchestrator.maintenance.custom_checks.ask import validate_and_run
 from orchestrator.maintenance.custom_checks.model import CheckResult, HealthCheck
 from orchestrator.maintenance.health.excuses import InitialRevisions
-from orchestrator.maintenance.probe.facts import ALL_CHECKS, START, ProbeResult, nodes_to_retry
+from orchestrator.maintenance.probe.facts import BASELINE_CHECKS, START, ProbeResult, nodes_to_retry
 from orchestrator.maintenance.probe.prober import sample_of
 from orchestrator.maintenance.verification import notes
 from orchestrator.maintenance.verification.facts import Regression, crash_looping, merge_baselines
@@ -65,7 +65,10 @@ class RecordBaseline(RunOnce):
         return Needed("nodes and workloads" + (", and what a probe pod can reach" if probes else ""))
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StepFacts, run: StepContext) -> None:
-        params = step.params
+        baseline = self._read_baseline(writer, step.params, run)
+        run.note(notes.BASELINE, replace(baseline, is_repair=step.params.nodes_to_probe is None))
+
+    def _read_baseline(self, writer: ClusterWriter, params: Params, run: StepContext) -> RunBaseline:
         try:
             if params.api_may_be_down:
                 writer.ping_api()
@@ -77,8 +80,7 @@ class RecordBaseline(RunOnce):
                 why = "the API was not available before the run"
             else:
                 raise
-            run.note(notes.BASELINE, _baseline_without_api(params, why))
-            return
+            return _baseline_without_api(params, why)
 
         all_results = self._run_user_checks(writer, params.checks)
         usable_results = [result for result in all_results if not result.error]
@@ -94,7 +96,7 @@ class RecordBaseline(RunOnce):
 
         revisions = {key: workload.revision for key, workload in health.workloads.items()}
         run.note(InitialRevisions.NAME, InitialRevisions(revisions=revisions))
-        baseline = RunBaseline(
+        return RunBaseline(
             health=health,
             checks=checks,
             skipped_checks={result.check.name: result.error for result in all_results if result.error},
@@ -103,7 +105,6 @@ class RecordBaseline(RunOnce):
             displaced=params.displaced,
             changed_nodes=changed_nodes,
         )
-        run.note(notes.BASELINE, baseline)
 
     def _run_user_checks(self, writer: ClusterWriter, checks: Sequence[HealthCheck]) -> list[CheckResult]:
         """Run the checks. Retry once after an error, because it turns off that check for the whole run."""
@@ -127,7 +128,7 @@ class RecordBaseline(RunOnce):
         wanted_names = _nodes_to_probe(nodes, params.nodes_to_probe, with_sample=params.probes_sample)
         reused_results = {name: result for name, result in earlier_results.items() if START in result.passed}
         unprobed = [node for node in nodes if node.name in wanted_names and node.name not in reused_results]
-        tests_by_node = dict.fromkeys(wanted_names, ALL_CHECKS)
+        tests_by_node = dict.fromkeys(wanted_names, BASELINE_CHECKS)
         results = reused_results | run_probes(writer, run, unprobed, tests_by_node)
 
         # Later steps only require what passes now, so one lost packet would turn off a test for the whole run.

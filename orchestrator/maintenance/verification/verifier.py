@@ -22,6 +22,8 @@ from orchestrator.maintenance.health.steps import MAX_PROBLEMS
 from orchestrator.maintenance.probe.cleanup_steps import ProbeMark, may_have_objects, probe_owner
 from orchestrator.maintenance.probe.facts import (
     BASIC_CHECKS,
+    DNS,
+    RECORD,
     START,
     ProbeResult,
     required_checks,
@@ -171,7 +173,11 @@ class Verifier:
                 self._record_passed_or_skipped(node.name, ProbeResult())
 
     def _required_checks(self, node: str) -> Collection[str]:
-        return BASIC_CHECKS if self.baseline.probes is None else required_checks(self.baseline.probes, node)
+        checks = BASIC_CHECKS if self.baseline.probes is None else required_checks(self.baseline.probes, node)
+        should_reach_dns_servers = DNS in checks and not self._baseline_skip_reason(node)
+        if self.baseline.is_repair and should_reach_dns_servers:
+            return checks | {RECORD}
+        return checks
 
     def _policy_explains(self, result: ProbeResult) -> bool:
         """Return whether a failed probe can be put down to a network policy instead of the run."""

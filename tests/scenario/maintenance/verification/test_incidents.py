@@ -177,11 +177,14 @@ def test_resume_checks_the_cluster_again_before_the_next_node(cluster, site):
 @pytest.mark.parametrize(
     "lines", [("etcd backup", "etcd restore last --yes"), ("cluster stop --yes", "cluster start --yes")]
 )
-def test_repair_only_succeeds_once_services_work(cluster, site, lines):
+@pytest.mark.parametrize(
+    ("fault", "cause"), [("stale-rules", "a new pod cannot reach"), ("stale-dns", "a DNS server does not know")]
+)
+def test_repair_only_succeeds_once_services_work(cluster, site, lines, fault, cause):
     cluster.run(lines[0])
-    site.machines["node-2"].faults["stale-rules"] = True
+    site.machines["node-2"].faults[fault] = True
 
-    assert "node-2: a new pod cannot reach a new Service" in error_of(cluster.run(lines[1], code=30))
+    assert f"node-2: {cause} a new Service" in error_of(cluster.run(lines[1], code=30))
 
     site.after(42, site.machines["node-2"].faults.clear)
     cluster.run("resume last")

@@ -2,9 +2,10 @@
 
 import pytest
 
-from orchestrator.kube.model import DnsService, Pod
+from orchestrator.kube.model import DnsService, Pod, ProbeService
 from orchestrator.maintenance.probe.facts import (
     DNS,
+    RECORD,
     START,
     UDP,
     UPSTREAM,
@@ -17,7 +18,8 @@ from orchestrator.maintenance.probe.facts import (
 )
 
 SERVER = Pod("kube-system", "dns", "", "n2", "Running", ready=True, endpoints=(("198.19.0.2", 53), ("fd00::2", 53)))
-DUAL_STACK = list(network_requests("n1", DnsService({}, 5353), [SERVER], ["198.19.128.9", "fd01::9"]))
+SERVICE = ProbeService("probe", ("198.19.128.9", "fd01::9"))
+DUAL_STACK = list(network_requests("n1", DnsService({}, 5353), [SERVER], SERVICE))
 
 
 def test_each_ip_family_is_tried():
@@ -29,13 +31,13 @@ def test_each_ip_family_is_tried():
 
 
 def test_pod_on_the_same_node_proves_no_route():
-    assert [request.check for request in network_requests("n2", DnsService({}), [SERVER], [])] == [DNS, UPSTREAM]
+    assert [request.check for request in network_requests("n2", DnsService({}), [SERVER], None)] == [DNS, UPSTREAM]
 
 
 def test_request_without_a_result_has_failed():
     answer = "".join(f"@@request {number}\n \n" for number in range(len(DUAL_STACK) - 1))
 
-    assert parse_network(DUAL_STACK, answer).failed == {"new Service (IPv6)": "no result"}
+    assert parse_network(DUAL_STACK, answer).failed == {RECORD: "no result"}
     assert parse_network(DUAL_STACK[:-1], answer).problem == ""
 
 
@@ -66,3 +68,11 @@ def test_baseline_is_only_repeated_where_a_failure_may_be_chance():
 
     assert nodes_to_retry({"a": good, "b": bad}) == nodes_to_retry({"b": bad}) == {"b"}
     assert nodes_to_retry({"a": bad, "b": bad}) == set()
+
+
+def test_every_dns_server_must_know_the_new_service():
+    requests = [
+        each for each in network_requests("n1", DnsService({}), [SERVER, SERVER], SERVICE) if each.check == RECORD
+    ]
+
+    assert parse_network(requests, "@@request 0\n NXDOMAIN\n@@request 1\n \n").failed == {RECORD: "NXDOMAIN"}
