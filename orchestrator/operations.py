@@ -18,9 +18,9 @@ from orchestrator.cluster.connection import Connection, DryRun
 from orchestrator.cluster.node_lock import (
     FilteredSink,
     NodeLock,
-    deleting_leftover_lease,
-    deleting_restored_lease,
+    deleting_stale_lease,
     hold_api_lock_too,
+    restored_since,
 )
 from orchestrator.engine import runs
 from orchestrator.engine.actions import Action, Actions, Tools
@@ -320,10 +320,10 @@ class App(Connection):
         if lock_location(plan) is LockLocation.API:  # such a run takes a leftover Lease over when it starts
             return contextlib.nullcontext()
 
-        def has_stopped(holder_run: str) -> bool:
-            return holder_run == run or self._has_process_exited(holder_run)
-
-        return deleting_leftover_lease(self._api_lock(plan), has_stopped)
+        # Its holder could not release it while the API was down.
+        return deleting_stale_lease(
+            self._api_lock(plan), lambda lease: lease.run == run or self._has_process_exited(lease.run)
+        )
 
     def _hold_api_lock_too(
         self, plan: Plan, run: str, *, resumed: bool = False
@@ -331,7 +331,7 @@ class App(Connection):
         """Also hold the Lease if the API server responds, because other runs only check the Lease."""
         location = lock_location(plan)
         if location is LockLocation.HOST and any(step.params.reverts_etcd for step in plan.steps()):
-            return deleting_restored_lease(self._api_lock(plan), self.clock.wall())
+            return deleting_stale_lease(self._api_lock(plan), restored_since(self.clock.wall()))
         if location is not LockLocation.BOTH:
             return contextlib.nullcontext()
 

@@ -143,37 +143,23 @@ def hold_api_lock_too(
                 sink.emit(Event("lease.unseen", {"run": run, "why": str(err)}, "warning"))
         yield
     if lease.reverts_etcd:  # the run may have reverted etcd to an earlier state
-        _delete_restored_lease(store, began)
+        _delete_lease_if(store, restored_since(began))
 
 
 @contextlib.contextmanager
-def deleting_restored_lease(store: LeaseStore, began: float) -> Iterator[None]:
-    """Clean up after a run that restores etcd's data, but cannot hold the Lease because the API is down."""
-    yield
-    _delete_restored_lease(store, began)
-
-
-@contextlib.contextmanager
-def deleting_leftover_lease(store: LeaseStore, has_stopped: Callable[[str], bool]) -> Iterator[None]:
-    """After a run that may bring the API back, delete a Lease that could not be released while the API was down.
-
-    `has_stopped` returns whether the run with an ID is known to have stopped, so that its Lease need not expire first.
-    """
-
-    def is_leftover(record: LeaseRecord) -> bool:
-        return has_stopped(record.run)
-
+def deleting_stale_lease(store: LeaseStore, is_stale: Callable[[LeaseRecord], bool]) -> Iterator[None]:
+    """After a run that may bring the API back, delete a stale Lease, so that the next run need not wait for it."""
     try:
         yield
     except OrchestratorError:
-        _delete_lease_if(store, is_leftover)
+        _delete_lease_if(store, is_stale)
         raise
-    _delete_lease_if(store, is_leftover)
+    _delete_lease_if(store, is_stale)
 
 
-def _delete_restored_lease(store: LeaseStore, began: float) -> None:
-    """Delete a Lease that came back with restored data, such as that of the backup which took the snapshot."""
-    _delete_lease_if(store, lambda record: not record.is_held(began))
+def restored_since(began: float) -> Callable[[LeaseRecord], bool]:
+    """Return a test for a Lease that came back with restored data, such as that of the backup itself."""
+    return lambda record: not record.is_held(began)
 
 
 def _delete_lease_if(store: LeaseStore, is_stale: Callable[[LeaseRecord], bool]) -> None:

@@ -120,7 +120,7 @@ def test_lease_of_a_run_that_began_after_the_restore_stays(store, clock, sink):
 def test_failed_run_only_deletes_the_lease_of_a_stopped_run(store, clock, holder, is_deleted):
     lease(store, clock, holder).__enter__()
 
-    with pytest.raises(Refused), node_lock.deleting_leftover_lease(store, lambda run: run == "restore-1"):
+    with pytest.raises(Refused), node_lock.deleting_stale_lease(store, lambda held: held.run == "restore-1"):
         raise Refused("a step is blocked", remedy="resume")
 
     assert (store.record is None) == is_deleted
