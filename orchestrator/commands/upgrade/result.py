@@ -26,7 +26,7 @@ FROM_VERSION = "from_version"
 #: The prefix of a rollback's note about an upgrade that it has closed, and whose cordons remain. Its run ID follows.
 NEEDS_UNDO = "needs-undo/"
 #: Actions that give a node its new Kubernetes version.
-UPGRADING = frozenset({"kubeadm.upgrade", "kubelet.upgrade", "service.switch", "machine.join"})
+_UPGRADING = frozenset({"kubeadm.upgrade", "kubelet.upgrade", "service.switch", "machine.join"})
 
 
 def last_lines(run_id: str, cluster: str, reader: ClusterReader) -> str:
@@ -62,7 +62,7 @@ def _achievement(run: Contents, cluster: str) -> str:
         return f"Started a trial of {to} on {cluster}"
     if _upgrades_only_addons(run):
         return f"Upgraded the add-ons of {cluster} to {to}"
-    nodes = {step.node for step in plan.steps() if step.action in UPGRADING}
+    nodes = {step.node for step in plan.steps() if step.action in _UPGRADING}
     deleted_during_run = noted_nodes(run.history, DELETED)
     nodes -= set(deleted_during_run)
     origin = f" from {before}" if before and before != to else ""
@@ -89,7 +89,7 @@ def _next_steps(run: Contents) -> list[tuple[str, str]]:
     guide = suggest.orchestrator("help rollback")
     if upgraded_control_planes:
         return [("Rollback", f"downgrade the workers manually first: {guide}")]
-    if any(step.action in UPGRADING for step in plan.steps()):
+    if any(step.action in _UPGRADING for step in plan.steps()):
         return [("Rollback", f"see the guide: {guide}")]
     return []
 
@@ -109,7 +109,7 @@ def _workers_block_rollback(run: Contents) -> bool:
 
 def _upgrades_only_addons(run: Contents) -> bool:
     plan = run.plan
-    upgrade_actions = {step.action for step in plan.steps()} & UPGRADING
+    upgrade_actions = {step.action for step in plan.steps()} & _UPGRADING
     runs_only_kubeadm = upgrade_actions == {"kubeadm.upgrade"}
     is_trial = _starts_trial(plan) or _ends_trial(plan)
     return runs_only_kubeadm and run.meta.get(FROM_VERSION) == _target_version(plan) and not is_trial

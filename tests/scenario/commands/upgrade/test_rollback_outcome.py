@@ -115,15 +115,14 @@ def test_rollback_says_how_to_remove_the_cordon_of_the_closed_upgrade(simulation
     assert not any(simulation.site.cordons().values())
 
 
-def test_upgrade_stays_open_until_all_of_its_nodes_are_rolled_back(tmp_path, monkeypatch):
+def test_partly_rolled_back_upgrade_cannot_be_resumed(tmp_path, monkeypatch):
     simulation = Simulation(kubeadm_cluster(planes=3), tmp_path, monkeypatch)
     simulation.site.machines["cp-1"].faults["kubeadm"] = "refuses"  # etcd's leader comes last
     simulation.run("upgrade apply --trial --yes", code=CommandFailed.exit_code)
     simulation.site.machines["cp-1"].faults.clear()
 
     for node in ("cp-1", "cp-3", "cp-2"):
-        assert open_runs()
         simulation.site.pass_time(60)
         simulation.run(f"upgrade rollback {node} --yes")
 
-    assert open_runs() == []
+        assert open_runs() == []
