@@ -79,4 +79,5 @@ def _versions_match(manifest: Version | None, running: Version | None) -> bool:
     is_custom_tag = manifest.major != running.major  # it is probably not an etcd version at all
     if is_custom_tag:
         return True
-    return (manifest.minor, manifest.patch) == (running.minor, running.patch)
+    # A newer patch release may have been given the tag that kubeadm asks for. kubeadm upgrades such a cluster.
+    return running.minor == manifest.minor and running.patch >= manifest.patch
