@@ -172,6 +172,9 @@ def rebuild_by_hand(journey):
         journey.ssh(HOST, re.sub("|".join(values), lambda found: values[found[0]], BY_HAND))
         outcome.wait_for_hosts(journey)
 
+    # A snapshot contains the Lease of the run that took it. The next run must take that over, and release it.
+    stages.back_up_with_a_new_key(journey)
+
 
 def upgrade_and_keep_the_edits(journey):
     journey.run("orchestrator upgrade apply --keep-edits")
