@@ -20,7 +20,7 @@ from orchestrator.commands.cluster import checks, order
 from orchestrator.commands.cluster.api_steps import START, STOP, UntaintNodes
 from orchestrator.commands.cluster.expiry import certificate_warnings
 from orchestrator.commands.cluster.facts import ClusterHost, StopRecord
-from orchestrator.commands.cluster.host_steps import ForgetRecord, WriteRecord, read_power_facts
+from orchestrator.commands.cluster.host_steps import Flush, ForgetRecord, WriteRecord, read_power_facts
 from orchestrator.commands.cluster.node_risks import data_warnings, node_warnings
 from orchestrator.commands.cluster.order import RunningCluster
 from orchestrator.commands.cluster.plan import TIMEOUT_S, StartRequest, StopRequest
@@ -30,7 +30,7 @@ from orchestrator.engine import journal, runs
 from orchestrator.engine.journal import Contents
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
-from orchestrator.errors import ApiError, OrchestratorError, Refused
+from orchestrator.errors import ApiError, HostUnreachable, OrchestratorError, Refused
 from orchestrator.kube.infrastructure import find_webhook_services
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.backups import command as backups
@@ -219,7 +219,11 @@ def check_not_superseded(app: Connection, run: str) -> None:
         return
     write_step = min(finished_writes, key=lambda step: step.node)
     app.use_cluster_of_run(run_journal)
-    record = read_power_facts(app.reader, write_step.node).record
+    try:
+        record = read_power_facts(app.reader, write_step.node).record
+    except HostUnreachable:
+        _refuse_if_powered_off(run_journal, write_step.node)
+        raise
     if record and record.plan == write_step.params.plan:
         return
     if plan.kind == STOP:
@@ -231,6 +235,20 @@ def check_not_superseded(app: Connection, run: str) -> None:
         f"there is nothing to resume: the cluster was {what_happened} again after run {run}",
         remedy=f"to check the cluster: {suggest.orchestrator('status')}\n"
         f"only if you want to {verb} it again: {repeat_command.keeping_options()}",
+    )
+
+
+def _refuse_if_powered_off(run: Contents, unreachable_host: str) -> None:
+    """Explain that a stop cannot continue once it has powered off the host with its lock."""
+    steps = [step for step in run.plan.steps_of(Flush.Params) if step.params.poweroff]
+    if not any(step.node == unreachable_host and step.id in run.history for step in steps):
+        return
+    remedy = f"to start the cluster, power on its hosts and run: {suggest.orchestrator('cluster start')}"
+    if remaining := [step.node for step in steps if step.id not in run.done and step.node != unreachable_host]:
+        remedy = f"power off these hosts if they are still on: {', '.join(remaining)}\n{remedy}"
+    raise Refused(
+        f"there is nothing to resume: run {run.run} stopped the cluster, and began to power off {unreachable_host}",
+        remedy=remedy,
     )
 
 

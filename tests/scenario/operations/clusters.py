@@ -65,6 +65,10 @@ def is_off(site):
     return not any(machine.on or machine.components or machine.power.mounts for machine in site.machines.values())
 
 
+def has_powered_off_its_lock(site):
+    return not site.machines["cp-1"].on
+
+
 def stop_and_power_on(simulation):
     simulation.run(STOP)
     simulation.site.pass_time(3600)
@@ -144,7 +148,9 @@ OPERATIONS = {
     ),
     "renewal": Operation("certificates renew --yes", has_new_certificates, site=THREE),
     "new CAs": Operation("certificates replace-ca --yes", has_a_new_ca, add_a_deployment, site={"workers": 1}),
-    "stop": Operation(STOP, is_off, mount_a_volume, site=THREE, healthy=False),
+    "stop": Operation(
+        STOP, is_off, mount_a_volume, site=THREE, healthy=False, is_past_resuming=has_powered_off_its_lock
+    ),
     "start": Operation("cluster start --yes", has_no_trace_of_a_stop, stop_and_power_on, site=THREE),
     "playbook": Operation("play drain.yaml --yes", is_drained, write_a_playbook, cordoned=("node-1",)),
     "undo of a playbook": Operation(

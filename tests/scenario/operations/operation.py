@@ -18,6 +18,7 @@ class Operation:
     site: dict = field(default_factory=lambda: {"workers": 2})  # for `kubeadm_cluster`
     cordoned: tuple[str, ...] = ()
     healthy: bool = True  # False if the cluster, or a part of it, is meant to be down afterwards
+    is_past_resuming: Callable = lambda _: False  # gets the cluster after a kill
 
 
 def runs(*lines):

@@ -111,6 +111,9 @@ def test_operation_that_is_killed_at_any_journal_write_is_resumed(undisturbed, n
             simulation.site.pass_time(random.Random(str(death)).choice((0.0, 7.0, 1000.0)))
             if death.number == 1 and death.how != "after":  # the plan was not written, so there is nothing to resume
                 simulation.run(line)
+            elif operation.is_past_resuming(simulation.site) and runs.last().open:
+                assert "nothing to resume" in simulation.run("resume", new_run(earlier_runs), code=20).err
+                continue
             else:
                 simulation.run("resume", new_run(earlier_runs))
 
