@@ -262,16 +262,17 @@ class Journey:
         return self.directory / "stages" / stage.__name__
 
     def _start_clients(self, stack):
-        access = self.site.access
+        access, node = self.site.access, self.nodes[0]
         stack.enter_context(writes.Writer(access.api(), self.state.writes))
         services = {
             f"{app.namespace}/{application.NAME}": stack.enter_context(
-                ServiceClient(access, app, node=self.nodes[0], every_s=0.5)
+                ServiceClient(access, app, node=node, every_s=0.5)
             )
             for app in self.state.applications
         }
         api = stack.enter_context(ApiClient(access, every_s=1.0))
-        return Observations(self.terminal.screens, services, api, stack.enter_context(BudgetWatch(access)))
+        budgets = stack.enter_context(BudgetWatch(access))
+        return Observations(self.terminal.screens, services, api, budgets, node, outcome.boot_id(self, node))
 
     def _save_logs(self, directory):
         for host in self.hosts:

@@ -11,6 +11,7 @@ from pathlib import Path
 from lab import cluster, images
 from lab.errors import LabError
 from lab.upgrades import application
+from lab.upgrades.answers import Answers
 from tests.journeys import customized, writes
 from tests.journeys.etcd import ETCDCTL
 from tests.lab.real import until
@@ -48,6 +49,8 @@ class Observations:
     services: dict  # workload -> its ServiceClient
     api: object  # an ApiClient
     budgets: object  # a BudgetWatch
+    client_node: str  # where the ServiceClients run
+    client_boot_id: str
     rewind: writes.Rewind | None = None
     before_refusal: set | None = None  # the cluster's fingerprint, if the stage must change nothing
     lost_a_host: bool = False
@@ -232,9 +235,22 @@ def _pdbs(_, observed):
             yield f"{shortage.budget} had {shortage.ready} ready pods, and needs {shortage.needed}"
 
 
-def _downtime(_, observed):
+def boot_id(journey, host):
+    return journey.ssh(host, "cat /proc/sys/kernel/random/boot_id")
+
+
+def _outside_own_reboot(journey, observed, answers):
+    """Drop the requests that the clients made while their own node was cordoned for a reboot."""
+    node = observed.client_node
+    periods = [(each.since, each.until or time.time()) for each in journey.cordons if each.node == node]
+    if not periods or boot_id(journey, node) == observed.client_boot_id:
+        return answers
+    return Answers.of(one for one in answers.each if not any(start <= one.asked_at <= end for start, end in periods))
+
+
+def _downtime(journey, observed):
     for workload, client in observed.services.items():
-        answers = client.stop()
+        answers = _outside_own_reboot(journey, observed, client.stop())
         if answers.longest_outage_s > SERVICE_TOLERANCE_S and not _announced(observed, workload):
             yield f"{workload} was down for {answers.longest_outage_s:.0f} s, unannounced: {answers}"
     answers = observed.api.stop()

@@ -70,7 +70,7 @@ def manage_backups(journey):
     stages.back_up_with_a_new_key(journey, "--drill")
 
     journey.run("orchestrator etcd list --from ./backups")
-    journey.run("orchestrator etcd prune --from ./backups --keep last=1 --dry-run", codes=(3,))
+    journey.run("orchestrator etcd prune --from ./backups --keep last=1 --dry-run")
 
 
 def update_the_hosts(journey):
