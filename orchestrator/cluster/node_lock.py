@@ -131,7 +131,7 @@ def hold_api_lock_too(
     With `expects_downtime`, an unreachable API causes no warning: a resumed or undone run may have stopped it.
     """
     began = lease.clock.wall()
-    with contextlib.ExitStack() as held:
+    with contextlib.ExitStack() as after_release, contextlib.ExitStack() as held:
         try:
             store.read()  # fails without waiting if the API server is down
             held.enter_context(lease)
@@ -141,9 +141,9 @@ def hold_api_lock_too(
         except ApiError as err:
             if not (expects_downtime and isinstance(err, ApiUnreachable)):
                 sink.emit(Event("lease.unseen", {"run": run, "why": str(err)}, "warning"))
+        if lease.reverts_etcd:
+            after_release.enter_context(deleting_stale_lease(store, restored_since(began)))
         yield
-    if lease.reverts_etcd:  # the run may have reverted etcd to an earlier state
-        _delete_lease_if(store, restored_since(began))
 
 
 @contextlib.contextmanager

@@ -167,6 +167,21 @@ def test_lease_restored_from_the_snapshot_is_deleted(store, clock, sink):
     assert store.record is None
 
 
+def test_restored_lease_is_also_deleted_if_a_later_step_fails(store, clock, sink):
+    with lease(store, clock, "backup-1"):
+        old = store.record
+    clock.sleep(3600)
+
+    def restore_and_fail():
+        store.record = replace(old, resource_version="1000000001")
+        raise Refused("a step is blocked", remedy="resume")
+
+    with pytest.raises(Refused), node_lock.hold_api_lock_too(store, lease(store, clock), "restore-1", sink):
+        restore_and_fail()
+
+    assert store.record is None
+
+
 def test_restore_error_releases_the_lease_and_is_passed_on(store, clock, sink):
     with pytest.raises(ZeroDivisionError), node_lock.hold_api_lock_too(store, lease(store, clock), "restore-1", sink):
         raise ZeroDivisionError
