@@ -61,7 +61,7 @@ def _manifest_mismatches(hosts: Iterable[HostFacts], version_by_member: Mapping[
             continue
         member_name = manifest.flag("name") or host.node
         version = version_by_member.get(member_name)
-        if version and not _versions_match(manifest.version, parse(version)):
+        if version and not matches_image_tag(manifest.version, parse(version)):
             yield f"etcd on {host.node} is running {version}, but its manifest has {manifest.version}"
 
 
@@ -72,12 +72,14 @@ def _are_all_upgraded(hosts: Iterable[HostFacts], wanted: Version) -> bool:
     return have_new_version and not trial_in_manifests(api_server_manifests)
 
 
-def _versions_match(manifest: Version | None, running: Version | None) -> bool:
+def matches_image_tag(manifest: Version | None, running: Version | None) -> bool:
     """Compare the version in an image's tag with the running one. Assume a match if they cannot be compared."""
     if manifest is None or running is None:
         return True
     is_custom_tag = manifest.major != running.major  # it is probably not an etcd version at all
     if is_custom_tag:
         return True
-    # A newer patch release may have been given the tag that kubeadm asks for. kubeadm upgrades such a cluster.
+    # A private registry may serve a newer patch under the tag that kubeadm asks for. A pod that has not restarted since
+    # a downgrade looks the same, but `outdated_static_pods` finds that by its hash.
+    # Source: kubeadm's `performEtcdStaticPodUpgrade` reads the current version from the tag, not from the member.
     return running.minor == manifest.minor and running.patch >= manifest.patch

@@ -125,6 +125,18 @@ def test_old_manifest_without_its_process_is_not_done(site):
     assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, History()), Needed)
 
 
+@pytest.mark.parametrize(
+    ("running", "job_state", "decision"),
+    [("3.6.9", "ended", Done), ("3.6.9", "running", Needed), ("3.7.0", "ended", Needed)],
+)
+def test_restarted_etcd_may_have_a_newer_patch_than_its_tag(site, running, job_state, decision):
+    site.machines["cp-1"].components["etcd"] = running
+    writer, it = RecordingWriter(site), step("kubeadm.rollback", **{**BACK, "etcd": "v3.6.8-0"})
+    writer.ran = JobStatus(job_state, rc=0)
+
+    assert isinstance(RollBackStaticPods().decide(RollBackStaticPods().probe(writer, it), it, History()), decision)
+
+
 def test_data_is_restored_once_even_if_the_static_pods_are_already_old(site):
     writer, it = RecordingWriter(site), step("kubeadm.rollback", **{**BACK, "data": "/etc/kubernetes/tmp/copy/etcd"})
 

@@ -120,9 +120,11 @@ def test_partly_rolled_back_upgrade_cannot_be_resumed(tmp_path, monkeypatch):
     simulation.site.machines["cp-1"].faults["kubeadm"] = "refuses"  # etcd's leader comes last
     simulation.run("upgrade apply --trial --yes", code=CommandFailed.exit_code)
     simulation.site.machines["cp-1"].faults.clear()
+    [upgrade] = open_runs()
 
     for node in ("cp-1", "cp-3", "cp-2"):
         simulation.site.pass_time(60)
         simulation.run(f"upgrade rollback {node} --yes")
 
         assert open_runs() == []
+        assert "it was undone" in simulation.run("resume", upgrade, code=Refused.exit_code).err
