@@ -69,11 +69,15 @@ def has_powered_off_its_lock(site):
     return not site.machines["cp-1"].on
 
 
+def power_on(site):
+    site.pass_time(3600)
+    for machine in site.machines.values():
+        machine.power_on()
+
+
 def stop_and_power_on(simulation):
     simulation.run(STOP)
-    simulation.site.pass_time(3600)
-    for machine in simulation.site.machines.values():
-        machine.power_on()
+    power_on(simulation.site)
 
 
 def has_no_trace_of_a_stop(site):

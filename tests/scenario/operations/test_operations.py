@@ -113,6 +113,9 @@ def test_operation_that_is_killed_at_any_journal_write_is_resumed(undisturbed, n
                 simulation.run(line)
             elif operation.is_past_resuming(simulation.site) and runs.last().open:
                 assert "nothing to resume" in simulation.run("resume", new_run(earlier_runs), code=20).err
+                clusters.power_on(simulation.site)
+                simulation.run("cluster start --yes")
+                assert clusters.has_no_trace_of_a_stop(simulation.site)
                 continue
             else:
                 simulation.run("resume", new_run(earlier_runs))
