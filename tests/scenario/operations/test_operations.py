@@ -85,7 +85,8 @@ def undisturbed(tmp_path_factory):
             simulation.run(line, life=life)
             if simulation.site.serves():
                 assert simulation.site.leases.record is None
-            deaths = [point for point in life.points() if point.kind == "write"]
+            # A torn record is ignored, so it also stands for a kill right before that write.
+            deaths = [point for point in life.points() if point.kind == "write" and point.how != "before"]
             return Reference(
                 problems(OPERATIONS[name], simulation.site), executed_kinds(), deaths, simulation.stalled_steps
             )
