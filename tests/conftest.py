@@ -1,5 +1,6 @@
 """Shared fixtures. Real control planes start on first use, and stop at the end of the module or the session."""
 
+import gc
 import os
 import shutil
 import signal
@@ -38,6 +39,8 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 # Always cache bytecode, whatever the environment says: recompiling the tests takes each process 8 s.
 sys.dont_write_bytecode = False
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+
+gc.set_threshold(50_000)  # as in `orchestrator.__main__`
 
 # Neither the tests nor the commands that they start may use the developer's own settings.
 os.environ["XDG_CONFIG_HOME"] = "/nonexistent"
@@ -79,7 +82,20 @@ def pytest_addoption(parser):
     journeys.addoption("--keep-going", action="store_true", help="run the remaining stages after one has failed")
 
 
-@pytest.hookimpl(tryfirst=True)
+@contextmanager
+def _without_coverage():
+    """pytest-cov 7.1 has a mark for this, `no_cover`, which does nothing in the processes of xdist."""
+    traced = sys.gettrace(), threading.gettrace()
+    sys.settrace(None)
+    threading.settrace(None)
+    try:
+        yield
+    finally:
+        sys.settrace(traced[0])
+        threading.settrace(traced[1])
+
+
+@pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(items):
     for item in items:
         if "screen" in item.fixturenames:
@@ -87,6 +103,13 @@ def pytest_collection_modifyitems(items):
         markers = {marker.name for marker in item.iter_markers()}
         if markers & OUTSIDE_MAKE_TEST or ("api" in markers and "essential" not in markers):
             item.add_marker("suite")
+    with _without_coverage():  # Hypothesis parses every imported module here
+        return (yield)
+
+
+def pytest_collection_finish():
+    """The modules and the tests live until the end, so the garbage collector need not scan them again."""
+    gc.freeze()
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -101,20 +124,11 @@ def pytest_runtest_setup(item):
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item):
-    """Long matrices and properties are not traced for coverage: it triples their time, and they reach no other lines.
-
-    pytest-cov 7.1 has a mark for that, `no_cover`, which does nothing in the processes of xdist.
-    """
+    """Coverage triples the time of long matrices and properties, and they reach no other lines."""
     if not (item.get_closest_marker("matrix") or item.get_closest_marker("hypothesis")):
         return (yield)
-    traced = sys.gettrace(), threading.gettrace()
-    sys.settrace(None)
-    threading.settrace(None)
-    try:
+    with _without_coverage():
         return (yield)
-    finally:
-        sys.settrace(traced[0])
-        threading.settrace(traced[1])
 
 
 def pytest_xdist_auto_num_workers():

@@ -24,7 +24,9 @@ def texts():
                 yield shown(node)
 
 
-TEXTS = "\n".join(texts())
+@pytest.fixture(scope="module")
+def literals():
+    return "\n".join(texts())
 
 
 def test_the_page_has_messages():
@@ -32,8 +34,8 @@ def test_the_page_has_messages():
 
 
 @pytest.mark.parametrize("message", MESSAGES)
-def test_quoted_message_is_in_the_code(message):
+def test_quoted_message_is_in_the_code(literals, message):
     """If this fails, the message was reworded or removed. `…` matches one or more values."""
     parts = [re.escape(part) for part in message.split("…")]
 
-    assert re.search(r"[^\n]*?".join(parts), TEXTS)
+    assert re.search(r"[^\n]*?".join(parts), literals)
