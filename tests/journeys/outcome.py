@@ -236,6 +236,7 @@ def _pdbs(_, observed):
 
 
 def boot_id(journey, host):
+    """Ask the host, because a stage may delete its Node or restore an older one."""
     return journey.ssh(host, "cat /proc/sys/kernel/random/boot_id")
 
 
