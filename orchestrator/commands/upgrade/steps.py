@@ -8,6 +8,7 @@ In a trial, the new control plane emulates the previous minor version.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path, PurePosixPath
 from typing import Any
 
@@ -19,7 +20,7 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.upgrade.kubeadm_failure import describe_failure, describe_node_state
 from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step, StepParams
-from orchestrator.errors import CommandFailed, CommandTimedOut, CommandVanished, HostError, Refused
+from orchestrator.errors import ApiError, CommandFailed, CommandTimedOut, CommandVanished, HostError, Refused
 from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.components import static_pods
 from orchestrator.maintenance.components.static_pods import StaticPodVersions
@@ -28,6 +29,7 @@ from orchestrator.maintenance.drain_rules.filters import PodAction
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.drain_rules.placement import ignores_cordon
 from orchestrator.maintenance.etcd.quorum import wait_until_member_may_restart
+from orchestrator.maintenance.health.leases import LeaseTracker, leader_problems
 from orchestrator.maintenance.packages import steps as packages
 from orchestrator.maintenance.packages.sources import INSTALL_AND_RESTART
 from orchestrator.maintenance.packages.steps import PackageFacts
@@ -37,6 +39,8 @@ from orchestrator.text import elapsed, names
 
 #: How long to wait for mirror pods. Source: a kubelet syncs each pod at least that often.
 MIRROR_PODS_S = 120.0
+#: How long to wait for leaders. This covers a few restart backoffs and an election.
+_LEADERS_S = 120.0
 #: Runs kubeadm on a control plane node.
 RUN_KUBEADM = script(__file__, "run_kubeadm.sh")
 #: Runs a command while this node's API traffic is redirected to another API server.
@@ -147,6 +151,16 @@ def _wait_until_safe(
     wait_until_member_may_restart(writer, step, job_state, run)
     # Best effort: after the timeout, kubeadm runs anyway.
     poll_until_resolved(run, lambda: _mirror_pod_problem(writer, step.node), MIRROR_PODS_S)
+    if job_state != "absent":
+        _wait_for_leaders(writer, run)
+
+
+def _wait_for_leaders(reader: ClusterReader, run: StepContext) -> None:
+    """Give the scheduler and the controller manager time to recover from the API downtime of an earlier attempt."""
+    # Source: kubeadm's preflight check `CreateJob` fails unless a Job completes within 15 s.
+    leases = LeaseTracker(run.clock)
+    with suppress(ApiError):  # kubeadm has its own credentials and its own route to the API
+        poll_until_resolved(run, lambda: "; ".join(leader_problems(leases, reader)), _LEADERS_S)
 
 
 def _decide_control_plane(

@@ -15,7 +15,6 @@ from orchestrator.cluster.facts.units import UNITS, parse_units
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.actions import Tools
 from orchestrator.engine.parallel import run_all
-from orchestrator.kube.permissions import LEADERS
 from orchestrator.kube.versions import Version
 from orchestrator.maintenance.components.static_pods import outdated_static_pods
 from orchestrator.maintenance.custom_checks.model import HealthCheck
@@ -33,7 +32,7 @@ from orchestrator.maintenance.health.baseline import (
     unready_daemons,
 )
 from orchestrator.maintenance.health.etcd import etcd_problems, find_absent_members
-from orchestrator.maintenance.health.leases import MAX_LEADER_LEASE_AGE_S, LeaseTracker, node_problem
+from orchestrator.maintenance.health.leases import LeaseTracker, leader_problems, node_problem
 from orchestrator.maintenance.health.reachability import (
     KubeletReach,
     PodConnections,
@@ -43,7 +42,6 @@ from orchestrator.maintenance.health.reachability import (
     read_kubelet,
 )
 from orchestrator.maintenance.packages.steps import host_facts
-from orchestrator.text import elapsed
 
 T = TypeVar("T")
 
@@ -226,14 +224,4 @@ def api_server_problems(reader: ClusterReader, duration_s: float, node: str) -> 
 
 
 def _leader_problems(leases: LeaseTracker, reader: ClusterReader, _: Scope) -> list[str]:
-    """Report stale leader Leases. Without leaders, nothing recreates pods or removes them from their Services."""
-    # Seen: 55 requests of 3,026 went to deleted pods, in a drain that began before a controller manager was elected.
-    # A missing Lease means that leader election is off. Source: k3s, `pkg/cluster/cluster.go`:
-    # with SQLite, it has `--leader-elect=false`.
-    renewals = {name: lease for name in LEADERS if (lease := reader.leader_lease(name))}
-    problems = []
-    for name, lease in renewals.items():
-        age_s = leases.observe_age_s(name, lease, MAX_LEADER_LEASE_AGE_S)
-        if age_s > MAX_LEADER_LEASE_AGE_S:
-            problems.append(f"{name} has no leader: its lease is {elapsed(age_s)} old")
-    return problems
+    return leader_problems(leases, reader)

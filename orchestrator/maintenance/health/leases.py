@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.clock import Clock
 from orchestrator.kube.model import LeaseRenewal
+from orchestrator.kube.permissions import LEADERS
 from orchestrator.text import elapsed
 
 #: Two renewal intervals. Source: a kubelet renews its lease every 10 s; the node counts as lost after 40 s.
@@ -79,3 +80,17 @@ def node_problem(leases: LeaseTracker, reader: ClusterReader, name: str, version
         how_long = f"for {elapsed(age_s)}" if age_s < math.inf else "yet"
         return f"{name} has not renewed its lease {how_long}"
     return ""
+
+
+def leader_problems(leases: LeaseTracker, reader: ClusterReader) -> list[str]:
+    """Report stale leader Leases. Without leaders, nothing recreates pods or removes them from their Services."""
+    # Seen: 55 requests of 3,026 went to deleted pods, in a drain that began before a controller manager was elected.
+    # A missing Lease means that leader election is off. Source: k3s, `pkg/cluster/cluster.go`:
+    # with SQLite, it has `--leader-elect=false`.
+    renewals = {name: lease for name in LEADERS if (lease := reader.leader_lease(name))}
+    problems = []
+    for name, lease in renewals.items():
+        age_s = leases.observe_age_s(name, lease, MAX_LEADER_LEASE_AGE_S)
+        if age_s > MAX_LEADER_LEASE_AGE_S:
+            problems.append(f"{name} has no leader: its lease is {elapsed(age_s)} old")
+    return problems
