@@ -31,8 +31,20 @@ def _state(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
 
 
-def key_test(snapshot, file):
-    directories = (gobuild.etcd(versions.KUBERNETES[VERSION].etcd), programs.control_plane(VERSION))
+def slow_kubectl(directory):
+    """Write a kubectl that, after a decryption error, does not return until the server has exited."""
+    directory.mkdir()
+    (directory / "kubectl").write_text(f"""#!/bin/sh
+error=$({programs.control_plane(VERSION)}/kubectl "$@" 2>&1) && exit
+case $error in *InternalError*) timeout 130 tail -f --pid="$(pgrep -nf "cert-dir=$HOME/certs")" /dev/null ;; esac
+echo "$error" >&2; exit 1
+""")
+    (directory / "kubectl").chmod(0o755)
+    return directory
+
+
+def key_test(snapshot, file, *binary_dirs):
+    directories = (*binary_dirs, gobuild.etcd(versions.KUBERNETES[VERSION].etcd), programs.control_plane(VERSION))
     verified = VerifiedSnapshot(snapshot, str(snapshot), examine(snapshot), None)
     location = ServerLocation(here=True, binary_dirs=directories)
     return try_keys(this_machine(SystemClock()), verified, location, check.stored_in_snapshot(snapshot), str(file))
@@ -82,6 +94,9 @@ def test_correct_key_passes_and_a_different_key_with_its_name_is_detected(tmp_pa
     assert len(find_mismatched_keys(with_wrong, "", stored)) == 1
     assert key_test(snapshot, right) == KeyTestResult()
     assert '"k1"' in key_test(snapshot, wrong).problem.text
+    if resource == "*.*":  # a server that can read nothing soon exits
+        on_busy_host = key_test(snapshot, wrong, slow_kubectl(tmp_path / "bin"))
+        assert on_busy_host.problem, on_busy_host
 
 
 def test_kms_plugin_that_is_down_is_found(tmp_path):

@@ -17,6 +17,14 @@ cat > input
 etcd_prefix=$(setting etcd-prefix)
 start_server ${etcd_prefix:+"--etcd-prefix=$etcd_prefix"}
 deadline=$(($(date +%s) + 120))
+# On a busy host, the server may exit before the last retry. The errors until then still count.
+# Source: kube-apiserver 1.34 exits if its post-start hook cannot read the system PriorityClasses for 30 seconds.
+give_up() {
+  [ "$failures" -gt 0 ] || { heading failed server; exit 0; }
+  heading unreadable "$resource" "$object"
+  printf '%s\n' "$read_error" | body
+  exit 0
+}
 while read -r resource object namespace; do
   failures=0
   until k --request-timeout=20s get ${namespace:+"--namespace=$namespace"} -o name -- "$resource" "$object" \
@@ -24,9 +32,10 @@ while read -r resource object namespace; do
     # These errors count as success: conversion comes after decryption, and an expired object has nothing to decrypt.
     ! grep -q -e 'conversion webhook' -e "(NotFound): .*\"$object\" not found" errors || break
     # A KMS plugin may need a moment after the server's start.
-    ! grep -q '^Error from server (InternalError)' errors || failures=$((failures + 1))
-    if [ "$failures" -ge 8 ]; then heading unreadable "$resource" "$object"; tail -n 1 errors | body; exit 0; fi
-    if [ "$(date +%s)" -ge "$deadline" ] || ! kill -0 "$server" 2> /dev/null; then heading failed server; exit 0; fi
+    if grep -q '^Error from server (InternalError)' errors; then
+      failures=$((failures + 1)) read_error=$(tail -n 1 errors)
+    fi
+    if [ "$failures" -ge 8 ] || [ "$(date +%s)" -ge "$deadline" ] || ! kill -0 "$server" 2> /dev/null; then give_up; fi
     sleep 0.5
   done
 done < input
