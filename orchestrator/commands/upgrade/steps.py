@@ -29,6 +29,7 @@ from orchestrator.maintenance.drain_rules.filters import PodAction
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.drain_rules.placement import ignores_cordon
 from orchestrator.maintenance.etcd.quorum import wait_until_member_may_restart
+from orchestrator.maintenance.health.etcd import matches_image_tag
 from orchestrator.maintenance.health.leases import LeaseTracker, leader_problems
 from orchestrator.maintenance.packages import steps as packages
 from orchestrator.maintenance.packages.sources import INSTALL_AND_RESTART
@@ -148,15 +149,14 @@ def _wait_until_safe(
 ) -> None:
     """Wait until kubeadm can restart the static pods of a control plane node."""
     _check_data_directory(writer, step)
-    wait_until_member_may_restart(writer, step, job_state, run)
-    # Best effort: after the timeout, kubeadm runs anyway.
+    # These two waits are best effort: after a timeout, kubeadm runs anyway.
     poll_until_resolved(run, lambda: _mirror_pod_problem(writer, step.node), MIRROR_PODS_S)
-    if job_state != "absent":
-        _wait_for_leaders(writer, run)
+    _wait_for_leaders(writer, run)
+    wait_until_member_may_restart(writer, step, job_state, run)  # last, so that the result is fresh
 
 
 def _wait_for_leaders(reader: ClusterReader, run: StepContext) -> None:
-    """Give the scheduler and the controller manager time to recover from the API downtime of an earlier attempt."""
+    """Give the scheduler and the controller manager time to recover from recent API downtime."""
     # Source: kubeadm's preflight check `CreateJob` fails unless a Job completes within 15 s.
     leases = LeaseTracker(run.clock)
     with suppress(ApiError):  # kubeadm has its own credentials and its own route to the API
@@ -267,23 +267,31 @@ def kubeadm_command(step: Step[UpgradeWithKubeadm.Params]) -> list[str]:
 def describe_outdated(facts: StaticPodVersions, wanted: Mapping[str, str]) -> list[str]:
     """Return a label such as `etcd v3.5.21` for each component whose manifest or process has the wrong version."""
     running_versions = facts.running_versions
-    outdated = {
-        *mismatched_components(facts.manifest_versions, wanted),
-        *mismatched_components(running_versions, wanted),
-    }
-    return [f"{name} {running_versions.get(name, 'not running')}" for name in wanted if name in outdated]
+    wrong_manifests = mismatched_manifests(facts, wanted)
+    return [
+        f"{name} {running_versions.get(name, 'not running')}"
+        for name, tag in wanted.items()
+        if name in wrong_manifests or not _runs_image(facts, name, tag)
+    ]
 
 
-def mismatched_components(versions: Mapping[str, str], wanted: Mapping[str, str]) -> list[str]:
-    """Return the components with the wrong version. etcd's image tag includes a build number: `3.6.8-0`."""
+def mismatched_manifests(facts: StaticPodVersions, wanted: Mapping[str, str]) -> list[str]:
+    """Return the components whose manifest has the wrong version."""
+    return [name for name in wanted if not _is_same_version(name, facts.manifest_versions.get(name, ""), wanted[name])]
 
-    def matches(name: str) -> bool:
-        version = versions.get(name, "")
-        if name == "etcd":
-            return version.partition("-")[0] == wanted[name].partition("-")[0]
-        return version == wanted[name]
 
-    return [name for name in wanted if not matches(name)]
+def _runs_image(facts: StaticPodVersions, component: str, tag: str) -> bool:
+    running = facts.running_versions.get(component, "")
+    # etcd's version may differ from its tag. Until the job has restarted it, a difference means that it is outdated.
+    if component == "etcd" and running and facts.succeeded:
+        return matches_image_tag(parse(tag), parse(running))
+    return _is_same_version(component, running, tag)
+
+
+def _is_same_version(component: str, version: str, tag: str) -> bool:
+    if component == "etcd":  # its tag includes a build number: `3.6.8-0`
+        return version.partition("-")[0] == tag.partition("-")[0]
+    return version == tag
 
 
 def _earlier_attempt(facts: StaticPodVersions) -> str:

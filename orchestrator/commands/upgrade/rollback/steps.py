@@ -25,7 +25,7 @@ from orchestrator.commands.upgrade.steps import (
     describe_outdated,
     install_and_restart,
     kubelet_state,
-    mismatched_components,
+    mismatched_manifests,
 )
 from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.host import check_result
@@ -40,7 +40,6 @@ from orchestrator.engine.plan import (
     StepParams,
 )
 from orchestrator.errors import ApiError, CommandFailed
-from orchestrator.kube.versions import parse
 from orchestrator.maintenance.components.kubeadm_config import configured_version, write_cluster_configuration
 from orchestrator.maintenance.components.static_pods import (
     StaticPodVersions,
@@ -49,7 +48,6 @@ from orchestrator.maintenance.components.static_pods import (
     static_pod_versions,
 )
 from orchestrator.maintenance.etcd.quorum import wait_until_member_may_restart
-from orchestrator.maintenance.health.etcd import matches_image_tag
 from orchestrator.maintenance.packages import steps as packages
 from orchestrator.maintenance.packages.sources import INSTALL_AND_RESTART
 from orchestrator.shell import invocation, script
@@ -111,14 +109,11 @@ class RollBackStaticPods(Converge):
         wanted = dict.fromkeys(CONTROL_PLANE, str(version))
         if step.params.downgrades_etcd:
             wanted["etcd"] = step.params.etcd_version
-        if facts.succeeded and (mismatched := mismatched_components(facts.manifest_versions, wanted)):
+        if facts.succeeded and (mismatched := mismatched_manifests(facts, wanted)):
             return Blocked(
                 f"{step.node}: restored kubeadm's backups, but {names(mismatched)} is still not at {version}",
                 f"find these manifests in {BACKUPS} on {step.node}, copy them to /etc/kubernetes/manifests, and resume",
             )
-        running_etcd = parse(facts.running_versions.get("etcd", ""))
-        if facts.succeeded and running_etcd and matches_image_tag(parse(step.params.etcd_version), running_etcd):
-            wanted.pop("etcd", None)  # the version may differ from the tag
         outdated = describe_outdated(facts, wanted)
         must_restore_data = step.params.restores_etcd_data and not facts.succeeded
         if not outdated and not must_restore_data:
