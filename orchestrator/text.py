@@ -52,6 +52,11 @@ def wrap(text: str, width: int, indent: int = 0) -> list[str]:
     return [line.replace(_NO_BREAK, " ") for line in lines]
 
 
+def paragraphs(*groups: Sequence[str]) -> str:
+    """Join groups of lines with a blank line between them. Groups without any text are left out."""
+    return "\n\n".join("\n".join(lines).strip("\n") for lines in groups if any(lines))
+
+
 def names(items: Sequence[str], max_names: int = MAX_NAMES, count: int | None = None) -> str:
     """Join the first `max_names` items, and add how many more there are.
 

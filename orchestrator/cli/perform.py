@@ -26,7 +26,7 @@ from orchestrator.features import load, run_kind
 from orchestrator.maintenance.undo import aligned, next_commands
 from orchestrator.operations import App, RunOutcome
 from orchestrator.output import previews as preview_output
-from orchestrator.text import elapsed, names
+from orchestrator.text import elapsed, names, paragraphs
 
 #: A longer list of steps needs -v, so that the confirmation fits on one screen.
 _MAX_STEPS = 12
@@ -225,7 +225,7 @@ def finish(
         main_text = result_text or default_result_text(outcome, node_verb or json_outcome, result_suffix(app))
         verification_fields, verification_text = verification_result(outcome)
         document = {**_document(app, outcome, json_outcome), **(json_fields or {}), **verification_fields}
-        show(output, document, "\n".join(filter(None, (main_text, footer, verification_text))))
+        show(output, document, paragraphs([main_text, footer], [verification_text]))
         showed_default_text = output.for_people and not result_text
         if showed_default_text and not _logs_json(app):
             _say_duration(outcome)

@@ -86,7 +86,4 @@ def verification_report(run: str, *, only_ignored: bool = False) -> tuple[dict[s
         return {}, ""
     if only_ignored:
         result = VerificationShape(checked=[], ignored=result.ignored, not_checked=[])
-    lines = list(verification_lines(result))
-    if lines and not only_ignored:
-        lines.insert(0, "")  # sets them apart from the command's result, whose labels have another width
-    return {"verification": bodies.body(result)}, "\n".join(lines)
+    return {"verification": bodies.body(result)}, "\n".join(verification_lines(result))

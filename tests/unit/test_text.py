@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestrator.text import without_passwords
+from orchestrator.text import paragraphs, without_passwords
 
 
 @pytest.mark.parametrize("password", ["secret", "pa:ss", "pa@ss", "p@a:s@s"])
@@ -20,3 +20,7 @@ def test_password_after_an_email_address_is_hidden():
 
 def test_port_after_a_user_is_no_password():
     assert without_passwords("sftp://me@host:22,jo@example.org") == "sftp://me@host:22,jo@example.org"
+
+
+def test_paragraphs_have_one_blank_line_between_them():
+    assert paragraphs(["a", "b", ""], [], [""], ["c"]) == "a\nb\n\nc"

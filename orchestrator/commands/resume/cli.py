@@ -18,7 +18,7 @@ from orchestrator.engine import runs as engine_runs
 from orchestrator.engine.plan import display_title
 from orchestrator.features import load, run_kind
 from orchestrator.operations import App, RunOutcome
-from orchestrator.text import elapsed
+from orchestrator.text import elapsed, paragraphs
 
 _STOPPED_EXITS = {exit_code: MEANINGS[exit_code] for exit_code in (11, 20, 21, 30, 130)}
 Accept = Annotated[
@@ -81,10 +81,10 @@ def _show_result(app: App, outcome: RunOutcome, common: Common, result_fields: d
     if had_work_left:
         verification_fields, verification_text = verification_result(outcome)
         document |= verification_fields
-        lines = [f"Finished the rest of run {name} in {elapsed(outcome.took_s)}.", details, verification_text]
+        headline = f"Finished the rest of run {name} in {elapsed(outcome.took_s)}."
     else:
-        lines = [f"Run {name} had already finished.", details]
-    show(common.output, document, "\n".join(filter(None, lines)))
+        headline, verification_text = f"Run {name} had already finished.", ""
+    show(common.output, document, paragraphs([headline, details], [verification_text]))
 
 
 def _document(run: str, kind: str, outcome: str) -> dict[str, Any]:

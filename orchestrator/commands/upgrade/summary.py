@@ -42,7 +42,7 @@ from orchestrator.maintenance.rolling import safeguards
 from orchestrator.maintenance.rolling.durations import estimated_duration
 from orchestrator.maintenance.verification.soak_steps import Soak
 from orchestrator.output.text import count, wrap_to_terminal
-from orchestrator.text import elapsed, names
+from orchestrator.text import elapsed, names, paragraphs
 
 if TYPE_CHECKING:
     from orchestrator.commands.upgrade.prepared import PreparedRollback, PreparedUpgrade
@@ -86,7 +86,7 @@ def plan_screen(
         findings = [_without_workload_list(finding) for finding in upgrade.findings]
         blocks.append(findings_text(findings, upgrade.accepted, verbose=verbose).splitlines())
         blocks.append(_verdict(upgrade, apply, verbose=verbose))
-    return "\n\n".join("\n".join(block) for block in blocks if block)
+    return paragraphs(*blocks)
 
 
 def _without_workload_list(finding: Finding) -> Finding:

@@ -14,7 +14,7 @@ from orchestrator.maintenance.forecast.table import explain_verdict, workload_ta
 from orchestrator.maintenance.forecast.timeline import node_loss_timeline
 from orchestrator.output.text import count
 from orchestrator.suggest import Suggestion
-from orchestrator.text import names
+from orchestrator.text import names, paragraphs
 
 #: Event -> the verb in the first line, and the noun in the last.
 _EVENTS = {
@@ -106,7 +106,7 @@ def text(
         _labeled_lines("note", forecast.notes, width),
         _conclusion(forecast, noun, command) if forecast.applications and event != "lost" else [],
     ]
-    return "\n\n".join("\n".join(lines) for lines in parts if lines)
+    return paragraphs(*parts)
 
 
 def _most_harmful_first(workload: ApplicationForecast) -> tuple[int, int]:

@@ -10,7 +10,7 @@ from orchestrator.maintenance.snapshot_format.diff import BACK, DIFFERENT, LOST,
 from orchestrator.output.bodies import build
 from orchestrator.output.run_result import OldDataShape, RestoreGroupShape, RestoreReportShape
 from orchestrator.output.text import bullets, columns, count, wrap_to_terminal
-from orchestrator.text import elapsed, names, size
+from orchestrator.text import elapsed, names, paragraphs, size
 
 #: Headings of the three lists of objects, by their fate in the restore.
 HEADINGS = {
@@ -53,8 +53,7 @@ def report(
 
 def text(report: RestoreReportShape, *, took_s: float | None = None) -> str:
     """Format the report for people. The result comes last, so that it stays on the screen."""
-    paragraphs = [*_changes(report), _findings(report), _result(report, took_s)]
-    return "\n\n".join("\n".join(lines) for lines in paragraphs if lines)
+    return paragraphs(*_changes(report), _findings(report), _result(report, took_s))
 
 
 def _changes(report: RestoreReportShape) -> Iterator[list[str]]:
