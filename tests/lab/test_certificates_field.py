@@ -155,7 +155,7 @@ class TestOneCluster:
 
         paused = run(site, *REPLACE, "--keep-old")
         accepted_meanwhile = status_for(of_ci)
-        printed = (site.command.home / "stdout").read_text().splitlines()[-1]
+        printed = paused.partition("remove the old CAs with:\n")[2].splitlines()[0]
         finished = run(site, *shlex.split(printed)[1:], "--yes")
 
         after = pod_ids(shop, hard)
