@@ -7,8 +7,6 @@ a JSON file with its checksums. It may also have a recovery set: the files for r
 from __future__ import annotations
 
 import contextlib
-import fcntl
-import os
 import shutil
 import tempfile
 from collections.abc import Iterator, Sequence
@@ -22,6 +20,7 @@ from orchestrator import suggest
 from orchestrator.cluster import topology
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.stores import RECORD_BYTES, Store
+from orchestrator.directory_lock import is_unused, locked
 from orchestrator.engine import runs
 from orchestrator.engine.events import Event
 from orchestrator.engine.host import Host
@@ -488,28 +487,9 @@ def temp_directory() -> Iterator[Path]:
     parent = default_directory() / STAGING
     parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     with contextlib.ExitStack() as stack:
-        # The parent's lock keeps other commands from deleting the new directory before it has its own lock.
-        with _locked(parent):
-            _delete_abandoned_directories(parent)
+        with locked(parent):
+            for leftover in filter(is_unused, parent.glob(f"{_TEMP_PREFIX}*")):
+                shutil.rmtree(leftover, ignore_errors=True)
             directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix=_TEMP_PREFIX, dir=parent)))
-            stack.enter_context(_locked(directory))
+            stack.enter_context(locked(directory))
         yield directory
-
-
-def _delete_abandoned_directories(parent: Path) -> None:
-    """Delete the directories of killed commands: nobody holds their locks."""
-    for directory in parent.glob(f"{_TEMP_PREFIX}*"):
-        # A running command either holds the lock, or has just deleted its directory.
-        with contextlib.suppress(BlockingIOError, FileNotFoundError), _locked(directory, wait=False):
-            shutil.rmtree(directory, ignore_errors=True)
-
-
-@contextlib.contextmanager
-def _locked(directory: Path, *, wait: bool = True) -> Iterator[None]:
-    """Hold the lock of a directory. The kernel releases it even if the process is killed."""
-    descriptor = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | (0 if wait else fcntl.LOCK_NB))
-        yield
-    finally:
-        os.close(descriptor)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import ExitStack
 from typing import Annotated, Any, NamedTuple
 
 import typer
@@ -79,25 +80,27 @@ def restore(
     selection = RestoreSelection(split_commas(namespace), split_commas(kind), split_commas(exclude), everything)
     new_names = _parse_renames(split_commas(rename))
     app = create_app(common)
-    with open_export(app, source, destinations or (), identity or ()) as path:
-        options = ResourceRestoreOptions(
-            source=path,
-            selection=selection,
-            namespace_renames=new_names,
-            existing=existing,
-            decrypt=decryptor(path, identity) if identity else None,
-        )
-        if has_terminal():  # thousands of objects take a while
-            write_stderr("Validating the objects with the API server...\n")
-        prepared = restores.prepare(app, options)
-    for note in prepared.notes:
-        warn(note)
+    with ExitStack() as stack:
+        with open_export(app, source, destinations or (), identity or ()) as path:
+            options = ResourceRestoreOptions(
+                source=path,
+                selection=selection,
+                namespace_renames=new_names,
+                existing=existing,
+                decrypt=decryptor(path, identity) if identity else None,
+            )
+            if has_terminal():  # thousands of objects take a while
+                write_stderr("Validating the objects with the API server...\n")
+            records = stack.enter_context(restores.new_records(app))
+            prepared = restores.prepare(app, options, records)
+        for note in prepared.notes:
+            warn(note)
 
-    summary = texts.summary(prepared.plan, app.cluster_label)
-    # The local copies of the objects are deleted if no run starts. A failed run keeps them for `resume`.
-    outcome = perform.run_plan_or_clean_up(
-        app, prepared.plan, on_not_started=prepared.records.clear, on_failure=lambda _: None, summary=summary
-    )
+        summary = texts.summary(prepared.plan, app.cluster_label)
+        # The local copies of the objects are deleted if no run starts. A failed run keeps them for `resume`.
+        outcome = perform.run_plan_or_clean_up(
+            app, prepared.plan, on_not_started=records.clear, on_failure=lambda _: None, summary=summary
+        )
 
     # If no run started, as in a dry run, the only results are those of the preparation.
     json_fields, text, exit_code = run_result(app, outcome) if outcome.run else _summarize(prepared.results)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from itertools import islice
 
@@ -43,7 +44,6 @@ _CLUSTER_IP_ERROR = re.compile(r"spec\.clusterIPs?\b")
 _HEALTH_CHECK_PORT_ERROR = re.compile(r"spec\.healthCheckNodePort|HealthCheck NodePort")
 _SELECT_HINT = "select them with --namespace or --kind, or use --all"
 _BATCH = 64
-_DAY_S = 86400.0
 _NAMESPACE = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 
 
@@ -52,31 +52,35 @@ class Prepared:
     """A restore that can start, and the notes to show first."""
 
     plan: Plan
-    records: Records
     notes: tuple[str, ...]
     results: tuple[Result, ...]  # of the objects that the run does not touch
 
 
-def prepare(app: Connection, options: ResourceRestoreOptions) -> Prepared:
+def new_records(app: Connection) -> AbstractContextManager[Records]:
+    """Create the files of a new restore. Stay in this context until its run has started, or they may be deleted."""
+    return Records(app.reader, plan_name(planner.KIND, app.clock.wall())).created(_plans_of_runs)
+
+
+def prepare(app: Connection, options: ResourceRestoreOptions, records: Records) -> Prepared:
     """Check every object, and plan the restore. Nothing is changed in the cluster."""
-    for old, new in options.namespace_renames.items():
-        if not _NAMESPACE.fullmatch(new):
-            raise BadUsage(f"--rename={old}={new}: invalid namespace name", remedy="use only a-z, 0-9 and -")
-    api = ApiObjects(app.session, app.clock, app.sink, retry_timeout_s=app.settings.retry_timeout_s)
-    name = plan_name(planner.KIND, app.clock.wall())
-    records = Records(app.reader, name)
-    records.create()
-    records.delete_leftovers(_plans_of_runs(), before=app.clock.wall() - _DAY_S)
     try:
+        _check_new_namespaces(options)
+        api = ApiObjects(app.session, app.clock, app.sink, retry_timeout_s=app.settings.retry_timeout_s)
         export = read_export(options.source)
         selected = options.selection.namespaces
         # Manifests without a namespace go to the only --namespace, or else to that of the kubeconfig's context.
         namespace = selected[0] if len(selected) == 1 else app.session.choice.namespace
         preparation = _Preparation(api, export, options, records, default_namespace=namespace or "default")
-        return preparation.run(name)
+        return preparation.run(records.plan)
     except BaseException:
         records.clear()
         raise
+
+
+def _check_new_namespaces(options: ResourceRestoreOptions) -> None:
+    for old, new in options.namespace_renames.items():
+        if not _NAMESPACE.fullmatch(new):
+            raise BadUsage(f"--rename={old}={new}: invalid namespace name", remedy="use only a-z, 0-9 and -")
 
 
 def _plans_of_runs() -> set[str]:
@@ -126,7 +130,7 @@ class _Preparation:
             title=title,
             created=sorted(self.builder.new_namespaces),
         )
-        return Prepared(plan, self.records, tuple(self._note_lines()), self.records.results())
+        return Prepared(plan, tuple(self._note_lines()), self.records.results())
 
     def _entries(self) -> Iterator[Entry]:
         """Yield everything to restore, one object at a time."""

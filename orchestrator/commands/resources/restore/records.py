@@ -9,7 +9,8 @@ from __future__ import annotations
 import os
 import shutil
 import threading
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +18,7 @@ import msgspec
 
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.decoding import decoder
+from orchestrator.directory_lock import is_unused, locked
 
 #: The wave of a result that is known before the run starts.
 BEFORE_RUN = ""
@@ -70,22 +72,24 @@ class Records:
     """The directory of one restore. Only this user can read it: the copies contain Secret values."""
 
     def __init__(self, reader: ClusterReader, plan: str) -> None:
+        self.plan = plan
         self.directory: Path = reader.local_path(f"resources/{plan}")
         self._append_lock = threading.Lock()
 
-    def create(self) -> None:
-        """Create the directory."""
-        self.directory.mkdir(mode=0o700, parents=True)
-
-    def delete_leftovers(self, plans: Collection[str], before: float) -> None:
-        """Delete the directories of other restores that belong to no run, such as those of killed processes.
-
-        `plans` names the restores with a run. Directories newer than `before` are kept: another process may be
-        preparing a run.
-        """
-        for other in self.directory.parent.iterdir():
-            if other.name not in plans and other.stat().st_mtime < before:
-                shutil.rmtree(other, ignore_errors=True)
+    @contextmanager
+    def created(self, plans_of_runs: Callable[[], Collection[str]]) -> Iterator[Records]:
+        """Create and lock the directory. Delete those of other restores that have neither a process nor a run."""
+        parent = self.directory.parent
+        parent.mkdir(parents=True, exist_ok=True)
+        with ExitStack() as stack:
+            with locked(parent):
+                unused = {other.name for other in parent.iterdir() if is_unused(other)}
+                # The runs are read second, because a process may start one until it releases its lock.
+                for name in unused.difference(plans_of_runs()):
+                    shutil.rmtree(parent / name, ignore_errors=True)
+                self.directory.mkdir(mode=0o700)
+                stack.enter_context(locked(self.directory))
+            yield self
 
     def add(self, wave: str, entry: Entry) -> None:
         """Store the copy of an object."""

@@ -1,7 +1,6 @@
 """`resources restore` from its arguments to the objects in the cluster, against an API server on loopback."""
 
 import json
-import os
 import re
 from threading import Event
 from types import SimpleNamespace
@@ -10,6 +9,7 @@ import pyrage
 import pytest
 
 from orchestrator.cli.main import main
+from orchestrator.directory_lock import locked
 from tests.api.command import Command
 from tests.fakes.resources import CONFIG_MAPS, DEPLOYMENTS, NAMESPACES, SECRETS, WritableApi, item, resource
 from tests.fakes.server import RETRY_TIMEOUT_S, HangUp, ok, said
@@ -237,16 +237,16 @@ def test_a_restore_that_was_killed_is_resumed(cluster, export, tmp_path):
     assert copies(tmp_path) == []
 
 
-def test_copies_that_a_killed_process_left_without_a_run_are_deleted_after_a_day(run, export, tmp_path):
+def test_copies_that_a_killed_process_left_without_a_run_are_deleted(run, export, tmp_path):
     place = tmp_path / "state" / "orchestrator" / "snapshots" / "resources"
-    for name in ("old", "new"):
+    for name in ("killed", "in-use"):
         (place / name).mkdir(parents=True)
         (place / name / "settings-and-claims.jsonl").write_text("a Secret")
-    os.utime(place / "old", (0, 0))
 
-    assert run("resources", "restore", export, "--yes").code == 0
+    with locked(place / "in-use"):
+        assert run("resources", "restore", export, "--yes").code == 0
 
-    assert [path.name for path in place.iterdir() if path.name in ("old", "new")] == ["new"]
+    assert [path.name for path in place.iterdir() if path.name in ("killed", "in-use")] == ["in-use"]
 
 
 def test_undo_deletes_the_copies_and_says_what_stays(cluster, run, export, tmp_path):

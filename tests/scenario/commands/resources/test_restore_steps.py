@@ -41,9 +41,8 @@ def writer(api, clock, tmp_path):
 
 @pytest.fixture
 def records(writer):
-    made = Records(writer, "p")
-    made.create()
-    return made
+    with Records(writer, "p").created(plans_of_runs=set) as made:
+        yield made
 
 
 def entry(name, **fields):
