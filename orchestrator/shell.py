@@ -47,7 +47,7 @@ def script(module: str, *names: str) -> str:
 
 def chain(text: str) -> list[str]:
     """Return the texts of a script's wrappers, followed by its own."""
-    wrappers = " ".join(_WRAPPERS.findall(text)).split()
+    wrappers = _declared_words(_WRAPPERS, text)
     return [*(script(__file__, name) for name in wrappers), text]
 
 
@@ -90,4 +90,9 @@ def command_line(text: str, args: Sequence[str] = ()) -> list[str]:
 
 def parameters(text: str) -> list[str]:
     """Return the names of the arguments of a script, as it declares them."""
-    return " ".join(_PARAMETERS.findall(text)).split()
+    return list(_declared_words(_PARAMETERS, text))
+
+
+@cache
+def _declared_words(header: re.Pattern[str], text: str) -> tuple[str, ...]:
+    return tuple(" ".join(header.findall(text)).split())
