@@ -53,7 +53,7 @@ class CertificateAuthority:
             decipher_only=False,
         )  # fmt: skip
         builder = _builder(self._name, self._name, self._key, _CA_VALIDITY)
-        builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+        builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
         return builder.add_extension(usage, critical=True).sign(self._key, hashes.SHA256())
 
     def server(self, name: str, addresses: Sequence[str]) -> Pair:
