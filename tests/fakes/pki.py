@@ -26,7 +26,19 @@ _PEM = serialization.Encoding.PEM
 class Pair:
     """A key with its certificate. Without an issuer, it is a CA. `days` count from `now`."""
 
-    def __init__(self, name, issuer=None, *, days=(-165, 200), server=False, ca=None, key=None, address="", now=NOW):
+    def __init__(
+        self,
+        name,
+        issuer=None,
+        *,
+        days=(-165, 200),
+        server=False,
+        ca=None,
+        key=None,
+        address="",
+        now=NOW,
+        path_length=None,
+    ):
         self.private = key or ec.generate_private_key(ec.SECP256R1())
         self.subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
         signer = issuer or self
@@ -35,7 +47,7 @@ class Pair:
             signer.subject, self.subject, self.private.public_key(), 1, valid_from, expires
         )
         is_ca = issuer is None if ca is None else ca
-        builder = builder.add_extension(x509.BasicConstraints(is_ca, None), critical=True)
+        builder = builder.add_extension(x509.BasicConstraints(is_ca, path_length), critical=True)
         if server:
             names = [x509.DNSName("api.example"), x509.IPAddress(ipaddress.ip_address(address or "198.18.0.9"))]
             builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)

@@ -279,7 +279,7 @@ def replace_ca(
     accept: Annotated[
         list[str] | None,
         typer.Option(
-            "--accept", metavar="NAME", help="Override a safety check: EtcdAlarm or StalePods. Can be repeated."
+            "--accept", metavar="NAME", help="Override a safety check: EtcdAlarm, StalePods or NoCrossSigning. Can be repeated."
         ),
     ] = None,
     *,
@@ -305,7 +305,7 @@ def replace_ca(
         delete_emptydir_data=delete_emptydir_data,
         detour=flags.detour,
         kubeconfig=flags.update_kubeconfig,
-        accept=accepted_names(accept, (preflight.ETCD_ALARM, preflight.STALE_PODS)),
+        accept=accepted_names(accept, (preflight.ETCD_ALARM, preflight.STALE_PODS, preflight.NO_CROSS_SIGNING)),
     )
     app = create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S)
     survey = hosts.survey_hosts(app, flags.via or (), split_commas(flags.skip_nodes), say)

@@ -30,6 +30,7 @@ from orchestrator.text import names
 ETCD_ALARM = "etcd-alarm"
 UNVERIFIED = "unverified"
 STALE_PODS = "stale-pods"
+NO_CROSS_SIGNING = "no-cross-signing"
 #: A leader renews its lease every few seconds. This also allows for an election, and for clocks that differ.
 MAX_LEASE_AGE_S = 300.0
 #: What install_files.sh and restart.sh call. iptables is optional: it only redirects clients during a restart.

@@ -7,6 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 
+from cryptography import x509
+
+from orchestrator.accepting import accept_flag
 from orchestrator.commands.certificates.facts import (
     SIGNER_FILE,
     SIGNER_FLAG,
@@ -15,6 +18,7 @@ from orchestrator.commands.certificates.facts import (
     HostCertificates,
     PemCertificate,
 )
+from orchestrator.commands.certificates.preflight import NO_CROSS_SIGNING
 from orchestrator.errors import Refused
 
 #: The flags that have to point to kubeadm's files, for each CA that is replaced: CA, component, flag, allowed files.
@@ -45,6 +49,25 @@ def refuse_unreplaceable(hosts: Collection[HostCertificates], source: HostCertif
             by_minikube = source.is_copied_by_minikube(source.in_pki(ca.public_file))
             remedies.append(_BY_MINIKUBE if by_minikube else _BY_HAND)
             raise Refused(f"the {ca} CA cannot be replaced: {why}", remedy="\n".join(remedies))
+
+
+def check_can_cross_sign(source: HostCertificates, cas: Sequence[CaKind]) -> None:
+    """Raise Refused if clients that trust only the old cluster CA would reject the new one."""
+    if CaKind.CLUSTER not in cas or _allows_intermediates(source.ca(CaKind.CLUSTER)):
+        return
+    remedies = [f"to accept that downtime, pass {accept_flag(NO_CROSS_SIGNING)} and omit --keep-old"]
+    if others := [ca for ca in cas if ca is not CaKind.CLUSTER]:
+        remedies.append(f"to replace the others, pass --only {','.join(others)}")
+    raise Refused(
+        "the cluster CA cannot cross-sign a new CA, because it has pathlen:0\n"
+        "Pods, including kube-proxy, would lose API access until they restart.",
+        remedy="\n".join(remedies),
+    )
+
+
+def _allows_intermediates(ca: PemCertificate) -> bool:
+    # Source: RFC 5280, 4.2.1.9. Go's crypto/x509 also applies the limit to a root CA. kubeadm's own CAs have none.
+    return x509.BasicConstraints(ca=True, path_length=0) not in [each.value for each in ca.parsed.extensions]
 
 
 def _first_obstacle(hosts: Collection[HostCertificates], source: HostCertificates, ca: CaKind) -> str:

@@ -32,7 +32,7 @@ from orchestrator.commands.certificates.command import (
 from orchestrator.commands.certificates.facts import ADMIN_CONF, CaKind, HostCertificates, Phase, replacement_changes
 from orchestrator.commands.certificates.hosts import Survey
 from orchestrator.commands.certificates.pods import trusts_new_cas_since
-from orchestrator.commands.certificates.replaceable import default_cas, refuse_unreplaceable
+from orchestrator.commands.certificates.replaceable import check_can_cross_sign, default_cas, refuse_unreplaceable
 from orchestrator.commands.certificates.steps import api_server_responds, is_restart_pending
 from orchestrator.engine.events import Event
 from orchestrator.errors import BadUsage, Refused
@@ -74,6 +74,8 @@ def prepare_replacement(app: Connection, survey: Survey, options: ReplacementOpt
 
     rollout = plan_rollout(app, survey, source, planner.REPLACE, options, notes, restarts_servers=True)
     phases = _choose_phases(app, survey, source, rollout, keep_old=options.keep_old)
+    if is_new and Phase.SWITCH in phases and preflight.NO_CROSS_SIGNING not in options.accept:
+        check_can_cross_sign(source, cas)
     # If invalid CAs have taken the API down, this run only repairs the hosts. Clients are checked in the next one.
     only_repairs_hosts = phases == REPAIR_ONLY_PHASES
     repairs_api = only_repairs_hosts or rollout.api_is_down

@@ -3,6 +3,7 @@
 from functools import partial
 
 import pytest
+from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from orchestrator.commands.certificates.facts import parse_certificates
 from orchestrator.kube.model import PodStorage, StorageKind
@@ -190,3 +191,27 @@ def test_a_kubelet_with_server_tls_bootstrap_gets_a_serving_certificate_from_the
     [new], [old] = cluster.machines["node-1"].pki.certificates(path), parse_certificates(serving.pem.decode())
     assert new.is_issued_by(cluster.machines["cp-1"].pki.certificates(f"{PKI}/ca.crt")[0])
     assert new.alternative_names == old.alternative_names
+
+
+def with_path_length(limit):
+    cluster = with_web(1)
+    files = cluster.machines["cp-1"].files
+    key = load_pem_private_key(files[f"{PKI}/ca.key"], None)
+    files |= Pair("kubernetes", key=key, path_length=limit, now=cluster.wall()).files(f"{PKI}/ca")
+    return cluster
+
+
+@pytest.mark.parametrize("override", ["--accept NoCrossSigning", "--only etcd,front-proxy,service-accounts"])
+def test_ca_that_cannot_cross_sign_is_refused_with_hints_that_work(operate, override):
+    cluster = with_path_length(0)
+    run = operate(cluster)
+
+    refusal = run(*REPLACE, code=20).err
+    assert cluster.changes == []
+    assert override in refusal
+
+    run(*REPLACE, *override.split())
+
+
+def test_ca_that_allows_one_intermediate_is_replaced(operate):
+    assert "Replaced the CAs" in operate(with_path_length(1))(*REPLACE).out
