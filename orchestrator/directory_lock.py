@@ -21,12 +21,12 @@ def locked(directory: Path, *, wait: bool = True) -> Iterator[None]:
 
 
 def is_unused(directory: Path) -> bool:
-    """Return whether the directory exists, and nobody holds its lock.
+    """Return whether the directory can be opened, and nobody holds its lock.
 
     Hold the parent's lock both for this call and while creating a directory, which has no lock of its own at first.
     """
     try:
         with locked(directory, wait=False):
             return True
-    except (BlockingIOError, FileNotFoundError):
+    except (BlockingIOError, FileNotFoundError, PermissionError):
         return False

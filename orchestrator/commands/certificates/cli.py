@@ -279,7 +279,9 @@ def replace_ca(
     accept: Annotated[
         list[str] | None,
         typer.Option(
-            "--accept", metavar="NAME", help="Override a safety check: EtcdAlarm, StalePods or NoCrossSigning. Can be repeated.",
+            "--accept",
+            metavar="NAME",
+            help="Override a safety check: EtcdAlarm, StalePods or NoCrossSigning. Can be repeated.",
         ),
     ] = None,
     *,
