@@ -85,10 +85,10 @@ def test_rules_use_only_metrics_and_labels_that_commands_write(cluster):
     cluster.run(STATUS)
     FakeFleet(cluster.home).call(stage("prod"))
     series, text = written(cluster), cluster.run("schedule alerts").out
-    guide = (CHECKOUT / "docs/how-to/monitoring.md").read_text()
+    page = (CHECKOUT / "docs/reference/metrics.md").read_text()
 
     for rule in (rule for group in yaml.safe_load(text)["groups"] for rule in group["rules"]):
-        assert f"`{rule['alert'].removeprefix('Orchestrator')}`" in guide
+        assert f"`{rule['alert'].removeprefix('Orchestrator')}`" in page
         used = set(re.findall(r"\{\{ \$labels\.(\w+)", str(rule["annotations"])))
         for metric in re.findall(r"orchestrator_\w+", rule["expr"]):
             assert any(used <= set(re.findall(r'(\w+)="', labels)) for name, labels in series if name == metric), metric

@@ -132,7 +132,7 @@ def test_documented_policies_are_valid_and_cover_every_keyword():
 
 
 def test_documented_metrics_match_the_written_ones():
-    page = PAGES["docs/how-to/monitoring.md"]
+    page = PAGES["docs/reference/metrics.md"]
     [table] = re.findall(r"\| metric of a backup \|.*?\n\n", page, re.DOTALL)
 
     named = {word for row in table.splitlines()[2:] for word in re.findall(r"`([a-z_]+)`", row.split(" | ")[0])}

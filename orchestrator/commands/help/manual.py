@@ -17,7 +17,6 @@ OLD_TOPICS = {
     "errors": "troubleshooting",
     "etcd": "backup",
     "etcd-snapshots": "recover-objects",
-    "forecast": "unblock-a-drain",
     "k3s-and-rke2": "support",
     "kubectl-differences": "zero-downtime",
     "performance": "measurements",

@@ -96,7 +96,7 @@ def test_file_that_became_unwritable_is_only_a_warning(desk):
 
 
 def test_the_metrics_of_the_page_are_those_that_are_written():
-    page = (CHECKOUT / "docs/how-to/monitoring.md").read_text()
+    page = (CHECKOUT / "docs/reference/metrics.md").read_text()
     [table] = re.findall(r"\| metric of a run \|.*?\n\n", page, re.DOTALL)
 
     written = run_metrics.render({"command": "drain"}, ended=1.0, duration_s=1.0, exit_code=0)

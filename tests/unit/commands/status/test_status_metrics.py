@@ -15,7 +15,7 @@ from orchestrator.maintenance.fleet.marks import RolloutMark, with_mark
 from orchestrator.maintenance.holds.model import CLUSTER, HoldState, OperatorDecision, with_decision
 from tests.fakes.statuses import NOW, node, pod, status
 
-PAGE = (CHECKOUT / "docs/how-to/monitoring.md").read_text()
+PAGE = (CHECKOUT / "docs/reference/metrics.md").read_text()
 DAY = 86400.0
 KNOWN = {
     "server_expires": NOW + 30 * DAY,
