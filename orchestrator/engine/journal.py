@@ -193,7 +193,7 @@ class Journal:
     meta: Mapping[str, Any]
 
     def __init__(self, directory: Path, *, wall: Callable[[], float], write: Callable[[int, bytes], None]) -> None:
-        self._name = directory.name
+        self._directory = directory
         self._wall = wall
         self._write = write
         self._mutex = threading.Lock()
@@ -219,7 +219,7 @@ class Journal:
         write: Callable[[int, bytes], None] = write_and_fsync,
     ) -> Journal:
         """Create the run's directory, for this user only, and its journal, with the plan as the first record."""
-        with _refusing_on_write_error(run):
+        with _refusing_on_write_error(directory):
             directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             directory.mkdir(mode=0o700)
             journal = cls(directory, wall=wall, write=write)
@@ -228,7 +228,7 @@ class Journal:
             journal.plan = plan
             journal.meta = dict(meta)
             journal.mark("plan", format=FORMAT, run=run, plan=plan.to_json(), meta=dict(meta))
-            with _refusing_on_write_error(run):
+            with _refusing_on_write_error(directory):
                 fsync_directory(directory)
                 fsync_directory(directory.parent)
         except BaseException:
@@ -245,10 +245,10 @@ class Journal:
     ) -> Journal:
         """Open the journal of a run to resume the run. An incomplete last line is removed."""
         read(directory)  # raises for a missing or damaged journal, before any file is created
-        with _refusing_on_write_error(directory.name):
+        with _refusing_on_write_error(directory):
             journal = cls(directory, wall=wall, write=write)
         try:
-            with _refusing_on_write_error(directory.name):
+            with _refusing_on_write_error(directory):
                 journal._remove_incomplete_line()
             contents = read(directory)  # again: another process may have written to it before we got the lock
             journal.run = contents.run
@@ -337,7 +337,7 @@ class Journal:
     def mark(self, kind: str, **fields: Any) -> Record:
         """Write a record to disk. Return the record as decoded from JSON."""
         line = json.dumps({"kind": kind, **fields, "at": self._wall()}, sort_keys=True).encode() + b"\n"
-        with self._mutex, _refusing_on_write_error(self._name):
+        with self._mutex, _refusing_on_write_error(self._directory):
             size = os.fstat(self._fd).st_size
             try:
                 self._write(self._fd, line)
@@ -416,12 +416,12 @@ def _was_killed(pid: str) -> bool:
 
 
 @contextmanager
-def _refusing_on_write_error(run: str) -> Iterator[None]:
+def _refusing_on_write_error(directory: Path) -> Iterator[None]:
     """Turn an OSError in the block into Refused: nothing may be changed without a record."""
     try:
         yield
     except OSError as err:
         raise Refused(
-            f"cannot write the journal of run {run}: {err.strerror}; no further change was started",
-            remedy=f"free disk space or fix the permissions of {err.filename or 'the runs directory'}, then resume",
+            f"cannot write the journal of run {directory.name}: {err.strerror}; no further change was started",
+            remedy=f"free disk space or fix the permissions of {err.filename or directory.parent}, then resume",
         ) from err

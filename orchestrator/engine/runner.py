@@ -311,7 +311,8 @@ class _Run:
             else:
                 self.journal.failed(err, step.id if step else None)
         except Refused as write_error:
-            err.add_note(str(write_error))
+            if str(write_error) != str(err):
+                err.add_note(str(write_error))
 
     # ---- waves and lanes --------------------------------------------------------------------------------------
 

@@ -782,13 +782,23 @@ class Disk:
         os.write(fd, line)
 
 
+def test_failure_that_cannot_be_recorded_says_so(bench):
+    bench.room.fails = {"a/sweep": [ApiForbidden("no", remedy="ask")]}
+
+    with pytest.raises(ApiForbidden) as raised:
+        bench.start(plan(["a: sweep"]), write=Disk(2).write)
+
+    assert "cannot write the journal" in raised.value.__notes__[-1]
+
+
 @pytest.mark.parametrize(("room", "changes"), [(1, []), (2, ["a/sweep"]), (3, ["a/sweep"]), (4, ["a/sweep", "a/dust"])])
 def test_no_effect_without_its_record_on_disk(bench, room, changes):
     with pytest.raises(Refused, match="No space left on device") as raised:
         bench.start(plan(["a: sweep dust"]), write=Disk(room).write)
 
     assert bench.room.changes == changes
-    assert "journal" in raised.value.__notes__[-1]
+    assert str(raised.value) not in raised.value.__notes__
+    assert str(bench.place.parent) in raised.value.remedy
     assert bench.leases.record is None
 
     bench.resume()
