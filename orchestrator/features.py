@@ -79,6 +79,7 @@ class RunKind(NamedTuple):
     undoes_hosts: bool = False  # an undo also reverts what the run installed on hosts
     records_all_hosts: bool = False  # records the hosts of all nodes, so later commands can look them up
     changes_ca: bool = False  # replaces the CA in the kubeconfig
+    starts_api: bool = False  # it is normal that the API is down when the run begins
     shows_progress: bool = True  # False if its steps are commands, which show their own
     #: Appended to the plan's title in the one-line confirmation prompt, such as " permanently" for `node remove`.
     prompt_suffix: str = ""

@@ -351,8 +351,9 @@ class App(Connection):
             title=display_title(plan.title),
         )
         is_undo = bool(plan.undone_run)  # an undo continues even if another run holds the Lease
+        expects_downtime = is_undo or resumed or run_kind(plan.kind).starts_api
         return hold_api_lock_too(
-            store, lease, run, self.sink, fail_if_held=not is_undo, expects_downtime=is_undo or resumed
+            store, lease, run, self.sink, fail_if_held=not is_undo, expects_downtime=expects_downtime
         )
 
     def _window_check(self, plan: Plan, journal: Journal) -> Callable[[Lane], str]:

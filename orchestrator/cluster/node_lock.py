@@ -128,7 +128,7 @@ def hold_api_lock_too(
     If another run holds the Lease, raise Locked. An undo passes `fail_if_held=False` to continue anyway, because the
     failed run may still hold it.
 
-    With `expects_downtime`, an unreachable API causes no warning: a resumed or undone run may have stopped it.
+    With `expects_downtime`, an unreachable API causes no warning: an earlier run or attempt may have stopped it.
     """
     began = lease.clock.wall()
     with contextlib.ExitStack() as after_release, contextlib.ExitStack() as held:

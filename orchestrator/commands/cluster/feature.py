@@ -47,6 +47,7 @@ FEATURE = Feature(
         ),
         "cluster-start": RunKind(
             verification=Verification.AFTER_A_REPAIR,  # checks the cluster at the end, but not beforehand
+            starts_api=True,
             # The start has to restore the health that was recorded before this stop.
             find_baseline_run="commands.cluster.command:find_matching_stop",
             undo="",  # cannot be undone

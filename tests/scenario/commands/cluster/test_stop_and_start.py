@@ -105,6 +105,12 @@ def killed_at(run, cluster, words, effect):
 # ---- screens --------------------------------------------------------------------------------------------------------
 
 
+def test_start_of_a_stopped_cluster_does_not_warn_about_the_lock(run, cluster):
+    run(cluster, *STOP)
+
+    assert "cannot take the cluster's lock" not in run(cluster, *START)
+
+
 def test_stop_confirmation(operator, cluster, screen):
     session = on_terminal("cluster", "stop", "--no-snapshot", make_app=operator(cluster).app(), typed="no\n")
 
