@@ -107,7 +107,7 @@ def add_login(site, *hosts):
 
 
 def customize(site):
-    """Edit the control plane nodes one at a time, give them a virtual IP, then edit a worker's kubelet and CoreDNS."""
+    """Edit the control plane nodes, give them a virtual IP, then edit a worker's kubelet and CoreDNS."""
     add_login(site, *site.planes, *site.workers)
     site.access.ssh(site.planes[-1], _MOVE_ETCD_TO_A_DISK)
     for host in site.planes:
@@ -116,6 +116,7 @@ def customize(site):
         _write(site, host, f"{MANIFESTS}/{OWN_POD}.yaml", _OWN_MANIFEST)
         for component in FLAGS:
             _edit_manifest(site, host, component)
+    for host in site.planes:
         until(f"the edits on {host}", lambda host=host: not _missing_flags(site, host) and _is_ready(site, host), 600)
 
     if holders := _address_holders(site):

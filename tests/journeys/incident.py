@@ -32,9 +32,14 @@ class Incident:
         codes = (0, KILLED) if self.fault is faults.kill else (0, *_FAILURES)
         earlier_runs = journals.runs_in(journey.site.command.runs)
 
-        def triggering_step():
+        def own_run():
+            """A restore that fails starts a second run, which undoes it."""
             new_runs = journals.runs_in(journey.site.command.runs) - earlier_runs
-            return new_runs and self.trigger.reached_step(new_runs.pop().records())
+            return next((run for run in new_runs if not run.id.startswith("undo-")), None)
+
+        def triggering_step():
+            run = own_run()
+            return run and self.trigger.reached_step(run.records())
 
         with self.fault(journey) as cause:
 
@@ -44,7 +49,7 @@ class Incident:
                 cause(host)
 
             disturb(journey, command, triggering_step, strike, codes=codes)
-        return journals.latest_run(journey)
+        return own_run()
 
     def resume(self, journey, run):
         self.recover_with(journey, f"orchestrator resume {run.id}")
