@@ -15,6 +15,7 @@ from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.etcd import command as etcd_command
 from orchestrator.commands.etcd import output as report
 from orchestrator.commands.etcd.command import defragment
+from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import Needed
 from orchestrator.maintenance.backups import offline_etcd as offline
 from orchestrator.maintenance.backups.repository import Repository, default_directory
@@ -96,13 +97,13 @@ def defrag(
     app = create_app(common)
     plan = defragment(app, min_unused_fraction=above, min_bytes=min_freed_mb * 1_000_000)
     outcome = perform.run_plan(app, plan)
-    members = f"{_needed_steps(outcome)} of {count(len(plan.nodes()), 'etcd member')}"
+    members = count(len(plan.nodes()), "etcd member")
     if not _needed_steps(outcome):
         summary = "Nothing to do: no member has enough unused space (see --above and --at-least)."
     elif app.settings.dry_run is not DryRun.NONE:
-        summary = f"Would defragment {members}{perform.result_suffix(app)}."
+        summary = f"Would defragment {_needed_steps(outcome)} of {members}{perform.result_suffix(app)}."
     else:
-        summary = f"Defragmented {members} in {elapsed(outcome.took_s)}."
+        summary = f"Defragmented {_changed_steps(outcome)} of {members} in {elapsed(outcome.took_s)}."
     perform.finish(app, outcome, common.output, "defragmented", result_text=summary)
 
 
@@ -127,3 +128,8 @@ def disarm(*, common: Common) -> None:
 
 def _needed_steps(outcome: RunOutcome) -> int:
     return sum(isinstance(preview.decision, Needed) for preview in outcome.previews)
+
+
+def _changed_steps(outcome: RunOutcome) -> int:
+    """Count from the journal: each step decides again when its turn comes, and may differ from its preview."""
+    return len(journal.read(runs.directory(outcome.run)).durations)

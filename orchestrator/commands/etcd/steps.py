@@ -75,7 +75,7 @@ class Defragment(Converge):
         unused = facts.size_bytes - facts.in_use_bytes
         before = recorded(history, step.id, self.Facts)
         defragmented_by_this_run = before is not None and before.defragmented_at != facts.defragmented_at
-        if step.params.always and defragmented_by_this_run:
+        if defragmented_by_this_run:  # whatever the thresholds: a busy member has unused pages again at once
             return Done(f"{size(facts.size_bytes)} now")
         threshold_bytes = max(step.params.min_unused_fraction * facts.size_bytes, step.params.min_unused_bytes)
         if not step.params.always and unused <= threshold_bytes:

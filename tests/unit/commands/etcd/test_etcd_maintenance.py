@@ -53,6 +53,13 @@ def test_unresponsive_member_blocks_defragmentation():
     assert isinstance(decision_of(Defragment(), facts, step(), {}), Blocked)
 
 
+def test_member_is_done_although_new_writes_have_freed_pages_since():
+    eager = step(share=0.0, bytes=0)
+    before, after = sizes(20, 10, at=None), sizes(11, 10, at=1_795_000_000.0)
+
+    assert isinstance(decision_of(Defragment(), after, eager, {eager.id: before}), Done)
+
+
 def test_forced_defragmentation_runs_once_per_run():
     always = step(always=True)
     before, after = sizes(11, 11, at=None), sizes(1, 1, at=1_795_000_000.0)
