@@ -19,7 +19,7 @@ from orchestrator.output.text import count, in_colour, terminal_width, wrap_long
 from orchestrator.text import elapsed, shorten
 
 #: The note that the runner adds to an error, such as `wave 2, node-1, step 1/node-1/node.drain`.
-_STEP_NOTE = re.compile(r"^wave \d+, (?P<node>.+), step \d+/(?P=node)/(?P<action>[a-z]+\.[a-z_]+)[^\s:]*")
+_STEP_NOTE = re.compile(r"^wave \d+, (?P<node>.+), step \d+/(?P=node)/(?P<action>[a-z]+\.[a-z_]+).*?(?=: |$)")
 
 #: What a drain can continue without.
 _OPTIONAL_FEATURES = {

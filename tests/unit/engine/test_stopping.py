@@ -83,6 +83,8 @@ def test_stop_message_lists_the_running_steps():
             "wave 2, n1, step 1/n1/cluster.gate-2: ApiError: no answer",
             f"while {doing('cluster.gate', 'n1')}: ApiError: no answer",
         ),
+        ("wave 2, n1, step 1/n1/cluster.gate:back", "while checking the health of n1"),
+        ("wave 2, n1, step 1/n1/node.drain:control plane: no answer", "while draining n1: no answer"),
         ("wave 2, step 2 (sleep 3), step 1/step 2 (sleep 3)/playbook.shell", "while running step 2 (sleep 3)"),
         ("wave 1, n1, step 0/n1/moon.walk", 'during step "moon.walk" on n1'),
         ("tried 3 times in 2s", "tried 3 times in 2s"),
