@@ -21,11 +21,12 @@ SECRET_NAME, SECRET_VALUE = "sample", "only-a-sample"
 #: seconds to notice that one API server has stopped.
 SERVICE_TOLERANCE_S, API_TOLERANCE_S = 1.0, 5.0
 _PROBE = Path(__file__).with_name("probe.py").read_text()
-#: The empty files that flock(1) locks are not leftovers, nor is the marker that `undo` needs after a rebuild.
+#: The empty files that flock(1) locks are not leftovers, nor are the markers that `undo` reads after a rebuild and
+#: `etcd status` after a defragmentation.
 _LEFT_ON_HOST = r"""
 iptables-save | grep -i -e orchestrator -e detour | sed 's/^/firewall rule /' || true
 ls -d /var/lib/orchestrator/* /run/orchestrator-* /etc/kubernetes/orchestrator-* \
-  /etc/systemd/system/*.d/orchestrator-* 2>&- | grep -v -e '\.lock$' -e /rebuilt- || true
+  /etc/systemd/system/*.d/orchestrator-* 2>&- | grep -v -e '\.lock$' -e /rebuilt- -e /etcd-defragmented || true
 """
 _HOST_FINGERPRINT = """
 find /etc/kubernetes /etc/apt/sources.list.d /var/lib/kubelet/config.yaml -path /etc/kubernetes/tmp -prune -o \
