@@ -32,6 +32,8 @@ from orchestrator.output.run_result import OldDataShape, RestoreReportShape
 SETTLE_S = 90.0
 #: The cluster must be healthy for this long, because for a few seconds the API returns the snapshot's state.
 STABLE_S = 5.0
+#: Until then, even a healthy cluster may not have renewed a Lease. Source: a kubelet renews its Lease every 10 s.
+FIRST_HEARTBEAT_S = 15.0
 PAUSE_S = 1.0
 
 
@@ -95,8 +97,10 @@ def _findings_after_settling(
     probe = _ClusterProbe(app.read_client, changes, skipped_nodes)
     clock = app.clock
     deadline = clock.now() + SETTLE_S
+    reports_from = clock.now() + FIRST_HEARTBEAT_S
     stable_since = clock.now()
     last_reported = ""
+    say("Checking the restored cluster")
     while True:
         try:
             current = findings(probe.read())
@@ -107,7 +111,7 @@ def _findings_after_settling(
         temporary = [finding.text for finding in current if finding.temporary]
         if temporary:
             stable_since = clock.now()
-            if temporary[0] != last_reported:
+            if temporary[0] != last_reported and clock.now() >= reports_from:
                 last_reported = temporary[0]
                 say(f"Waiting for the cluster to recover: {last_reported}")
         wait_until = deadline if temporary else stable_since + STABLE_S

@@ -278,7 +278,16 @@ def test_temporary_problems_are_waited_out_until_the_cluster_is_stable(app):
 
     assert reported.findings == []
     assert 20.0 + verify.STABLE_S - verify.PAUSE_S <= app.clock.now() < 30.0
-    assert "leader" in said[0]
+    assert "leader" in said[-1]
+
+
+def test_healthy_cluster_is_not_said_to_recover_before_its_next_heartbeats_are_due(app):
+    cluster, said = app.read_client, []
+    cluster.speaks, cluster.leads_after, cluster.ready_after = {"n1": 3.0, "n2": 10.0}, 2.0, 0.0
+
+    looked(app, said=said)
+
+    assert said == ["Checking the restored cluster"]
 
 
 def test_remaining_problem_is_reported_after_the_timeout(app):
