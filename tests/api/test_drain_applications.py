@@ -134,7 +134,8 @@ def test_a_drain_of_fifty_pods_makes_about_eighty_requests(world, orchestrator, 
     orchestrator("drain", "n1")
 
     assert world.pods("n1") == []
-    assert len(requests()) <= 92
+    # The number of watches and lock renewals depends on how long the drain takes.
+    assert len([path for verb, path, _ in requests() if verb != "watch" and "/leases" not in path]) <= 85
 
 
 @pytest.fixture
