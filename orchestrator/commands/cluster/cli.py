@@ -22,6 +22,7 @@ from orchestrator.commands.cluster.command import (
     prepare_start,
     prepare_stop,
 )
+from orchestrator.commands.cluster.host_steps import Flush
 from orchestrator.engine import runs
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import Refused
@@ -186,24 +187,32 @@ def _run(app: App, plan: Plan, text: str) -> RunOutcome:
     return app.perform(plan, on_preview=lambda _: write_stderr(text))
 
 
-class StartResult(NamedTuple):
-    """What a start adds to the result of its run, in the form that `resume` expects of every kind of run."""
+class RunResult(NamedTuple):
+    """What a stop or a start adds to the result of its run, in the form that `resume` expects of every run."""
 
     json_fields: dict[str, Any]
     text: str
     exit_code: int = 0
 
 
-def start_result(app: App, outcome: RunOutcome, *, shown: bool = True) -> StartResult:
+def stop_result(app: App, outcome: RunOutcome, *, shown: bool) -> RunResult:
+    """Return the next steps after a resumed stop, unless it had already finished: the cluster may be running again."""
+    if not shown or not app.started_journal:
+        return RunResult(json_fields={}, text="")
+    poweroff = any(step.params.poweroff for step in outcome.plan.steps_of(Flush.Params))
+    return RunResult(json_fields={}, text=output.resumed_stop_text(poweroff=poweroff))
+
+
+def start_result(app: App, outcome: RunOutcome, *, shown: bool = True) -> RunResult:
     """Count the ready pods after a start. `orchestrator resume` also calls this, and may not show the result."""
     wait_step = next(outcome.plan.steps_of(AwaitApplications.Params), None)  # a plan with an API blocker has none
     if wait_step is None or not shown:
-        return StartResult(json_fields={}, text="")
+        return RunResult(json_fields={}, text="")
     states = read_application_states(app.reader, wait_step.params)
     skipped_hosts = next(outcome.plan.steps_of(UntaintNodes.Params)).params.skipped_hosts
     was_already_running = not outcome.run  # no run is created if there is nothing to do
     text = output.started_text(states, skipped_hosts, took_s=None if was_already_running else outcome.took_s)
-    return StartResult(output.start_document(states), text)
+    return RunResult(output.start_document(states), text)
 
 
 def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:

@@ -43,6 +43,7 @@ FEATURE = Feature(
             verification=Verification.BY_A_LATER_RUN,  # only records the health that the start has to reach
             undo="commands.cluster.plan:undo",
             resume_wrapper="commands.cluster.cli:resume",
+            result="commands.cluster.cli:stop_result",
             undo_result="commands.cluster.cli:undo_result",
         ),
         "cluster-start": RunKind(

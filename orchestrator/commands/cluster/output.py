@@ -85,14 +85,26 @@ def _stop_notes(applications: Sequence[StagedApplication], *, verbose: bool) -> 
 
 def stopped_text(request: StopRequest, took_s: float, destinations: Sequence[str]) -> str:
     """Return the result of a stop. `destinations` are where its snapshot was stored."""
-    power = f"The hosts power off in {POWEROFF_S}s." if request.poweroff else "You can now power off the hosts."
     via_host = next(host for host in request.hosts if host.control_plane)
-    lines = [f"Stopped cluster {request.cluster_name} in {elapsed(took_s)}. {power}"]
+    lines = [f"Stopped cluster {request.cluster_name} in {elapsed(took_s)}. {_power(poweroff=request.poweroff)}"]
     if request.backup:
         lines.append(f"Backup: {', '.join(map(without_passwords, destinations))}")
-    lines.append(f"It stays stopped after a reboot. To start it: {suggest.orchestrator('cluster start')}")
+    lines.append(_how_to_start())
     lines.append(f"From another machine, add --via {via_host.address or via_host.name}")
     return "\n".join(lines)
+
+
+def resumed_stop_text(*, poweroff: bool) -> str:
+    """Return what comes after a stop that `resume` has finished."""
+    return f"The cluster is stopped. {_power(poweroff=poweroff)}\n{_how_to_start()}"
+
+
+def _power(*, poweroff: bool) -> str:
+    return f"The hosts power off in {POWEROFF_S}s." if poweroff else "You can now power off the hosts."
+
+
+def _how_to_start() -> str:
+    return f"It stays stopped after a reboot. To start it: {suggest.orchestrator('cluster start')}"
 
 
 def start_text(request: StartRequest, cluster_name: str, *, verbose: bool) -> str:

@@ -494,6 +494,16 @@ def test_a_stop_that_was_killed_is_finished_or_undone(run, cluster, effect, then
     assert state(cluster) == before
 
 
+@pytest.mark.parametrize(("flags", "advice"), [((), "You can now power off"), (("--poweroff",), "The hosts power off")])
+def test_resumed_stop_says_what_comes_next(run, cluster, flags, advice):
+    killed_at(run, cluster, (*STOP, *flags), "halt")
+
+    said = run(cluster, *RESUME)
+
+    assert advice in said
+    assert "To start it: orchestrator cluster start" in said
+
+
 @pytest.mark.parametrize(
     ("effect", "then"), [("wake", [RESUME]), ("wake", [STOP, START]), ("tolerate", [RESUME]), ("untaint", [START])]
 )
