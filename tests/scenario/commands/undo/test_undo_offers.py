@@ -74,7 +74,7 @@ def test_undo_that_undoes_nothing_keeps_the_run_open_until_it_is_abandoned(cli, 
 
     assert (runs.last().id, runs.last().open) == (run, True)
     [abandon] = [line.partition("orchestrator ")[2] for line in kept.out.splitlines() if "--abandon" in line]
-    cli(*abandon.split())
+    assert f"Run {run} is closed" in cli(*abandon.split()).out
     assert read(runs.directory(run)).state == "released"
 
 
