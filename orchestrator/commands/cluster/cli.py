@@ -187,7 +187,7 @@ def _run(app: App, plan: Plan, text: str) -> RunOutcome:
     return app.perform(plan, on_preview=lambda _: write_stderr(text))
 
 
-class RunResult(NamedTuple):
+class PowerResult(NamedTuple):
     """What a stop or a start adds to the result of its run, in the form that `resume` expects of every run."""
 
     json_fields: dict[str, Any]
@@ -195,24 +195,24 @@ class RunResult(NamedTuple):
     exit_code: int = 0
 
 
-def stop_result(app: App, outcome: RunOutcome, *, shown: bool) -> RunResult:
+def stop_result(app: App, outcome: RunOutcome, *, shown: bool) -> PowerResult:
     """Return the next steps after a resumed stop, unless it had already finished: the cluster may be running again."""
     if not shown or not app.started_journal:
-        return RunResult(json_fields={}, text="")
+        return PowerResult(json_fields={}, text="")
     poweroff = any(step.params.poweroff for step in outcome.plan.steps_of(Flush.Params))
-    return RunResult(json_fields={}, text=output.resumed_stop_text(poweroff=poweroff))
+    return PowerResult(json_fields={}, text=output.resumed_stop_text(poweroff=poweroff))
 
 
-def start_result(app: App, outcome: RunOutcome, *, shown: bool = True) -> RunResult:
+def start_result(app: App, outcome: RunOutcome, *, shown: bool = True) -> PowerResult:
     """Count the ready pods after a start. `orchestrator resume` also calls this, and may not show the result."""
     wait_step = next(outcome.plan.steps_of(AwaitApplications.Params), None)  # a plan with an API blocker has none
     if wait_step is None or not shown:
-        return RunResult(json_fields={}, text="")
+        return PowerResult(json_fields={}, text="")
     states = read_application_states(app.reader, wait_step.params)
     skipped_hosts = next(outcome.plan.steps_of(UntaintNodes.Params)).params.skipped_hosts
     was_already_running = not outcome.run  # no run is created if there is nothing to do
     text = output.started_text(states, skipped_hosts, took_s=None if was_already_running else outcome.took_s)
-    return RunResult(output.start_document(states), text)
+    return PowerResult(output.start_document(states), text)
 
 
 def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
