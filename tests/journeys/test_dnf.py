@@ -20,12 +20,13 @@ SETUP = Setup(Shape(1, 1), version=FROM, offered=(FROM, TO), form={"packages": "
 APPLY = f"orchestrator upgrade apply --to {TO} {stages.CGROUP_V1}"
 SPARE = "journey-spare"
 REPOSITORY = "/etc/yum.repos.d/kubernetes.repo"
+#: The node image has reset the times of its files. After a rollback, the newer packages may stay in the cache.
 INSTALLED = rf"""
 rpm -q --qf '%{{NAME}} %{{VERSION}}\n' kubeadm kubectl kubelet
 sed -n 's#^\(baseurl\|gpgkey\)=.*/v\([0-9.]*\)/rpm.*#\1 \2#p; /^exclude=/p' {REPOSITORY}
 /proc/$(pidof -s kubelet)/exe --version
-dnf -q check; rpm --verify kubeadm kubectl
-find /var/cache/dnf -name 'kube*.rpm'
+dnf -q check; rpm --verify --nomtime kubeadm kubectl
+find /var/cache/dnf -name "kube*-$(rpm -q --qf %{{VERSION}} kubelet)-*.rpm"
 """
 
 
