@@ -177,7 +177,8 @@ def kubelet_requirements(situation: Situation) -> Iterator[Finding]:
             yield _cgroup_v1(situation, host, target)
         if runtime.startswith("containerd://1.") and target.major_minor >= CONTAINERD_1_WARNS:
             text = f"the container runtime is {runtime}, which Kubernetes has deprecated"
-            remedy = "upgrade containerd to 2.x, with `apt-get install containerd.io` or from github.com/containerd"
+            install = "dnf upgrade" if host.install_method == "dnf" else "apt-get install"
+            remedy = f"upgrade containerd to 2.x, with `{install} containerd.io` or from github.com/containerd"
             yield Finding("Containerd", Severity.WARNING, host.node, text, remedy)
         # Source: CRI-O's README, "Compatibility matrix": its minor versions follow those of Kubernetes.
         cri_o = parse(runtime.removeprefix("cri-o://")) if runtime.startswith("cri-o://") else None
