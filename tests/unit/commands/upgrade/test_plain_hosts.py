@@ -15,7 +15,7 @@ from orchestrator.maintenance.findings import Severity
 from orchestrator.maintenance.packages.checks import unusable_repository
 from orchestrator.maintenance.packages.files.facts import BinaryFile, ImageArchive
 from orchestrator.maintenance.packages.staging_steps import StageFiles
-from tests.fakes.situations import plane, situation, worker
+from tests.fakes.situations import node, plane, situation, worker
 from tests.fakes.world import FLAGS
 from tests.unit.commands.upgrade.test_upgrade_plan import V137, plan
 
@@ -23,8 +23,8 @@ PROXY = ImageArchive(("registry.k8s.io/kube-proxy:v1.37.2",), "/proxy.tar", "ab"
 SENT = StageFiles.Params(programs=(BinaryFile("kubelet", "v1.37.2", "/kubelet", "cd"),), images=(PROXY,))
 
 
-def actions(made, node):
-    return [step.action for step in made.steps() if step.node == node]
+def actions(made, name):
+    return [step.action for step in made.steps() if step.node == name]
 
 
 def findings(made, check):
@@ -102,6 +102,14 @@ def test_hints_for_dnf_hosts_use_dnf():
     assert "dnf remove --duplicates" in findings(made, "UnfinishedPackages")[0].remedy
     assert "dnf" in findings(made, "NotPackaged")[0].remedy
     assert "dnf makecache" in unusable_repository(host, "1.37", AvailablePackages({}, "no"), Severity.ERROR).remedy
+
+
+def test_a_host_with_dnf_and_an_old_containerd_gets_a_dnf_command():
+    nodes = (node("cp1"), node("w1", container_runtime="containerd://1.6.20"))
+
+    made = situation(plane(), worker(install_method="dnf"), nodes=nodes)
+
+    assert "dnf upgrade containerd.io" in findings(made, "Containerd")[0].remedy
 
 
 def test_a_host_with_dnf_and_cgroup_v1_gets_the_command_for_its_boot_loader():
