@@ -97,7 +97,7 @@ class RunKind(NamedTuple):
     rollback_hint: FunctionName = ""
     #: `(app, run, default_resume)`: wrap `default_resume(run)`, and return its outcome.
     resume_wrapper: FunctionName = ""
-    #: `(app, outcome, *, shown)`: return the JSON fields, the text and the exit code for the result of a resumed run.
+    #: `(app, outcome, *, shown)`: return the `ResultDetails` of a resumed run.
     #: `shown` says whether the result will be printed.
     result: FunctionName = ""
     #: `(run, plan, history)`: return the plan that undoes the run.

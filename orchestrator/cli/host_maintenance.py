@@ -18,6 +18,7 @@ from orchestrator.cli.metrics_file import MetricsFile
 from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import Accept, Common, Quiet
 from orchestrator.cli.output import discard, say
+from orchestrator.cli.result_lines import ResultDetails
 from orchestrator.cli.roll_settings import roll_settings
 from orchestrator.cluster.connection import DryRun
 from orchestrator.engine import journal, runs
@@ -271,13 +272,10 @@ def _why_nothing_to_do(work: HostWork, command: HostCommand | None) -> str:
     return "already up to date" if checked_for_updates else "no reboot is pending"
 
 
-def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:
-    """Return the additional JSON fields, the last lines and the exit code of a resumed run.
-
-    `resume` calls this. `shown` says whether it will print the lines.
-    """
+def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> ResultDetails:
+    """Return the last lines of a resumed run, if `resume` will show them."""
     text = _finished_run_text(work_of(outcome.plan), outcome, took_s=None) if shown else ""
-    return {}, text, 0
+    return ResultDetails(json_fields={}, text=text)
 
 
 def _finished_run_text(work: HostWork, outcome: RunOutcome, took_s: float | None) -> str:

@@ -137,11 +137,7 @@ def undo_run(app: App, run: str, output: Output, *, abandon: bool = False) -> No
         json_outcome, text = describe_undo(app, outcome)
     else:
         json_outcome = _OUTCOME_UNDONE
-        only_closed = abandon and not outcome.run and app.settings.dry_run is DryRun.NONE
-        if only_closed:
-            text = f"Run {run} is closed, and cannot be resumed. Nothing was undone."
-        else:
-            text = undo_result_text(outcome, result_suffix(app))
+        text = undo_result_text(outcome, result_suffix(app), abandoned_run=run if abandon else "")
     finish(app, outcome, output, json_outcome, result_text=text)
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from typing import Any, NamedTuple
 
 from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import Done, display_title
@@ -18,6 +19,14 @@ from orchestrator.text import elapsed
 _PARTICIPLE = re.compile(r"\w+(ed|built)\b")
 _DRAIN = "node.drain"
 _RESTORE_SCHEDULING = "node.restore_scheduling"
+
+
+class ResultDetails(NamedTuple):
+    """What a kind of run adds to its result. `resume` gets it from the hook `RunKind.result`."""
+
+    json_fields: dict[str, Any]
+    text: str
+    exit_code: int = 0
 
 
 def dry_run_found_work(outcome: RunOutcome) -> bool:
@@ -68,8 +77,10 @@ def _describe_change(change: str, dry_run_suffix: str) -> str:
     return f"{change}{dry_run_suffix}"
 
 
-def undo_result_text(outcome: RunOutcome, dry_run_suffix: str) -> str:
+def undo_result_text(outcome: RunOutcome, dry_run_suffix: str, *, abandoned_run: str = "") -> str:
     """Return what an undo did to each node's cordon, and a last line if it did more than that."""
+    if abandoned_run and not outcome.run and not dry_run_suffix:
+        return f"Run {abandoned_run} is closed, and cannot be resumed. Nothing was undone."
     plan = outcome.plan
     undone_run = plan.undone_run  # the steps store it, so it is "" for an empty plan
     if not undone_run:

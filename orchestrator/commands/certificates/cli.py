@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
@@ -18,7 +18,7 @@ from orchestrator.cli.metrics_file import MetricsFile, check_output_file
 from orchestrator.cli.node_selection import NodeSelection, known_nodes
 from orchestrator.cli.options import HOSTS_UNREACHABLE, NODES, READ_ONLY_RETRY_TIMEOUT_S, Common, complete_nodes
 from orchestrator.cli.output import OutputFailed, say, show, warn
-from orchestrator.cli.result_lines import dry_run_found_work
+from orchestrator.cli.result_lines import ResultDetails, dry_run_found_work
 from orchestrator.cluster.connection import DryRun
 from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.commands.certificates import hints, hosts, preflight
@@ -321,9 +321,9 @@ def replace_ca(
     perform.finish(app, outcome, common.output, _REPLACED, result_text=text or "There is nothing to do.")
 
 
-def resumed_result(app: App, outcome: RunOutcome, *, shown: bool = True) -> tuple[dict[str, Any], str, int]:  # noqa: ARG001
-    """Implement `RunKind.result`: return additional JSON fields, the text and the exit code of a resumed run.
+def resumed_result(app: App, outcome: RunOutcome, *, shown: bool = True) -> ResultDetails:  # noqa: ARG001
+    """Return the last lines of a resumed run.
 
     `shown` is ignored, because the node list has to be saved in any case.
     """
-    return {}, wrap_up_run(app, outcome), 0
+    return ResultDetails(json_fields={}, text=wrap_up_run(app, outcome))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated
 
 import typer
 
@@ -12,6 +12,7 @@ from orchestrator.cli.context import create_app, split_commas
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import NODES, Common, DryRunChoice, Recipient, complete_nodes
 from orchestrator.cli.output import say, warn, write_stderr
+from orchestrator.cli.result_lines import ResultDetails
 from orchestrator.commands.cluster import order, output
 from orchestrator.commands.cluster import plan as planner
 from orchestrator.commands.cluster.api_steps import AwaitApplications, UntaintNodes, read_application_states
@@ -187,32 +188,24 @@ def _run(app: App, plan: Plan, text: str) -> RunOutcome:
     return app.perform(plan, on_preview=lambda _: write_stderr(text))
 
 
-class PowerResult(NamedTuple):
-    """What a stop or a start adds to the result of its run, in the form that `resume` expects of every run."""
-
-    json_fields: dict[str, Any]
-    text: str
-    exit_code: int = 0
-
-
-def stop_result(app: App, outcome: RunOutcome, *, shown: bool) -> PowerResult:
+def stop_result(app: App, outcome: RunOutcome, *, shown: bool) -> ResultDetails:
     """Return the next steps after a resumed stop, unless it had already finished: the cluster may be running again."""
     if not shown or not app.started_journal:
-        return PowerResult(json_fields={}, text="")
+        return ResultDetails(json_fields={}, text="")
     poweroff = any(step.params.poweroff for step in outcome.plan.steps_of(Flush.Params))
-    return PowerResult(json_fields={}, text=output.resumed_stop_text(poweroff=poweroff))
+    return ResultDetails(json_fields={}, text=output.resumed_stop_text(poweroff=poweroff))
 
 
-def start_result(app: App, outcome: RunOutcome, *, shown: bool = True) -> PowerResult:
+def start_result(app: App, outcome: RunOutcome, *, shown: bool = True) -> ResultDetails:
     """Count the ready pods after a start. `orchestrator resume` also calls this, and may not show the result."""
     wait_step = next(outcome.plan.steps_of(AwaitApplications.Params), None)  # a plan with an API blocker has none
     if wait_step is None or not shown:
-        return PowerResult(json_fields={}, text="")
+        return ResultDetails(json_fields={}, text="")
     states = read_application_states(app.reader, wait_step.params)
     skipped_hosts = next(outcome.plan.steps_of(UntaintNodes.Params)).params.skipped_hosts
     was_already_running = not outcome.run  # no run is created if there is nothing to do
     text = output.started_text(states, skipped_hosts, took_s=None if was_already_running else outcome.took_s)
-    return PowerResult(output.start_document(states), text)
+    return ResultDetails(output.start_document(states), text)
 
 
 def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:

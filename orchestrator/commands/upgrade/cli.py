@@ -21,6 +21,7 @@ from orchestrator.cli.metrics_file import MetricsFile
 from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import Common, Output, Quiet
 from orchestrator.cli.output import discard, say, show
+from orchestrator.cli.result_lines import ResultDetails
 from orchestrator.cli.upgrade_flags import Detour, FinishFlags, OnTrial, TryData, UpgradeFlags
 from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.upgrade import command as upgrades
@@ -257,9 +258,9 @@ def _result_text(app: App, outcome: RunOutcome) -> str:
     return last_lines(outcome.run, app.cluster_label, app.reader) if outcome.run else ""
 
 
-def after_resume(app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:
-    """Return what `resume` adds to its result: no JSON fields, the last lines, and exit code 0."""
-    return {}, _result_text(app, outcome) if shown else "", 0
+def after_resume(app: App, outcome: RunOutcome, *, shown: bool) -> ResultDetails:
+    """Return the last lines of a resumed upgrade or rollback."""
+    return ResultDetails(json_fields={}, text=_result_text(app, outcome) if shown else "")
 
 
 def _confirm_key(text: str) -> bool:

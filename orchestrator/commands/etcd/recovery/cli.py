@@ -8,7 +8,7 @@ from dataclasses import replace
 from enum import StrEnum
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated
 
 import typer
 
@@ -28,6 +28,7 @@ from orchestrator.cli.options import (
     Snapshot,
 )
 from orchestrator.cli.output import discard, say, warn
+from orchestrator.cli.result_lines import ResultDetails
 from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.etcd.rebuild import command as rebuilds
 from orchestrator.commands.etcd.recovery import cleanup as cleanups
@@ -59,14 +60,6 @@ class DataDirMode(StrEnum):
 
     SWAP = "swap"
     NEW_PATH = "new-path"
-
-
-class ResultDetails(NamedTuple):
-    """What a run adds to its result, in the form that `orchestrator resume` expects of every kind of run."""
-
-    json_fields: dict[str, Any]
-    text: str
-    exit_code: int = 0
 
 
 @command(

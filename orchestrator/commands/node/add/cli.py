@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
@@ -14,6 +14,7 @@ from orchestrator.cli.declare import command
 from orchestrator.cli.machine_flags import Files
 from orchestrator.cli.options import Common
 from orchestrator.cli.output import say, warn
+from orchestrator.cli.result_lines import ResultDetails
 from orchestrator.maintenance.node_membership.add import command as additions
 from orchestrator.operations import App, RunOutcome
 from orchestrator.output.text import count
@@ -74,13 +75,10 @@ def add(
     perform.finish(app, outcome, common.output, "added", result_text=result_text)
 
 
-def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:
-    """Return the extra JSON fields, the last lines and the exit code of a resumed run.
-
-    `orchestrator resume` calls this; see ../feature.py. `shown` says whether it will print the result.
-    """
+def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> ResultDetails:
+    """Return the last lines of a resumed run, if `resume` will show them."""
     text = _last_lines(outcome.plan.nodes(), duration="") if shown else ""
-    return {}, text, 0
+    return ResultDetails(json_fields={}, text=text)
 
 
 def _last_lines(nodes: Sequence[str], duration: str) -> str:

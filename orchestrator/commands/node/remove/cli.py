@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
@@ -18,6 +18,7 @@ from orchestrator.cli.hook_flags import HookFlags, read_hooks
 from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import Common
 from orchestrator.cli.output import say, warn
+from orchestrator.cli.result_lines import ResultDetails
 from orchestrator.cli.roll_settings import roll_settings
 from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
@@ -116,13 +117,10 @@ def _with_safeguards(app: App, request: RemoveRequest, names: Sequence[str]) -> 
     return replace(request, safeguards=safeguards, cordon_first=not evicts_out_of_turn)
 
 
-def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> tuple[dict[str, Any], str, int]:
-    """Return the extra JSON fields, the last lines and the exit code of a resumed run.
-
-    `orchestrator resume` calls this; see ../feature.py. `shown` says whether it will print the result.
-    """
+def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> ResultDetails:
+    """Return the last lines of a resumed run, if `resume` will show them."""
     text = _last_lines(outcome.plan.nodes(), time_suffix="") if shown else ""
-    return {}, text, 0
+    return ResultDetails(json_fields={}, text=text)
 
 
 def _last_lines(nodes: Sequence[str], time_suffix: str) -> str:

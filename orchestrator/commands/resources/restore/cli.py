@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import ExitStack
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated
 
 import typer
 
@@ -14,6 +14,7 @@ from orchestrator.cli.context import create_app, has_terminal, split_commas
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import PARTIAL, Common, ExcludedKinds, From, Identity, Kinds, Namespaces
 from orchestrator.cli.output import warn, write_stderr
+from orchestrator.cli.result_lines import ResultDetails
 from orchestrator.commands.resources.repository import open_export
 from orchestrator.commands.resources.restore import command as restores
 from orchestrator.commands.resources.restore import output as texts
@@ -24,12 +25,6 @@ from orchestrator.commands.resources.restore.steps import FinishRestore
 from orchestrator.errors import BadUsage
 from orchestrator.maintenance.backup_store.encryption import decryptor
 from orchestrator.operations import App, RunOutcome
-
-
-class _RestoreReport(NamedTuple):
-    json_fields: dict[str, Any]
-    text: str
-    exit_code: int
 
 
 @command(
@@ -113,7 +108,7 @@ def restore(
         raise typer.Exit(exit_code)
 
 
-def run_result(app: App, outcome: RunOutcome, *, shown: bool = True) -> _RestoreReport:
+def run_result(app: App, outcome: RunOutcome, *, shown: bool = True) -> ResultDetails:
     """Return what a run adds to its result. `orchestrator resume` calls this too; see feature.py."""
     del shown  # the results are read even if they are not shown, because they decide the exit code
     finish = next(outcome.plan.steps_of(FinishRestore.Params))
@@ -121,9 +116,9 @@ def run_result(app: App, outcome: RunOutcome, *, shown: bool = True) -> _Restore
     return _summarize(Records(app.reader, plan_name).results())
 
 
-def _summarize(results: Sequence[Result]) -> _RestoreReport:
+def _summarize(results: Sequence[Result]) -> ResultDetails:
     failed = any(result.outcome == "failed" for result in results)
-    return _RestoreReport({"resources": texts.documents(results)}, texts.text(results), PARTIAL if failed else 0)
+    return ResultDetails({"resources": texts.documents(results)}, texts.text(results), PARTIAL if failed else 0)
 
 
 def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
