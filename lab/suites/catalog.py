@@ -135,7 +135,7 @@ SUITES = (
     *(_released_runs(commit) for commit in RELEASES),
     _on_nodes("imitations", "imitations"),
     _on_nodes("demo", "demo"),
-    _on_nodes("lab-clusters", "lifecycle from_scratch machines several"),
+    _on_nodes("lab-clusters", "lifecycle machines killed_up from_scratch several"),
     _on_nodes("lab-nodes", "nodes node_hosts node_packages pod_network reboots ssh upgrade_watchers"),
 )
 

@@ -2,6 +2,7 @@
 
 import re
 from contextlib import ExitStack, contextmanager
+from itertools import groupby
 
 import pytest
 
@@ -50,10 +51,21 @@ def real(_ended):
     return _there[0]
 
 
+def _uses_shared_cluster(item):
+    return "lab" in item.keywords and "real" in item.fixturenames
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(items):
+    """In each module, tests with their own cluster come first, so that it never runs next to the shared one."""
+    modules = groupby(items, key=lambda item: item.path)
+    items[:] = [item for _, tests in modules for item in sorted(tests, key=_uses_shared_cluster)]
+
+
 @pytest.hookimpl(trylast=True)
 def pytest_runtest_teardown(item, nextitem):
     """Remove the cluster before a module that starts without it: even an idle cluster takes CPU time."""
-    if nextitem and nextitem.path != item.path and "real" not in nextitem.fixturenames:
+    if nextitem and nextitem.path != item.path and not _uses_shared_cluster(nextitem):
         _end()
 
 

@@ -12,7 +12,7 @@ from lab.demo.places import Place
 from lab.demo.story import Story
 from lab.errors import LabError
 from tests.lab.real import NAME, WORKER, WORKER2, lab
-from tests.lab.upgrading import RETRY_TIMEOUT_S
+from tests.lab.upgrading import RETRY_TIMEOUT_S, powered_off_cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 
@@ -97,7 +97,13 @@ def test_demo_ends_with_an_upgrade_and_can_run_again_on_the_same_cluster():
 
 
 @pytest.fixture
-def docker_alone(real, tmp_path):
+def lab_network(tmp_path_factory):
+    with powered_off_cluster("neighbor", tmp_path_factory.mktemp("neighbor")):
+        yield network.NAME
+
+
+@pytest.fixture
+def docker_alone(lab_network, tmp_path):
     """The environment of a person with Docker, kind, and two node images that are at hand; nothing of the lab's."""
     runs_on = docker.ensure()
     image = runs_on.load(nodeimage.plain(versions.DEFAULT))
@@ -116,7 +122,7 @@ def docker_alone(real, tmp_path):
         **runs_on.env(),
         "PATH": f"{programs.kind(newest=False).parent}:{os.environ['PATH']}",
         "XDG_CACHE_HOME": str(tmp_path),
-        "KIND_EXPERIMENTAL_DOCKER_NETWORK": network.NAME,
+        "KIND_EXPERIMENTAL_DOCKER_NETWORK": lab_network,
     }
     runs_on.run("rm", "-f", "--volumes", *(f"demo-{name}" for name in ("control-plane", "worker", "worker2")))
     runs_on.run("rmi", IMAGE, NEWER_IMAGE)

@@ -25,7 +25,7 @@ def pair(place):
 
 
 @pytest.fixture
-def refused():
+def refused(real):
     """Packets that the machine has refused to forward or send for the lab since the test began."""
     assert len([rule for rule in guard() if rule.endswith("-j ORCHESTRATOR-LAB")]) == 2  # else it would really go out
     before = counted()

@@ -1,19 +1,19 @@
-"""Several clusters side by side, and one with several control plane nodes."""
+"""A cluster next to another, and one with several control plane nodes."""
 
 import pytest
 
 from lab import cluster, docker, state
 from lab.cluster import Request
 from lab.state import Shape
-from tests.lab.real import CONTROL_PLANE, NAME, Real, lab, until
+from tests.lab.real import Real, lab, until
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 HA = "ha-test"
 
 
 @pytest.fixture
-def made(real):
-    """Creates additional clusters, which are removed after the test."""
+def made():
+    """Creates clusters, which are removed after the test."""
     names = []
 
     def make(name, shape, version="1.33.4"):
@@ -39,24 +39,28 @@ def members(real, *, by):
     ).splitlines()  # fmt: skip
 
 
-def test_clusters_of_two_versions_run_side_by_side_and_are_removed_separately(real, made):
+def test_clusters_of_two_versions_have_their_own_addresses_and_are_removed_separately(made):
+    first = made("first", "1+0")
+    first_addresses = addresses(first)
+    lab("power", "first-control-plane", "off")  # one cluster runs at a time
     other = made("other", "1+1", "1.34.3")
 
     both = lab("status").stdout.decode()
     versions = {node["status"]["nodeInfo"]["kubeletVersion"] for node in other.read("nodes")["items"]}
     found = other.ssh("other-worker", "apt-cache", "madison", "kubeadm")
-    apart = addresses(real) & addresses(other)
+    shared_addresses = first_addresses & addresses(other)
     cluster.down("other")
+    lab("power", "first-control-plane", "on")
 
     assert versions == {"v1.34.3"}
     assert "1.34.3-1.1" in found
-    assert apart == set()
-    assert f"{NAME}: 1+2" in both
+    assert shared_addresses == set()
+    assert "first: 1+0" in both
     assert "other: 1+1" in both
     assert state.load("other") is None
     assert docker.current().containers("other") == {}
-    assert real.ready(CONTROL_PLANE) == "True"
-    assert "1.33.4-1.1" in real.ssh(CONTROL_PLANE, "apt-cache", "madison", "kubeadm")
+    first.until_ready("first-control-plane")
+    assert "1.33.4-1.1" in first.ssh("first-control-plane", "apt-cache", "madison", "kubeadm")
 
 
 def test_three_control_plane_nodes_survive_the_loss_and_return_of_one(made):

@@ -132,6 +132,14 @@ def own_cluster(name, home, *, shape=ONE_AND_TWO, version=OLD, offered=(OLD, NEW
 
 
 @contextmanager
+def powered_off_cluster(name, home):
+    """A cluster that takes no CPU time, and keeps the lab's Docker daemon and sealed network in place."""
+    with own_cluster(name, home, shape=Shape(1, 0)) as site:
+        lab("power", site.plane, "off")
+        yield site
+
+
+@contextmanager
 def machine(name, cluster, command):
     """A bare machine, which the command reaches by its name."""
     lab("machine", "add", name, "--cluster", cluster.name)
