@@ -96,6 +96,16 @@ def test_demo_ends_with_an_upgrade_and_can_run_again_on_the_same_cluster():
 # ---- on a published node image ----------------------------------------------------------------------------------
 
 
+def kind_with_lab_addresses(directory):
+    """Write a `kind` that adds the lab's address ranges to the configuration on stdin. Return its directory."""
+    kind = programs.kind(newest=False)
+    ranges = json.dumps({"podSubnet": network.PODS, "serviceSubnet": network.SERVICES})
+    directory.mkdir()
+    (directory / "kind").write_text(f"""#!/bin/sh\nsed 's|^{{|{{"networking": {ranges}, |' | {kind} "$@"\n""")
+    (directory / "kind").chmod(0o755)
+    return directory
+
+
 @pytest.fixture
 def lab_network(tmp_path_factory):
     with powered_off_cluster("neighbor", tmp_path_factory.mktemp("neighbor")):
@@ -120,7 +130,7 @@ def docker_alone(lab_network, tmp_path):
         runs_on.run("rm", "published")
     yield {
         **runs_on.env(),
-        "PATH": f"{programs.kind(newest=False).parent}:{os.environ['PATH']}",
+        "PATH": f"{kind_with_lab_addresses(tmp_path / 'bin')}:{os.environ['PATH']}",
         "XDG_CACHE_HOME": str(tmp_path),
         "KIND_EXPERIMENTAL_DOCKER_NETWORK": lab_network,
     }
@@ -137,7 +147,7 @@ NETWORK = {
     "plugins": [
         {
             "type": "ptp",
-            "ipam": {"type": "host-local", "dataDir": "/run/pods", "ranges": [[{"subnet": "10.244.77.0/24"}]]},
+            "ipam": {"type": "host-local", "dataDir": "/run/pods", "ranges": [[{"subnet": "198.19.77.0/24"}]]},
         }
     ],
 }

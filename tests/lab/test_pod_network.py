@@ -4,11 +4,11 @@ import re
 
 import pytest
 
+from lab import network
 from lab.processes import run
 from tests.lab.real import CONTROL_PLANE, WORKER, WORKER2, guard, pod, service, serving, until
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
-OUTSIDE = "198.51.100.1"  # Source: RFC 5737, TEST-NET-2: belongs to nobody
 NO_POD = "198.19.77.7"
 
 
@@ -30,15 +30,6 @@ def refused(real):
     assert len([rule for rule in guard() if rule.endswith("-j ORCHESTRATOR-LAB")]) == 2  # else it would really go out
     before = counted()
     return lambda: counted() - before
-
-
-@pytest.fixture
-def leaving():
-    """Packets to OUTSIDE that have passed this machine's rules: counted where they would leave."""
-    rule = ["POSTROUTING", "-d", OUTSIDE, "-m", "comment", "--comment", "counted for a test"]
-    run(["iptables", "-w", "-t", "mangle", "-A", *rule])
-    yield lambda: packets(run(["iptables", "-w", "-t", "mangle", "-nvxL", "POSTROUTING"]), "counted for a test")
-    run(["iptables", "-w", "-t", "mangle", "-D", *rule])
 
 
 def counted():
@@ -85,19 +76,12 @@ def test_pods_have_addresses_of_their_nodes_range(real, place, pair):
         assert address.startswith(f"{network}.")
 
 
-def test_a_node_does_not_reach_the_outside(real, refused, leaving):
-    said = real.ssh(WORKER, connect(OUTSIDE))
+def test_connections_from_nodes_and_pods_to_the_outside_have_reject_rules(real):
+    """This reads the rules, because a test packet would leave the machine if one were missing."""
+    on_the_node = real.ssh(WORKER, "iptables -w -S FORWARD")
 
-    assert "Connection refused" in said
-    assert refused() > 0
-    assert leaving() == 0
-
-
-def test_a_pod_does_not_reach_the_outside(place, pair, refused, leaving):
-    said = place.fetched("left", OUTSIDE)
-
-    assert "Connection refused" in said  # by its node, before the machine would
-    assert leaving() == 0
+    assert f"-i {network.BRIDGE} -m conntrack --ctstate NEW -j REJECT" in "\n".join(guard())
+    assert f"-s {network.PODS} ! -d {network.RANGE} -j REJECT" in on_the_node
 
 
 def test_an_address_of_no_pod_is_unreachable_from_nodes_and_pods(real, place, pair, refused):
