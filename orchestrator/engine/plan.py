@@ -96,6 +96,10 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Whether the step belongs to a plan that undoes another run."""
         return bool(self.undone_run)
 
+    def nodes_declared_down(self) -> tuple[str, ...]:
+        """Return the nodes that the run leaves down, at the operator's request. They need not become healthy."""
+        return ()
+
     def skipped(self, history: History) -> bool:
         """Return whether the facts that an earlier step recorded make this step unnecessary."""
         # A condition has no effect if it is not set, or its step has not recorded the field.

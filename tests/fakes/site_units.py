@@ -31,6 +31,7 @@ class UnitsOnHost(HostPart):
         holds: Component -> the plan whose drop-in keeps it stopped, even after a reboot.
         kubelet_stopped_at: When the kubelet was stopped; None while it runs.
         swap: A swap file that comes back with a boot. The kubelet then fails to start.
+        just_restarted: systemd has just restarted that kubelet, and it has not failed again yet.
         rejected_flags: Component -> what its new binary says about the unit's flags.
     """
 
@@ -38,6 +39,7 @@ class UnitsOnHost(HostPart):
         super().__init__(machine)
         self.binaries, self.holds = {}, {}
         self.kubelet_stopped_at, self.swap = None, ""
+        self.just_restarted = False
         self.rejected_flags = {}
 
     def answers(self):
@@ -71,7 +73,7 @@ class UnitsOnHost(HostPart):
 
     def state(self, component):
         """Return the unit's ActiveState."""
-        if self.runs(component):
+        if self.runs(component) or (component == "kubelet" and self.just_restarted):
             return "active"
         restarts = component == "kubelet" and self.swap and component not in self.holds
         return "activating" if restarts else "inactive"

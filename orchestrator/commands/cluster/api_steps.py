@@ -23,7 +23,7 @@ from orchestrator.cluster.nodes import find_node
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.cluster import order
 from orchestrator.commands.cluster.api_probe import ApiProbe
-from orchestrator.commands.cluster.host_steps import MAX_CAUSE_LENGTH, failing_unit, read_activity
+from orchestrator.commands.cluster.host_steps import MAX_CAUSE_LENGTH, UnitFailures, read_activity
 from orchestrator.commands.cluster.order import SKIPPED_HOST_TAINT, STOPPED, ApplicationState, StagedApplication
 from orchestrator.engine.actions import Converge, RunOnce, StepContext, Tools, Wait
 from orchestrator.engine.parallel import attempt_all, run_all
@@ -254,8 +254,8 @@ class AwaitNodes(Wait):
         if find_node(reader, name) is None:
             return ""
         if problem := node_problem(self._leases, reader, name):
-            unit_problem = failing_unit(reader, name, params.nodes[name])
-            return f"{name}: {unit_problem}" if unit_problem else problem
+            unit_failure = self.tools.shared(UnitFailures).describe(reader, self.clock, name, params.nodes[name])
+            return f"{name}: {unit_failure}" if unit_failure else problem
         pods = [pod for pod in reader.pods_on(name).pods if pod.ready and not pod.mirror]
         running_ids = read_activity(reader, name).containers
         stale = [pod.key for pod in pods if _has_stale_status(pod, running_ids)]
@@ -479,6 +479,10 @@ class UntaintNodes(Converge):
 
         #: These keep their taint, which shows that they are still stopped.
         skipped_hosts: tuple[str, ...] = msgspec.field(default=(), name="absent")
+
+        def nodes_declared_down(self) -> tuple[str, ...]:
+            """Return the hosts that are not started."""
+            return self.skipped_hosts
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         tainted: list[str] | None  # None while the API is down

@@ -28,6 +28,7 @@ from orchestrator.commands.cluster.facts import (
     parse_power_facts,
 )
 from orchestrator.engine.actions import Converge, RunOnce, StepContext, Wait
+from orchestrator.engine.clock import Clock
 from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import GoalNotReached, HostUnreachable
 from orchestrator.maintenance.poll import poll_until_resolved
@@ -43,6 +44,8 @@ _NO_LIMIT_S = 7 * 24 * 3600.0
 #: The longest quote from Kubernetes or from a log, in characters.
 MAX_CAUSE_LENGTH = 120
 _STOPPED_STATES = ("inactive", "failed")
+#: A restarted unit still counts as failing for this long.
+_RECENT_FAILURE_S = 10.0
 
 
 def read_power_facts(reader: ClusterReader, host: str) -> HostPowerFacts:
@@ -57,9 +60,26 @@ def read_activity(
     return parse_activity(host, reader.ask(host, HOST_ACTIVITY, " ".join(units), *pods))
 
 
-def failing_unit(reader: ClusterReader, host: str, units: Sequence[str]) -> str:
-    """Describe a unit that is not running, such as a kubelet that fails because of swap; "" if all are running."""
-    activity = read_activity(reader, host, units)
+class UnitFailures:
+    """Finds units that fail, such as a kubelet on a host with swap.
+
+    Source: systemd.service(5): a simple service is active from each restart until its process exits. So a single look
+    can miss a unit that keeps failing.
+    """
+
+    def __init__(self) -> None:
+        self._latest: dict[str, tuple[str, float]] = {}  # host -> its failure, and when that was last seen
+
+    def describe(self, reader: ClusterReader, clock: Clock, host: str, units: Sequence[str]) -> str:
+        """Describe a unit that is not running, or was not a moment ago; "" if there is none."""
+        if failure := _stopped_unit(read_activity(reader, host, units)):
+            self._latest[host] = failure, clock.now()
+            return failure
+        failure, seen_at = self._latest.get(host, ("", -math.inf))
+        return failure if clock.now() - seen_at < _RECENT_FAILURE_S else ""
+
+
+def _stopped_unit(activity: HostActivity) -> str:
     unit = next((unit for unit, state in activity.states.items() if state != "active"), "")
     if not unit:
         return ""
@@ -311,7 +331,8 @@ class AwaitServer(Wait):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         problem, _version = parse_api(reader.ask(step.node, queries.API, queries.CHECK_ONCE))
         if problem:
-            problem = failing_unit(reader, step.node, step.params.units) or problem
+            unit_failure = self.tools.shared(UnitFailures).describe(reader, self.clock, step.node, step.params.units)
+            problem = unit_failure or problem
         return self.Facts(problem=problem)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:

@@ -69,8 +69,8 @@ def with_verification(plan: Plan, request: VerificationRequest) -> Plan:
 
 
 def _skipped_nodes(plan: Plan) -> tuple[str, ...]:
-    """Return the nodes that the operator has declared gone, as with `etcd restore --skip-node`."""
-    return tuple(node for step in plan.steps() for node in getattr(step.params, "skipped_nodes", ()))
+    """Return the nodes that the operator has declared down, with `--skip-node` in a restore or a start."""
+    return tuple(node for step in plan.steps() for node in step.params.nodes_declared_down())
 
 
 def _baseline_params(
@@ -86,6 +86,7 @@ def _baseline_params(
         checks=() if gates_run_user_checks else request.checks,
         displaced=request.displaced,
         earlier=request.earlier,
+        skipped_nodes=_skipped_nodes(plan),
     )
 
 

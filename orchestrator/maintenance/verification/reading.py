@@ -17,14 +17,19 @@ def read_health(
     reader: ClusterReader,
     find_restarting: Callable[[Sequence[Pod]], Collection[str]],
     tracker: HealthTracker | None = None,
+    *,
+    skipped_nodes: Collection[str] = (),
 ) -> ClusterHealth:
     """Read all nodes, pods and workloads. `find_restarting` returns the UIDs of the pods that are in a crash loop.
 
-    To recompute only the namespaces that have changed, pass the same `tracker` each time.
+    To recompute only the namespaces that have changed, pass the same `tracker` each time. The pods on
+    `skipped_nodes` do not count: those nodes are down, so their status may be out of date.
     """
     current = reader.as_of_now()
     tracker = tracker or HealthTracker()
     pods = current.pods()
+    if skipped_nodes:
+        pods = tuple(pod for pod in pods if pod.node not in skipped_nodes)
     return tracker.health(current.nodes(), pods, current.workloads(), find_restarting(pods))
 
 

@@ -59,6 +59,7 @@ class RecordBaseline(RunOnce):
         checks: tuple[HealthCheck, ...] = ()
         displaced: tuple[str, ...] = ()  # workloads for which the drain forecast found no node
         earlier: RunBaseline | None = None  # that of the run which this one repeats or reverses
+        skipped_nodes: tuple[str, ...] = ()  # they are down, even if the API still shows them and their pods as Ready
 
     def decide(self, facts: StepFacts, step: Step[Params], history: History) -> Decision:
         probes = step.params.probes_enabled and step.params.nodes_to_probe
@@ -72,7 +73,9 @@ class RecordBaseline(RunOnce):
         try:
             if params.api_may_be_down:
                 writer.ping_api()
-            health = read_health(writer, lambda pods: crash_looping(pods, self.clock.wall()))
+            health = read_health(
+                writer, lambda pods: crash_looping(pods, self.clock.wall()), skipped_nodes=params.skipped_nodes
+            )
         except ApiError as err:
             if isinstance(err, ApiForbidden):
                 why = str(err)
@@ -216,7 +219,7 @@ class VerifyCluster(RunOnce):
         probe_step_ids: tuple[str, ...] = msgspec.field(name="probes", default=())
         probes_sample: bool = False  # probe the sample instead of `changed`, because the control plane has changed
         may_lack_access: bool = False  # skip the comparison if this machine has no access to the API
-        skipped_nodes: tuple[str, ...] = ()  # they are gone, even if the baseline or restored data shows them as Ready
+        skipped_nodes: tuple[str, ...] = ()  # they are down, even if the baseline or restored data shows them as Ready
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> ChangedNodes:
         """Only record the nodes as changed. The probe pods run in `apply`."""

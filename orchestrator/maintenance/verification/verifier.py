@@ -89,6 +89,7 @@ class Verifier:
         """With `affects_all`, the latest change may have broken any node, as a new control plane or CA can."""
         self._writer = writer
         self._run = run
+        self._skipped_nodes = skipped_nodes
         self._restarts = tools.shared(RestartWatch)
         self._tracker = tools.shared(HealthTracker)
         self._began = run.clock.now()
@@ -112,7 +113,10 @@ class Verifier:
             return []
         try:
             current = read_health(
-                self._writer, lambda pods: self._restarts.observe(pods, before, clock.now()), self._tracker
+                self._writer,
+                lambda pods: self._restarts.observe(pods, before, clock.now()),
+                self._tracker,
+                skipped_nodes=self._skipped_nodes,
             )
         except ApiForbidden as err:  # another user has resumed the run
             self.summary = HealthSummary(not_compared=str(err))

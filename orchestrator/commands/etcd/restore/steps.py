@@ -296,6 +296,10 @@ class CompareStates(Converge):
         diff_args: tuple[str, ...] = msgspec.field(name="shown")  # the arguments that identify it for `etcd diff`
         skipped_nodes: tuple[str, ...] = msgspec.field(name="dead")  # control plane nodes that are permanently gone
 
+        def nodes_declared_down(self) -> tuple[str, ...]:
+            """Return the nodes that are not restored."""
+            return self.skipped_nodes
+
     class Facts(StepFacts, frozen=True, kw_only=True):
         compared: bool
 

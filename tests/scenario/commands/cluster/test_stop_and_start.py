@@ -414,6 +414,36 @@ def test_the_stop_warns_about_swap_and_the_start_reports_the_failing_kubelet(run
     assert "shop/web clients 2 2" in run(cluster, *START, "--skip-node", "node-2")
 
 
+def test_start_quotes_a_failing_kubelet_that_systemd_has_just_restarted(run, cluster):
+    units = cluster.machines["node-2"].units
+    units.swap = "/swap.img"
+    run(cluster, *STOP)
+    cluster.after(28, lambda: setattr(units, "just_restarted", True))
+
+    failed = run(cluster, *START, "--timeout", "30s", code=30)
+
+    assert units.just_restarted
+    assert "running with swap on" in failed.partition("error:")[2]
+
+
+def test_skipped_node_that_still_shows_as_ready_does_not_fail_the_start(run, cluster):
+    def notice_the_failure():
+        cluster.change_node("node-2", ready=False, ready_reason="NodeStatusUnknown")
+        for pod in [pod for pod in cluster.pods.values() if pod.node == "node-2"]:
+            cluster.change_pod(pod.key, ready=False)
+
+    cluster.add_controller("ReplicaSet", "wiki", "notes", 1, on=("node-2",), storage=(NOTES,))
+    cluster.machines["node-2"].units.swap = "/swap.img"
+    run(cluster, *STOP)
+    run(cluster, *START, "--timeout", "10s", code=30)
+    cluster.after(1, notice_the_failure)
+
+    said = run(cluster, *START, "--skip-node", "node-2", "--stage-timeout", "10s")
+
+    assert "Still stopped: node-2" in said
+    assert "wiki/notes has 0 of 1 pods Ready" in said.partition("Checked:")[2]
+
+
 @pytest.mark.slow
 def test_command_that_leaves_out_a_failing_node_keeps_the_hosts_that_were_left_out_before(run):
     cluster = shop(planes=3)
