@@ -151,6 +151,23 @@ def command_and_args(container: Document) -> list[str]:
     return [str(arg) for arg in (*command, *args)]
 
 
+def normalized_pod(pod: Document) -> Document:
+    """Return a pod without the fields that mean "not set", and with its quantities as numbers. Only for comparisons.
+
+    kubeadm rewrites such values: it drops `readOnly: false`, and turns `cpu: 0.5` into `500m`.
+    """
+
+    def normalize(path: SettingPath, value: Any) -> Any:
+        if isinstance(value, dict):
+            entries = {name: normalize((*path, str(name)), item) for name, item in value.items()}
+            return {name: item for name, item in entries.items() if item is not None} or None
+        if value and _is_list_of_objects(value):
+            return [normalize((*path, "[*]"), item) or {} for item in value]
+        return _normalized_scalar("", path, value)
+
+    return normalize((), dict(pod)) or {}
+
+
 def _settings(target: str, document: Document) -> Document:
     """Return the parts of a document that an upgrade replaces."""
     if target == KUBELET:

@@ -23,7 +23,7 @@ from orchestrator.maintenance.edits.older_manifests import (
     with_kubeadm_defaults_of,
     with_kubeadm_defaults_of_version,
 )
-from orchestrator.maintenance.edits.settings import component_container
+from orchestrator.maintenance.edits.settings import component_container, normalized_pod
 from orchestrator.maintenance.exports.compare import compare_objects
 from orchestrator.text import without_passwords
 
@@ -114,7 +114,9 @@ def _describe_changes(old: Pod, new: Pod) -> Iterator[str]:
     new_flags = _flags(new)
     yield from (f"- {without_passwords(flag)}" for flag in old_flags if flag not in new_flags)
     yield from (f"+ {without_passwords(flag)}" for flag in new_flags if flag not in old_flags)
-    for change in compare_objects(_without_flags(old), _without_flags(new), secret=False):
+    old_fields = normalized_pod(_without_flags(old))
+    new_fields = normalized_pod(_without_flags(new))
+    for change in compare_objects(old_fields, new_fields, secret=False):
         if change.before is None:
             sign = "+"
         elif change.after is None:

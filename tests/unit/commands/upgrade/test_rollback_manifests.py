@@ -161,3 +161,37 @@ def test_removed_field_is_listed_with_a_minus_and_stays_removed():
 
     assert older.changes == ("- priorityClassName",)
     assert "priorityClassName" not in older.text
+
+
+def test_defaults_and_quantities_that_kubeadm_rewrites_are_not_changes():
+    """The Kubernetes guide to auditing has `readOnly: false`."""
+
+    def by_hand(pod, container):
+        container["volumeMounts"].append({"name": "log", "mountPath": "/log", "readOnly": False, "subPath": ""})
+        container["resources"]["limits"] = {"cpu": 0.5, "memory": "1024Mi"}
+        container["env"] = []
+        pod["spec"]["containers"].append({"name": "kms", "image": "kms:v2"})
+
+    def by_kubeadm(pod, container):
+        container["volumeMounts"].append({"name": "log", "mountPath": "/log"})
+        container["resources"]["limits"] = {"cpu": "500m", "memory": "1Gi"}
+        pod["spec"]["containers"].append({"name": "kms", "image": "kms:v2", "resources": {}})
+
+    server = captured("kube-apiserver")
+    copy = edited(as_of_1_33(server), by_hand)
+
+    older = with_current_settings(edited(server, by_kubeadm), copy)
+
+    assert (older.text, older.changes) == (copy, ())
+
+
+def test_false_and_zero_are_changes_where_they_are_not_the_default():
+    def harden(pod, container):
+        pod["spec"]["automountServiceAccountToken"] = False
+        container["securityContext"] = {"runAsUser": 0}
+
+    server = captured("kube-apiserver")
+
+    older = with_current_settings(edited(server, harden), as_of_1_33(server))
+
+    assert older.changes == ("+ automountServiceAccountToken", "+ containers[kube-apiserver].securityContext")
