@@ -29,8 +29,11 @@ _TO_DISK = "cat >> /data/power-rows && sync /data/power-rows"
 _HAND_OVER = "sleep 0.3; timeout 3 wget -q -O- --post-file=/kept http://$DATABASE_SERVICE_HOST:8080/cgi-bin/write"
 
 
-def serving(name, *, write="true", end="true", volumes=(), mounts=(), **more):
-    """A pod's specification: `write` stores what is posted, and `end` runs before the pod ends."""
+def serving(name, *, write="false", end="true", volumes=(), mounts=(), **more):
+    """A pod's specification: `write` stores what is posted, and `end` runs before the pod ends.
+
+    Without `write`, it confirms nothing. After a reboot, it may get another pod's old address, and its requests.
+    """
     container = {
         "name": "main",
         "image": images.TEST_IMAGE,
