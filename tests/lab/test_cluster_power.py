@@ -1,6 +1,6 @@
 """`cluster stop` and `cluster start` on real nodes, compared with `poweroff` on all hosts at once.
 
-`pytest -s` prints the figures for docs/reference/measurements.md.
+`pytest -s` prints the durations, and the confirmed writes that each way loses.
 """
 
 import json
