@@ -13,6 +13,7 @@ from orchestrator.decoding import decoder
 from orchestrator.engine import retry
 from orchestrator.errors import ApiError, ApiForbidden, ApiNotFound
 from orchestrator.kube import expiry
+from orchestrator.kube.flags import join_flag_values
 from orchestrator.kube.wire import Wire, decode_answer
 
 if TYPE_CHECKING:
@@ -79,7 +80,7 @@ class _ServerContainer(Wire):
 
     def settings(self) -> dict[str, str]:
         flags = {}
-        for arg in (*self.command, *self.args):
+        for arg in join_flag_values((*self.command, *self.args)):
             name, _, value = arg.partition("=")
             flags[name] = value
         return flags | {variable.name: variable.value for variable in self.env}

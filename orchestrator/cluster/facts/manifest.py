@@ -14,11 +14,10 @@ from typing import Any
 import yaml
 
 from orchestrator.cluster.facts.sections import Section
+from orchestrator.kube.flags import parse_flags
 from orchestrator.kube.versions import Version, parse
 
 _LOADER: type[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-#: etcd also accepts flags with one dash. Source: Go's package `flag`.
-_FLAG = re.compile(r"--?([A-Za-z][^=\s]*)(?:=(.*))?", re.DOTALL)
 #: Source: Kubernetes' API, core/v1, `Container.command`: `$(NAME)` is expanded, and `$$` is an escaped `$`.
 _REFERENCE = re.compile(r"\$\$|\$\(([^)]+)\)")
 #: Source: kubeadm, `phases/etcd/local.go`.
@@ -186,22 +185,6 @@ def _replace_path(text: str, old: str, new: str) -> str:
     path_character = r"[\w/.-]"
     complete_path = rf"(?<!{path_character}){re.escape(old)}/?(?!{path_character})"
     return re.sub(complete_path, lambda _: new, text)  # a function, so that backslashes in `new` stay literal
-
-
-def parse_flags(args: Iterable[str]) -> tuple[tuple[str, str], ...]:
-    """Return the name, without dashes, and the value of each flag, in order. A flag without a value is `true`."""
-    flags: list[tuple[str, str]] = []
-    needs_value = False
-    for word in args:
-        if flag := _FLAG.fullmatch(word):
-            name, value = flag.groups()
-            needs_value = value is None
-            flags.append((name, "true" if needs_value else value))
-        elif needs_value:  # the form `--name value`
-            name, _ = flags[-1]
-            flags[-1] = (name, word)
-            needs_value = False
-    return tuple(flags)
 
 
 def parse_manifests(file_sections: Iterable[Section]) -> dict[str, Manifest]:

@@ -12,8 +12,8 @@ from typing import Any, Literal
 import msgspec
 import yaml
 
-from orchestrator.cluster.facts.manifest import parse_flags
 from orchestrator.decoding import convert, decoder
+from orchestrator.kube.flags import parse_flags
 from orchestrator.text import decode_text
 
 #: Kind -> the path that lists it.

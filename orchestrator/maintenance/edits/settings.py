@@ -22,8 +22,9 @@ from typing import Any
 
 from orchestrator.cluster.facts import emulation
 from orchestrator.cluster.facts.kubeadm import STATIC_PODS
-from orchestrator.cluster.facts.manifest import Manifest, parse_flags
+from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.kube.durations import parse_duration
+from orchestrator.kube.flags import parse_flags
 from orchestrator.kube.wire import quantity
 from orchestrator.text import without_passwords
 

@@ -35,6 +35,15 @@ def jwt(**claims):
     return f"x.{base64.urlsafe_b64encode(json.dumps(claims).encode()).decode().rstrip('=')}.y"
 
 
+def test_server_flags_are_read_with_or_without_an_equals_sign(server, about):
+    container = {"command": ["kube-apiserver", "--v=2"], "args": ["--advertise-address", "10.0.0.2"]}
+    server.on("GET", "/api/v1/namespaces/kube-system/pods", ok({"items": [{"spec": {"containers": [container]}}]}))
+
+    [flags] = about.server_settings()
+
+    assert (flags["--v"], flags["--advertise-address"]) == ("2", "10.0.0.2")
+
+
 def test_the_version_and_the_clock_of_the_server_are_read(server, about):
     server.on("GET", "/version", dated(ok({"gitVersion": "v1.37.2"}), DATE))
 

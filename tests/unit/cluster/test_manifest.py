@@ -8,7 +8,7 @@ import yaml
 
 from orchestrator.cluster.facts.host_manifests import MOVED_PREFIX, HostManifests, parse_host_manifests
 from orchestrator.cluster.facts.kubeadm import STATIC_PODS
-from orchestrator.cluster.facts.manifest import Manifest, parse_flags, parse_manifests
+from orchestrator.cluster.facts.manifest import Manifest, parse_manifests
 from orchestrator.cluster.facts.sections import sections
 from tests.fakes.services import section
 from tests.fakes.static_pods import restyled, static_pod
@@ -80,18 +80,6 @@ def test_new_data_directory_leaves_other_mentions_of_the_old_one():
 def test_data_directory_is_only_changed_if_it_is_mounted_as_by_kubeadm(old, new):
     with pytest.raises(ValueError, match="--data-dir"):
         Manifest("etcd", REAL["etcd"].text.replace(old, new)).with_data_dir("/new")
-
-
-@pytest.mark.parametrize(
-    ("words", "flags"),
-    [
-        (["etcd", "--a=1", "--b", "2", "-c=3"], (("a", "1"), ("b", "2"), ("c", "3"))),
-        (["--a", "--b=", "--c", "-1"], (("a", "true"), ("b", ""), ("c", "-1"))),
-        (["--a=x=y", "stray"], (("a", "x=y"),)),
-    ],
-)
-def test_flags_in_every_form(words, flags):
-    assert parse_flags(words) == flags
 
 
 def test_last_of_two_flags_applies():

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 import yaml
 
 from orchestrator.cluster.facts import emulation
+from orchestrator.kube.flags import join_flag_values
 from orchestrator.kube.versions import Version
 from orchestrator.maintenance.edits.older_manifests import (
     Pod,
@@ -95,7 +96,7 @@ def _has_expected_types(pod: Pod) -> bool:
 
 def _flags(pod: Pod) -> tuple[str, ...]:
     container = component_container(pod)
-    return (*container["command"][1:], *container.get("args", ()))
+    return join_flag_values((*container["command"][1:], *container.get("args", ())))
 
 
 def _end_trial(pod: Pod) -> None:

@@ -195,3 +195,38 @@ def test_false_and_zero_are_changes_where_they_are_not_the_default():
     older = with_current_settings(edited(server, harden), as_of_1_33(server))
 
     assert older.changes == ("+ automountServiceAccountToken", "+ containers[kube-apiserver].securityContext")
+
+
+def test_flag_written_as_two_items_is_the_same_flag():
+    server = captured("kube-apiserver")
+    copy = edited(as_of_1_33(server), lambda _, container: container["command"].extend(["--v", "2"]))
+
+    older = with_current_settings(edited(server, lambda _, container: container["command"].append("--v=2")), copy)
+
+    assert (older.text, older.changes) == (copy, ())
+
+
+def test_changed_flag_written_as_two_items_is_shown_and_checked_with_its_value():
+    def with_level(level):
+        return lambda _, container: container["command"].extend(["--v", level, "--audit-log-maxage", "2"])
+
+    server = captured("kube-apiserver")
+
+    older = with_current_settings(edited(server, with_level("4")), edited(as_of_1_33(server), with_level("2")))
+
+    assert older.changes == ("- --v=2", "+ --v=4")
+    assert "--v=4" in older.flags
+
+
+def test_values_that_two_flags_have_swapped_are_changes():
+    def with_limits(age, size):
+        flags = ["--audit-log-maxage", age, "--audit-log-maxsize", size]
+        return lambda _, container: container["command"].extend(flags)
+
+    server = captured("kube-apiserver")
+    copy = edited(as_of_1_33(server), with_limits("100", "30"))
+
+    older = with_current_settings(edited(server, with_limits("30", "100")), copy)
+
+    assert "+ --audit-log-maxage=30" in older.changes
+    assert older.text != copy
