@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 
 #: The property of a test in pytest's report that names a failed check.
 FAILED_CHECK = "failed check"
+#: Source: pytest, "Exit codes". An error during collection has this code too, and counts as a failure.
+_INTERRUPTED = 2
 #: These change which tests run, or on what. Only the suite may set them.
 _SELECTING_VARIABLES = ("PYTEST_ADDOPTS", "LAB_VERSION", "MATRICES")
 
@@ -31,7 +33,7 @@ def run_suite(suite: Suite, clone: Path, commit: str, log: Path) -> Result:
 
     Raises:
         KeyboardInterrupt: After Ctrl-C, once pytest has removed its clusters.
-        LabError: pytest was killed, so there is no result.
+        LabError: pytest was killed, or interrupted before any test failed, so there is no result.
     """
     report = log.with_suffix(".xml")
     report.unlink(missing_ok=True)
@@ -39,9 +41,12 @@ def run_suite(suite: Suite, clone: Path, commit: str, log: Path) -> Result:
     environment = {name: value for name, value in os.environ.items() if name not in _SELECTING_VARIABLES}
     started = time.monotonic()
     exit_code = _tee(argv, clone, {**environment, **suite.environment}, log)
+    unfinished = LabError(f"pytest did not finish the suite {suite.name}", remedy=f"see {log}")
     if exit_code < 0 or not report.exists():
-        raise LabError(f"pytest did not finish the suite {suite.name}", remedy=f"see {log}")
+        raise unfinished
     tests, failures = _read_report(report)
+    if exit_code == _INTERRUPTED and not failures:
+        raise unfinished
     return Result(
         outcome="passed" if exit_code == 0 and not failures else "failed",
         commit=commit,

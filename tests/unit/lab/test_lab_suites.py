@@ -183,8 +183,9 @@ def test_suite_only_passes_if_its_tests_ran_and_passed(repository, module, failu
 
 
 @pytest.mark.slow
-def test_killed_suite_has_no_result(repository):
-    commit(repository, {"tests/test_a.py": "import os\ndef test_a(): os.kill(os.getpid(), 9)\n"})
+@pytest.mark.parametrize("end", ["os.kill(os.getpid(), 9)", "raise KeyboardInterrupt"], ids=["killed", "interrupted"])
+def test_suite_that_was_stopped_has_no_result(repository, end):
+    commit(repository, {"tests/test_a.py": f"import os\ndef test_a(): {end}\n"})
 
     with pytest.raises(LabError, match="did not finish"):
         run_on_head(repository)

@@ -7,13 +7,13 @@ import signal
 import stat
 import subprocess
 import sys
-import time
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 from lab.installation import CHECKOUT
+from lab.processes import wait_for
 from orchestrator.cli.main import main
 from orchestrator.cluster.client import this_machine
 from orchestrator.cluster.facts.host_manifests import script_environment
@@ -504,11 +504,8 @@ def test_a_server_that_does_not_start_is_a_drill_that_failed(run, stand):
 # ---- killed ---------------------------------------------------------------------------------------------------
 
 
-def until(ready, timeout_s=120.0):
-    end = time.monotonic() + timeout_s
-    while not ready():
-        assert time.monotonic() < end
-        time.sleep(0.02)
+def until(ready):
+    wait_for("the temporary server", ready, timeout_s=120, pause_s=0.02, remedy="")
 
 
 def waiting(stand, *words):
