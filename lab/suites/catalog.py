@@ -1,4 +1,4 @@
-"""The suites. Each runs alone, and should take at most 40 minutes on two cores."""
+"""The suites. Alone, each should take at most 40 minutes on two cores."""
 
 from __future__ import annotations
 

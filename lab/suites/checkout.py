@@ -1,4 +1,4 @@
-"""A second checkout in the lab's cache. Suites run there, so that editing files does not affect them."""
+"""A separate checkout in the lab's cache. Suites run there, so that editing files does not affect them."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _OTHER_FILES = (".", *(f":!{path}" for path in (results.FILE, *support.PAGES)))
 
 
 def directory() -> Path:
-    """Return the directory that holds the second checkout and the logs."""
+    """Return the directory that holds the checkouts and the logs."""
     return cache.root() / "suites"
 
 

@@ -1,4 +1,4 @@
-"""`python -m lab suites`: list the suites, and run them on a second checkout."""
+"""`python -m lab suites`: list the suites, and run them on a separate checkout."""
 
 from __future__ import annotations
 
@@ -19,6 +19,9 @@ if TYPE_CHECKING:
     from lab.suites.results import Result
 
 _REPOSITORY = Path(__file__).parents[2]
+#: The names of the checkouts, and of their locks. Only the first ever runs real nodes.
+_MAIN_CHECKOUT = "checkout"
+_CHECKOUT_WITHOUT_NODES = "checkout-without-nodes"
 
 
 def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
@@ -49,6 +52,11 @@ def record(repository: Path, name: str, result: Result) -> None:
     support.write(repository)
 
 
+def checkout_for(suites: Sequence[Suite]) -> str:
+    """Return the checkout for these suites. Those without root can use the CPU time that real nodes leave."""
+    return _MAIN_CHECKOUT if any(suite.needs_root for suite in suites) else _CHECKOUT_WITHOUT_NODES
+
+
 def _columns(result: Result) -> str:
     notes = []
     if not result.passed:
@@ -67,13 +75,14 @@ def _list(_: argparse.Namespace) -> int:
 
 def _run_named(args: argparse.Namespace) -> int:
     suites = [catalog.find(name) for name in args.names]
-    with state.lock("suites"):
-        return _run(suites)
+    name = checkout_for(suites)
+    with state.lock(name):
+        return _run(suites, name)
 
 
 def _run_next(_: argparse.Namespace) -> int:
     """A suite that failed on this commit would only fail again, and keep the others from running."""
-    with state.lock("suites"):
+    with state.lock(_MAIN_CHECKOUT):
         current = _results_on_head()
         due = [suite for suite in _by_urgency() if suite.name not in current and _may_run(suite)]
         if not due:
@@ -83,7 +92,7 @@ def _run_next(_: argparse.Namespace) -> int:
 
 
 def _run_all(_: argparse.Namespace) -> int:
-    with state.lock("suites"):
+    with state.lock(_MAIN_CHECKOUT):
         passed = {name for name, result in _results_on_head().items() if result.passed}
         return _run([suite for suite in _by_urgency() if suite.name not in passed])
 
@@ -101,7 +110,7 @@ def _may_run(suite: Suite) -> bool:
     return not suite.needs_root or os.geteuid() == 0
 
 
-def _run(suites: Sequence[Suite]) -> int:
+def _run(suites: Sequence[Suite], checkout_name: str = _MAIN_CHECKOUT) -> int:
     """Run the suites on the current commit, and record each result as soon as it is known."""
     refused = [suite.name for suite in suites if not _may_run(suite)]
     if refused:
@@ -113,7 +122,7 @@ def _run(suites: Sequence[Suite]) -> int:
     commit = checkout.head(_REPOSITORY)
     if checkout.has_uncommitted_changes(_REPOSITORY):
         progress.say(f"warning: only commit {commit} is tested, without your uncommitted changes")
-    clone = checkout.directory() / "checkout"
+    clone = checkout.directory() / checkout_name
     with progress.step(f"checking out {commit} in {clone}"):
         checkout.prepare(_REPOSITORY, commit, clone)
 
@@ -124,7 +133,8 @@ def _run(suites: Sequence[Suite]) -> int:
             _power_off_kept_cluster()
         progress.say(f"running the suite {suite.name}")
         result = run_suite(suite, clone, commit, log)
-        record(_REPOSITORY, suite.name, result)
+        with state.lock("results"):
+            record(_REPOSITORY, suite.name, result)
         progress.say(f"{suite.name} {result.outcome}, and is recorded in {results.FILE}. Log: {log}")
         all_passed = all_passed and result.passed
     return 0 if all_passed else 1

@@ -12,7 +12,7 @@ from lab.installation import CHECKOUT, RELEASES
 from lab.processes import run
 from lab.suites import catalog, checkout, results
 from lab.suites.catalog import SUITES, Suite
-from lab.suites.cli import record, table
+from lab.suites.cli import checkout_for, record, table
 from lab.suites.results import Result
 from lab.suites.runner import run_suite
 
@@ -66,6 +66,13 @@ def test_every_test_module_belongs_to_exactly_one_suite():
 
     assert [module for module in modules if sum(module.is_relative_to(path) for path in paths) != 1] == []
     assert [path for suite in SUITES for path in suite.paths if not (CHECKOUT / path).exists()] == []
+
+
+def test_only_suites_without_root_run_next_to_real_nodes():
+    nodes, api = catalog.find("drains"), catalog.find("api-drain")
+
+    assert checkout_for([api]) != checkout_for([nodes])
+    assert checkout_for([api, nodes]) == checkout_for([nodes])
 
 
 def test_tracked_results_belong_to_existing_suites():
