@@ -52,6 +52,11 @@ def _on_nodes(name: str, modules: str) -> Suite:
     return Suite(name, _modules("lab", modules))
 
 
+def _measuring(name: str, modules: str) -> Suite:
+    """Its log keeps the figures that the tests print."""
+    return replace(_on_nodes(name, modules), options=("--capture=no",))
+
+
 def _journey(name: str) -> Suite:
     """All stages run, even after a failed one, so that the result lists every fault."""
     return Suite(name, _modules("journeys", name.replace("-", "_")), options=("--keep-going",))
@@ -117,12 +122,12 @@ SUITES = (
     Suite("api-newest", ("tests/contract", "tests/api"), "api and not lab_full", needs_root=False, environment=_NEWEST),
     _on_nodes("exercises", "exercises"),
     _on_nodes("drains", "maintenance unnoticed_drains outages"),
-    _on_nodes("forecasts", "forecasts field_cases"),
+    _measuring("forecasts", "forecasts field_cases"),
     _on_nodes("between-nodes", "between_nodes fleet_views"),
     _on_nodes("rollout-jobs", "rollout_jobs"),
     _on_nodes("k3s-and-rke2", "rancher_hosts"),
     _on_nodes("virtual-machine", "own_kernel"),
-    _on_nodes("lost-nodes", "node_down"),
+    _measuring("lost-nodes", "node_down"),
     _on_nodes("power", "cluster_power"),
     _on_nodes("power-faults", "cluster_power_data"),
     _on_nodes("certificates", "certificates certificates_field"),
@@ -132,7 +137,7 @@ SUITES = (
     Suite("etcd-newest", _modules("lab", "etcd_backups etcd_restore"), environment=_NEWEST),
     _on_nodes("rehearsals", "rehearsals ci_jobs"),
     _on_nodes("rollbacks", "rollback_settings unfinished_states signing_key"),
-    _on_nodes("data-checks", "try_data_measure"),
+    _measuring("data-checks", "try_data_measure"),
     *(_released_runs(commit) for commit in RELEASES),
     _on_nodes("imitations", "imitations"),
     _on_nodes("demo", "demo"),
