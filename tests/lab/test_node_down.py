@@ -1,6 +1,6 @@
 """A node loses its power with every kind of pod on it: what becomes of them, and when, with and without `node lost`.
 
-`pytest -s` prints what happened as the tables of docs/how-to/node-down.md.
+`pytest -s` prints what happened as tables, for docs/reference/measurements.md.
 """
 
 import json
