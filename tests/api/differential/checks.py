@@ -8,6 +8,7 @@ import re
 from dataclasses import dataclass
 
 from tests.api.differential.generator import SLOW_STOP_S
+from tests.api.differential.manifests import ZONE
 
 HASH_LABEL = "pod-template-hash"
 #: A refusal lists the first ten workloads.
@@ -115,7 +116,9 @@ def check_labels(comparison):
 
     def changed_labels(pod):
         before = original.setdefault(pod.uid, pod.labels)
-        return {key for key, _ in before.items() ^ pod.labels.items()}
+        # A pod gets its node's zone when it is scheduled. Source: PodTopologyLabelsAdmission, on by default since 1.35.
+        added_by_server = {ZONE} - before.keys()
+        return {key for key, _ in before.items() ^ pod.labels.items()} - added_by_server
 
     for pod in ours.history.events:
         changed = changed_labels(pod)
