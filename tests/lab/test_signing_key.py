@@ -70,7 +70,7 @@ def test_unknown_key_needs_confirmation_and_a_renewed_known_key_does_not(tmp_pat
         gpg.extend("known", "2090-06-01")
         gpg.sign(places[1], "known")
 
-        plan = site.command("upgrade", "plan", "--ssh", timeout_s=RETRY_TIMEOUT_S)
+        plan = site.command("upgrade", "plan", "--ssh", "-v", timeout_s=RETRY_TIMEOUT_S)
         planned = site.access.ssh(site.plane, f"base64 -w 0 {KEYRING}")
         done = site.command(*APPLY, timeout_s=RETRY_TIMEOUT_S)
 
