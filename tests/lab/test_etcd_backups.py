@@ -230,13 +230,13 @@ def test_retention_deletes_old_snapshots_but_not_pinned_ones(orchestrator, store
 
 def test_drill_runs_on_the_node_and_locally(real, orchestrator, store):
     orchestrator("etcd", "backup", "--to", str(store))
-    newer = str(gobuild.etcd("3.6.5"))
+    local = max(ETCD, "3.6.5")  # newer than the default cluster's, and never older than the snapshot
 
     there = orchestrator.json("etcd", "drill", "--from", str(store))
-    here = orchestrator.json("etcd", "drill", "--from", str(store), "--here", "--programs", newer)
+    here = orchestrator.json("etcd", "drill", "--from", str(store), "--here", "--programs", str(gobuild.etcd(local)))
 
     (record,) = listed(orchestrator, store)
-    for found, version in ((there, ETCD), (here, "3.6.5")):
+    for found, version in ((there, ETCD), (here, local)):
         assert (found["ok"], found["etcdVersion"], found["revision"]) == (True, version, record["revision"])
         assert found["counts"]["all"] == record["keys"]
     assert there["hash"] == here["hash"]
@@ -244,8 +244,11 @@ def test_drill_runs_on_the_node_and_locally(real, orchestrator, store):
         assert (there["memberHash"], there["incomparable"]) == (None, "the member's hash is unknown")
     else:
         assert (there["memberHash"], there["incomparable"]) == (there["hash"], "")
-        assert here["incomparable"] == ("" if ETCD == "3.6.5" else f"the member's hash comes from etcd {ETCD}")
-    assert record["drill"]["ok"] is True
+        assert here["incomparable"] == ""
+        too_old = str(gobuild.etcd("3.5.21"))
+        refused = orchestrator("etcd", "drill", "--from", str(store), "--here", "--binaries", too_old, code=2)
+        assert "cannot read a snapshot with storage version" in refused.stderr
+    assert listed(orchestrator, store)[0]["drill"]["ok"] is True
     assert left_on_the_host(real) == []
 
 

@@ -28,7 +28,7 @@ _LOGGED = re.compile(r'[IWEF]\d{4} |\{"level":')
 
 def crashes(parts: Sections) -> list[str]:
     """Return a line such as `etcd exited: LAST MESSAGE` for each `crashed` section that has a log."""
-    quotes = ((section.fields[0], _crash_message(section.text)) for section in parts.get("crashed", ()))
+    quotes = ((section.fields[0], crash_message(section.text)) for section in parts.get("crashed", ()))
     return [f"{component} exited: {quote}" for component, quote in quotes if quote]
 
 
@@ -39,7 +39,8 @@ def unreadable_objects(parts: Sections) -> list[str]:
     return [_quoted(match[1])] if match else []
 
 
-def _crash_message(log: str) -> str:
+def crash_message(log: str) -> str:
+    """Return why a component exited, according to the end of its log."""
     line = _line_with_cause(_log_lines(log))
     if fields := _json_fields(line):  # etcd logs JSON
         line = ": ".join(str(fields[key]) for key in ("msg", "error", "err") if key in fields)

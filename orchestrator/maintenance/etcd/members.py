@@ -13,12 +13,14 @@ from dataclasses import dataclass, field, replace
 import msgspec
 
 from orchestrator.cluster.facts.sections import sections
-from orchestrator.kube.versions import Version
+from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.etcd.etcdctl_json import decode_endpoints, decode_output, unreadable_output
 
 #: From this version on, etcd repairs a stale member list, which would break 3.6.
 #: Source: https://etcd.io/blog/2025/zombie_members_upgrade
 REPAIRS_MEMBER_LIST_SINCE = Version(3, 5, 26)
+#: etcd only records a storage version since 3.6.
+DEFAULT_STORAGE_VERSION = "3.5.0"
 
 
 #: How many Raft entries a healthy follower may lag behind. A busy cluster writes a few hundred per second, and the
@@ -375,3 +377,9 @@ def why_stopping_one_loses_quorum(members: Iterable[Member], healthy: Iterable[i
     return (
         f"{healthy_count} of {len(voters)} etcd members healthy; stopping one more would lose quorum (needs {needed})"
     )
+
+
+def is_too_old_for(etcd: Version | None, storage_version: str) -> bool:
+    """Return whether this etcd is known to be older than the format of the data."""
+    storage = parse(storage_version or DEFAULT_STORAGE_VERSION)
+    return bool(etcd and storage and etcd.major_minor < storage.major_minor)

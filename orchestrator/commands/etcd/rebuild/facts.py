@@ -17,10 +17,9 @@ from orchestrator.errors import FactUnreadable
 from orchestrator.kube.versions import Skew, kubelet_skew, parse
 from orchestrator.maintenance.backups.recovery_set import NewMember, RecoverySetInfo
 from orchestrator.maintenance.components.static_pod_steps import manifest_names
+from orchestrator.maintenance.etcd.members import DEFAULT_STORAGE_VERSION, is_too_old_for
 from orchestrator.shell import script
 
-#: etcd only records a storage version since 3.6.
-_DEFAULT_STORAGE_VERSION = "3.5.0"
 #: The state of a machine, and a rebuild's progress on it.
 #: Arguments: the plan's name, etcd's data directory, and any further ports that must be free.
 MACHINE_STATE = define("rebuild", script(__file__, "describe_machine.sh"), 30.0)
@@ -126,11 +125,10 @@ def _software_problems(
     if not machine.runtime_is_running:
         yield "neither containerd nor CRI-O is running"
     etcd_version = recovery_set.manifests["etcd"].version
-    storage_version = parse(snapshot_storage_version or _DEFAULT_STORAGE_VERSION)
-    if etcd_version and storage_version and etcd_version.major_minor < storage_version.major_minor:
+    if is_too_old_for(etcd_version, snapshot_storage_version):
         yield (
             f"the recovery set's etcd {etcd_version} cannot read a snapshot "
-            f"with storage version {snapshot_storage_version or _DEFAULT_STORAGE_VERSION}"
+            f"with storage version {snapshot_storage_version or DEFAULT_STORAGE_VERSION}"
         )
 
 

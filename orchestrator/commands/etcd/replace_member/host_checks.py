@@ -11,15 +11,13 @@ from orchestrator.commands.etcd.replace_member.hints import MISSING_CERTIFICATES
 from orchestrator.commands.etcd.replace_member.state import ClusterState
 from orchestrator.commands.etcd.replace_member.steps import MEMBER_HOST
 from orchestrator.errors import Refused
-from orchestrator.kube.versions import parse
 from orchestrator.maintenance.components.static_pod_steps import parse_static_pods, query_args
 from orchestrator.maintenance.etcd import membership
 from orchestrator.maintenance.etcd.hosts import EtcdHost, EtcdService
 from orchestrator.maintenance.etcd.member_changes import MemberParams
+from orchestrator.maintenance.etcd.members import DEFAULT_STORAGE_VERSION, is_too_old_for
 from orchestrator.text import size
 
-#: etcd only records a storage version since 3.6.
-_DEFAULT_STORAGE_VERSION = "3.5.0"
 #: The free space that a new member must have, as a multiple of the database's size.
 _FREE_SPACE_FACTOR = 2
 #: The size of etcd's empty write-ahead log: two files of 64 MB.
@@ -82,8 +80,8 @@ def _check_etcd_version(state: ClusterState) -> None:
         where = "its manifest"
         remedy = f"in etcd.yaml on {node}, use the same image as the other members"
     for status in state.other_statuses:
-        storage = parse(status.storage_version or _DEFAULT_STORAGE_VERSION)
-        if storage and version.major_minor < storage.major_minor:
+        storage = status.storage_version or DEFAULT_STORAGE_VERSION
+        if is_too_old_for(version, storage):
             raise Refused(
                 f"{node}: etcd {version} in {where} cannot read the other members' data ({storage})", remedy=remedy
             )

@@ -21,7 +21,6 @@ from orchestrator.commands.etcd.restore.origin import OTHER_CLUSTER, origin_find
 from orchestrator.commands.etcd.restore.situation import RestoreSituation
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import Refused
-from orchestrator.kube.versions import parse
 from orchestrator.maintenance.components.static_pod_steps import STATIC_POD_FACTS
 from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.etcd import status as etcd_status
@@ -32,11 +31,8 @@ from orchestrator.maintenance.etcd.hosts import (
     refuse_foreign_data,
     require_restartable_services,
 )
-from orchestrator.maintenance.etcd.members import quorum
+from orchestrator.maintenance.etcd.members import is_too_old_for, quorum
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
-
-#: etcd only records a storage version since 3.6.
-_DEFAULT_STORAGE_VERSION = "3.5.0"
 
 
 def find_blockers(app: Connection, situation: RestoreSituation) -> Iterator[Finding]:
@@ -136,8 +132,7 @@ def member_findings(host: EtcdHost, storage_version: str) -> Iterator[Finding]:
         yield _forbidden(
             "RestoreTool", node, f"{node} has no etcdctl, which a restore needs", host.install_hint("etcdctl")
         )
-    storage = parse(storage_version or _DEFAULT_STORAGE_VERSION)
-    if storage and host.binary_version and host.binary_version.major_minor < storage.major_minor:
+    if is_too_old_for(host.binary_version, storage_version):
         text = f"etcd {host.binary_version} cannot read a snapshot with storage version {storage_version}"
         yield _forbidden("NewerSnapshot", node, text, "upgrade the control plane first, or use an older snapshot")
 

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from msgspec.structs import replace
 
 from orchestrator import suggest
+from orchestrator.cluster.facts.pod_logs import crash_message
 from orchestrator.cluster.facts.sections import Section, Sections, sections
 from orchestrator.errors import BackupError, BadUsage
 from orchestrator.kube.versions import parse
@@ -23,6 +24,7 @@ from orchestrator.maintenance.backups.drill.script_output import (
     parse_etcd,
     seconds_between,
 )
+from orchestrator.maintenance.etcd.members import DEFAULT_STORAGE_VERSION, is_too_old_for
 from orchestrator.maintenance.snapshot_format.contents import OTHER, Kind
 from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 from orchestrator.output.bodies import build
@@ -45,6 +47,8 @@ _STAGES = {
     _ENCRYPTION_STAGE: "reading the encryption keys",
     "server": "kube-apiserver",
 }
+#: The output of these stages is a log that may end with a stack trace.
+_ETCD_STAGES = frozenset({"restore", "start"})
 
 
 def compare(name: str, node: str, output: str, expected: Snapshot, record: Record | None) -> DrillResult:
@@ -53,6 +57,7 @@ def compare(name: str, node: str, output: str, expected: Snapshot, record: Recor
     where = node or "this machine"
     require_binaries(parts, where)
     restored = parse_etcd(parts)
+    _refuse_old_etcd(restored.version, expected.storage or DEFAULT_STORAGE_VERSION, where)
     if failure := _script_failure(parts):
         problems = [failure]
     else:
@@ -73,6 +78,15 @@ def compare(name: str, node: str, output: str, expected: Snapshot, record: Recor
         incomparable=_why_incomparable(restored, expected.revision, record),
         api_server=None,
     )
+
+
+def _refuse_old_etcd(version: str, storage_version: str, where: str) -> None:
+    """A drill with an older etcd says nothing about the snapshot, so it must not count as a failed one."""
+    if is_too_old_for(parse(version), storage_version):
+        raise BadUsage(
+            f"etcd {version} on {where} cannot read a snapshot with storage version {storage_version}",
+            remedy=f"use etcd {storage_version} or later, with --via HOST or --here --binaries DIR",
+        )
 
 
 def _script_failure(parts: Sections) -> str:
@@ -119,10 +133,6 @@ def _differences(restored: RestoredEtcd, expected: Snapshot) -> list[str]:
     for prefix, count in restored.key_counts.items():
         if count != wanted[prefix]:
             problems.append(f"{prefix}: {count} keys, but {wanted[prefix]} in the snapshot")
-    storage = parse(expected.storage or "3.5.0")  # snapshots have no storage version before etcd 3.6
-    binary = parse(restored.version)
-    if storage and binary and binary.major_minor < storage.major_minor:
-        problems.append(f"etcd {restored.version} is older than the data format, {expected.storage}")
     if "all" not in restored.key_counts:
         problems.append("the keys could not be counted")
     return problems
@@ -147,8 +157,10 @@ def check_decryption(parts: Mapping[str, list[Section]], where: str) -> None:
 
 
 def describe_failure(section: Section) -> str:
-    """Return the stage that failed, and the end of its output."""
-    return f"{_STAGES[section.fields[0]]} failed: {end_of_output(section)}"
+    """Return the stage that failed, and why."""
+    stage = section.fields[0]
+    why = crash_message(section.text) if stage in _ETCD_STAGES else end_of_output(section)
+    return f"{_STAGES[stage]} failed: {why}"
 
 
 # ---- the API server --------------------------------------------------------------------------------------------------

@@ -54,7 +54,7 @@ heading began; clock | body
 nice -n 19 ./etcdutl snapshot restore snapshot.db --data-dir data --name drill \
   --initial-cluster drill=http://127.0.0.1:2 \
   --initial-advertise-peer-urls http://127.0.0.1:2 --initial-cluster-token "drill-$$" $skip > restore.log 2>&1 ||
-  { heading failed restore; tail -n 5 restore.log | body; exit 0; }
+  { heading failed restore; tail -n 99 restore.log | body; exit 0; }
 rm -f snapshot.db
 heading restored; clock | body
 
@@ -67,7 +67,7 @@ etcd=$!
 n=0
 until ask_copy --command-timeout=1s endpoint health > /dev/null 2>&1; do
   n=$((n + 1))
-  if [ "$n" -ge 240 ] || ! kill -0 "$etcd" 2> /dev/null; then heading failed start; tail -n 5 log | body; exit 0; fi
+  if [ "$n" -ge 240 ] || ! kill -0 "$etcd" 2> /dev/null; then heading failed start; tail -n 99 log | body; exit 0; fi
   sleep 0.25
 done
 heading started; clock | body

@@ -144,6 +144,14 @@ def test_etcd_with_all_keys_passes():
     assert "hash" not in summary(found)
 
 
+STACK = ["main.main", "\tgo.etcd.io/etcd/server/v3@v3.6.5/main.go:31"] * 20
+FATAL = json.dumps(
+    {"level": "fatal", "msg": "discovery failed", "error": "no space left on device", "stacktrace": "\n".join(STACK)},
+    separators=(",", ":"),
+)
+PANIC = "\n ".join(["panic: invalid freelist page: 2", "goroutine 1 [running]:", *STACK])
+
+
 @pytest.mark.parametrize(
     ("changes", "said"),
     [
@@ -151,9 +159,10 @@ def test_etcd_with_all_keys_passes():
         ({"count all": None}, "the keys could not be counted"),
         ({"count /registry/pods/": "1"}, "/registry/pods/: 1 keys, but 2 in the snapshot"),
         ({"ended": None}, "the script did not finish"),
-        ({"failed start": "no\n room"}, "start failed: no room"),
+        ({"failed server": "no\n room"}, "kube-apiserver failed: no room"),
+        ({"failed start": FATAL}, "start failed: discovery failed: no space left on device"),
+        ({"failed restore": PANIC}, "restore failed: panic: invalid freelist page: 2"),
         ({"status": None}, f"etcd has revision 0, but the snapshot has {REVISION}"),
-        ({"version": "etcd Version: 3.5.9"}, "etcd 3.5.9 is older than the data format, 3.6.0"),
     ],
 )
 def test_differences_are_reported(changes, said):
@@ -161,6 +170,14 @@ def test_differences_are_reported(changes, said):
 
     assert said in found.wrong
     assert said in summary(found)
+
+
+@pytest.mark.parametrize("failure", [{}, {"failed start": FATAL}], ids=["it starts", "it exits"])
+def test_etcd_that_is_too_old_is_refused_without_blaming_the_snapshot(failure):
+    output = etcds(version="etcd Version: 3.5.9", **failure)
+
+    with pytest.raises(BadUsage, match=r"etcd 3\.5\.9 on cp-1 cannot read a snapshot with storage version 3\.6\.0"):
+        compare("s", "cp-1", output, EXPECTED, None)
 
 
 def test_matching_hash_passes():
