@@ -4,16 +4,11 @@ from time import monotonic
 
 import pytest
 
+from lab import progress
 from tests.lab.real import WORKER, WORKER2, deployment, lab, pod, service, serving, since, starts, until
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 MANY = 10
-
-
-def told(record_property, name, seconds):
-    """Keep a measured time in the report, for people: it decides nothing."""
-    record_property(name, seconds)
-    print(f"{name}: {seconds} s")  # noqa: T201 - shown by `pytest -rP`
 
 
 @pytest.fixture
@@ -34,26 +29,26 @@ def full(place):
     return WORKER
 
 
-def test_a_drained_node_comes_back_with_a_new_boot_id(real, empty, record_property):
+def test_a_drained_node_comes_back_with_a_new_boot_id(real, empty):
     before = real.boot_id(empty)
 
     seconds = real.reboot(empty)
 
     after = real.boot_id(empty)
-    told(record_property, "drained node, reboot to Ready", seconds)
+    progress.say(f"drained node, reboot to Ready: {seconds} s")
     assert before != after == real.ssh(empty, "cat", "/proc/sys/kernel/random/boot_id").strip()
     assert real.ready(empty) == "True"
 
 
-def test_a_full_node_comes_back_with_its_pods_and_they_reach_the_others(real, full, place, record_property):
+def test_a_full_node_comes_back_with_its_pods_and_they_reach_the_others(real, full, place):
     started = monotonic()
 
     seconds = real.reboot(full)
     until("its pods to restart", lambda: sum(map(starts, place.pods().values())) == MANY + 1)
     place.until_ready(MANY + 2)
 
-    told(record_property, "full node, reboot to Ready", seconds)
-    told(record_property, "full node, reboot until all its pods are Ready again", since(started))
+    progress.say(f"full node, reboot to Ready: {seconds} s")
+    progress.say(f"full node, reboot until all its pods are Ready again: {since(started)} s")
     addresses = {name: found["status"]["podIP"] for name, found in place.pods().items()}
     assert place.fetched("left", addresses["right"]) == "right\n"
     assert place.fetched("right", addresses["left"]) == "left\n"
@@ -66,6 +61,8 @@ def test_a_full_node_comes_back_with_its_pods_and_they_reach_the_others(real, fu
 
 
 def test_routes_and_refusals_are_back_before_the_kubelet_after_a_reboot(real):
+    real.reboot(WORKER)
+
     order = real.ssh(WORKER, "systemctl show -p ActiveEnterTimestampMonotonic --value pod-routes containerd kubelet")
     routes = real.ssh(WORKER, "ip route")
 
