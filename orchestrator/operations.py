@@ -39,6 +39,7 @@ from orchestrator.maintenance.holds.gate import HoldGate, announce_undo
 from orchestrator.maintenance.lock_location import LockLocation, explicit_lock_node, lock_location, lock_node
 from orchestrator.maintenance.playbooks.lock import ChildCommandLeaseStore, PlaybookLease
 from orchestrator.maintenance.undo import has_begun_work, plan_abandon, plan_undo, undoes_everything, would_undo
+from orchestrator.maintenance.undone_files import delete_files_of
 from orchestrator.output.console import stopping_text
 
 #: Exit codes.
@@ -210,7 +211,7 @@ class App(Connection):
             if not abandon and _must_stay_open(stored, outcome):
                 return replace(outcome, kept_open=stored.run)
             if self.settings.dry_run is DryRun.NONE and not outcome.run:  # otherwise, `perform` has done both
-                journal.mark(_UNDONE)
+                self._close(journal, plan)
                 announce_undo(self, stored.run)
         return outcome
 
@@ -240,10 +241,14 @@ class App(Connection):
         This comes before the undo's own end. Otherwise a kill in between would leave a reverted run to be resumed.
         """
         if self._journal_to_undo:
-            self._journal_to_undo.mark(_UNDONE)
+            self._close(self._journal_to_undo, plan)
         elif plan.undone_run and runs.directory(plan.undone_run).exists():
             with Journal.open(runs.directory(plan.undone_run), self.clock.wall) as journal:
-                journal.mark(_UNDONE)
+                self._close(journal, plan)
+
+    def _close(self, undone: Journal, undo_plan: Plan) -> None:
+        undone.mark(_UNDONE)
+        delete_files_of(read(runs.directory(undone.run)), undo_plan, self.writer, self.sink)
 
     def _has_process_exited(self, run: str) -> bool:
         """Return whether a run's process is gone, so that its lock on the cluster can be taken over at once."""

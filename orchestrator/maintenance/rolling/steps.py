@@ -17,6 +17,16 @@ from orchestrator.shell import invocation, script
 CLEAR = script(__file__, "remove_plan_files.sh")
 
 
+def plan_directory(step: Step[Any]) -> str:
+    """Return the directory of the step's plan on a host."""
+    return f"{STATE}/{step.params.plan}"
+
+
+def delete_plan_files(writer: ClusterWriter, step: Step[Any]) -> None:
+    """Delete that directory on the step's host."""
+    run_command(writer, step.node, invocation(CLEAR, directory=plan_directory(step)), timeout_s=30.0)
+
+
 def left_on_host(step: Step[Any], path: str, connection_error: str) -> Done:
     """Return the decision of an undo that cannot reach a host to delete a path. A dead host must not block an undo."""
     why = f"{path} may still be on the host: {connection_error}"
@@ -69,4 +79,4 @@ class TidyHost(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         run.guard()
-        run_command(writer, step.node, invocation(CLEAR, directory=f"{STATE}/{step.params.plan}"), timeout_s=30.0)
+        delete_plan_files(writer, step)

@@ -66,6 +66,7 @@ def _of_host(host):
         "held units": host.units.holds,
         "staged data": host.etcd.staged,
         "certificates that await a restart": host.pki.pending,
+        "output of commands": sorted(host.left),
         "files": [path for path in host.files if path.startswith(LEFT) or path == RECORD_FILE],
     }
     yield from (f"{what}: {found}" for what, found in leftovers.items() if found)
