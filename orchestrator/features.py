@@ -93,8 +93,8 @@ class RunKind(NamedTuple):
     find_baseline_run: FunctionName = ""
     #: `(journal, server, wall)`: close the runs that this one has made obsolete, after its last step.
     close_earlier_runs: FunctionName = ""
-    #: `(plan, history, error)`: return a hint on how to roll back a failed run, or "".
-    rollback_hint: FunctionName = ""
+    #: `(plan, history, error)`: return a further hint for a failed run, such as how to roll back, or "".
+    error_hint: FunctionName = ""
     #: `(app, run, default_resume)`: wrap `default_resume(run)`, and return its outcome.
     resume_wrapper: FunctionName = ""
     #: `(app, outcome, *, shown)`: return the `ResultDetails` of a resumed run.

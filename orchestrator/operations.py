@@ -264,7 +264,7 @@ class App(Connection):
             record_host_commands,
             self._record_availability(plan, sink),
             stopping(lambda stop: self._say(stopping_text(stop))) as stop,
-            _rollback_hint_on_error(plan, journal),
+            _adding_error_hint(plan, journal),
             self._deleting_leftover_lease(plan, journal.run),
             self._hold_api_lock_too(plan, journal.run, resumed=resumed),
         ):
@@ -421,13 +421,13 @@ def _must_stay_open(original: Contents, undo: RunOutcome) -> bool:
 
 
 @contextlib.contextmanager
-def _rollback_hint_on_error(plan: Plan, journal: Journal) -> Iterator[None]:
-    """Add to an error's remedy how to roll back, if this kind of run has such a hint."""
+def _adding_error_hint(plan: Plan, journal: Journal) -> Iterator[None]:
+    """Add to an error's remedy the hint of this kind of run, if it has one."""
     try:
         yield
     except OrchestratorError as err:
-        rollback_hint = run_kind(plan.kind).rollback_hint
-        if rollback_hint and (hint := load(rollback_hint)(plan, journal.history, err)):
+        error_hint = run_kind(plan.kind).error_hint
+        if error_hint and (hint := load(error_hint)(plan, journal.history, err)):
             err.remedy = f"{err.remedy}\n{hint}"
         raise
 

@@ -36,12 +36,12 @@ class Command:
         return self.home / "state" / "orchestrator" / "runs"
 
     def __call__(self, *words, code=0, timeout_s=600):
-        """Return a command's output. The command must exit with `code`."""
+        """Return a command's output. The command must exit with `code`, unless that is None."""
         done = subprocess.run(
             [self.program, *words], env=self.environ, capture_output=True, text=True, timeout=timeout_s, check=False,
             stdin=subprocess.DEVNULL,
         )  # fmt: skip
-        assert done.returncode == code, f"{words}: exit code {done.returncode}\n{done.stdout}\n{done.stderr}"
+        assert code in (None, done.returncode), f"{words}: exit code {done.returncode}\n{done.stdout}\n{done.stderr}"
         return done
 
     def json(self, *words, code=0):

@@ -1,5 +1,8 @@
 """A snapshot from before `certificates replace-ca`, restored after it."""
 
+import re
+from dataclasses import replace
+
 import pytest
 
 from lab.state import Shape
@@ -16,6 +19,16 @@ def publishes_current_ca(site):
     return site.access.ssh(site.plane, "base64 -w 0 /etc/kubernetes/pki/ca.crt") in cluster_info
 
 
+def restore_anyway(site, tmp_path):
+    """The cluster stays unhealthy if kube-proxy starts before the controller manager has updated the pods' CA."""
+    settings = tmp_path / "impatient.yaml"
+    settings.write_text("recovery-timeout: 1m\n")
+    impatient = replace(site.command, extra={**site.command.extra, "ORCHESTRATOR_CONFIG": str(settings)})
+    done = impatient("etcd", "restore", "last", "--yes", "--accept", "other-cluster", code=None)
+    assert done.returncode in (0, 30), done.stderr
+    return done
+
+
 def test_snapshot_with_the_old_ca_is_refused_and_the_remedy_repairs_an_accepted_one(tmp_path):
     with own_cluster("old-ca", tmp_path, shape=Shape(1, 0), packages="none") as site:
         site.command.extra["ORCHESTRATOR_SSH"] = "true"
@@ -23,9 +36,13 @@ def test_snapshot_with_the_old_ca_is_refused_and_the_remedy_repairs_an_accepted_
         site.command(*REPLACE_CA, timeout_s=1800)
 
         refused = site.command("etcd", "restore", "last", "--yes", code=20)
-        site.command("etcd", "restore", "last", "--yes", "--accept", "other-cluster")
+        accepted = restore_anyway(site, tmp_path)
         after_restore = publishes_current_ca(site)
         site.command(*REPLACE_CA, timeout_s=1800)
+        if accepted.returncode:
+            assert "before you resume, run: orchestrator certificates replace-ca" in accepted.stderr
+            site.command("resume", re.search(r"orchestrator resume (restore-\S+)", accepted.stderr)[1])
 
+        site.command("status", "--check", "--probe")
         assert "certificates replace-ca" in refused.stderr
         assert (after_restore, publishes_current_ca(site)) == (False, True)

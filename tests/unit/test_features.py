@@ -15,7 +15,7 @@ BY_DIRECTORY = dict(zip(DIRECTORIES, features(), strict=True))
 def test_the_functions_that_a_feature_refers_to_exist(feature):
     named = [command.function for command in feature.commands]
     for run in feature.runs.values():
-        named += [run.undo, run.precheck, run.rollback_hint, run.resume_wrapper, run.result, run.undo_result]
+        named += [run.undo, run.precheck, run.error_hint, run.resume_wrapper, run.result, run.undo_result]
 
     assert all(load(name) for name in named if name)
 

@@ -38,6 +38,7 @@ FEATURE = Feature(
             verification=Verification.AFTER_A_REPAIR,
             undo="commands.etcd.restore.plan:undo",
             undo_consequences="commands.etcd.restore.summary:restore_undo_consequences",
+            error_hint="commands.etcd.restore.plan:old_ca_hint",
             resume_wrapper="commands.etcd.recovery.cli:resume_restore",
             result="commands.etcd.recovery.cli:resumed_restore_result",
         ),

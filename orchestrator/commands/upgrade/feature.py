@@ -33,7 +33,7 @@ FEATURE = Feature(
             undo="maintenance.node_membership.replace.plan:undo",
             takes_nodes_out_of_service=True,
             records_all_hosts=True,  # so that later commands can look up the hosts
-            rollback_hint="commands.upgrade.rollback.plan:rollback_hint",
+            error_hint="commands.upgrade.rollback.plan:rollback_hint",
             result="commands.upgrade.cli:after_resume",
         ),
         "rollback": RunKind(

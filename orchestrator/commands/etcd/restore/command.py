@@ -27,6 +27,7 @@ from orchestrator.commands.etcd.restore.hosts import (
 )
 from orchestrator.commands.etcd.restore.kubeadm_version_steps import plan_version
 from orchestrator.commands.etcd.restore.options import RestoreOptions
+from orchestrator.commands.etcd.restore.origin import has_other_ca
 from orchestrator.commands.etcd.restore.preflight import find_blockers
 from orchestrator.commands.etcd.restore.revision import highest_restored_revision, revision_bump
 from orchestrator.commands.etcd.restore.situation import RestoreSituation
@@ -139,6 +140,7 @@ def _build_plan(app: Connection, situation: RestoreSituation, repository: Reposi
         snapshot_name=verified.record.name if verified.record else Path(situation.options.snapshot).name,
         diff_args=_diff_arguments(verified, repository),
         skipped_nodes=situation.options.skipped_nodes,
+        has_other_ca=has_other_ca(situation.hosts, verified),
     )
     plan = planner.restore(
         control_planes,

@@ -19,9 +19,11 @@ from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 #: The value of --accept that skips these checks.
 OTHER_CLUSTER = "other-cluster"
 #: Source: kubeadm's `cluster-info`; `cluster_authentication_trust_controller.go` adds CAs and removes none.
+#: Kubelets start the snapshot's pods before the controller manager updates `kube-root-ca.crt`, and client-go reads that
+#: CA only once. Seen with kube-proxy 1.33.4.
 _OLD_CA_CONSEQUENCES = (
-    "the restored cluster would publish the old CA: nodes could not join, extension API servers would trust it again, "
-    "and tokens in Secrets may be invalid"
+    "the restored cluster would publish the old CA. Pods such as kube-proxy could lose API access, nodes could not "
+    "join, extension API servers would trust that CA again, and tokens in Secrets may be invalid"
 )
 
 
@@ -90,14 +92,19 @@ def origin_warnings(hosts: Mapping[str, EtcdHost], verified: VerifiedSnapshot, a
     warnings = []
     if verified.record is None:
         warnings.append(f"the file has no record (.json) next to it: {_evidence(verified.snapshot, hosts, accept)}")
-    current = {host.ca_sha256 for host in hosts.values() if host.ca_sha256}
-    recorded = verified.record.ca_sha256 if verified.record else _published_ca(verified)
-    if current and recorded and recorded not in current:
+    if has_other_ca(hosts, verified):
         warnings.append(
             f"the snapshot has a different CA than the hosts. If it predates a CA replacement, {_OLD_CA_CONSEQUENCES}. "
             f"To fix that, run afterwards: {suggest.orchestrator('certificates replace-ca')}"
         )
     return warnings
+
+
+def has_other_ca(hosts: Mapping[str, EtcdHost], verified: VerifiedSnapshot) -> bool:
+    """Return whether the snapshot is known to have a different CA than the hosts."""
+    current = {host.ca_sha256 for host in hosts.values() if host.ca_sha256}
+    recorded = verified.record.ca_sha256 if verified.record else _published_ca(verified)
+    return bool(current and recorded and recorded not in current)
 
 
 def _evidence(snapshot: Snapshot, hosts: Mapping[str, EtcdHost], accept: Collection[str]) -> str:

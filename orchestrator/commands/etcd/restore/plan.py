@@ -13,11 +13,13 @@ from typing import Any
 
 import msgspec
 
+from orchestrator import suggest
 from orchestrator.cluster.facts.kubeadm import DEFAULT_ETCD_DATA_DIR
 from orchestrator.cluster.facts.services import API_SERVER, CONTROLLER_MANAGER, SCHEDULER
 from orchestrator.commands.etcd.restore import steps
 from orchestrator.commands.etcd.restore.kubeadm_version_steps import KeepKubeadmVersion
 from orchestrator.engine.plan import History, P, Plan, PlanBuilder, Step, StepParams
+from orchestrator.errors import GoalNotReached
 from orchestrator.maintenance.backup_store.records import RecordedHost
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.backups.steps import UnstageFiles
@@ -90,6 +92,15 @@ def restore(
     build.on_first_member(compare_params, STAGE_S)
     build.clean_up()
     return build.plan(KIND, f"restore {compare_params.snapshot_name} on {stage_params.cluster_name}")
+
+
+def old_ca_hint(plan: Plan, history: History, err: Exception) -> str:
+    """Say how to repair a cluster that is unhealthy after the restore of a snapshot with another CA; otherwise ""."""
+    comparisons = (step for step in plan.steps_of(steps.CompareStates.Params) if step.id in history)
+    if isinstance(err, GoalNotReached) and any(step.params.has_other_ca for step in comparisons):
+        replace_ca = suggest.orchestrator("certificates replace-ca")
+        return f"pods may still trust only the snapshot's old CA; before you resume, run: {replace_ca}"
+    return ""
 
 
 def _data_dir_for_kubeadm_config(control_planes: Sequence[ControlPlane], new_dir: str) -> str | None:
