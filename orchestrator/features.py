@@ -77,6 +77,7 @@ class RunKind(NamedTuple):
     #: The run takes nodes out of service in turn. The availability of workloads is monitored meanwhile.
     takes_nodes_out_of_service: bool = False
     undoes_hosts: bool = False  # an undo also reverts what the run installed on hosts
+    undo_restores_data: bool = False  # an undo puts etcd's old data back
     records_all_hosts: bool = False  # records the hosts of all nodes, so later commands can look them up
     changes_ca: bool = False  # replaces the CA in the kubeconfig
     starts_api: bool = False  # it is normal that the API is down when the run begins

@@ -14,7 +14,9 @@ from typing import Any
 
 from orchestrator import suggest
 from orchestrator.child_process import ChildProcess
+from orchestrator.cluster.ca_history import record_new_ca
 from orchestrator.cluster.connection import Connection, DryRun
+from orchestrator.cluster.inventory import is_of_cluster
 from orchestrator.cluster.node_lock import (
     FilteredSink,
     NodeLock,
@@ -199,6 +201,7 @@ class App(Connection):
                 f"then undo the runs of its clusters: {suggest.orchestrator('runs show', stored.run)} lists them",
             )
         self.use_cluster_of_run(stored)
+        self._refuse_return_to_old_ca(stored)
 
         if abandon and not stored.ended:
             plan = plan_abandon(stored.run, stored.plan, stored.history)
@@ -230,7 +233,17 @@ class App(Connection):
             finally:
                 self._journal_to_undo = None
 
-    def _close_earlier_runs(self, plan: Plan, journal: Journal) -> None:
+    def _refuse_return_to_old_ca(self, run: Contents) -> None:
+        if run_kind(run.plan.kind).undo_restores_data and not is_of_cluster(run, self.session):
+            raise Refused(
+                f"run {run.run} cannot be undone: the CA has been replaced since, and the old data has the old one",
+                remedy=f"to go back anyway, restore an earlier snapshot: {suggest.orchestrator('etcd list')}",
+            )
+
+    def _before_end(self, plan: Plan, journal: Journal) -> None:
+        """Record what the run means for earlier ones, after its last step."""
+        if run_kind(plan.kind).changes_ca:
+            record_new_ca(journal, self.session)
         self._close_undone_run(plan)
         if close := run_kind(plan.kind).close_earlier_runs:
             load(close)(journal, self.session.server, self.clock.wall)
@@ -284,7 +297,7 @@ class App(Connection):
                 why_obsolete=self._obsolete_check(plan, journal),
                 has_process_exited=self._has_process_exited,
                 would_undo=would_undo,
-                before_end=partial(self._close_earlier_runs, plan, journal),
+                before_end=partial(self._before_end, plan, journal),
                 cluster=self.cluster_label,
                 start_thread=self._start_thread,
             )

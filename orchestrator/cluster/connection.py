@@ -10,6 +10,7 @@ from enum import StrEnum
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
+from orchestrator.cluster.ca_history import was_ca_replaced_since
 from orchestrator.cluster.inventory import is_of_cluster, saved_nodes, saved_other_hosts
 from orchestrator.engine import retry, runs
 from orchestrator.engine.clock import SystemClock
@@ -311,8 +312,8 @@ class Connection:
             return
         if server != current_server:
             which = f"the cluster at {server}, but this context points to {current_server}"
-        elif run_kind(run.plan.kind).changes_ca:
-            return  # only the CA differs, and the run itself replaces that
+        elif run_kind(run.plan.kind).changes_ca or was_ca_replaced_since(run, self.session):
+            return  # only the CA differs, because of this run or a later one
         else:
             which = f"a different cluster at {server}: its CA differs from that of this context"
         remedy, flags = _kubeconfig_hint(run)

@@ -1,6 +1,5 @@
 """A snapshot from before `certificates replace-ca`, restored after it."""
 
-import re
 from dataclasses import replace
 
 import pytest
@@ -39,9 +38,11 @@ def test_snapshot_with_the_old_ca_is_refused_and_the_remedy_repairs_an_accepted_
         accepted = restore_anyway(site, tmp_path)
         after_restore = publishes_current_ca(site)
         site.command(*REPLACE_CA, timeout_s=1800)
+        [restore] = [path.name for path in site.command.runs.glob("restore-*")]
         if accepted.returncode:
             assert "before you resume, run: orchestrator certificates replace-ca" in accepted.stderr
-            site.command("resume", re.search(r"orchestrator resume (restore-\S+)", accepted.stderr)[1])
+            site.command("resume", restore)
+        site.command("etcd", "cleanup", restore, "--yes")
 
         site.command("status", "--check", "--probe")
         assert "certificates replace-ca" in refused.stderr

@@ -37,6 +37,7 @@ FEATURE = Feature(
         "restore": RunKind(
             verification=Verification.AFTER_A_REPAIR,
             undo="commands.etcd.restore.plan:undo",
+            undo_restores_data=True,
             undo_consequences="commands.etcd.restore.summary:restore_undo_consequences",
             error_hint="commands.etcd.restore.plan:old_ca_hint",
             resume_wrapper="commands.etcd.recovery.cli:resume_restore",
