@@ -24,7 +24,7 @@ from orchestrator.commands.etcd.steps import DisarmAlarms
 from orchestrator.engine.actions import StepContext
 from orchestrator.engine.host import Completed
 from orchestrator.engine.plan import Blocked, Done, Lane, Needed, Plan, Wave
-from orchestrator.errors import HostUnreachable
+from orchestrator.errors import GoalNotReached, HostUnreachable
 from orchestrator.maintenance.components.static_pod_steps import ControlPlane, StartStaticPods, StopStaticPods
 from orchestrator.maintenance.etcd.hosts import MovedManifest
 from tests.fakes import steps
@@ -564,3 +564,21 @@ def test_components_that_no_host_has_are_not_started():
     plan = restore_plan([replace(host, components=("etcd", "kube-apiserver")) for host in PLANES])
 
     assert {step.params.names for step in plan.steps_of(StartStaticPods.Params)} == {("etcd",), ("kube-apiserver",)}
+
+
+@pytest.mark.parametrize(
+    ("has_other_ca", "is_restored", "error", "has_hint"),
+    [
+        (True, True, GoalNotReached, True),
+        (False, True, GoalNotReached, False),
+        (True, False, GoalNotReached, False),
+        (True, True, HostUnreachable, False),
+    ],
+)
+def test_new_ca_is_suggested_for_an_unhealthy_cluster_with_old_data(has_other_ca, is_restored, error, has_hint):
+    plan = restore_plan(PLANES, has_other_ca=has_other_ca)
+    history = {step.id: {} for step in plan.steps()} if is_restored else {}
+
+    hint = restore.old_ca_hint(plan, history, error("failed", remedy="look"))
+
+    assert hint.endswith("orchestrator certificates replace-ca") == has_hint
