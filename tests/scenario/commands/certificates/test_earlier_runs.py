@@ -37,6 +37,17 @@ def test_restore_can_be_cleaned_up_but_not_undone(cli):
     assert "Deleted the old etcd data" in cli("etcd", "cleanup", restore, "--yes").out
 
 
+def test_restore_that_has_not_replaced_the_data_is_not_resumed(cli):
+    etcd.back_up(cli)
+    cli.kill(etcd.RESTORE, after="restore_data")
+    restore = runs.last().id
+    cli(REPLACE_CA)
+    revision = cli.site.revision
+
+    assert "the CA has been replaced" in cli("resume", restore, code=20).err
+    assert cli.site.revision == revision
+
+
 def test_new_cluster_at_the_same_address_is_still_refused(cli):
     cli("cordon node-1")
     cordon = runs.last().id

@@ -14,6 +14,7 @@ from orchestrator.errors import CommandFailed, HostUnreachable, Interrupted, Loc
 from orchestrator.maintenance.components.static_pod_steps import ControlPlane
 from orchestrator.maintenance.etcd.member_changes import MemberParams
 from orchestrator.operations import App, RunOutcome
+from tests.fakes.pki import SERVER
 from tests.fakes.restores import restore_plan
 from tests.fakes.terminal import on_terminal
 
@@ -55,7 +56,7 @@ class Desk:
 
     def resume(self, *, plan=PLAN, until=""):
         """Resume a run that had started all steps up to the first one with that action."""
-        with Journal.create(runs.directory(RUN), RUN, plan, meta={}) as journal:
+        with Journal.create(runs.directory(RUN), RUN, plan, meta={"server": SERVER}) as journal:
             for step in plan.steps():
                 journal.started(step.id, {})
                 if step.action == until:
