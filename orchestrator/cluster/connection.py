@@ -42,6 +42,10 @@ if TYPE_CHECKING:
 
 #: How long to retry connecting to a host. A step that waits for a reboot connects again.
 HOST_RETRY_TIMEOUT_S = 30.0
+_CONTEXT_HAS_CHANGED = (
+    "the run used this context, but the kubeconfig has changed since\n"
+    "pass --kubeconfig with a file for the run's cluster, or start a new run"
+)
 
 
 class DryRun(StrEnum):
@@ -273,6 +277,11 @@ class Connection:
             on_retry=report_retries(self.sink),
         )
 
+    def selection(self) -> dict[str, str | list[str]]:
+        """Return the kubeconfig files and the context in use, as a run records them."""
+        choice = self.session.choice
+        return {"context": choice.context, "kubeconfig": [str(path.absolute()) for path in choice.files]}
+
     def use_cluster_of_run(self, run: Contents) -> None:
         """Connect to the cluster and the hosts of a run, the same way as the run."""
         self._adopt_settings(run)
@@ -316,7 +325,8 @@ class Connection:
             return  # only the CA differs, because of this run or a later one
         else:
             which = f"a different cluster at {server}: its CA differs from that of this context"
-        remedy, flags = _kubeconfig_hint(run)
+        uses_same_context = all(run.meta.get(key) == value for key, value in self.selection().items())
+        remedy, flags = (_CONTEXT_HAS_CHANGED, ()) if uses_same_context else _kubeconfig_hint(run)
         raise BadUsage(f"run {run.run} belongs to {which}", remedy=remedy, with_flags=flags)
 
     def _open_session(self, run: Contents, *, without_api: bool) -> None:

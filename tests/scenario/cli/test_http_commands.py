@@ -573,14 +573,26 @@ def test_a_run_of_another_cluster_is_not_continued_on_this_one(run, cluster, tmp
     first = cluster(pods=[wire.pod("a")])
     failed_drain(run, first)
     second = cluster()
+    file = first.kubeconfig(tmp_path)
+    other = ("--kubeconfig", str(second.kubeconfig(tmp_path, context="other")))
 
-    resumed, released = run("resume", "last"), run("release", "last")
+    resumed, released = run("resume", "last", *other), run("release", "last", *other)
 
     for result in (resumed, released):
-        file = first.kubeconfig(tmp_path)
         fails(result, 2, first.url, "--context stub")
         assert second.url in result.err
         assert f"--kubeconfig {file}" in result.err
+    assert second.changes() == []
+
+
+def test_a_run_is_not_continued_after_its_kubeconfig_was_overwritten(run, cluster):
+    first = cluster(pods=[wire.pod("a")])
+    failed_drain(run, first)
+    second = cluster()
+
+    result = run("resume", "last")
+
+    fails(result, 2, first.url, "the kubeconfig has changed")
     assert second.changes() == []
 
 

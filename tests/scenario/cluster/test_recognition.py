@@ -14,6 +14,7 @@ from orchestrator.cluster.inventory import save_nodes
 from orchestrator.cluster.recognition import recognize
 from orchestrator.engine.plan import Lane, Plan, Step, StepParams, Wave
 from orchestrator.errors import ApiUnreachable, BadUsage, OtherMachine
+from orchestrator.kube.kubeconfig import Choice
 from orchestrator.kube.model import Node, NodeAddress
 from orchestrator.operations import App
 from tests.fakes import wire
@@ -103,7 +104,7 @@ def test_a_run_belongs_to_its_cluster_and_not_to_a_new_one_at_the_same_url(noted
     )
     app = App(ConnectionSettings(), Recorder())
 
-    app.session = SimpleNamespace(server="https://lab:6443", ca_sha256=CA_SHA256)
+    app.session = SimpleNamespace(server="https://lab:6443", ca_sha256=CA_SHA256, choice=Choice((), "", "", ""))
     app.use_cluster_of_run(run)
 
     app.session.ca_sha256 = sha256(b"new").hexdigest()

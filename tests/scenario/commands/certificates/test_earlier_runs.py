@@ -54,4 +54,7 @@ def test_new_cluster_at_the_same_address_is_still_refused(cli):
     cli(REPLACE_CA)
     cli.kubeconfig.write_bytes(kubeadm_cluster().planes()[0].files[ADMIN_CONF])
 
-    assert "belongs to a different cluster" in cli("undo", cordon, code=2).err
+    error, _, hint = cli("undo", cordon, code=2).err.partition("hint: ")
+
+    assert "belongs to a different cluster" in error
+    assert "--context" not in hint  # it would select what has just been refused
