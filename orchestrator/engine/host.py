@@ -21,6 +21,11 @@ T = TypeVar("T")
 STATE = "/var/lib/orchestrator"
 
 
+def plan_directory(plan: str) -> str:
+    """Return the directory on hosts for the files of the plan with this name."""
+    return f"{STATE}/{plan}"
+
+
 @dataclass(frozen=True, slots=True)
 class Completed:
     """The result of a command that exited, with any exit status."""

@@ -12,11 +12,12 @@ from typing import Any
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.protocols import ClusterWriter, JobId
 from orchestrator.engine.events import Event, Sink
+from orchestrator.engine.host import plan_directory
 from orchestrator.engine.journal import Contents
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.engine.plan import Plan, Step, StepParams
 from orchestrator.errors import Refused
-from orchestrator.maintenance.rolling.steps import TidyHost, delete_plan_files, plan_directory
+from orchestrator.maintenance.rolling.steps import TidyHost, delete_plan_files
 
 #: Steps of an undo that decide for themselves which of the run's files on their host can go.
 _OWN_CLEANUP = frozenset({"command.remove", "machine.undo", "rebuild.undo"})
@@ -27,7 +28,7 @@ def delete_files_of(undone: Contents, undo_plan: Plan, writer: ClusterWriter, si
     for outcome in attempt_all(_missed_cleanups(undone, undo_plan), partial(_delete, undone, writer)):
         if outcome.error:
             step = outcome.item
-            removal = f"rm -rf {plan_directory(step)}"
+            removal = f"rm -rf {plan_directory(step.params.plan)}"
             why = f"temporary files may be left: {outcome.error}\nTo delete them later, run there: {removal}"
             fields = {"node": step.node, "step": step.id, "action": step.action, "why": why}
             sink.emit(Event("step.warning", fields, "warning"))

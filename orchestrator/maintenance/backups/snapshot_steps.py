@@ -17,7 +17,7 @@ from orchestrator.cluster.facts.sections import define
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.cluster.topology import saved_hosts
 from orchestrator.engine.actions import Converge, StepContext, Tools, action_types
-from orchestrator.engine.host import STATE
+from orchestrator.engine.host import STATE, plan_directory
 from orchestrator.engine.plan import (
     Decision,
     Done,
@@ -262,7 +262,7 @@ def discard_snapshot(run: str, plan: Plan, snapshot_step_id: str, undo_plan: Pla
 
 def _remote_path(step: Step[TakeSnapshot.Params]) -> str:
     name = step.params.file.rpartition("/")[2]
-    return f"{STATE}/{step.params.plan}/{name}"
+    return f"{plan_directory(step.params.plan)}/{name}"
 
 
 @contextmanager

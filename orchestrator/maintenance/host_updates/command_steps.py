@@ -16,7 +16,7 @@ from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId
 from orchestrator.cluster.user_commands import Variables, exports, with_variables
 from orchestrator.engine.actions import Converge, StepContext, Wait
-from orchestrator.engine.host import format_command
+from orchestrator.engine.host import format_command, plan_directory
 from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import CommandFailed, CommandTimedOut, CommandVanished, HostError, OtherMachine
 from orchestrator.kube import versions
@@ -25,7 +25,7 @@ from orchestrator.maintenance.etcd.quorum import wait_until_member_may_restart
 from orchestrator.maintenance.host_updates.host_command import LocalFile, has_version
 from orchestrator.maintenance.packages.files.checksums import digest
 from orchestrator.maintenance.packages.steps import job_status, run_job
-from orchestrator.maintenance.rolling.steps import delete_plan_files, left_on_host, plan_directory
+from orchestrator.maintenance.rolling.steps import delete_plan_files, left_on_host
 from orchestrator.shell import invocation, script
 from orchestrator.text import names, printable_line, without_passwords
 from orchestrator.transport.detached import Unit
@@ -47,11 +47,11 @@ _MAX_CHARACTERS = 200
 
 def _working_directory(step: Step[Any]) -> str:
     """Return the directory on the host that receives the user's files, and in which the command runs."""
-    return f"{plan_directory(step)}/files"
+    return f"{plan_directory(step.params.plan)}/files"
 
 
 def _create_working_directory(writer: ClusterWriter, step: Step[Any]) -> None:
-    argv = ["install", "-d", "-m", "700", plan_directory(step), _working_directory(step)]
+    argv = ["install", "-d", "-m", "700", plan_directory(step.params.plan), _working_directory(step)]
     run_command(writer, step.node, argv, timeout_s=_QUICK_S)
 
 
@@ -307,7 +307,7 @@ class RemoveCommandFiles(Converge):
             stop = f"systemctl stop {Unit(step.params.plan, step.params.step).name}"
             return Blocked(f"the command is still running on {step.node}", f"wait for it, or stop it there: {stop}")
         if facts.connection_error:
-            return left_on_host(step, plan_directory(step), facts.connection_error)
+            return left_on_host(step, plan_directory(step.params.plan), facts.connection_error)
         return Needed("files to remove") if facts.has_files else Done("no files are left")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:

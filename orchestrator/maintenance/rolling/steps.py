@@ -9,7 +9,7 @@ from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, RunOnce, StepContext
-from orchestrator.engine.host import STATE
+from orchestrator.engine.host import plan_directory
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import Paused
 from orchestrator.shell import invocation, script
@@ -17,14 +17,9 @@ from orchestrator.shell import invocation, script
 CLEAR = script(__file__, "remove_plan_files.sh")
 
 
-def plan_directory(step: Step[Any]) -> str:
-    """Return the directory of the step's plan on a host."""
-    return f"{STATE}/{step.params.plan}"
-
-
 def delete_plan_files(writer: ClusterWriter, step: Step[Any]) -> None:
     """Delete that directory on the step's host."""
-    run_command(writer, step.node, invocation(CLEAR, directory=plan_directory(step)), timeout_s=30.0)
+    run_command(writer, step.node, invocation(CLEAR, directory=plan_directory(step.params.plan)), timeout_s=30.0)
 
 
 def left_on_host(step: Step[Any], path: str, connection_error: str) -> Done:

@@ -26,7 +26,7 @@ from orchestrator.commands.etcd.rebuild.facts import (
 )
 from orchestrator.commands.etcd.restore.steps import RestoredMemberParams
 from orchestrator.engine.actions import StepContext, Tools, Wait
-from orchestrator.engine.host import STATE
+from orchestrator.engine.host import plan_directory
 from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step, StepFacts
 from orchestrator.errors import FactUnreadable
 from orchestrator.maintenance.backup_store.encryption import decrypt_to_memory
@@ -115,7 +115,7 @@ class UploadFiles(MachineStep):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: MachineState, run: StepContext) -> None:
         params = step.params
-        directory = f"{STATE}/{step.params.plan}"
+        directory = plan_directory(step.params.plan)
         super().apply(writer, step, facts, run)  # runs `script_text`, which claims the machine
         if not _received_recovery_set(facts):
             members = [NewMember(*member) for member in params.members]

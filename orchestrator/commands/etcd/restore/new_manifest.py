@@ -12,7 +12,7 @@ from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.facts.host_manifests import HOST_MANIFESTS, parse_host_manifests
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
-from orchestrator.engine.host import STATE
+from orchestrator.engine.host import plan_directory
 from orchestrator.engine.plan import Step
 from orchestrator.errors import FactUnreadable
 
@@ -37,6 +37,6 @@ def manifest_for_target(reader: ClusterReader, step: Step[Any]) -> Manifest:
 def write_manifest_for_target(writer: ClusterWriter, step: Step[Any]) -> None:
     """Write that manifest to the plan's directory on the host, where `swap_data.sh` finds it."""
     text = manifest_for_target(writer, step).text
-    directory = f"{STATE}/{step.params.plan}"
+    directory = plan_directory(step.params.plan)
     run_command(writer, step.node, ["mkdir", "-p", "-m", "700", "--", directory], timeout_s=30.0)
     writer.host(step.node).write(f"{directory}/etcd.yaml", text.encode(), mode=0o600, owner="", timeout_s=30.0)

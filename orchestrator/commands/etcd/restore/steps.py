@@ -23,7 +23,7 @@ from orchestrator.commands.etcd.restore.kubeadm_config import read_configuration
 from orchestrator.commands.etcd.restore.new_manifest import manifest_for_target, write_manifest_for_target
 from orchestrator.commands.etcd.steps import MAX_QUOTA_USAGE
 from orchestrator.engine.actions import Converge, StepContext
-from orchestrator.engine.host import STATE
+from orchestrator.engine.host import plan_directory
 from orchestrator.engine.plan import (
     Blocked,
     Decision,
@@ -138,7 +138,7 @@ def _restore_data(
     if path is None:
         raise FactUnreadable(f"{params.file} is missing", remedy="start a new restore")
     host = writer.host(step.node)
-    directory = f"{STATE}/{params.plan}"
+    directory = plan_directory(params.plan)
     run_command(writer, step.node, ["mkdir", "-p", "-m", "700", "--", directory], timeout_s=30.0)
     host.send(path, f"{directory}/snapshot.db", mode=0o600, owner="root:root", timeout_s=SEND_S)
     run.guard()

@@ -24,7 +24,7 @@ from orchestrator.cluster.facts.packages import pattern
 from orchestrator.cluster.nodes import find_node
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext
-from orchestrator.engine.host import Completed, check_result
+from orchestrator.engine.host import Completed, check_result, plan_directory
 from orchestrator.engine.plan import (
     Blocked,
     Decision,
@@ -183,7 +183,7 @@ def _copy_cluster_settings(writer: ClusterWriter, step: Step[PrepareMachine.Para
         traits.append("swap")  # the kubelets tolerate swap
     collect = invocation(SETTINGS, minor=minor(target_version(step)), traits=traits)
     archive = run_command(writer, params.source_node, collect, timeout_s=SHORT_S, private=True).stdout
-    _write_private_file(writer, step, f"/var/lib/orchestrator/{params.plan}/added/cluster.tar", archive)
+    _write_private_file(writer, step, f"{plan_directory(params.plan)}/added/cluster.tar", archive)
 
 
 def _read_cluster(reader: ClusterReader, step: Step[Any]) -> ClusterToJoin:
