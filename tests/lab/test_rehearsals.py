@@ -68,7 +68,7 @@ def test_upgrade_of_a_healthy_cluster_passes(rehearse, source):
 @pytest.mark.parametrize(
     ("planted", "found"),
     [
-        ({"needed": 2}, "shop/web"),
+        ({"needed": 2, "more": ["--move-first=never"]}, "shop/web"),  # by default, a new pod would start first
         ({"flags": {"max-requests-inflight": "800"}}, "EditedManifests"),
         ({"arguments": GONE, "flags": GONE}, "PodDisruptionConditions"),
     ],
