@@ -80,6 +80,15 @@ def test_playbook_runs_on_a_copy_that_is_deleted_afterwards(copy, orchestrator, 
     assert made == [409]  # the namespace exists: nothing to try again
 
 
+def test_pod_that_is_replaced_before_its_eviction_is_not_reported_as_missing(copy, orchestrator, production, tmp_path):
+    steps = playbook(tmp_path, "steps:\n- drain: w-1\n")
+
+    result = orchestrator.json("rehearse", steps, "--saved", production(3), "--node-image", "node")
+
+    assert result["ok"]
+    assert result["availability"] == []
+
+
 @pytest.mark.lab_full
 def test_pdb_that_never_allows_an_eviction_fails_the_rehearsal(copy, orchestrator, production, tmp_path):
     steps = playbook(tmp_path, "steps:\n- drain: {nodes: w-1, timeout: 2s, move-first: never}\n")

@@ -40,6 +40,7 @@ from orchestrator.kube.session import Session
 from orchestrator.maintenance.custom_checks import settings as check_settings
 from orchestrator.maintenance.playbooks.file import Task
 from orchestrator.maintenance.reports.availability import availability, unwatched_s
+from orchestrator.maintenance.reports.moving_pods import with_moves_of
 from orchestrator.maintenance.reports.recorder import AvailabilityRecorder
 from orchestrator.maintenance.reports.report import printable_run
 from orchestrator.maintenance.reports.schema import RunDetails
@@ -186,7 +187,7 @@ class Rehearsal:
         with AvailabilityRecorder(api, EventLog(self.directory, NullSink(), self._clock)):
             code, error = self._play(steps, title)
         ended = self._clock.wall()
-        events = event_log.read(self.directory)
+        events = with_moves_of(self._events_of_runs(), event_log.read(self.directory))
         # The run is deleted with the copy, so the fields that would identify it stay empty.
         details = RunDetails(
             id="",
@@ -235,6 +236,10 @@ class Rehearsal:
                     process.send_signal(number)
                 raise
         return code, "".join(error_output).strip()
+
+    def _events_of_runs(self) -> list[tuple[dict[str, Any], ...]]:
+        """Return the events of each run on the copy. Their state directory is below `self.directory`."""
+        return [event_log.read(path.parent) for path in self.directory.glob(f"orchestrator/runs/*/{event_log.FILE}")]
 
     def _runs(self) -> list[RunDetails]:
         """Return the runs of the playbook's commands, without IDs, because they cannot be resumed."""

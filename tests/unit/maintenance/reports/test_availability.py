@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 import pytest
 
 from orchestrator.maintenance.reports.availability import availability, unwatched_s
+from orchestrator.maintenance.reports.moving_pods import with_moves_of
 
 DEPLOYMENT, BUDGET = "Deployment", "PodDisruptionBudget"
 
@@ -224,6 +225,19 @@ def test_shortage_that_ended_during_a_gap_is_not_repeated_by_a_later_move():
     ]
 
     assert table(*events) == ["shop/web 1 of 3 for 10"]
+
+
+def test_moves_of_other_processes_count_but_their_own_recordings_do_not():
+    def drain(second, pod):
+        moving = event(second + 1, "availability.moving", pod=pod, deployment="shop/web")
+        return [started(second), moving, event(second + 5, "availability.moved", pod=pod), ended(second + 6)]
+
+    moves = [below(12, "shop/web", 0, 1), back(14, "shop/web"), below(22, "shop/web", 0, 1), back(24, "shop/web")]
+    recorded = [started(0), watched(0), below(5, "shop/db", 0, 1), *moves, ended(35)]
+
+    events = with_moves_of([drain(20, "shop/web-2"), drain(10, "shop/web-1")], recorded)
+
+    assert table(*events) == ["shop/db 0 of 1 for 30"]
 
 
 def test_silence_of_dead_connections_counts_once_as_unwatched():
