@@ -39,8 +39,7 @@ from orchestrator.kube.objects import ApiObjects
 from orchestrator.kube.session import Session
 from orchestrator.maintenance.custom_checks import settings as check_settings
 from orchestrator.maintenance.playbooks.file import Task
-from orchestrator.maintenance.reports.availability import availability, unwatched_s
-from orchestrator.maintenance.reports.moving_pods import with_moves_of
+from orchestrator.maintenance.reports.availability import availability, unwatched_s, with_moves_of
 from orchestrator.maintenance.reports.recorder import AvailabilityRecorder
 from orchestrator.maintenance.reports.report import printable_run
 from orchestrator.maintenance.reports.schema import RunDetails

@@ -13,6 +13,7 @@ The drain emits `moving` and `moved`; `AvailabilityRecorder` emits the rest.
 
 from __future__ import annotations
 
+import heapq
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from datetime import datetime
@@ -20,6 +21,8 @@ from typing import Any
 
 from orchestrator.maintenance.reports.moving_pods import MovingPods
 from orchestrator.maintenance.reports.schema import RunShortage
+
+_MOVES = ("availability.moving", "availability.moved")
 
 
 def availability(events: Iterable[Mapping[str, Any]]) -> tuple[RunShortage, ...]:
@@ -41,6 +44,18 @@ def unwatched_s(events: Iterable[Mapping[str, Any]]) -> float | None:
     """Return for how many seconds of a run not everything was watched; None if nothing ever was."""
     timeline = _replay(events)
     return round(timeline.unwatched_s, 3) if timeline.was_watched else None
+
+
+def with_moves_of(
+    runs: Iterable[Iterable[Mapping[str, Any]]], recorded: Iterable[Mapping[str, Any]]
+) -> list[Mapping[str, Any]]:
+    """Add the moves in the events of these runs to the events that another process recorded meanwhile."""
+    moves_by_run = [[event for event in run if event["event"] in _MOVES] for run in runs]
+    return list(heapq.merge(*moves_by_run, recorded, key=_time_of))
+
+
+def _time_of(event: Mapping[str, Any]) -> float:
+    return datetime.fromisoformat(event["at"]).timestamp()
 
 
 @dataclass(slots=True)
@@ -120,7 +135,7 @@ class _Timeline:
         self._kinds_unwatched: set[str] = set()  # kinds whose watch is down
 
     def apply(self, event: Mapping[str, Any]) -> None:
-        at = datetime.fromisoformat(event["at"]).timestamp()
+        at = _time_of(event)
         # The time between two processes counts neither as a gap nor as a shortage: the run was stopped.
         is_new_process = event["event"] == "availability.started"
         if self._kinds_unwatched and not is_new_process:

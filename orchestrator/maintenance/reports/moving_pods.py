@@ -6,21 +6,9 @@ counts it, and would seem to have too few Ready pods. `availability.py` describe
 
 from __future__ import annotations
 
-import heapq
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import datetime
 from typing import Any
-
-_MOVES = ("availability.moving", "availability.moved")
-
-
-def with_moves_of(
-    runs: Iterable[Iterable[Mapping[str, Any]]], recorded: Iterable[Mapping[str, Any]]
-) -> list[Mapping[str, Any]]:
-    """Add the moves in the events of these runs to the events that another process recorded meanwhile."""
-    moves_by_run = [[event for event in run if event["event"] in _MOVES] for run in runs]
-    return list(heapq.merge(*moves_by_run, recorded, key=lambda event: datetime.fromisoformat(event["at"])))
 
 
 @dataclass(slots=True)

@@ -4,8 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from orchestrator.maintenance.reports.availability import availability, unwatched_s
-from orchestrator.maintenance.reports.moving_pods import with_moves_of
+from orchestrator.maintenance.reports.availability import availability, unwatched_s, with_moves_of
 
 DEPLOYMENT, BUDGET = "Deployment", "PodDisruptionBudget"
 
