@@ -223,7 +223,7 @@ class Drain:
             return Outcome("never", there, least, None, f"{len(kept)} not evicted")
         if pending := sum(map(fits_nowhere, watch.pods(app).values())):
             # Such workloads are made to wait for their node. `compare` sees that they are whole when it is back.
-            waits = app.rule == "local volume" or (app.rule == "anti-affinity" and least > 0)
+            waits = app.rule == "local volume" or (app.rule in ("anti-affinity", "spread") and least > 0)
             return Outcome("down meanwhile" if waits else "never", there, least, None, f"{pending} pending")
         missing_s = sum((end - start) * max(0, app.replicas - n) for (start, n), (end, _) in pairwise(counts))
         if self._on_node(app):
