@@ -45,7 +45,8 @@ def members_to_check(etcd: EtcdFacts) -> tuple[Member, ...]:
     old_ids = _ids_older_than(etcd, REPAIRS_MEMBER_LIST_SINCE)  # from that version on, etcd repairs the copy itself
     if not old_ids:
         return ()
-    return tuple(member for member in etcd.members if member.id in old_ids or member.id not in etcd.status_by_id)
+    with_database = (member for member in etcd.members if member.started)
+    return tuple(member for member in with_database if member.id in old_ids or member.id not in etcd.status_by_id)
 
 
 def findings(etcd: EtcdFacts, survey: MembershipSurvey, commands: RepairCommands) -> Iterator[Finding]:

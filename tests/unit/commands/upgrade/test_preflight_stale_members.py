@@ -31,15 +31,20 @@ def survey(**second_member):
     return MembershipSurvey(by_host | {"cp2": replace(by_host["cp2"], **second_member)})
 
 
-def check(membership, *, version="3.5.21", to=("v1.34.1",), down=()):
+def check(membership, *, version="3.5.21", to=("v1.34.1",), down=(), added=()):
     hosts = [at(plane(member.name), parse("v1.33.1")) for member in MEMBERS]
     facts = etcd(3, version=version, down=down)
+    facts = replace(facts, members=(*facts.members, *added))
     return found(situation(*hosts, to=tuple(map(parse, to)), etcd=facts, membership=membership), "EtcdVersion")
 
 
 @pytest.mark.parametrize("version", ["3.5.16", "3.5.21", "3.5.25"])
 def test_consistent_members_pass(version):
     assert check(survey(), version=version) == []
+
+
+def test_member_that_never_started_has_no_database_to_check():
+    assert check(survey(), added=[Member(4, peer_urls=("https://cp4:2380",), learner=True)]) == []
 
 
 @pytest.mark.parametrize(
