@@ -96,6 +96,8 @@ class RunKind(NamedTuple):
     close_earlier_runs: FunctionName = ""
     #: `(plan, history, error)`: return a further hint for a failed run, such as how to roll back, or "".
     error_hint: FunctionName = ""
+    #: `(plan, history)`: for a run that restores a snapshot, return whether etcd has started on the restored data.
+    has_started_etcd: FunctionName = ""
     #: `(app, run, default_resume)`: wrap `default_resume(run)`, and return its outcome.
     resume_wrapper: FunctionName = ""
     #: `(app, outcome, *, shown)`: return the `ResultDetails` of a resumed run.

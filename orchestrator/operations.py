@@ -175,6 +175,7 @@ class App(Connection):
         if not stored.ended:
             self.settings = replace(self.settings, owner=stored.meta.get("owner") or self.settings.owner)
             self.use_cluster_of_run(stored)
+            self._refuse_snapshot_with_old_ca(stored)
             with runs.open_journal(stored.run, self.clock.wall) as journal:
                 self._execute(journal, resumed=True)
         return RunOutcome(DONE, stored.plan, stored.run, previews=(), took_s=self.clock.now() - began)
@@ -231,6 +232,17 @@ class App(Connection):
                 yield journal
             finally:
                 self._journal_to_undo = None
+
+    def _refuse_snapshot_with_old_ca(self, run: Contents) -> None:
+        """Refuse a restore whose snapshot was checked against a CA that has been replaced, unless it is in use."""
+        has_started_etcd = run_kind(run.plan.kind).has_started_etcd
+        if not has_started_etcd or load(has_started_etcd)(run.plan, run.history):
+            return
+        if not is_of_cluster(run, self.session):
+            raise Refused(
+                f"run {run.run} cannot be resumed: the CA has been replaced since it checked its snapshot",
+                remedy=f"start a new restore; to choose a snapshot: {suggest.orchestrator('etcd list')}",
+            )
 
     def _refuse_return_to_old_ca(self, run: Contents) -> None:
         if run_kind(run.plan.kind).undo_restores_data and not is_of_cluster(run, self.session):

@@ -7,13 +7,14 @@ import errno
 import fcntl
 import os
 import sys
+from collections.abc import Mapping
 from pathlib import Path
 
 
-def user_directory(variable: str, *default: str) -> Path:
+def user_directory(variable: str, *default: str, environment: Mapping[str, str] = os.environ) -> Path:
     """Return `orchestrator` below the directory that an XDG variable sets, or below `default` in the user's home."""
     # Source: XDG Base Directory Specification: relative paths in these variables are ignored.
-    base = Path(os.environ.get(variable, ""))
+    base = Path(environment.get(variable, ""))
     return (base if base.is_absolute() else Path.home().joinpath(*default)) / "orchestrator"
 
 

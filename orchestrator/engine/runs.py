@@ -79,9 +79,9 @@ class RunSummary:
         return self.state in ("running", "stopped", "failed") and not self.nothing_to_resume
 
 
-def root() -> Path:
-    """Return the directory of all runs."""
-    return user_directory("XDG_STATE_HOME", ".local", "state") / "runs"
+def root(environment: Mapping[str, str] = os.environ) -> Path:
+    """Return the directory of all runs, for this process or for one with another environment."""
+    return user_directory("XDG_STATE_HOME", ".local", "state", environment=environment) / "runs"
 
 
 def snapshots() -> Path:

@@ -40,6 +40,7 @@ FEATURE = Feature(
             undo_restores_data=True,
             undo_consequences="commands.etcd.restore.summary:restore_undo_consequences",
             error_hint="commands.etcd.restore.plan:old_ca_hint",
+            has_started_etcd="commands.etcd.restore.plan:has_started_etcd",
             resume_wrapper="commands.etcd.recovery.cli:resume_restore",
             result="commands.etcd.recovery.cli:resumed_restore_result",
         ),

@@ -26,7 +26,7 @@ from orchestrator.commands.rehearse.copy_plan import CopyPlan
 from orchestrator.commands.rehearse.kind import KindCluster
 from orchestrator.commands.rehearse.production import Production
 from orchestrator.decoding import convert
-from orchestrator.engine import event_log
+from orchestrator.engine import event_log, runs
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.event_log import EventLog
 from orchestrator.engine.events import NullSink
@@ -237,8 +237,8 @@ class Rehearsal:
         return code, "".join(error_output).strip()
 
     def _events_of_runs(self) -> list[tuple[dict[str, Any], ...]]:
-        """Return the events of each run on the copy. Their state directory is below `self.directory`."""
-        return [event_log.read(path.parent) for path in self.directory.glob(f"orchestrator/runs/*/{event_log.FILE}")]
+        """Return the events of each run on the copy."""
+        return [event_log.read(directory) for directory in runs.root(self._environment()).glob("*")]
 
     def _runs(self) -> list[RunDetails]:
         """Return the runs of the playbook's commands, without IDs, because they cannot be resumed."""

@@ -376,7 +376,6 @@ def _wait_for_pods(app: App, outcome: RunOutcome) -> int:
 
 def resume_restore(app: App, run: str, continue_run: Callable[[str], RunOutcome]) -> RunOutcome:
     """Resume a restore with `continue_run`. If it fails early, undo it."""
-    restores.refuse_resume_with_old_ca(app, run)
     try:
         return continue_run(run)
     except OrchestratorError as err:

@@ -11,13 +11,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.facts.kubeadm import cluster_name
 from orchestrator.cluster.facts.services import API_SERVER
-from orchestrator.cluster.inventory import is_of_cluster
 from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.commands.etcd.drill import command as drills
 from orchestrator.commands.etcd.restore import downtime
@@ -40,7 +38,7 @@ from orchestrator.commands.etcd.restore.warnings import restore_warnings
 from orchestrator.engine import journal, runs
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
-from orchestrator.errors import ApiError, Refused
+from orchestrator.errors import ApiError
 from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups.decryption import check as decryption
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, default_directory
@@ -216,19 +214,6 @@ def _cluster_name(app: Connection, record: Record | None, snapshot_configuration
     if record:
         return record.cluster
     return cluster_name(snapshot_configuration) if snapshot_configuration else "this cluster"
-
-
-def refuse_resume_with_old_ca(app: Connection, run: str) -> None:
-    """Refuse a restore whose snapshot was checked against a CA that has been replaced since, unless it is in use."""
-    contents = journal.read(runs.directory(run))
-    if contents.ended or planner.has_started_etcd(contents.plan, contents.history):
-        return
-    app.use_cluster_of_run(contents)
-    if not is_of_cluster(contents, app.session):
-        raise Refused(
-            f"run {run} cannot be resumed: the CA has been replaced since it checked its snapshot",
-            remedy=f"start a new restore; to choose a snapshot: {suggest.orchestrator('etcd list')}",
-        )
 
 
 def failed_early(run: str) -> bool:
