@@ -20,6 +20,7 @@ from orchestrator.cluster.inventory import is_of_cluster
 from orchestrator.cluster.node_lock import (
     FilteredSink,
     NodeLock,
+    delete_lease_if,
     deleting_stale_lease,
     hold_api_lock_too,
     restored_since,
@@ -213,9 +214,10 @@ class App(Connection):
             outcome = self.perform(plan, on_preview=on_preview, on_ready=lambda: on_ready(plan))
             if not abandon and _must_stay_open(stored, outcome):
                 return replace(outcome, kept_open=stored.run)
-            if self.settings.dry_run is DryRun.NONE and not outcome.run:  # otherwise, `perform` has done both
+            if self.settings.dry_run is DryRun.NONE and not outcome.run:  # otherwise, `perform` has done all this
                 self._close(journal, plan)
                 announce_undo(self, stored.run)
+                self._delete_locks_of(stored)
         return outcome
 
     @contextlib.contextmanager
@@ -273,6 +275,16 @@ class App(Connection):
     def _close(self, undone: Journal, undo_plan: Plan) -> None:
         undone.mark(_UNDONE)
         delete_files_of(read(runs.directory(undone.run)), undo_plan, self.writer, self.sink)
+
+    def _delete_locks_of(self, run: Contents) -> None:
+        """Delete the locks that a killed run has left. Its journal must be open, so that nobody resumes it."""
+        if run.ended:
+            return
+        with contextlib.suppress(OrchestratorError):  # the next run then takes them over
+            plan = with_typed_params(run.plan, self.actions)
+            delete_lease_if(self._api_lock(plan), lambda lease: lease.run == run.run)
+            if lock_node(plan):
+                delete_lease_if(self._lock(plan), lambda lease: lease.run == run.run)
 
     def _has_process_exited(self, run: str) -> bool:
         """Return whether a run's process is gone, so that its lock on the cluster can be taken over at once."""

@@ -152,9 +152,9 @@ def deleting_stale_lease(store: LeaseStore, is_stale: Callable[[LeaseRecord], bo
     try:
         yield
     except OrchestratorError:
-        _delete_lease_if(store, is_stale)
+        delete_lease_if(store, is_stale)
         raise
-    _delete_lease_if(store, is_stale)
+    delete_lease_if(store, is_stale)
 
 
 def restored_since(began: float) -> Callable[[LeaseRecord], bool]:
@@ -162,8 +162,9 @@ def restored_since(began: float) -> Callable[[LeaseRecord], bool]:
     return lambda record: not record.is_held(began)
 
 
-def _delete_lease_if(store: LeaseStore, is_stale: Callable[[LeaseRecord], bool]) -> None:
-    with contextlib.suppress(ApiError):  # the next run then takes it over
+def delete_lease_if(store: LeaseStore, is_stale: Callable[[LeaseRecord], bool]) -> None:
+    """Delete a stale lease. If that fails, the next run takes the lease over."""
+    with contextlib.suppress(ApiError):
         record = store.read()
         if record is not None and is_stale(record):
             store.delete(record)

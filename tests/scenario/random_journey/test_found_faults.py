@@ -2,6 +2,7 @@
 
 import json
 from contextlib import closing
+from dataclasses import replace
 
 import pytest
 
@@ -32,6 +33,15 @@ class KilledAtTheEnd(Life):
             super().write(fd, line)
         self.dead = is_last
         self.check()
+
+
+class KilledWithTheLock(Life):
+    """Dies before the journal has its first step."""
+
+    def write(self, fd, line):
+        self.dead = json.loads(line)["kind"] != "plan"
+        self.check()
+        super().write(fd, line)
 
 
 def temporary_files(host):
@@ -177,3 +187,28 @@ def test_upgrade_is_not_complete_while_the_last_node_runs_its_old_kubelet(simula
     simulation.run(f"{UPGRADE} --accept UnfinishedPackages")
 
     assert host.running == NEW
+
+
+@pytest.mark.parametrize("line", ["drain node-1 --yes", "cluster stop --yes"])
+def test_undo_with_nothing_to_revert_releases_the_locks_of_the_killed_run(simulation, line):
+    with pytest.raises(Crash):
+        simulation.run(line, life=KilledWithTheLock())
+    assert simulation.site.leases.record
+
+    simulation.run("undo last --dry-run")
+    assert simulation.site.leases.record
+    simulation.run("undo last --yes")
+
+    assert simulation.site.leases.record is None
+    assert simulation.host_lock.record is None
+
+
+def test_undo_with_nothing_to_revert_leaves_the_lock_of_another_run(simulation):
+    with pytest.raises(Crash):
+        simulation.run("drain node-1 --yes", life=KilledWithTheLock())
+    leases = simulation.site.leases
+    other = leases.put(replace(leases.record, run="reboot-20261231-0200-0000", holder="ci@runner"))
+
+    simulation.run("undo last --yes")
+
+    assert leases.record == other
