@@ -214,10 +214,9 @@ class App(Connection):
             outcome = self.perform(plan, on_preview=on_preview, on_ready=lambda: on_ready(plan))
             if not abandon and _must_stay_open(stored, outcome):
                 return replace(outcome, kept_open=stored.run)
-            if self.settings.dry_run is DryRun.NONE and not outcome.run:  # otherwise, `perform` has done all this
+            if self.settings.dry_run is DryRun.NONE and not outcome.run:  # otherwise, `perform` has done both
                 self._close(journal, plan)
                 announce_undo(self, stored.run)
-                self._delete_locks_of(stored)
         return outcome
 
     @contextlib.contextmanager
@@ -273,13 +272,14 @@ class App(Connection):
                 self._close(journal, plan)
 
     def _close(self, undone: Journal, undo_plan: Plan) -> None:
+        run = read(runs.directory(undone.run))
         undone.mark(_UNDONE)
-        delete_files_of(read(runs.directory(undone.run)), undo_plan, self.writer, self.sink)
+        delete_files_of(run, undo_plan, self.writer, self.sink)
+        if not run.ended:
+            self._delete_locks_of(run)
 
     def _delete_locks_of(self, run: Contents) -> None:
-        """Delete the locks that a killed run has left. Its journal must be open, so that nobody resumes it."""
-        if run.ended:
-            return
+        """Delete the locks that a killed run has left, and that its undo did not need to take over."""
         with contextlib.suppress(OrchestratorError):  # the next run then takes them over
             plan = with_typed_params(run.plan, self.actions)
             delete_lease_if(self._api_lock(plan), lambda lease: lease.run == run.run)

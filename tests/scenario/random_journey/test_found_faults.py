@@ -212,3 +212,12 @@ def test_undo_with_nothing_to_revert_leaves_the_lock_of_another_run(simulation):
     simulation.run("undo last --yes")
 
     assert leases.record == other
+
+
+def test_undo_releases_a_lock_that_it_does_not_need_itself(simulation):
+    simulation.kill("cluster stop --yes", after="save")
+    assert simulation.host_lock.record
+
+    simulation.run("undo last --yes")
+
+    assert simulation.host_lock.record is None
