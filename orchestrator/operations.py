@@ -30,7 +30,7 @@ from orchestrator.engine.actions import Action, Actions, Tools
 from orchestrator.engine.event_log import EventLog
 from orchestrator.engine.events import Event, Sink
 from orchestrator.engine.journal import Contents, Journal, read
-from orchestrator.engine.lease import Lease, LeaseStore, in_thread
+from orchestrator.engine.lease import Lease, LeaseRecord, LeaseStore, in_thread
 from orchestrator.engine.plan import Blocked, Decision, Done, Lane, Plan, display_title
 from orchestrator.engine.runner import Preview, execute, preview, with_typed_params
 from orchestrator.engine.stopping import stopping
@@ -235,7 +235,7 @@ class App(Connection):
                 self._journal_to_undo = None
 
     def _refuse_snapshot_with_old_ca(self, run: Contents) -> None:
-        """Refuse a restore whose snapshot was checked against a CA that has been replaced, unless it is in use."""
+        """Refuse a restore that has yet to start etcd, if its snapshot was checked against an earlier CA."""
         has_started_etcd = run_kind(run.plan.kind).has_started_etcd
         if not has_started_etcd or load(has_started_etcd)(run.plan, run.history):
             return
@@ -273,18 +273,25 @@ class App(Connection):
 
     def _close(self, undone: Journal, undo_plan: Plan) -> None:
         run = read(runs.directory(undone.run))
+        if not run.ended:
+            self._delete_locks_of(run, undo_plan)
         undone.mark(_UNDONE)
         delete_files_of(run, undo_plan, self.writer, self.sink)
-        if not run.ended:
-            self._delete_locks_of(run)
 
-    def _delete_locks_of(self, run: Contents) -> None:
-        """Delete the locks that a killed run has left, and that its undo did not need to take over."""
-        with contextlib.suppress(OrchestratorError):  # the next run then takes them over
+    def _delete_locks_of(self, run: Contents, undo_plan: Plan) -> None:
+        """Delete the locks that a killed run has left, and that its undo did not need to take over.
+
+        A host that the undo has not visited may be down. Its lock is left to the next run, which takes it over.
+        """
+
+        def is_left_over(lease: LeaseRecord) -> bool:
+            return lease.run == run.run and (run.run == self._dead_run or not lease.is_held(self.clock.wall()))
+
+        with contextlib.suppress(OrchestratorError):  # as for a run of a newer version, with unknown steps
             plan = with_typed_params(run.plan, self.actions)
-            delete_lease_if(self._api_lock(plan), lambda lease: lease.run == run.run)
-            if lock_node(plan):
-                delete_lease_if(self._lock(plan), lambda lease: lease.run == run.run)
+            delete_lease_if(self._api_lock(plan), is_left_over)
+            if (node := lock_node(plan)) and node in undo_plan.nodes():
+                delete_lease_if(self._lock(plan), is_left_over)
 
     def _has_process_exited(self, run: str) -> bool:
         """Return whether a run's process is gone, so that its lock on the cluster can be taken over at once."""

@@ -190,7 +190,7 @@ def test_upgrade_is_not_complete_while_the_last_node_runs_its_old_kubelet(simula
 
 
 @pytest.mark.parametrize("line", ["drain node-1 --yes", "cluster stop --yes"])
-def test_undo_with_nothing_to_revert_releases_the_locks_of_the_killed_run(simulation, line):
+def test_undo_with_nothing_to_revert_releases_the_lock_of_the_killed_run(simulation, line):
     with pytest.raises(Crash):
         simulation.run(line, life=KilledWithTheLock())
     assert simulation.site.leases.record
@@ -200,7 +200,6 @@ def test_undo_with_nothing_to_revert_releases_the_locks_of_the_killed_run(simula
     simulation.run("undo last --yes")
 
     assert simulation.site.leases.record is None
-    assert simulation.host_lock.record is None
 
 
 def test_undo_with_nothing_to_revert_leaves_the_lock_of_another_run(simulation):
@@ -212,6 +211,30 @@ def test_undo_with_nothing_to_revert_leaves_the_lock_of_another_run(simulation):
     simulation.run("undo last --yes")
 
     assert leases.record == other
+
+
+def test_undo_leaves_a_lock_that_the_run_may_still_renew_on_another_machine(simulation):
+    with pytest.raises(Crash):
+        simulation.run("drain node-1 --yes", life=KilledWithTheLock())
+    with runs.open_journal(runs.resolve("last"), simulation.site.clock.wall) as shared_journal:
+        shared_journal.mark("resumed", machine="another machine")
+
+    simulation.run("undo last --yes")
+
+    assert simulation.site.leases.record
+
+
+def test_undo_with_nothing_to_revert_does_not_wait_for_the_host_with_the_lock(simulation):
+    site = simulation.site
+    site.alarms = [{"memberID": 1, "alarm": 1}]  # NOSPACE
+    with pytest.raises(Crash):
+        simulation.run("etcd disarm --yes", life=KilledWithTheLock())
+    site.machines["cp-1"].power_off()
+    began = site.clock.now()
+
+    simulation.run("undo last --yes")
+
+    assert site.clock.now() == began
 
 
 def test_undo_releases_a_lock_that_it_does_not_need_itself(simulation):
