@@ -285,6 +285,7 @@ class App(Connection):
         """
 
         def is_left_over(lease: LeaseRecord) -> bool:
+            # Not `_has_process_exited`: in a resumed undo, that would wait for the journal that this process has open.
             return lease.run == run.run and (run.run == self._dead_run or not lease.is_held(self.clock.wall()))
 
         with contextlib.suppress(OrchestratorError):  # as for a run of a newer version, with unknown steps
