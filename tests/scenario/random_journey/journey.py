@@ -47,6 +47,8 @@ class Journey:
         self.expected = Expected(self.site.kubernetes, frozenset(self.site.nodes))
         self.steps, self.screens = [], []
         self.stages = self.faults = 0
+        #: Held by a run that succeeded in spite of its fault, and may not have reached the API to release it.
+        self._excused_lock = None
 
     def travel(self, faults):
         """Run random operations until this many have met their fault."""
@@ -74,6 +76,8 @@ class Journey:
         if finished:
             self.expected = replace(self.expected, **stage.changes)
         found = problems(self.site, self.expected) + [f"run {run.id} is open" for run in runs.listing() if run.open]
+        if (lock := self.site.leases.record) and lock != self._excused_lock and not self.expected.stopped:
+            found.append(f"run {lock.run} has left the cluster's lock")
         if finished and not stage.has_effect():
             found.append("the operation did not have its effect")
         assert not found, "; ".join(found)
@@ -129,6 +133,8 @@ class Journey:
             succeeded = bool(re.search(r"state +finished", report.out))
         else:
             pause_s += RECOVERY_S
+        if succeeded and life.has_struck:
+            self._excused_lock = self.site.leases.record
         life.end_fault()
         self.site.pass_time(pause_s)
         return succeeded, life
