@@ -11,4 +11,5 @@ case $1 in
   *) [ -n "$stored_version" ] || exit 44; [ "$stored_version" = "$2" ] || exit 41 ;;
 esac
 if [ "$1" = delete ]; then rm -f -- "$file"; exit; fi
-printf '%s\n' "$3" > "$file.new" && sync -d "$file.new" && mv -- "$file.new" "$file"
+printf '%s\n' "$3" > "$file.new" && sync -d "$file.new" && mv -- "$file.new" "$file" \
+  || { rm -f -- "$file.new"; exit 1; }

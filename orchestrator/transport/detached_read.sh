@@ -18,7 +18,8 @@ while :; do
   if [ ! -e "$dir/started" ]; then echo absent - 0 0; exit 0; fi
   # Check `alive` before `rc`, or a command that exits in between would seem to have vanished.
   state="vanished -"; if alive "$dir"; then state="running -"; fi
-  if [ -e "$dir/rc" ]; then state="ended $(cat "$dir/rc")"; fi
+  # Releases before 0.3.0 leave an empty `rc` on a full disk.
+  if [ -s "$dir/rc" ]; then state="ended $(cat "$dir/rc")"; fi
   if [ -e "$dir/rc" ] && [ -e "$dir/timed_out" ]; then state="late -"; fi
   sizes
   [ "$state" = "running -" ] && [ "$out_bytes" -le 0 ] && [ "$err_bytes" -le 0 ] || break

@@ -19,7 +19,7 @@ alive() {
 hold() (
   file=$(hold_of "$1"); umask 022; mkdir -p -- "$(drop_ins "$1")"
   printf '%s\n' "# orchestrator keeps this unit down until $plan is resumed or undone." '[Unit]' \
-    "ConditionPathExists=!$file" > "$file.new"
+    "ConditionPathExists=!$file" > "$file.new" || { rm -f -- "$file.new"; exit 1; }
   sync -d -- "$file.new"; mv -- "$file.new" "$file"; rm -f -- "$file.gone"
   sync -d -- "$(drop_ins "$1")" /etc/systemd/system
   systemctl daemon-reload

@@ -30,6 +30,17 @@ def test_kubelet_is_held_down_before_containers_stop_and_starts_again(host):
     ]
 
 
+def test_nothing_stops_if_the_drop_in_cannot_be_written(host):
+    host.path(HOLD).parent.mkdir(parents=True)
+    host.path(f"{HOLD}.new").symlink_to("/dev/full")
+
+    stopped = host.invoke("commands/cluster/halt.sh", units="kubelet.service", wait_limit_s="5", containers=["c1=20"])
+
+    assert stopped.returncode == 1
+    assert list(host.path(HOLD).parent.iterdir()) == []
+    assert [call for call in host.calls() if call.split()[1] == "stop"] == []
+
+
 def test_only_storage_volumes_are_unmounted_the_newest_first_and_lazily_if_busy(host):
     mounts = ("/", DEVICE, "/var/lib/kubelet/pods/u1/volumes/kubernetes.io~projected/token", VOLUME)
     host.write("/proc/1/mounts", "".join(f"device {path} ext4 rw 0 0\n" for path in mounts))
@@ -56,6 +67,16 @@ def test_record_is_replaced_and_private(host):
 
     [record] = host.path("/var/lib/new").iterdir()
     assert (record.read_text(), record.stat().st_mode & 0o777) == ("second", 0o600)
+
+
+def test_record_that_cannot_be_written_leaves_no_file(host):
+    host.path("/var/lib/new").mkdir(parents=True)
+    host.path("/var/lib/new/record.new").symlink_to("/dev/full")
+
+    done = host.invoke("commands/cluster/write_record.sh", file="/var/lib/new/record", stdin="first")
+
+    assert "No space left on device" in done.stderr
+    assert (done.returncode, list(host.path("/var/lib/new").iterdir())) == (1, [])
 
 
 @pytest.mark.parametrize(("failing_call", "client"), [(0, "crictl"), (2, ""), (3, "")])
