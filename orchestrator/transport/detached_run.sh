@@ -19,7 +19,7 @@ read -r begun _ < /proc/uptime
 rc=$?
 read -r ended _ < /proc/uptime
 # These are the exit codes of the implementations of timeout(1). The command may use them too, so check the time.
-case $rc in 124 | 125 | 137 | 143) [ "$((${ended%.*} - ${begun%.*}))" -lt "$2" ] || : > timed_out ;; esac
+case $rc in 124 | 125 | 137 | 143) [ "$((${ended%.*} - ${begun%.*}))" -lt "$2" ] || true > timed_out ;; esac
 # `<>` does not truncate, so the file keeps its block.
 echo "$rc" 1<> "rc.$$" || exit
 sync -d "rc.$$" stdout stderr

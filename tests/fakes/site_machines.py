@@ -623,6 +623,8 @@ class FakeMachine:
         if self.faults.get("kubeadm") == "fails late":
             errand.say("error: error execution phase kubelet-config", error=True)
             return 1
+        if self.faults.get("kubeadm") == "output lost":  # to a full disk
+            return 1
         if self.faults.get("kubeadm") == "killed late":
             errand.say("\t[WARNING ContainerRuntimeVersion]: You must update your container runtime", error=True)
             errand.say("Killed", error=True)

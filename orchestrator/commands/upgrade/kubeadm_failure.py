@@ -17,8 +17,12 @@ def describe_failure(reader: ClusterReader, node: str, argv: list[str], done: Co
     lines = [line for line in stderr.splitlines() if line.strip()]
     errors = [line for line in lines if "[ERROR" in line or line.startswith("error:")] or lines[-1:]
     command = " ".join(argv[:3])  # `kubeadm upgrade apply` or `kubeadm upgrade node`
-    reason = " ".join(errors[-3:]).strip()[:600]
-    state = describe_node_state(reader, node, f"{stdout}\n{stderr}")
+    if errors:
+        reason = " ".join(errors[-3:]).strip()[:600]
+        state = describe_node_state(reader, node, f"{stdout}\n{stderr}")
+    else:  # the rest of the output may be incomplete too, so it does not show what kubeadm changed
+        reason = "its error message is missing; the host's disk may be full"
+        state = static_pods.describe_static_pods(reader, node)
     log = f"\nfull output: {done.log}" if done.log else ""
     return f"{node}: `{command}` failed with exit code {done.rc}: {reason}\n{state}{log}"
 

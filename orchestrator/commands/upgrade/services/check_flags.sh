@@ -49,7 +49,7 @@ drop_item() {
     gsub("([a-z]+:)?" name "(=[a-zA-Z01]+)?(,|$)", ""); sub(/,$/, "")
   } 1'
   if [ "$component" != etcd ] && grep -q -s -w -F -e "$1" "$config"; then
-    sed -E -e "s/\"?$1\"? *: *(true|false) *,?//" -e 's/, *\}/}/' "$config" > "$dir/config.next"
+    sed -E -e "s/\"?$1\"? *: *(true|false) *,?//" -e 's/, *\}/}/' "$config" > "$dir/config.next" || exit
     mv "$dir/config.next" "$dir/config"; config=$dir/config
     drop_flag config; echo "arg --config=$config" >> "$dir/settings"
   fi

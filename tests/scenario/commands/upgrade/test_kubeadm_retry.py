@@ -23,3 +23,17 @@ def test_kubeadm_only_starts_once_the_scheduler_has_a_leader(tmp_path, monkeypat
     simulation.run("resume last", life=At(("start",), record_lease_age))
 
     assert lease_ages == [0]
+
+
+def test_failure_without_an_error_message_makes_no_claims_from_the_output(tmp_path, monkeypatch):
+    site = kubeadm_cluster()
+    site.machines["cp-1"].faults["kubeadm"] = "output lost"
+
+    failure = Simulation(site, tmp_path, monkeypatch).run(
+        "upgrade apply --to 1.37 --no-try-data --yes cp-1", code=CommandFailed.exit_code
+    )
+
+    screen = " ".join(failure.err.split())
+    assert "failed with exit code 1: its error message is missing; the host's disk may be full" in screen
+    assert "kubeadm replaced" not in screen
+    assert "kube-scheduler v1.37.2" in screen
