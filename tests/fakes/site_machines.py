@@ -66,6 +66,12 @@ OFFERS = {"1.36": ("1.36.3",), "1.37": ("1.37.2",), "1.38": ("1.38.1",)}
 RESTARTS_AFTER_S, RESTARTS_FOR_S = 3.0, 5.0
 #: After API downtime, clients watch pods again after this delay.
 DEAF_FOR_S = 20.0
+#: Fault -> exit code and standard error of a kubeadm that fails after it has replaced the manifests.
+_LATE_KUBEADM_FAILURES = {
+    "fails late": (1, ["error: error execution phase kubelet-config"]),
+    "output lost": (1, []),  # to a full disk
+    "killed late": (137, ["\t[WARNING ContainerRuntimeVersion]: You must update your container runtime", "Killed"]),
+}
 #: A leader's Lease expires this long after its last renewal.
 LEADS_FOR_S = 15.0
 FOLLOWERS = 10
@@ -620,15 +626,11 @@ class FakeMachine:
             if mode == "apply":
                 self.site.kubernetes = version
         yield 3.0
-        if self.faults.get("kubeadm") == "fails late":
-            errand.say("error: error execution phase kubelet-config", error=True)
-            return 1
-        if self.faults.get("kubeadm") == "output lost":  # to a full disk
-            return 1
-        if self.faults.get("kubeadm") == "killed late":
-            errand.say("\t[WARNING ContainerRuntimeVersion]: You must update your container runtime", error=True)
-            errand.say("Killed", error=True)
-            return 137
+        if failure := _LATE_KUBEADM_FAILURES.get(self.faults.get("kubeadm")):
+            rc, errors = failure
+            for line in errors:
+                errand.say(line, error=True)
+            return rc
         skipped = ",".join(word.partition("=")[2] for word in words if word.startswith("--skip-phases=")).split(",")
         if "kubelet-config" not in skipped:
             self.settings = version
