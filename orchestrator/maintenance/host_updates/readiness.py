@@ -14,8 +14,9 @@ from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.shell import script
 from orchestrator.text import elapsed, names
 
-#: What a reboot would change on a host, and what else is active there.
-READINESS = define("readiness", script(__file__, "readiness.sh"), 60.0)
+#: What a reboot would change on a host, and what else is active there. The script starts many processes, so it takes
+#: minutes on a slow or overloaded host.
+READINESS = define("readiness", script(__file__, "readiness.sh"), 300.0)
 #: Only the second part: package managers and shutdown inhibitors.
 ACTIVITY = define("others", script(__file__, "other_activity.sh"), 30.0)
 
