@@ -24,6 +24,8 @@ _PARAMETERS = re.compile(r"^# Parameters: (.+)$", re.MULTILINE)
 _WRAPPERS = re.compile(r"^# Runs after: (.+)$", re.MULTILINE)
 #: Does not match the two declarations above, which are read from the loaded script later.
 _COMMENT_OR_BLANK = re.compile(r"^ *(#(?! Parameters: | Runs after: ).*)?\n", re.MULTILINE)
+#: The scripts that were loaded, for error messages.
+_NAME_BY_TEXT: dict[str, str] = {}
 
 
 @cache
@@ -41,8 +43,15 @@ def script(module: str, *names: str) -> str:
         included.add(path)
         return _SOURCE.sub(lambda line: read(_ROOT / line[1]), path.read_text(encoding="utf-8"))
 
-    text = "".join(read(Path(module).parent / name) for name in names)
-    return _COMMENT_OR_BLANK.sub("", text)
+    paths = [Path(module).parent / name for name in names]
+    text = _COMMENT_OR_BLANK.sub("", "".join(read(path) for path in paths))
+    _NAME_BY_TEXT[text] = f"{paths[-1].parent.name}/{paths[-1].name}"
+    return text
+
+
+def script_name(argv: Sequence[str]) -> str | None:
+    """Return the name of the script that a command line runs after any wrappers; None if `script` did not load it."""
+    return next((_NAME_BY_TEXT[word] for word in reversed(argv) if word in _NAME_BY_TEXT), None)
 
 
 def chain(text: str) -> list[str]:

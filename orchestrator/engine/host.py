@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Protocol, Required, TypedDict, TypeVar, Unpack
 
 from orchestrator.errors import CommandFailed
+from orchestrator.shell import script_name
 from orchestrator.text import without_passwords
 
 T = TypeVar("T")
@@ -196,7 +197,9 @@ def format_command(argv: Sequence[str], most: int = 120) -> str:
 
 
 def describe_command(argv: Sequence[str]) -> str:
-    """Name a command in an error. The beginning of a shell script is a comment, which would only confuse."""
+    """Name a command in an error. A script is not quoted, because its first lines say little."""
+    if name := script_name(argv):
+        return f"the script {name}"
     has_script = any("\n" in word.strip() for word in argv)
     if has_script:
         return "a script"
@@ -209,8 +212,12 @@ def check_result(host: Host, done: Completed, *, remedy: str = "") -> Completed:
         return done
     # Mask a longer tail than is shown: a URL that is cut off in its password would no longer be recognized as one.
     output = without_passwords((done.stderr.strip() or done.stdout.strip())[-4096:].decode(errors="replace"))
+    if not remedy:
+        remedy = f"run the command on {host.name}, fix the problem, and try again"
+        if script_name(done.argv):  # it is not a file on the host
+            remedy = f"fix the problem on {host.name}, and try again"
     raise CommandFailed(
         f"{host.name}: {describe_command(done.argv)} exited with code {done.rc}: {output[-256:] or 'no output'}",
-        remedy=remedy or f"run the command on {host.name}, fix the problem, and try again",
+        remedy=remedy,
         rc=done.rc,
     )

@@ -11,6 +11,7 @@ from lab.installation import CHECKOUT
 from orchestrator import errors
 from orchestrator.engine.host import Completed, check_result
 from orchestrator.errors import ApiConflict, ApiError, BadUsage, CommandFailed, OrchestratorError, Refused
+from orchestrator.shell import command_line, script
 
 
 def below(kind):
@@ -116,3 +117,16 @@ def test_failed_script_is_not_quoted():
 
     assert "Restart" not in str(failed.value)
     assert "the kubelet does not run" in str(failed.value)
+
+
+def test_failed_script_of_the_program_is_named_without_its_wrappers(tmp_path):
+    (tmp_path / "kubelet").mkdir()
+    (tmp_path / "kubelet/restart.sh").write_text("# Runs after: maintenance/etcd/with_member.sh\nexit 6\n")
+    text = script(str(tmp_path / "kubelet/module.py"), "restart.sh")
+    done = Completed(tuple(command_line(text)), 6, b"", b"no such unit", 0.1)
+
+    with pytest.raises(errors.CommandFailed) as failed:
+        check_result(SimpleNamespace(name="node-1"), done)
+
+    assert str(failed.value) == "node-1: the script kubelet/restart.sh exited with code 6: no such unit"
+    assert failed.value.remedy == "fix the problem on node-1, and try again"
