@@ -22,9 +22,11 @@ SECRET_NAME, SECRET_VALUE = "sample", "only-a-sample"
 SERVICE_TOLERANCE_S, API_TOLERANCE_S = 1.0, 5.0
 _PROBE = Path(__file__).with_name("probe.py").read_text()
 #: The empty files that flock(1) locks are not leftovers, nor are the markers that `undo` reads after a rebuild and
-#: `etcd status` after a defragmentation.
+#: `etcd status` after a defragmentation. kube-proxy's rules are left out: they can outlast a deleted probe Service,
+#: because an idle watch only notices with its next ping that the API's virtual IP has moved.
+#: Source: apimachinery, `readIdleTimeoutSeconds`: 30 s.
 _LEFT_ON_HOST = r"""
-iptables-save | grep -i -e orchestrator -e detour | sed 's/^/firewall rule /' || true
+iptables-save | grep -v '^-A KUBE-' | grep -i -e orchestrator -e detour | sed 's/^/firewall rule /' || true
 ls -d /var/lib/orchestrator/* /run/orchestrator-* /etc/kubernetes/orchestrator-* \
   /etc/systemd/system/*.d/orchestrator-* 2>&- | grep -v -e '\.lock$' -e /rebuilt- -e /etcd-defragmented || true
 """
