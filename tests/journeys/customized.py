@@ -128,6 +128,10 @@ def customize(site):
     site.real.kubectl("-n", "kube-system", "patch", "deployment/coredns", "-p", json.dumps(COREDNS_PATCH))
     site.real.kubectl("-n", "kube-system", "rollout", "status", "deployment/coredns")
     until("all edits to be in effect", lambda: not list(lost_settings(site, site.planes)))
+    # A kubelet that could not create a mirror pod while its API server restarted tries again a minute or more later.
+    own_pods = [f"pod/{OWN_POD}-{host}" for host in site.planes]
+    are_ready = ("-n", "kube-system", "wait", *own_pods, "--for=condition=Ready", "--timeout=0")
+    until(f"the {OWN_POD} pods to be ready", lambda: site.real.attempt(*are_ready).returncode == 0)
 
 
 def _address_holders(site):
