@@ -3,6 +3,7 @@
 from pyrage import x25519
 
 from lab import cluster, systempackages
+from tests.journeys.etcd import leader, make_leader
 from tests.journeys.interruptions import in_step, kill
 from tests.lab.real import lab, until
 from tests.lab.upgrading import COMPONENTS, as_wanted
@@ -65,6 +66,9 @@ def delete_the_old_data(journey):
 
 def replace_a_member_that_lost_its_disk(journey):
     host = journey.site.planes[-1]
+    # A leader would recover by itself: its successor knows nothing about its log, and sends it a snapshot.
+    if leader(journey) == host:
+        make_leader(journey, journey.site.planes[0])
     starts = journey.site.access.ssh(host, _ETCD_STARTS)
     journey.site.access.ssh(host, "rm -rf /var/lib/etcd/member; kill -9 $(pidof etcd)")
     # An operator needs longer to react than the kubelet, so etcd has had its chance to start on the empty disk.
