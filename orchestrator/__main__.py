@@ -51,9 +51,17 @@ def complete_for_kubectl() -> None:
 
 def install_exception_hooks() -> None:
     """Never show the message of an unexpected error, in any thread: a library's message may contain a token."""
-    sys.excepthook = _show_unexpected_error
+    sys.excepthook = _show_why_the_process_ends
     threading.excepthook = lambda args: _show_unexpected_error(args.exc_type, args.exc_value, args.exc_traceback)
     sys.unraisablehook = lambda args: _show_unexpected_error(args.exc_type, args.exc_value, args.exc_traceback)
+
+
+def _show_why_the_process_ends(kind: type[BaseException], err: BaseException, traceback: TracebackType | None) -> None:
+    if isinstance(err, KeyboardInterrupt):
+        # No command was running to handle it. Python then ends the process with SIGINT, which shells report as 130.
+        sys.stderr.write("interrupted\n")
+    else:
+        _show_unexpected_error(kind, err, traceback)
 
 
 def _show_unexpected_error(

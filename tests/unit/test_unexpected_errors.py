@@ -1,5 +1,6 @@
 """What is shown of errors that nobody expected: where they are, never what they say."""
 
+import signal
 import subprocess
 import sys
 
@@ -124,3 +125,22 @@ program.main()
     assert done.stderr.count("error: unexpected ValueError in orchestrator\n") == 2
     assert len(done.stderr.splitlines()) == 6
     assert SECRET not in done.stderr
+
+
+@pytest.mark.parametrize("module", ["typer", "orchestrator.commands.drain.cli"])
+def test_ctrl_c_during_an_import_ends_the_command_without_a_traceback(tmp_path, module):
+    code = f"""
+import signal, sys, orchestrator.__main__ as program
+def press_ctrl_c(event, args):
+    if event == "exec" and getattr(args[0], "co_name", "") == "<module>" and {module!r} in sys.modules:
+        signal.default_int_handler(signal.SIGINT, None)
+sys.addaudithook(press_ctrl_c)
+program.main()
+"""
+
+    done = subprocess.run(
+        [sys.executable, "-c", code, "drain", "node-1"], capture_output=True, text=True, check=False,
+        env={"PATH": "/usr/bin:/bin", "XDG_STATE_HOME": str(tmp_path)},
+    )  # fmt: skip
+
+    assert (done.returncode, done.stderr) == (-signal.SIGINT, "interrupted\n")
