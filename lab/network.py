@@ -78,8 +78,16 @@ def _guard(*, sealed: bool) -> None:
 
     A node that lost a route sends by its default gateway, which is this machine, and this machine has a default gateway
     too: something out there could answer in the place of a pod.
+
+    TCP gets a reset, because an ICMP error may never be sent: the node's other refused packets use up its share.
+    Source: the kernel's ip-sysctl.rst, `icmp_ratelimit`: one error per second for each address.
     """
-    rules = [f"-o {BRIDGE} -j RETURN", "-o lo -j RETURN", f"-d {RANGE} -j REJECT"]
+    rules = [
+        f"-o {BRIDGE} -j RETURN",
+        "-o lo -j RETURN",
+        f"-d {RANGE} -p tcp -j REJECT --reject-with tcp-reset",
+        f"-d {RANGE} -j REJECT",
+    ]
     if sealed:
         rules.append(f"-i {BRIDGE} -m conntrack --ctstate NEW -j REJECT")
     lines = [f"-F {_CHAIN}", *_away_with_jumps(), *(f"-A {_CHAIN} {rule}" for rule in rules)]
