@@ -101,6 +101,11 @@ def test_pythons_special_exceptions_are_shown_as_usual_without_their_context(sho
     assert SECRET not in said
 
 
+def run_python(code, *args, state):
+    env = {"PATH": "/usr/bin:/bin", "XDG_STATE_HOME": str(state)}
+    return subprocess.run([sys.executable, "-c", code, *args], capture_output=True, text=True, check=False, env=env)
+
+
 def test_no_error_escapes_the_handler_in_any_thread(tmp_path):
     code = f"""
 import threading, orchestrator.__main__ as program, orchestrator.cli.main as command_line
@@ -115,10 +120,7 @@ command_line.main = command
 program.main()
 """
 
-    done = subprocess.run(
-        [sys.executable, "-c", code], capture_output=True, text=True, check=False,
-        env={"PATH": "/usr/bin:/bin", "XDG_STATE_HOME": str(tmp_path)},
-    )  # fmt: skip
+    done = run_python(code, state=tmp_path)
 
     assert done.returncode == 1
     assert done.stderr.count("error: unexpected ValueError in orchestrator.__main__:") == 1
@@ -138,9 +140,6 @@ sys.addaudithook(press_ctrl_c)
 program.main()
 """
 
-    done = subprocess.run(
-        [sys.executable, "-c", code, "drain", "node-1"], capture_output=True, text=True, check=False,
-        env={"PATH": "/usr/bin:/bin", "XDG_STATE_HOME": str(tmp_path)},
-    )  # fmt: skip
+    done = run_python(code, "drain", "node-1", state=tmp_path)
 
     assert (done.returncode, done.stderr) == (-signal.SIGINT, "interrupted\n")
