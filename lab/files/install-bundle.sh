@@ -48,11 +48,14 @@ find_python() {
   done
 }
 
-# install_into DIRECTORY [PIP_FLAG...]: runs pip from its wheel, without the host's pip.conf, PIP_* and PYTHONPATH.
+create_venv() {
+  "$python" -I -m venv --clear --without-pip "$1"
+}
+
+# install_into VENV [PIP_FLAG...]: runs pip from its wheel, without the host's pip.conf, PIP_* and PYTHONPATH.
 install_into() {
   directory=$1
   shift
-  "$python" -I -m venv --clear --without-pip "$directory" || return
   # The checksums list the right pip even if this bundle was extracted over another one.
   pip_wheel=$bundle/$(grep -o 'wheels/pip-.*' "$bundle/SHA256SUMS")
   PIP_CONFIG_FILE=/dev/null "$directory/bin/python" -I "$pip_wheel/pip" --isolated install --quiet --no-cache-dir \
@@ -92,9 +95,12 @@ for name in $commands; do
 done
 
 # The dry run keeps a bundle for another platform from replacing a working installation.
-scratch=$(mktemp -d)
+scratch=''
 trap 'rm -rf "$scratch"' EXIT
 trap 'exit 130' HUP INT TERM
+{ scratch=$(mktemp -d) && create_venv "$scratch"; } ||
+  stop "cannot create a temporary virtual environment; nothing was changed" \
+    "fix the error above, or set TMPDIR to a directory with free space"
 install_into "$scratch" --dry-run ||
   stop "cannot install with $python on $(uname -sm); nothing was changed" \
     "this bundle needs $platform, and CPython with the GIL"
@@ -108,7 +114,7 @@ case $prefix in
   "${HOME:-/root}"/*) compile=--no-compile ;;
   *) compile=--compile ;;
 esac
-install_into "$venv" "$compile" ||
+{ create_venv "$venv" && install_into "$venv" "$compile"; } ||
   stop "the installation is incomplete" "fix the error above, and run this script again"
 installed=$("$venv/bin/orchestrator" --version) ||
   stop "the installed command does not start" "if $prefix is mounted noexec, choose another prefix: sh '$0' PREFIX"

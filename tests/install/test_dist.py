@@ -64,9 +64,13 @@ def extract_bundle(dist, target, directory):
     return extract(dist, f"orchestrator-{__version__}-{target.name}", directory)
 
 
-def install(bundle, *arguments, **variables):
-    """Run install.sh without a network and with a strict umask. The bundle's parent is the home directory."""
-    argv = ["unshare", "--map-root-user", "--net", "sh", f"{bundle.name}/install.sh", *arguments]
+def install(bundle, *arguments, setup="true", **variables):
+    """Run install.sh without a network and with a strict umask. The bundle's parent is the home directory.
+
+    `setup` is a shell command that runs first. Only install.sh sees what it mounts.
+    """
+    namespaces = ["unshare", "--map-root-user", "--net", "--mount"]
+    argv = [*namespaces, "sh", "-c", f'{setup} && exec sh "$@"', "sh", f"{bundle.name}/install.sh", *arguments]
     environment = {"PATH": os.defpath, "HOME": bundle.parent, "PYTHON": sys.executable, **variables}
     return subprocess.run(
         argv, cwd=bundle.parent, env=environment, umask=0o077, capture_output=True, text=True, check=False
@@ -161,6 +165,19 @@ def test_bundle_for_another_cpu_keeps_the_existing_installation(dist, prefix, tm
     assert result.returncode == 2
     assert FOREIGN.machine in result.stderr
     assert __version__ in run([str(prefix / "bin/orchestrator"), "--version"], env={"PATH": os.defpath})
+
+
+@pytest.mark.parametrize(
+    "setup",
+    ["true", "mkdir tmp && mount -t tmpfs -o size=4k tmpfs tmp && echo > tmp/filler"],
+    ids=["missing", "full"],
+)
+def test_unusable_temporary_directory_is_reported_as_the_cause(bundle, tmp_path, setup):
+    result = install(bundle, setup=setup, TMPDIR=tmp_path / "tmp")
+
+    assert result.returncode == 2
+    assert "set TMPDIR" in result.stderr
+    assert not (tmp_path / ".local").exists()
 
 
 def test_truncated_wheel_is_refused(bundle, tmp_path):
