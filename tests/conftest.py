@@ -17,6 +17,7 @@ from lab import forbidden, testtools, versions
 from lab.api import objects, tier
 from lab.api.client import Client
 from lab.processes import usable_cores
+from lab.suites.catalog import REAL_NODE_TESTS
 from orchestrator.cli import command_line
 from tests.api.command import Command
 
@@ -28,7 +29,7 @@ READY_MADE = "LAB_VERSION" not in os.environ
 OUTSIDE_MAKE_TEST = {"root", "compiled", "lab", "lab_full"}
 #: Test IDs that begin like this run in one process, so that they use one cluster at a time.
 LANES = {
-    "real nodes": ("tests/lab/", "tests/journeys/"),
+    "real nodes": REAL_NODE_TESTS,
     "control plane": ("tests/api/", "tests/contract/test_cluster_contract", "tests/contract/test_leases_contract"),
 }
 

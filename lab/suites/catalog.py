@@ -15,6 +15,8 @@ if TYPE_CHECKING:
 MAX_DURATION_S = 40 * 60
 #: The cluster of whichever journey is running, or has last failed.
 JOURNEY_CLUSTER = "journey"
+#: The directories whose tests start clusters with real nodes.
+REAL_NODE_TESTS = ("tests/lab/", "tests/journeys/")
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +34,11 @@ class Suite:
     def arguments(self) -> tuple[str, ...]:
         """The arguments of pytest."""
         return (*self.paths, "-m", self.markers, *self.options)
+
+    @property
+    def has_real_nodes(self) -> bool:
+        """Whether it starts a cluster with real nodes."""
+        return any(path.startswith(REAL_NODE_TESTS) for path in self.paths)
 
 
 def _modules(directory: str, names: str) -> tuple[str, ...]:

@@ -53,8 +53,8 @@ def record(repository: Path, name: str, result: Result) -> None:
 
 
 def checkout_for(suites: Sequence[Suite]) -> str:
-    """Return the checkout for these suites. Those without root can use the CPU time that real nodes leave."""
-    return _MAIN_CHECKOUT if any(suite.needs_root for suite in suites) else _CHECKOUT_WITHOUT_NODES
+    """Return the checkout for these suites. Those without real nodes can use the CPU time that a cluster leaves."""
+    return _MAIN_CHECKOUT if any(suite.has_real_nodes for suite in suites) else _CHECKOUT_WITHOUT_NODES
 
 
 def _columns(result: Result) -> str:
@@ -129,7 +129,7 @@ def _run(suites: Sequence[Suite], checkout_name: str = _MAIN_CHECKOUT) -> int:
     all_passed = True
     for suite in suites:
         log = checkout.directory() / f"{suite.name}.log"
-        if suite.needs_root:
+        if suite.has_real_nodes:
             _power_off_kept_cluster()
         progress.say(f"running the suite {suite.name}")
         result = run_suite(suite, clone, commit, log)

@@ -68,11 +68,11 @@ def test_every_test_module_belongs_to_exactly_one_suite():
     assert [path for suite in SUITES for path in suite.paths if not (CHECKOUT / path).exists()] == []
 
 
-def test_only_suites_without_root_run_next_to_real_nodes():
-    nodes, api = catalog.find("drains"), catalog.find("api-drain")
+def test_only_suites_without_real_nodes_run_next_to_a_cluster():
+    nodes, journey, api, hosts = map(catalog.find, ("drains", "trials", "api-drain", "hosts"))
 
-    assert checkout_for([api]) != checkout_for([nodes])
-    assert checkout_for([api, nodes]) == checkout_for([nodes])
+    assert checkout_for([api, hosts]) != checkout_for([nodes])
+    assert checkout_for([api, nodes]) == checkout_for([journey]) == checkout_for([nodes])
 
 
 def test_tracked_results_belong_to_existing_suites():
