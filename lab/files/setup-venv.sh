@@ -16,7 +16,10 @@ log=$venv/pip.log
 export PIP_CACHE_DIR=${PIP_CACHE_DIR:-$venv/pip-cache}
 # Compiled when they are first used: most modules never are.
 install() { "$venv/bin/pip" install -q --disable-pip-version-check --retries 1 --no-compile "$@" > "$log" 2>&1; }
-install --require-hashes -r "$requirements" && install --no-deps --no-build-isolation -e . || {
+# Update pip first: the version that comes with Python 3.11 takes more than twice as long for the lock file.
+install --require-hashes -r requirements/installer.txt &&
+  install --require-hashes -r "$requirements" &&
+  install --no-deps --no-build-isolation -e . || {
   cause=$(grep -E 'ERROR|Errno' "$log" | tail -n 1)
   stop "pip cannot install the dependencies: ${cause#ERROR: }" "see $log; check the network and the free space (df -h .)"
 }
