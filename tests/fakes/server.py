@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qsl, unquote, urlsplit
 
+from orchestrator.errors import ApiError
 from orchestrator.kube.session import connect
 
 #: Nothing waits longer than this for something that a test promised.
@@ -142,10 +143,12 @@ class ApiServer:
         return self
 
     def __exit__(self, kind, err, trace):
+        for session in self._sessions:
+            # Otherwise the thread of a closed watch could retry its list for a minute, during other tests.
+            session.offline_error = ApiError("the test has ended", remedy="")
         self.down()
         for session in self._sessions:
-            if session._client:
-                session._client.close()
+            session.close()
         if not kind and self.unexpected:
             raise AssertionError(f"requests without a script: {sorted(set(self.unexpected))}")
 
@@ -324,6 +327,11 @@ class _Handler(BaseHTTPRequestHandler):
             self.wfile.flush()
             self.connection.shutdown(socket.SHUT_RDWR)
             self.close_connection = True
+
+    def finish(self):
+        """If the client has disconnected, the base class fails to flush `wfile`, and then leaves `rfile` open."""
+        with self.rfile:
+            super().finish()
 
     def log_message(self, *args):
         """Tests look at `requests`."""
