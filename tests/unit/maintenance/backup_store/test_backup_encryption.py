@@ -88,7 +88,7 @@ def test_compression_and_encryption_round_trip(plain, key, tmp_path, level, encr
     assert (tmp_path / "back").read_bytes() == PLAIN
 
 
-@settings(suppress_health_check=[HealthCheck.function_scoped_fixture], max_examples=examples(30), deadline=None)
+@settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow], max_examples=examples(30))
 @given(content=st.binary(max_size=3000), level=st.sampled_from([None, 1, 19]), encrypted=st.booleans())
 def test_any_content_round_trips(tmp_path_factory, content, level, encrypted):
     assume(not content.startswith(module.AGE_HEADERS))  # it would be mistaken for an encrypted file
