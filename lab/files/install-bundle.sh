@@ -62,6 +62,9 @@ install_into() {
     --no-index --find-links "$bundle/wheels" --require-hashes --requirement "$bundle/requirements.txt" "$@"
 }
 
+if [ $# = 0 ] && [ -z "${HOME:-}" ]; then
+  stop "HOME is not set, so there is no default prefix" "choose a prefix: sh '$0' /usr/local"
+fi
 prefix=${1-$HOME/.local}
 case $prefix in
   -h | --help) usage; exit 0 ;;

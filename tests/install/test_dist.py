@@ -180,6 +180,14 @@ def test_unusable_temporary_directory_is_reported_as_the_cause(bundle, tmp_path,
     assert not (tmp_path / ".local").exists()
 
 
+@pytest.mark.parametrize("setup", ["unset HOME", "HOME="])
+def test_prefix_is_required_without_a_home_directory(bundle, setup):
+    result = install(bundle, setup=setup)
+
+    assert result.returncode == 2
+    assert "choose a prefix" in result.stderr
+
+
 def test_truncated_wheel_is_refused(bundle, tmp_path):
     [wheel] = bundle.glob("wheels/pip-*")
     os.truncate(wheel, 1000)
