@@ -38,7 +38,7 @@ def _starts_run(line: CommandLine) -> bool:
     is_dry_run = any(word.partition("=")[0] == "--dry-run" and word != "--dry-run=none" for word in line.args)
     if is_dry_run:
         return False
-    if path == ("resume",):  # it has neither --yes nor --dry-run, because its run keeps its options
+    if path == ("resume",):  # it has no --dry-run, because its run keeps its options
         return True
     # Commands that make changes are recognized by having both of these options.
     return {"--yes", "--dry-run"} <= option_names(command)

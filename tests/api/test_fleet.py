@@ -116,6 +116,20 @@ def logging_playbook(directory, script=""):
     return write_yaml(directory / "book.yaml", vars={"who": ""}, steps=[{"run": lines}])
 
 
+def test_resume_with_yes_confirms_a_cluster_that_was_added_to_the_rollout(world, fleet, tmp_path):
+    clusters = {name: {"vars": {"who": name}} for name in ("staging", "prod")}
+    stages = [{"clusters": [name]} for name in clusters]
+    file = write_yaml(tmp_path / "fleet.yaml", clusters={"staging": clusters["staging"]}, stages=stages[:1])
+    run = fleet.json("play", logging_playbook(tmp_path), "--fleet", file, "--yes")["run"]
+    write_yaml(tmp_path / "fleet.yaml", clusters=clusters, stages=stages)
+
+    refused = fleet("resume", run, code=20)
+    fleet("resume", run, "--yes")
+
+    assert "--yes" in refused.stderr
+    assert (tmp_path / "log").read_text().split() == ["staging", "prod"]
+
+
 def test_rollout_stops_at_a_failure_and_at_an_approval_and_is_finished_by_the_same_command(
     world, fleet, plane, tmp_path
 ):

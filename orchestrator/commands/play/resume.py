@@ -25,13 +25,13 @@ def resume_with_failure_steps(app: App, run: str, resume_run: Callable[[str], Ru
         raise
 
 
-def resume_rollout(_app: App, run: str, _resume_run: object) -> NoReturn:
+def resume_rollout(app: App, run: str, _resume_run: object) -> NoReturn:
     """Resume a rollout: call the command that started it again.
 
     `orchestrator resume` calls this with the arguments of a `RunKind.resume_wrapper`; see feature.py.
     """
     args = journal.read(runs.directory(run)).meta["command"]
-    run_command_and_exit(args)
+    run_command_and_exit([*args, "--yes"] if app.settings.yes else args)
 
 
 def continue_earlier_run(earlier: runs.RunSummary, common: Common, *, quiet: bool) -> None:

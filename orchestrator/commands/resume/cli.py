@@ -9,7 +9,7 @@ import typer
 from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.exit_codes import MEANINGS
-from orchestrator.cli.options import Common, Quiet, RunId
+from orchestrator.cli.options import Common, Quiet, RunId, Yes
 from orchestrator.cli.output import discard, say, show
 from orchestrator.cli.perform import verification_result
 from orchestrator.cli.run_selection import resolve_last
@@ -37,7 +37,7 @@ Accept = Annotated[
     detach=True,
     exits={**_STOPPED_EXITS, 4: "Paused again"},
 )
-def resume(run: RunId, accept: Accept = None, quiet: Quiet = False, *, common: Common) -> None:
+def resume(run: RunId, accept: Accept = None, quiet: Quiet = False, yes: Yes = False, *, common: Common) -> None:
     """Continue a run where it stopped.
 
     The run keeps its options. Finished steps are skipped, and each remaining step gets its full timeout again. An etcd
@@ -57,7 +57,7 @@ def resume(run: RunId, accept: Accept = None, quiet: Quiet = False, *, common: C
     if accept:
         accept_unhealthy(run_id, accept)
     kind = run_kind(engine_runs.kind_of(run_id))
-    app = create_app(common, quiet=quiet, live=kind.shows_progress)
+    app = create_app(common, quiet=quiet, live=kind.shows_progress, yes=yes)
     # A kind of run can name functions that wrap the resume, and that add to its result. `load` imports them.
     if kind.resume_wrapper:
         wrapper = load(kind.resume_wrapper)
