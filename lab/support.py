@@ -29,7 +29,7 @@ NO_TEST, UNSUPPORTED = "no test", "not supported"
 _COLUMNS = ("drain", "reboot", "etcd backup, restore", "upgrade")
 #: Cluster -> the suites that test each of `_COLUMNS`, separated by spaces. A cell has passed if all of them have.
 CLAIMS: Mapping[str, tuple[str, str, str, str]] = {
-    "kubeadm with apt": ("drains", "ubuntu", "year-maintenance", "year-upgrade"),
+    "kubeadm with apt": ("drains", "ubuntu", "year-maintenance", "year-upgrade upgrade-faults"),
     "kubeadm with dnf": ("dnf", "dnf", "dnf", "dnf"),
     "systemd services": ("services-upgrade", NO_TEST, "services-recovery", "services-upgrade"),
     "kind (imitated)": ("imitations", UNSUPPORTED, "imitations", "imitations"),

@@ -72,6 +72,10 @@ _LATE_KUBEADM_FAILURES = {
     "output lost": (1, []),  # to a full disk
     "killed late": (137, ["\t[WARNING ContainerRuntimeVersion]: You must update your container runtime", "Killed"]),
 }
+_HEALTH_JOB_TIMED_OUT = (
+    '\t[ERROR CreateJob]: Job "upgrade-health-check-1798796769212" in the namespace "kube-system" did not complete in '
+    "15s: no condition of type Complete"
+)
 #: A leader's Lease expires this long after its last renewal.
 LEADS_FOR_S = 15.0
 FOLLOWERS = 10
@@ -186,6 +190,7 @@ class FakeMachine:
         copied_server_flags: `server_flags` in kubeadm's copies; None for the present ones.
         replaced_manifests: The directory of a rollback -> what it replaced.
         emulates: Component -> the `--emulated-version` of its manifest. `images`: those in the runtime's store.
+        failing_health_jobs: How many more times kubeadm's health check Job times out.
         start_delay_s: Component -> how long it takes to respond after its process has started.
         crash_log: The last line that its API server logs before it exits; "" if it stays up.
         missing_binaries: Those that are not installed.
@@ -236,6 +241,7 @@ class FakeMachine:
         self.system = FakeSystem()
         self.off_at = 0.0
         self.old_pods = set()
+        self.failing_health_jobs = 0
         self.start_delay_s, self.crash_log, self.missing_binaries = {}, "", set()
         self.etcd, self.joining, self.pki = EtcdOnHost(self), JoiningOnHost(self), PkiOnHost(self)
         self.power, self.units, self.rebuild = PowerOnHost(self), UnitsOnHost(self), RebuildOnHost(self)
@@ -615,10 +621,7 @@ class FakeMachine:
     def _kubeadm(self, errand, words):
         mode, version = words[0], self.site.kubernetes if words[0] == "node" else words[-1].removeprefix("v")
         self.site.rules.kubeadm(self, mode, version)
-        errand.say("[upgrade/preflight] Running preflight checks")
-        yield 2.0
-        if self.faults.get("kubeadm") == "refuses":
-            errand.say("\t[ERROR CoreDNSUnsupportedPlugins]: start version 'x' not supported", error=True)
+        if not (yield from self._passes_preflight(errand, mode)):
             return 1
         if self.plane:
             if not (yield from self._replace(errand, version, words)):
@@ -643,6 +646,20 @@ class FakeMachine:
         if mode == "apply":
             errand.say(f'[upgrade] SUCCESS! A control plane node of your cluster was upgraded to "v{version}".')
         return 0
+
+    def _passes_preflight(self, errand, mode):
+        errand.say("[upgrade/preflight] Running preflight checks")
+        yield 2.0
+        errors = []
+        if mode == "apply" and self.failing_health_jobs:
+            self.failing_health_jobs -= 1
+            yield 15.0
+            errors.append(_HEALTH_JOB_TIMED_OUT)
+        if self.faults.get("kubeadm") == "refuses":
+            errors.append("\t[ERROR CoreDNSUnsupportedPlugins]: start version 'x' not supported")
+        for line in errors:
+            errand.say(line, error=True)
+        return not errors
 
     def _replace(self, errand, version, words):
         """Upgrade the static pods in turn. Return False after a failure that rolled back all but etcd."""

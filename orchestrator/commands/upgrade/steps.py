@@ -17,8 +17,9 @@ import msgspec
 from orchestrator.cluster.facts.emulation import emulated_versions
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, parse_progress
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
-from orchestrator.commands.upgrade.kubeadm_failure import describe_failure, describe_node_state
+from orchestrator.commands.upgrade.kubeadm_failure import describe_failure, describe_node_state, is_health_job_timeout
 from orchestrator.engine.actions import Converge, StepContext
+from orchestrator.engine.host import Completed
 from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step, StepParams
 from orchestrator.errors import ApiError, CommandFailed, CommandTimedOut, CommandVanished, HostError, Refused
 from orchestrator.kube.versions import Version, parse
@@ -42,6 +43,9 @@ from orchestrator.text import elapsed, names
 MIRROR_PODS_S = 120.0
 #: How long to wait for leaders. This covers a few restart backoffs and an election.
 _LEADERS_S = 120.0
+#: kubeadm gives its health check Job 15 s, but after API downtime, even a leader may not see it for a minute.
+#: Source: client-go, `tools/cache/reflector.go`: a watch backs off for up to 30 s, plus as much jitter.
+_HEALTH_JOB_RETRIES = 4
 #: Runs kubeadm on a control plane node.
 RUN_KUBEADM = script(__file__, "run_kubeadm.sh")
 #: Runs a command while this node's API traffic is redirected to another API server.
@@ -109,39 +113,50 @@ class UpgradeWithKubeadm(Converge):
         return _check_version_skew(facts, step, version, work) or Needed(work + _earlier_attempt(facts))
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        control_plane = facts.control_plane
-        if control_plane and facts.job_state != "running":
-            _wait_until_safe(writer, step, facts.job_state, run)
-        run.guard()
-        argv = _wrapped_kubeadm(writer, step, control_plane=control_plane)
-        lines: list[str] = []
-        api_down = is_only_control_plane(step)
-        announce_api_downtime(step, run)
-
-        def report(line: str) -> None:
-            lines.append(line)
-            for manifest in parse_progress(line).replaced:
-                run.emit("step.progress", doing=f"replacing {PurePosixPath(manifest).stem}", api_down=api_down)
-            if line.startswith("[upgrade"):
-                run.emit("kubeadm.said", line=line[:300])
-
-        # `limit_s` is --kubeadm-timeout. The step's own timeout is longer, and only a fallback.
-        timeout_s = step.params.limit_s or step.timeout_s or 0.0
-        rerun_finished_job = facts.job_state == "ended"
-        try:
-            done = packages.run_job(
-                writer, step, argv, run, timeout_s=timeout_s, restart=rerun_finished_job, on_line=report
-            )
-        except (CommandTimedOut, CommandVanished) as err:
-            if isinstance(err, CommandTimedOut):
-                err.add_note(f"kubeadm timed out after {elapsed(timeout_s)} (--kubeadm-timeout)")
-            err.add_note(describe_node_state(writer, step.node, "\n".join(lines)))
-            err.remedy = static_pods.recovery_commands(step, run.run_id, control_plane=control_plane)
-            raise
+        done = _run_kubeadm(writer, step, facts, run)
+        for _ in range(_HEALTH_JOB_RETRIES):
+            if not is_health_job_timeout(done):
+                break
+            run.raise_if_stopping()
+            run.emit("retry.scheduled", level="warning", why="kubeadm's health check Job timed out", in_s=0.0)
+            done = _run_kubeadm(writer, step, msgspec.structs.replace(facts, job_state="ended"), run)
         if done.rc:
-            remedy = static_pods.recovery_commands(step, run.run_id, control_plane=control_plane)
+            remedy = static_pods.recovery_commands(step, run.run_id, control_plane=facts.control_plane)
             message = describe_failure(writer, step.node, kubeadm_command(step), done)
             raise CommandFailed(message, remedy=remedy, rc=done.rc)
+
+
+def _run_kubeadm(
+    writer: ClusterWriter, step: Step[UpgradeWithKubeadm.Params], facts: UpgradeWithKubeadm.Facts, run: StepContext
+) -> Completed:
+    """Start kubeadm once that is safe, or reattach to it, and report its progress until it exits."""
+    control_plane = facts.control_plane
+    if control_plane and facts.job_state != "running":
+        _wait_until_safe(writer, step, facts.job_state, run)
+    run.guard()
+    argv = _wrapped_kubeadm(writer, step, control_plane=control_plane)
+    lines: list[str] = []
+    api_down = is_only_control_plane(step)
+    announce_api_downtime(step, run)
+
+    def report(line: str) -> None:
+        lines.append(line)
+        for manifest in parse_progress(line).replaced:
+            run.emit("step.progress", doing=f"replacing {PurePosixPath(manifest).stem}", api_down=api_down)
+        if line.startswith("[upgrade"):
+            run.emit("kubeadm.said", line=line[:300])
+
+    # `limit_s` is --kubeadm-timeout. The step's own timeout is longer, and only a fallback.
+    timeout_s = step.params.limit_s or step.timeout_s or 0.0
+    has_ended = facts.job_state == "ended"
+    try:
+        return packages.run_job(writer, step, argv, run, timeout_s=timeout_s, restart=has_ended, on_line=report)
+    except (CommandTimedOut, CommandVanished) as err:
+        if isinstance(err, CommandTimedOut):
+            err.add_note(f"kubeadm timed out after {elapsed(timeout_s)} (--kubeadm-timeout)")
+        err.add_note(describe_node_state(writer, step.node, "\n".join(lines)))
+        err.remedy = static_pods.recovery_commands(step, run.run_id, control_plane=control_plane)
+        raise
 
 
 def _wait_until_safe(
