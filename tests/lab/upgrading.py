@@ -17,8 +17,8 @@ ONE_AND_TWO = Shape(1, 2)
 APPLY = ("upgrade", "apply", "--to", "1.34", "--yes", "--ssh", "--log-format", "json")
 RESUME = ("resume", "last", "--log-format", "json")
 COMPONENTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
-#: One whole upgrade, with all that may be in its way.
-RETRY_TIMEOUT_S = 900
+#: Only ends a command that hangs. On a busy machine, replacing the CAs of an HA cluster takes over 15 minutes.
+RETRY_TIMEOUT_S = 1800
 #: How long a network is cut.
 CUT_S = 60
 
@@ -195,7 +195,11 @@ def until_reported(command, process, action, *, event="step.started", node="", b
 
 def ended(command, process, *, code=0, timeout_s=RETRY_TIMEOUT_S):
     """Wait for the background command to exit with `code`, and return its output."""
-    process.wait(timeout_s)
+    try:
+        process.wait(timeout_s)
+    finally:  # after a timeout, it would keep changing the cluster during the next test
+        process.kill()
+        process.wait()
     said = (command.home / "stdout").read_text() + command.stderr
     assert process.returncode == code, f"exit code {process.returncode}\n{said}"
     return said
