@@ -2,7 +2,8 @@
 dir=$1 unit=$2
 [ -e "$dir/started" ] && [ ! -e "$dir/rc" ] && alive "$dir" || exit 0
 if systemctl is-active --quiet "$unit" 2> /dev/null; then systemctl stop "$unit"; exit; fi
-tree() { for child in $(cat "/proc/$1/task/$1/children" 2> /dev/null); do tree "$child"; done; echo "$1"; }
+# Parents come first, so that none lives to record the exit status of a child.
+tree() { echo "$1"; for child in $(cat "/proc/$1/task/$1/children" 2> /dev/null); do tree "$child"; done; }
 all=$(tree "$pid")
 kill $all 2> /dev/null
 i=0

@@ -40,9 +40,9 @@ def api():
         yield running
 
 
-def examined(path, commands=("doctor",), **settings):
+def examined(path, commands=("doctor",)):
     """The findings by check name, in their order."""
-    app = App(ConnectionSettings(str(path), **{"retry_timeout_s": 0.2, **settings}), NullSink())
+    app = App(ConnectionSettings(str(path), retry_timeout_s=doctor.RETRY_TIMEOUT_S), NullSink())
     found = {f.check: f for f in doctor.examine(app, commands)}
     if "session" in vars(app):
         app.session._client.close()
@@ -116,7 +116,7 @@ def test_a_server_that_is_down_is_one_finding_and_the_credentials_are_still_look
     path = api.kubeconfig(tmp_path)
     api.down()
 
-    found = examined(path, retry_timeout_s=2.0)  # enough for a second attempt on a busy machine
+    found = examined(path)
 
     assert found["connection"].severity is Severity.ERROR
     assert api.url in found["connection"].text
