@@ -43,9 +43,9 @@ secrets v1 true Secret
 customresourcedefinitions crd,crds apiextensions.k8s.io/v1 false CustomResourceDefinition
 widgets example.com/v1 true Widget"""
 
+#: Each fake server signals that it has started with a file in the working directory, which is new for every command.
 ETCD = """[ "$1" != --version ] || { echo "etcd Version: 3.6.8"; exit 0; }
-rm -f PLACE/serving
-echo $$ >> PLACE/pids; exec sleep 600
+echo $$ >> PLACE/pids; : > healthy; exec sleep 600
 """
 ETCDUTL = """[ "$1" != version ] || { echo "etcdutl version: 3.6.8"; exit 0; }
 echo restored >> PLACE/calls
@@ -53,7 +53,7 @@ echo restored >> PLACE/calls
 mkdir data
 """
 ETCDCTL = f"""case "$*" in
-*health*) exit 0 ;;
+*health*) [ -f healthy ] ;;
 *status*) cat << 'END'
 {STATUS}
 END
@@ -66,14 +66,14 @@ SERVER = """[ "$1" != --help ] || { echo "MutatingAdmissionWebhook, ValidatingAd
 printf '%s\\n' "$@" > PLACE/flags
 cat tokens.csv > PLACE/token; cp accounts.key PLACE/; [ ! -f encryption.yaml ] || cp encryption.yaml PLACE/
 [ ! -f PLACE/server-fails ] || { echo "E0101 unknown flag" >&2; exit 1; }
-echo $$ >> PLACE/pids; : > PLACE/serving; exec sleep 600
+echo $$ >> PLACE/pids; : > serving; exec sleep 600
 """
 KUBECTL = """printf '%s\\n' "$*" >> PLACE/calls
 said() { cat "PLACE/$1"; }
 case "$*" in
 */readyz*)
-  for _ in 1 2 3 4 5 6 7 8 9; do [ ! -f PLACE/serving ] || break; sleep 0.03; done  # the next question is 0.25 s later
-  [ -f PLACE/serving ] && [ ! -f PLACE/never-ready ] ;;
+  for _ in 1 2 3 4 5 6 7 8 9; do [ ! -f serving ] || break; sleep 0.03; done  # the next question is 0.25 s later
+  [ -f serving ] && [ ! -f PLACE/never-ready ] ;;
 *api-resources*) said kinds ;;
 */version*) echo '"gitVersion": "v1.36.3"' ;;
 *--raw*) last=; for last in "$@"; do :; done; said "$(echo "${last%%\\?*}" | tr / _)" ;;
