@@ -133,6 +133,12 @@ def parse_failed_checks(output: str) -> tuple[PreflightError, ...]:
     return tuple(sorted(errors, key=lambda c: (not c.fatal, c.check)))
 
 
+def parse_fatal_checks(stdout: bytes, stderr: bytes) -> list[PreflightError]:
+    """Parse the failed checks that stopped kubeadm, without its warnings."""
+    output = b"\n".join((stdout, stderr)).decode(errors="replace")
+    return [failed for failed in parse_failed_checks(output) if failed.fatal]
+
+
 def parse_preflight(answer: str) -> tuple[tuple[PreflightError, ...], str]:
     """Parse the answer of `preflight.sh`: the failed checks, and why kubeadm could not run any ("" if it could)."""
     parts = sections(answer)

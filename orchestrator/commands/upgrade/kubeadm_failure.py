@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import PurePosixPath
 
-from orchestrator.cluster.facts.kubeadm import parse_failed_checks, parse_progress
+from orchestrator.cluster.facts.kubeadm import parse_fatal_checks, parse_progress
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.host import Completed
 from orchestrator.maintenance.components import static_pods
@@ -12,8 +12,7 @@ from orchestrator.maintenance.components import static_pods
 
 def is_health_job_timeout(done: Completed) -> bool:
     """Return whether kubeadm stopped in its preflight checks, only because its health check Job was too slow."""
-    output = b"\n".join((done.stdout, done.stderr)).decode(errors="replace")
-    errors = [failed for failed in parse_failed_checks(output) if failed.fatal]
+    errors = parse_fatal_checks(done.stdout, done.stderr)
     return bool(errors) and all(error.check == "CreateJob" and "did not complete" in error.text for error in errors)
 
 

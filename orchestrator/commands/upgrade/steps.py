@@ -114,6 +114,7 @@ class UpgradeWithKubeadm(Converge):
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         done = _run_kubeadm(writer, step, facts, run)
+        # Not `retry.call`: it also retries after a lost connection, and could rerun a kubeadm that has succeeded.
         for _ in range(_HEALTH_JOB_RETRIES):
             if not is_health_job_timeout(done):
                 break

@@ -30,8 +30,9 @@ def test_a_complaint_that_is_printed_twice_is_one():
     assert kubeadm.parse_failed_checks(twice) == kubeadm.parse_failed_checks(captured("preflight.refused.txt"))
 
 
-def test_a_run_without_complaints_has_none():
-    assert [c for c in kubeadm.parse_failed_checks(captured("node.txt")) if c.fatal] == []
+@pytest.mark.parametrize(("name", "checks"), [("node.txt", []), ("preflight.refused.txt", ["SystemVerification"])])
+def test_warnings_are_not_fatal(name, checks):
+    assert [failed.check for failed in kubeadm.parse_fatal_checks(b"", captured(name).encode())] == checks
 
 
 def test_certificates_are_sorted_by_expiry():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from urllib.parse import urlsplit
 
-from orchestrator.cluster.facts.kubeadm import parse_failed_checks
+from orchestrator.cluster.facts.kubeadm import parse_fatal_checks
 from orchestrator.cluster.protocols import ClusterWriter
 from orchestrator.engine.host import Completed, check_result
 from orchestrator.errors import CommandFailed
@@ -40,8 +40,7 @@ def raise_if_apt_needs_password(node: str, done: Completed, *, source_node: str)
 
 def raise_if_join_failed(writer: ClusterWriter, node: str, done: Completed) -> None:
     """Raise an error with kubeadm's failed checks, or with the end of its output."""
-    output = b"\n".join((done.stdout, done.stderr)).decode(errors="replace")
-    failed = [complaint for complaint in parse_failed_checks(output) if complaint.fatal] if done.rc else []
+    failed = parse_fatal_checks(done.stdout, done.stderr) if done.rc else []
     if failed:
         accept = " ".join(f"--accept {complaint.check}" for complaint in failed)
         raise CommandFailed(
