@@ -98,10 +98,10 @@ def test_timed_out_command_is_killed_with_its_children(host, there):
     mark = f"{there}/still-running"
 
     with pytest.raises(CommandTimedOut, match=r"0\.3s") as caught:
-        host.run(["sh", "-c", f"sleep 0.9; touch {mark}"], timeout_s=0.3)
+        host.run(["sh", "-c", f"until [ -e {there}/go ]; do sleep 0.1; done; touch {mark}"], timeout_s=0.3)
 
-    assert "sleep 0.9" in str(caught.value)
-    assert run(host, "sh", "-c", f"sleep 0.9; ls {mark}").rc != 0
+    assert "until [" in str(caught.value)
+    assert run(host, "sh", "-c", f"touch {there}/go; sleep 0.9; ls {mark}").rc != 0
 
 
 def test_background_process_does_not_block_the_caller(host):

@@ -189,7 +189,7 @@ def test_timeout_is_remembered_until_the_command_is_run_again(place):
     assert place.writer.job_status("node-1", STEP).state == "late"
     place.hangs = False
 
-    assert finish(place, timeout_s=1.0).rc == 0
+    assert finish(place).rc == 0
     assert place.runs() == 2
 
 

@@ -25,6 +25,7 @@ from orchestrator.operations import App
 from tests.fakes.crash import Crash, Life
 from tests.fakes.lease import FakeLeases, unkept
 from tests.fakes.records import FakeRecords
+from tests.fakes.server import RETRY_TIMEOUT_S
 from tests.fakes.site import FakeSite
 from tests.fakes.site_server_info import SiteServerInfo
 from tests.fakes.site_world import At
@@ -159,7 +160,7 @@ class SimulatedApp(App):
     def writer(self):
         writer = self._connected(self._site.writer(self._life))
         if self._simulation.object_server:
-            writer.objects = partial(ApiObjects, self.session, self.clock, self.sink, retry_timeout_s=1.0)
+            writer.objects = partial(ApiObjects, self.session, self.clock, self.sink, retry_timeout_s=RETRY_TIMEOUT_S)
         return writer
 
     def _connected(self, client):

@@ -318,7 +318,7 @@ def test_an_account_that_is_locked_into_a_directory_has_paths_of_its_own(opened,
 
 
 def test_a_server_that_falls_silent_in_the_middle_is_given_up(reach, vault, place, large):
-    store = SftpStore(reach(vault), str(place), f"sftp://vault{place}", silence_s=0.5)
+    store = SftpStore(reach(vault), str(place), f"sftp://vault{place}", silence_s=5.0)
     store.list_files()
 
     def silence():

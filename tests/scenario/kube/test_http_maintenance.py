@@ -7,7 +7,7 @@ import pytest
 from orchestrator.errors import ApiError, ApiForbidden, ApiUnreachable
 from orchestrator.kube.maintenance import KubeMaintenance
 from orchestrator.kube.model import FieldManagerUse, LeaseRenewal
-from tests.fakes.server import HangUp, Silence, ok, page, said
+from tests.fakes.server import RETRY_TIMEOUT_S, HangUp, Silence, ok, page, said
 from tests.fakes.sink import Recorder
 
 LEASES = "/apis/coordination.k8s.io/v1/namespaces"
@@ -22,7 +22,7 @@ apiserver_request_total{code="200"} 12
 
 @pytest.fixture
 def reader(server, clock, tmp_path):
-    return KubeMaintenance(server.session(tmp_path), clock, Recorder(), retry_timeout_s=1.0)
+    return KubeMaintenance(server.session(tmp_path), clock, Recorder(), retry_timeout_s=RETRY_TIMEOUT_S)
 
 
 AT = 1795514400.0

@@ -13,7 +13,7 @@ from orchestrator.kube.permissions import Rule
 from orchestrator.kube.server_info import Credentials, ServerInfo
 from orchestrator.kube.session import Session
 from tests.fakes.certificates import Certificates
-from tests.fakes.server import ApiServer, HangUp, Silence, ok, page, said
+from tests.fakes.server import RETRY_TIMEOUT_S, ApiServer, HangUp, Silence, ok, page, said
 from tests.fakes.time import FakeClock
 
 REVIEWS = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
@@ -23,7 +23,7 @@ NOON = 1_785_585_600.0
 
 @pytest.fixture
 def about(server, tmp_path):
-    return ServerInfo(server.session(tmp_path), FakeClock(NOON), retry_timeout_s=2.0)
+    return ServerInfo(server.session(tmp_path), FakeClock(NOON), retry_timeout_s=RETRY_TIMEOUT_S)
 
 
 def dated(answer, date):

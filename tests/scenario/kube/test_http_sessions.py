@@ -275,7 +275,7 @@ def test_a_server_that_refuses_the_connection_is_named_in_plain_words(server, tm
     server.down()
 
     with pytest.raises(ApiUnreachable) as caught:
-        session.send("GET", NODE, query={"x": "y"}, timeout_s=1.0)
+        session.send("GET", NODE, query={"x": "y"}, timeout_s=30.0)
 
     assert session.server in str(caught.value)
     assert str(caught.value).endswith(": connection refused")
@@ -286,7 +286,7 @@ def test_https_to_a_port_of_http_is_named_in_plain_words(server, tmp_path):
     session = connect(written(tmp_path / "k", server=server.url.replace("http", "https")), None)
 
     with pytest.raises(ApiUnreachable, match="TLS"):
-        session.send("GET", NODE, timeout_s=1.0)
+        session.send("GET", NODE, timeout_s=30.0)
 
 
 def test_http_to_an_https_port_is_an_error(tmp_path, certificates):

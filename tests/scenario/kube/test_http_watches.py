@@ -23,7 +23,7 @@ NOTHING = PodList((), "100")
 
 @pytest.fixture
 def reader(server, tmp_path):
-    return ApiReader(server.session(tmp_path), FakeClock(), Recorder(), retry_timeout_s=1.0)
+    return ApiReader(server.session(tmp_path), FakeClock(), Recorder(), retry_timeout_s=RETRY_TIMEOUT_S)
 
 
 def listed(*objects):
