@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 RIGHT = "ok"
+#: Source: kubernetes#112152: etcd fails the reads in flight when its leader changes, which clients see as a 500.
+LEADER_CHANGED = "etcdserver: leader changed"
 _BLOCK = 65536
 
 
@@ -85,7 +87,7 @@ def verdict(ask: Callable[[], tuple[int, bytes]], expected: Callable[[bytes], bo
     except (OSError, ValueError) as error:
         return " ".join(f"{type(error).__name__}: {error}".split())
     if status != 200:
-        return f"status {status}"
+        return LEADER_CHANGED if LEADER_CHANGED.encode() in body else f"status {status}: {body[:200]!r}"
     return RIGHT if expected(body) else f"another content: {body[:40]!r}"
 
 

@@ -1,4 +1,4 @@
-"""Renewals and new CAs on dedicated clusters: no failed request, kill -9, and fully expired clusters."""
+"""Renewals and new CAs on dedicated clusters: API availability, kill -9, and fully expired clusters."""
 
 import shutil
 import time
@@ -7,6 +7,7 @@ import pytest
 
 from lab import progress
 from lab.state import Shape
+from lab.upgrades.asking import LEADER_CHANGED
 from tests.lab import certifying
 from tests.lab.certifying import RENEW, REPLACE, asked, by_file, run, runs_a_new_pod, share_kubeconfig, status_for
 from tests.lab.upgrading import own_cluster
@@ -78,7 +79,7 @@ class TestThreeControlPlanes:
         assert all(after[server]["ends"] > before[server]["ends"] for server in servers)
         assert {client: str(each) for client, each in answers.items() if each.failures} == {}
 
-    def test_no_request_fails_while_the_cas_are_replaced(self, site, tmp_path):
+    def test_only_leader_changes_fail_requests_while_the_cas_are_replaced(self, site, tmp_path):
         before, old = by_file(site.command), tmp_path / "old"
         shutil.copy(site.command.kubeconfig, old)
 
@@ -86,7 +87,11 @@ class TestThreeControlPlanes:
             run(site, *REPLACE)
 
         assert_only_new_cas(site, old, before)
-        assert {client: str(each) for client, each in answers.items() if each.failures} == {}
+        failures = sorted(failure for each in answers.values() for failure in each.failures)
+        assert {failure.said for failure in failures} <= {LEADER_CHANGED}
+        # At most two short bursts: etcd's leader restarts to trust the new CA, and again to drop the old one.
+        times = [failure.asked_at for failure in failures]
+        assert [at for at in times if times[0] + 5 < at < times[-1] - 5] == []
 
     def test_a_fully_expired_cluster_is_recovered(self, site, tmp_path):
         renew_when_all_have_expired(site, tmp_path)

@@ -64,6 +64,14 @@ def test_log_that_ends_mid_line_yields_its_complete_lines():
     assert found["api"].failures[0].said == "TimeoutError: timed out"
 
 
+@pytest.mark.parametrize(
+    ("body", "expected"),
+    [(b'{"message":"etcdserver: leader changed"}', asking.LEADER_CHANGED), (b"no\nway", r"status 500: b'no\nway'")],
+)
+def test_server_error_is_described_in_one_line(body, expected):
+    assert asking.verdict(lambda: (500, body), bool) == expected
+
+
 def test_failures_are_reported_with_their_times():
     assert str(answers(".xx..")) == "2 of 5 requests failed, longest gap 3.0 s: 2 times no from 1.0 s"
     assert str(answers("...")) == "3 requests, none failed; longest gap 1.0 s"
