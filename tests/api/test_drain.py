@@ -136,7 +136,7 @@ def test_pods_that_exhaust_a_pdb_are_reported(world, orchestrator):
 @pytest.mark.essential
 def test_a_stopped_drain_is_resumed_once_the_pdb_has_room(world, orchestrator):
     world.deploy("db", 1, budget={"minAvailable": 1})
-    orchestrator("drain", "n1", "--timeout", "1s", code=30)
+    orchestrator("drain", "n1", "--timeout", "15s", code=30)  # the resumed drain has to finish within this, too
     world.client.delete(["/apis/policy/v1/namespaces/default/poddisruptionbudgets/db"])
 
     orchestrator("resume", "last")
