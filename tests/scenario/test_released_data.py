@@ -1,4 +1,4 @@
-"""Today's program reads what 8174201 and 0dfe122 stored, and gives the exit codes and documents that they gave."""
+"""Today's program reads what the later releases stored, and gives the exit codes and documents that they gave."""
 
 import json
 import os
@@ -7,11 +7,12 @@ import tarfile
 
 import pytest
 
-from lab.installation import CHECKOUT
+from lab.installation import CHECKOUT, RELEASES
 from orchestrator.cli.main import main
+from orchestrator.maintenance.fleet.file import read_fleet
 from tests.fakes.server import ApiServer, ok, said
 
-COMMITS = ("8174201", "0dfe122")
+COMMITS = RELEASES[1:]
 #: What the data has for the home directory, and for the API server.
 HOME, SERVER = "/srv/op", "https://127.0.0.1:36471"
 #: These fields depend on when and where a command runs.
@@ -83,3 +84,28 @@ def test_released_commands_give_the_same_results(commit, tmp_path, capsys):
             problems[check["words"]] = found
 
     assert problems == {}
+
+
+@pytest.mark.parametrize("commit", ["0e18af3e"], indirect=True)
+@pytest.mark.usefixtures("commit")
+def test_released_fleet_file_keeps_its_meaning(tmp_path):
+    fleet = read_fleet(tmp_path / "samples/fleet.yaml")
+
+    staging, production = fleet.stages
+    assert (staging.clusters, staging.soak_s, staging.approval) == (("staging",), 2 * 24 * 3600, False)
+    assert (production.clusters, production.parallel, production.approval) == (("prod-1",), 2, True)
+    cluster = fleet.clusters["prod-1"]
+    assert (cluster.context, cluster.variables) == ("admin@prod-1", {"reason": "planned work"})
+    assert (cluster.window, cluster.config) == ("sat,sun 22:00-04:00 Europe/Berlin", tmp_path / "samples/settings.yaml")
+
+
+@pytest.mark.parametrize("commit", ["0e18af3e"], indirect=True)
+@pytest.mark.usefixtures("commit")
+def test_released_health_checks_are_still_enabled_or_disabled(capsys):
+    with pytest.raises(SystemExit) as ended:
+        main(["config", "show", "--config", "samples/settings.yaml"])
+
+    shown = capsys.readouterr().out
+    assert ended.value.code == 0
+    assert "shop, deployments, replication" in shown
+    assert "alerts" not in shown
