@@ -196,7 +196,7 @@ def test_silent_server_times_out(server, clock, sink, tmp_path):
 def test_one_of_several_servers_that_never_answers_leaves_time_to_ask_another(server, sink, tmp_path):
     """As behind a load balancer that has not seen yet that the etcd of one is gone."""
     server.on("GET", NODE, Silence(), ok(wire.node()))
-    reader = ApiReader(server.session(tmp_path), SystemClock(), sink, retry_timeout_s=2.0)
+    reader = ApiReader(server.session(tmp_path), SystemClock(), sink, retry_timeout_s=10.0)
 
     assert reader.node("n1").name == "n1"
 

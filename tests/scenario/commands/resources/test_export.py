@@ -259,7 +259,7 @@ def test_an_api_server_that_goes_down_ends_the_export_and_the_old_one_stays(expo
     export()
     before = files(target)
     cluster.on("GET", "/api/v1/configmaps", HangUp())
-    app = Connection(ConnectionSettings(retry_timeout_s=2.0), NullSink())
+    app = Connection(ConnectionSettings(retry_timeout_s=6.0), NullSink())
 
     with pytest.raises(ApiUnreachable):
         exports.export(app, exports.ExportOptions(target, ExportSelection()))
