@@ -6,8 +6,7 @@ make_temp_dir() {
   at_exit '[ -z "$dir" ] || rm -rf -- "$dir"'
   for temp_parent in /var/tmp /var/lib; do
     dir=$(mktemp -d "$temp_parent/orchestrator.XXXXXX") || continue
-    chmod 755 "$dir"; echo '#!/bin/sh' > "$dir/try"; chmod 755 "$dir/try"
-    if "$dir/try" 2> /dev/null; then break; fi
+    if { echo '#!/bin/sh' > "$dir/try" && chmod 755 "$dir" "$dir/try" && "$dir/try"; } 2> /dev/null; then break; fi
     rm -rf -- "$dir"; dir=
   done
   [ -n "$dir" ] ||

@@ -15,11 +15,12 @@ mkdir "$dir/tools"
 kubectl --kubeconfig=/etc/kubernetes/admin.conf --request-timeout=20s -n kube-system get configmap kubeadm-config \
   kubelet-config kube-proxy --ignore-not-found -o yaml > "$dir/configmaps.yaml" 2> /dev/null ||
   rm -f "$dir/configmaps.yaml"
-client=$(tool etcdctl)
-[ -z "$client" ] || cp "$client" "$dir/tools/etcdctl"
+# `copy_tool PATH NAME` leaves out a binary that does not fit on the disk.
+copy_tool() { [ -z "$1" ] || cp "$1" "$dir/tools/$2" || rm -f "$dir/tools/$2"; }
+copy_tool "$(tool etcdctl)" etcdctl
 # The restore tool has the same name in every set, even if it is etcd 3.5's etcdctl.
 find_member_restore_tool
-[ -z "$restore_tool" ] || cp "$restore_tool" "$dir/tools/etcdutl"
+copy_tool "$restore_tool" etcdutl
 # For a manual rebuild. Source: minikube has all of the kubelet's flags in a drop-in.
 systemctl cat kubelet > "$dir/tools/kubelet-unit.txt" 2> /dev/null || rm -f "$dir/tools/kubelet-unit.txt"
 {

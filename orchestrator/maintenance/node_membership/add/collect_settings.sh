@@ -2,7 +2,7 @@
 # repositories of Kubernetes and of the runtime with their keys, kernel settings, and whether nodes may swap.
 # The traits are `files` for binaries without packages, and `cgroupfs` and `swap` from the kubelet's configuration.
 # Parameters: minor traits...
-. ./at_exit.sh
+. ./maintenance/node_membership/add/staging.sh
 . ./cluster/facts/minors.sh
 . ./maintenance/node_membership/add/package_of.sh
 . ./cluster/facts/layout.sh
@@ -12,8 +12,7 @@
 family=$(os_family) traits=" $* "
 has_trait() { case $traits in *" $1 "*) ;; *) false ;; esac; }
 command -v tar > /dev/null || { echo "this host has no tar: install it, then resume" >&2; exit 1; }
-dir=$(mktemp -d /run/orchestrator.XXXXXX) || exit 1
-at_exit 'rm -rf -- "$dir"'
+make_staging_dir
 mkdir "$dir/files" "$dir/keys" "$dir/kubernetes" "$dir/containerd"
 # `copy SUBDIRECTORY PATH` adds a file or directory to the archive, if it exists.
 copy() { [ ! -e "$2" ] || (cd / && cp -a --parents -- ".$2" "$dir/$1"); }
@@ -57,7 +56,6 @@ version = 2
 [$cri.containerd.runtimes.runc.options]
   SystemdCgroup = $systemd_cgroup
 END
-rm "$dir/dump"
 # Where containerd looks for network plugins: its own default, and that of Debian's package.
 for plugin in /opt/cni/bin/loopback /usr/lib/cni/loopback; do
   package_of "$plugin"
@@ -72,4 +70,6 @@ for key in net/ipv4/ip_forward net/ipv6/conf/all/forwarding \
   ! grep -q -s '^1$' "/proc/sys/$key" || echo "$key"
 done > "$dir/kernel"
 ! has_trait swap || : > "$dir/swap"
+check_staged_files
+rm "$dir/dump"  # only now, because the freed space would hide that /run was full
 tar --create --file=- --directory="$dir" .

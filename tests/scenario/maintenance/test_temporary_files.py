@@ -1,0 +1,45 @@
+"""Scripts never continue with temporary files that a full disk has cut short."""
+
+import pytest
+
+from orchestrator.maintenance.node_membership.add.steps import CERTIFICATES, SETTINGS
+from tests.fakes import scripts
+from tests.fakes.shellhost import ShellHost
+
+PRINT_TEMP_DIR = scripts.using("cluster/facts/temp_dir.sh", 'make_temp_dir; echo "$dir"')
+
+
+@pytest.fixture
+def host(tmp_path):
+    host = ShellHost(tmp_path / "host")
+    host.add_tools("mount")
+    return host
+
+
+def full(*directories):
+    """Shell code that leaves room for empty files and directories, but not for their contents."""
+    return "\n".join(f"mount -t tmpfs -o size=4k full {each}; echo > {each}/filler" for each in directories)
+
+
+def test_another_directory_is_used_if_var_tmp_is_full(host):
+    assert host.do(PRINT_TEMP_DIR, before=full("/var/tmp")).startswith("/var/lib/orchestrator.")
+
+
+def test_script_fails_if_every_temporary_directory_is_full(host):
+    done = host.run(PRINT_TEMP_DIR, before=full("/var/tmp", "/var/lib"))
+
+    assert (done.returncode, done.stdout) == (1, "")
+    assert "/var/tmp or /var/lib" in done.stderr
+
+
+@pytest.mark.parametrize("script", [SETTINGS, CERTIFICATES], ids=["settings", "certificates"])
+def test_files_for_a_new_node_are_not_collected_if_run_is_full(host, script):
+    host.write("/etc/os-release", "ID=debian\n")
+    host.write("/etc/containerd/config.toml", "version = 2\n")
+    host.write("/etc/kubernetes/pki/ca.crt", "a certificate\n")
+    assert host.do(script, "1.36")
+
+    done = host.run(script, "1.36", before=full("/run"))
+
+    assert (done.returncode, done.stdout) == (1, "")
+    assert "/run is full" in done.stderr
