@@ -6,6 +6,7 @@ Everything runs as root unless `sudo=False` is given. All methods raise HostErro
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Callable, Generator, Iterable, Sequence
 from dataclasses import dataclass
@@ -206,12 +207,19 @@ def describe_command(argv: Sequence[str]) -> str:
     return f"`{format_command(argv)}`"
 
 
+def explain_write_errors(output: str) -> str:
+    """Add the likely cause to a shell's "I/O error", which would otherwise suggest a broken disk."""
+    # Source: dash, `evalbltin`: a builtin reports every failed write in these words, without the errno.
+    return re.sub(r"\b(echo|printf): I/O error", r"\g<0> (the disk may be full)", output)
+
+
 def check_result(host: Host, done: Completed, *, remedy: str = "") -> Completed:
     """Return `done`, or raise CommandFailed if its exit status is not 0."""
     if done.rc == 0:
         return done
     # Mask a longer tail than is shown: a URL that is cut off in its password would no longer be recognized as one.
     output = without_passwords((done.stderr.strip() or done.stdout.strip())[-4096:].decode(errors="replace"))
+    output = explain_write_errors(output)
     if not remedy:
         remedy = f"run the command on {host.name}, fix the problem, and try again"
         if script_name(done.argv):  # it is not a file on the host

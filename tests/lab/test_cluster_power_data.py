@@ -4,6 +4,7 @@ import pytest
 
 from lab import progress
 from lab.state import Shape
+from tests.lab import disks
 from tests.lab.real import Place, claimed, controller, mounting, rather_on, ready, serving, until
 from tests.lab.upgrading import own_cluster
 
@@ -73,6 +74,28 @@ class TestOneCluster:
         assert uids(wiki, hard, bus) == before
         assert uids(shop) != web
         assert [wiki.said(f"deploy/{name}", "cat", "/data/orders") for name in ("notes", "files")] == ["paid\n"] * 2
+
+    @pytest.mark.parametrize(
+        ("directory", "code"),
+        [("/var/lib/orchestrator", 12), ("/etc/systemd/system/kubelet.service.d", 11)],
+        ids=["run lock", "drop-in"],
+    )
+    def test_stop_that_fails_on_a_full_disk_can_be_resumed(self, site, directory, code):
+        site.access.ssh(site.plane, disks.move_to_a_small_disk(directory))
+        try:
+            site.access.ssh(site.plane, disks.fill(directory))
+            failed = site.command(*STOP, code=code)
+        finally:
+            site.access.ssh(site.plane, disks.move_back(directory))
+        progress.say(failed.stderr)
+
+        site.command("resume", "last")
+        still_running = [site.access.ssh(node, "pidof kubelet etcd || true") for node in site.nodes]
+        site.command(*START)
+
+        assert "the disk may be full" in " ".join(failed.stderr.split())
+        assert still_running == ["", ""]
+        assert Place(site.real, "wiki").said("deploy/notes", "cat", "/data/orders") == "paid\n"
 
     def test_start_quotes_a_failing_kubelet_and_then_places_no_pod_on_its_node(self, site):
         shop, [worker] = Place(site.real, "shop"), site.access.workers()

@@ -7,7 +7,8 @@ import pytest
 
 from orchestrator.cluster.node_lock import NodeLock
 from orchestrator.engine.clock import SystemClock
-from orchestrator.errors import ApiUnreachable
+from orchestrator.engine.host import check_result
+from orchestrator.errors import ApiUnreachable, CommandFailed
 from orchestrator.shell import script
 from orchestrator.transport import detached
 from orchestrator.transport.detached import Unit, run_detached
@@ -78,3 +79,13 @@ def test_failed_renewal_keeps_the_lock_and_leaves_no_other_file(disk):
     assert lock.read() == record
     lock.delete(record)
     assert list(disk.glob("state/run-lock*")) == []
+
+
+def test_errors_point_to_the_full_disk_even_if_the_shell_does_not(disk):
+    host, cause = local(), "disk may be full|No space left"
+    fill(disk)
+
+    with pytest.raises(CommandFailed, match=cause):
+        check_result(host, host.run(["sh", "-c", f"echo > {disk}/file"], timeout_s=60.0))
+    with pytest.raises(ApiUnreachable, match=cause):
+        NodeLock(host, SystemClock(), str(disk / "state")).create(RECORD)
