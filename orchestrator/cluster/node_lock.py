@@ -15,7 +15,7 @@ import msgspec
 from orchestrator.decoding import decoder
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.events import Event, Sink
-from orchestrator.engine.host import Host, explain_write_errors
+from orchestrator.engine.host import Host
 from orchestrator.engine.lease import Lease, LeaseRecord, LeaseStore
 from orchestrator.errors import ApiConflict, ApiError, ApiNotFound, ApiUnreachable, HostError, Locked, OrchestratorError
 from orchestrator.shell import command_line, script
@@ -99,9 +99,8 @@ class NodeLock:
         if done.rc == _MISSING:
             raise ApiNotFound(f"{self._host.name}: the run lock is gone", remedy="try again")
         if done.rc:
-            error = explain_write_errors(done.stderr.decode(errors="replace").strip()[-200:])
             remedy = f"on {self._host.name}: df -h /var/lib/orchestrator"
-            raise ApiUnreachable(f"{self._host.name}: cannot {action} the run lock: {error}", remedy=remedy)
+            raise ApiUnreachable(f"{self._host.name}: cannot {action} the run lock: {done.error_text}", remedy=remedy)
         return done.stdout.decode(errors="replace")
 
 

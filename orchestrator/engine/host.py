@@ -44,6 +44,14 @@ class Completed:
         """Standard output as text, without surrounding white space."""
         return self.stdout.decode(errors="replace").strip()
 
+    @property
+    def error_text(self) -> str:
+        """The end of standard error, or else of standard output, for an error message."""
+        # Mask a longer tail than is shown: a URL that is cut off in its password would no longer be recognized as one.
+        output = without_passwords((self.stderr.strip() or self.stdout.strip())[-4096:].decode(errors="replace"))
+        # Source: dash, `evalbltin`: a builtin reports every failed write as "I/O error", which suggests a broken disk.
+        return re.sub(r"\b(echo|printf): I/O error", r"\g<0> (the disk may be full)", output)[-256:]
+
 
 @dataclass(frozen=True, slots=True)
 class HostCheck:
@@ -207,25 +215,16 @@ def describe_command(argv: Sequence[str]) -> str:
     return f"`{format_command(argv)}`"
 
 
-def explain_write_errors(output: str) -> str:
-    """Add the likely cause to a shell's "I/O error", which would otherwise suggest a broken disk."""
-    # Source: dash, `evalbltin`: a builtin reports every failed write in these words, without the errno.
-    return re.sub(r"\b(echo|printf): I/O error", r"\g<0> (the disk may be full)", output)
-
-
 def check_result(host: Host, done: Completed, *, remedy: str = "") -> Completed:
     """Return `done`, or raise CommandFailed if its exit status is not 0."""
     if done.rc == 0:
         return done
-    # Mask a longer tail than is shown: a URL that is cut off in its password would no longer be recognized as one.
-    output = without_passwords((done.stderr.strip() or done.stdout.strip())[-4096:].decode(errors="replace"))
-    output = explain_write_errors(output)
     if not remedy:
         remedy = f"run the command on {host.name}, fix the problem, and try again"
         if script_name(done.argv):  # it is not a file on the host
             remedy = f"fix the problem on {host.name}, and try again"
     raise CommandFailed(
-        f"{host.name}: {describe_command(done.argv)} exited with code {done.rc}: {output[-256:] or 'no output'}",
+        f"{host.name}: {describe_command(done.argv)} exited with code {done.rc}: {done.error_text or 'no output'}",
         remedy=remedy,
         rc=done.rc,
     )

@@ -27,7 +27,7 @@ from functools import partial
 
 from orchestrator.engine import retry
 from orchestrator.engine.clock import Clock
-from orchestrator.engine.host import STATE, Completed, Host, check_result, describe_command, explain_write_errors
+from orchestrator.engine.host import STATE, Completed, Host, check_result, describe_command
 from orchestrator.errors import (
     CommandTimedOut,
     CommandVanished,
@@ -186,9 +186,9 @@ def _start(host: Host, argv: Sequence[str], unit: Unit, timeout_s: float) -> Com
             remedy=f"see {unit.directory}/argv on {host.name}, and remove the directory if it is not needed",
         )
     if done.rc:
-        reason = done.stderr[-256:].decode(errors="replace").strip() or f"exit status {done.rc}"
+        reason = done.error_text or f"exit status {done.rc}"
         raise HostError(
-            f"{host.name}: cannot start {describe_command(argv)}: {explain_write_errors(reason)}",
+            f"{host.name}: cannot start {describe_command(argv)}: {reason}",
             remedy=f"on {host.name}: ls -la {unit.directory}; df -h",
         )
     return done
