@@ -20,6 +20,11 @@ def fill(directory):
     return f"mountpoint -q {path}; ! cat /dev/zero > {path}/filler"
 
 
+def mount_full(*directories):
+    """Leave room for empty files and directories, but not for their contents."""
+    return "\n".join(f"mount -t tmpfs -o size=4k full {each}; echo > {each}/filler" for each in directories)
+
+
 def move_back(directory):
     path = shlex.quote(str(directory))
     return f"rm -f {path}/filler; cp -a {path} {path}.large; umount --lazy {path}; mv -T {path}.large {path}"

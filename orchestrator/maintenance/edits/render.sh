@@ -2,13 +2,13 @@
 # Standard input is a tar archive with `configuration.yaml`, and with the directory `patches` that it refers to.
 # Source: kubeadm 1.34: `upgrade diff` knows no patches, but the phases of `init` use the same code as an upgrade.
 # Parameters: targets...
-. ./at_exit.sh
 . ./cluster/facts/frame.sh
 . ./cluster/facts/layout.sh
 . ./cluster/facts/proxies.sh
+. ./cluster/facts/temp_dir.sh
 set -u
-dir=$(mktemp -d /var/tmp/orchestrator.XXXXXX) || exit 1
-at_exit 'rm -rf -- "$dir"'
+make_temp_dir
+chmod 700 "$dir" || exit 1  # flags and patches can contain secrets
 cd "$dir" && mkdir patches written && tar -x -m -o -f - || exit 1
 export KUBEADM_INIT_DRYRUN_DIR="$dir/written"
 phase() { with_proxies kubeadm init phase "$@" --config=configuration.yaml > printed 2> errors; }

@@ -14,6 +14,7 @@ from orchestrator.transport import detached
 from orchestrator.transport.detached import Unit, run_detached
 from tests.contract.test_leases_contract import RECORD
 from tests.fakes.hosts import local
+from tests.lab import disks
 
 
 @pytest.fixture
@@ -31,17 +32,13 @@ def unit(disk):
     return Unit("run-1", "step", root=str(disk), systemd=False)
 
 
-def filling(disk):
-    return f"cat /dev/zero > {disk}/filler 2> /dev/null"
-
-
 def fill(disk):
-    subprocess.run(["sh", "-c", filling(disk)], check=False)
+    subprocess.run(["sh", "-c", disks.fill(disk)], check=False)
 
 
 @pytest.mark.parametrize("status", [0, 100])
 def test_exit_status_is_stored_if_the_disk_fills_up_during_the_command(disk, unit, status):
-    argv = ["sh", "-c", f"{filling(disk)}; exit {status}"]
+    argv = ["sh", "-c", f"{disks.fill(disk)}; exit {status}"]
 
     done = run_detached(local(), argv, unit=unit, timeout_s=60.0, clock=SystemClock())
 

@@ -6,11 +6,16 @@ import tarfile
 from orchestrator.maintenance.backups.steps import _COLLECT
 from orchestrator.shell import command_line
 from tests.fakes.shellhost import ShellHost
+from tests.lab import disks
 
 
-def collect(host, *files, before=""):
+def open_set(host, *files, before=""):
     packed = host.execute(command_line(_COLLECT, files), before=before).stdout
-    with tarfile.open(fileobj=io.BytesIO(packed)) as collected:
+    return tarfile.open(fileobj=io.BytesIO(packed))
+
+
+def collect(host, *files):
+    with open_set(host, *files) as collected:
         return {f"/{name}" for name in collected.getnames()}
 
 
@@ -34,13 +39,24 @@ def test_certificates_and_kubectl_are_taken_from_where_the_host_has_them(tmp_pat
     assert collect(host) >= {key, "/configmaps.yaml", "/tools/kubelet-unit.txt"}
 
 
-def test_tools_that_do_not_fit_on_the_disk_are_left_out_instead_of_truncated(tmp_path):
+def test_tools_are_complete_even_if_the_disk_has_no_room_for_a_copy(tmp_path):
     host = ShellHost(tmp_path / "host")
-    key = "/etc/kubernetes/pki/ca.key"
-    host.write(key)
     host.add_tools("mount")
+    padding = "#" * 2**20
     for name in ("etcdctl", "etcdutl"):
-        host.program(name, "#" * 2**20)
-    assert collect(host) >= {"/tools/etcdctl", "/tools/etcdutl"}
+        host.program(name, padding)
 
-    assert collect(host, before="mount -t tmpfs -o size=512k small /var/lib") == {key, "/tools"}
+    with open_set(host, before="mount -t tmpfs -o size=512k small /var/lib") as collected:
+        for name in ("etcdctl", "etcdutl"):
+            assert padding.encode() in collected.extractfile(f"tools/{name}").read()
+
+
+def test_no_set_is_written_if_the_list_of_its_files_does_not_fit_on_the_disk(tmp_path):
+    host = ShellHost(tmp_path / "host")
+    host.add_tools("mount")
+    host.write("/etc/kubernetes/pki/ca.key")
+
+    done = host.run(_COLLECT, before=disks.mount_full("/var/lib"))
+
+    assert (done.returncode, done.stdout) == (1, "")
+    assert "No space left on device" in done.stderr
