@@ -13,7 +13,7 @@ from lab.errors import LabError
 from lab.upgrades import application
 from lab.upgrades.answers import Answers
 from tests.journeys import customized, writes
-from tests.journeys.etcd import ETCDCTL
+from tests.lab.etcd_database import ETCDCTL
 from tests.lab.real import until
 
 SECRET_NAME, SECRET_VALUE = "sample", "only-a-sample"

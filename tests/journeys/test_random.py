@@ -12,6 +12,7 @@ from tests.journeys import faults, stages
 from tests.journeys.incident import Incident
 from tests.journeys.journals import Trigger
 from tests.journeys.journey import Setup
+from tests.lab.etcd_database import fragment, is_fragmented
 from tests.lab.real import lab
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
@@ -81,7 +82,13 @@ def restore(journey, incident, _host):
 
 
 def defragment(journey, incident, _host):
-    incident.resume_or_undo(journey, incident.interrupt(journey, "orchestrator etcd defrag --above 0 --at-least 0"))
+    fragment(journey.site.access, journey.etcd_hosts)
+
+    run = incident.interrupt(journey, "orchestrator etcd defrag --above 0 --at-least 0")
+
+    if incident.resume_or_undo(journey, run):
+        incident.wait_for_the_host(journey)
+        assert not [host for host in journey.etcd_hosts if is_fragmented(journey.site.access, host)]
 
 
 def renew_certificates(journey, incident, _host):

@@ -16,6 +16,7 @@ from lab.upgrades import application
 from lab.upgrades.askers import ServiceClient
 from lab.upgrades.budgets import BudgetWatch
 from tests.lab import certifying
+from tests.lab.etcd_database import fragment, is_fragmented
 from tests.lab.real import Place, lab, pod, serving, until
 from tests.lab.upgrading import COMPONENTS, NEW, OLD, RETRY_TIMEOUT_S, as_wanted, machine, own_cluster
 
@@ -179,8 +180,11 @@ class TestOneCluster:
         lose_the_application(site)  # the drains from here on need not wait for it
 
     def test_etcd_is_defragmented(self, site):
+        fragment(site.access, [site.plane])
+
         site.command("etcd", "defrag", "--above", "0", "--at-least", "0")
 
+        assert not is_fragmented(site.access, site.plane)
         assert "Nothing to do" in site.command("etcd", "defrag").stdout
         assert site.command.json("etcd", "status")["troubles"] == []
 
