@@ -38,6 +38,7 @@ class Completed:
     stderr: bytes  # the last MiB of standard error
     took_s: float  # how long the command took, including the connection
     log: str = ""  # the file with all output; "" if the command was not recorded
+    private: bool = False  # standard output may contain secrets
 
     @property
     def text(self) -> str:
@@ -46,9 +47,10 @@ class Completed:
 
     @property
     def error_text(self) -> str:
-        """The end of standard error, or else of standard output, for an error message."""
+        """The end of standard error, or else of standard output unless it is private, for an error message."""
+        printed = self.stderr.strip() or (b"" if self.private else self.stdout.strip())
         # Mask a longer tail than is shown: a URL that is cut off in its password would no longer be recognized as one.
-        output = without_passwords((self.stderr.strip() or self.stdout.strip())[-4096:].decode(errors="replace"))
+        output = without_passwords(printed[-4096:].decode(errors="replace"))
         # Source: dash, `evalbltin`: a builtin reports every failed write as "I/O error", which suggests a broken disk.
         return re.sub(r"\b(echo|printf): I/O error", r"\g<0> (the disk may be full)", output)[-256:]
 
@@ -143,7 +145,7 @@ class RunOptions(TypedDict, total=False):
     stdin: bytes | Path  # standard input; a Path is streamed
     sudo: bool  # run as root, which is the default, not as the user who logs in
     repeatable: bool  # the command can run twice, so it is repeated if the connection breaks
-    private: bool  # the output contains secrets, and is not recorded
+    private: bool  # the output contains secrets: it is not recorded, and errors do not quote standard output
     stdout_to: Path | None  # a local file for standard output; it is recreated, readable by this user only
     on_line: Callable[[str], None] | None  # called with each line of both streams
 

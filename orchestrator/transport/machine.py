@@ -121,7 +121,7 @@ class Machine:
         stdin: bytes | Path = b"",
         sudo: bool = True,
         repeatable: bool = False,
-        private: bool = False,  # part of `Host.run`, but only `RecordingHost` reads it
+        private: bool = False,
         stdout_to: Path | None = None,
         on_line: Callable[[str], None] | None = None,
     ) -> Completed:
@@ -148,7 +148,7 @@ class Machine:
             if not output.began:
                 raise self._not_started_error(output.noise, rc, sudo_mode)
             self._identity_confirmed = True
-            return Completed(tuple(argv), rc, output.stdout, output.stderr, self.clock.now() - began)
+            return Completed(tuple(argv), rc, output.stdout, output.stderr, self.clock.now() - began, private=private)
 
         done = retry.call(self._policy, lambda: self._with_identity_check(execute), clock=self.clock)
         if commands.timed_out(done.rc, done.took_s, timeout_s):
@@ -256,7 +256,7 @@ class Machine:
         return digest.result().text.partition(" ")[0] if digest else ""
 
     def _read(self, argv: Sequence[str], path: str, timeout_s: float, stdout_to: Path | None = None) -> Completed:
-        done = self.run(argv, timeout_s=timeout_s, repeatable=True, stdout_to=stdout_to)
+        done = self.run(argv, timeout_s=timeout_s, repeatable=True, private=True, stdout_to=stdout_to)
         if done.rc == commands.MISSING:
             raise HostFileMissing(f"{self.name}: {path} does not exist", remedy=f"on {self.name}: ls -l {path}")
         return check_result(self, done)
@@ -266,7 +266,7 @@ class Machine:
         done = self.run(argv, stdin=source, timeout_s=timeout_s, repeatable=True)
         if done.rc:
             reasons = {commands.IS_DIRECTORY: "it is a directory", commands.DAMAGED: "it was corrupted in transit"}
-            reason = reasons.get(done.rc) or done.stderr[-256:].decode(errors="replace").strip()
+            reason = reasons.get(done.rc) or done.error_text
             raise HostError(
                 f"{self.name}: cannot write {path}: {reason}",
                 remedy=f"check the directory, its permissions and its free space on {self.name}, then try again",

@@ -45,6 +45,14 @@ def test_output_and_errors_are_kept_apart(host):
     assert (done.stdout, done.stderr) == (b"out\n", b"err\n")
 
 
+@pytest.mark.parametrize(("private", "quoted"), [(False, "a key"), (True, "no output")])
+def test_error_quotes_standard_output_unless_it_is_private(host, private, quoted):
+    done = run(host, "sh", "-c", "cat; exit 1", stdin=b"a key", private=private)
+
+    with pytest.raises(CommandFailed, match=f"exited with code 1: {quoted}$"):
+        check_result(host, done)
+
+
 def test_bytes_go_in_and_come_out_as_they_are(host):
     assert run(host, "cat", stdin=BINARY).stdout == BINARY
 

@@ -634,7 +634,7 @@ class FakeHost:
                 if private:
                     self.machine.private.append(what)
                 rc, out, err = self._life.effect(effect, lambda: self.machine.carry_out(argv, stdin))
-        return Completed(tuple(argv), rc, out, err, 0.1)
+        return Completed(tuple(argv), rc, out, err, 0.1, private=private)
 
     def _name_of(self, argv):
         """Return the name of a command's effect."""
