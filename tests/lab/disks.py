@@ -21,8 +21,9 @@ def fill(directory):
 
 
 def mount_full(*directories):
-    """Leave room for empty files and directories, but not for their contents."""
-    return "\n".join(f"mount -t tmpfs -o size=4k full {each}; echo > {each}/filler" for each in directories)
+    """Mount file systems that have room for empty files and directories, but not for their contents."""
+    paths = map(shlex.quote, directories)
+    return "\n".join(f"mount -t tmpfs -o size=4k full {path}; echo > {path}/filler" for path in paths)
 
 
 def move_back(directory):

@@ -151,6 +151,7 @@ def _unpack(archive: IO[bytes], where: str) -> dict[str, ArchivedFile]:
                     content.read(), mode=entry.mode & 0o7777, uid=entry.uid, gid=entry.gid, modified_s=entry.mtime
                 )
             elif entry.islnk() and _path_in_set(entry.linkname) in files:
+                # Only sets from before 0.3.0 have these.
                 # Source: GNU tar with `--dereference` stores a second path to a file, even a symlink, as a hard link.
                 files[_path_in_set(entry.name)] = files[_path_in_set(entry.linkname)]
     if unsafe_paths := [name for name in files if ".." in name.split("/")]:

@@ -83,7 +83,7 @@ class CollectRecoverySet(Converge):
         timeout_s = step.timeout_s or 0.0  # the plan always sets one
         layout = writer.layout(step.node)
         paths = [*kubelet_files(layout), *_files_read_by_static_pods(writer, step.node)]
-        remedy = f"check that tar works on {step.node}, or skip the set with --no-recovery-set"
+        remedy = f"check etcd and tar on {step.node} and try again, or skip the set with --no-recovery-set"
         argv = invocation(_COLLECT, paths=paths)
         result = run_command(writer, step.node, argv, timeout_s=timeout_s, remedy=remedy, private=True)
         archive = result.stdout

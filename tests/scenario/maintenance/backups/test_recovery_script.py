@@ -51,12 +51,19 @@ def test_tools_are_complete_even_if_the_disk_has_no_room_for_a_copy(tmp_path):
             assert padding.encode() in collected.extractfile(f"tools/{name}").read()
 
 
-def test_no_set_is_written_if_the_list_of_its_files_does_not_fit_on_the_disk(tmp_path):
+def test_files_are_collected_from_a_full_disk(tmp_path):
     host = ShellHost(tmp_path / "host")
     host.add_tools("mount")
     host.write("/etc/kubernetes/pki/ca.key")
 
-    done = host.run(_COLLECT, before=disks.mount_full("/var/lib"))
+    with open_set(host, before=disks.mount_full("/var/lib")) as collected:
+        assert "etc/kubernetes/pki/ca.key" in collected.getnames()
 
-    assert (done.returncode, done.stdout) == (1, "")
-    assert "No space left on device" in done.stderr
+
+def test_either_tool_can_be_extracted_alone_if_both_are_etcdctl(tmp_path):
+    host = ShellHost(tmp_path / "host")
+    host.program("etcdctl", "echo --data-dir")
+
+    with open_set(host) as collected:
+        assert collected.getmember("tools/etcdctl").isfile()
+        assert collected.getmember("tools/etcdutl").isfile()
