@@ -15,6 +15,7 @@ from orchestrator.cluster.facts.packages import KUBERNETES_BINARIES
 from orchestrator.commands.upgrade.proxy_steps import SET_PROXY_SERVER
 from orchestrator.commands.upgrade.rollback.steps import RESTORE_STATIC_PODS
 from orchestrator.commands.upgrade.steps import RUN_KUBEADM, WITH_DETOUR
+from orchestrator.errors import CommandTimedOut
 from orchestrator.maintenance.backups.drill.compare_keys import _COUNT_KEYS
 from orchestrator.maintenance.backups.drill.temporary_server import _MAKE_DIRECTORY
 from orchestrator.maintenance.backups.recovery_set import DEFAULT_PKI
@@ -824,5 +825,7 @@ class FakeMachine:
     def _collect(self):
         if self.faults.get("collect") == "refuses":
             return 2, b"", b"tar: /etc/kubernetes: Cannot open: Input/output error\n"
+        if self.faults.get("collect") == "hangs":
+            raise CommandTimedOut(f"{self.name}: the script timed out", remedy="try again")
         ca = self.files.get(f"{DEFAULT_PKI}/ca.crt", b"").decode()
         return 0, recovery_of(self.name, self.faults.get("collect", ""), ca), b""

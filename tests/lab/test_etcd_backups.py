@@ -148,6 +148,18 @@ def test_encrypted_backup_opens_with_its_identity_and_has_a_recovery_set(orchest
         assert needed in names
 
 
+def test_snapshot_is_stored_if_tar_fails_on_the_host(orchestrator, real, store, key):
+    identity, recipient = key
+    with real.ahead_of(CONTROL_PLANE, "tar", 'echo "tar: Input/output error" >&2; exit 2'):
+        failed = orchestrator("etcd", "backup", "--to", str(store), "--recipient", recipient, code=11)
+        orchestrator("etcd", "verify", "last", "--from", str(store), "-i", str(identity))
+        orchestrator("etcd", "backup", "--to", str(store), "--recipient", recipient, "--no-recovery-set")
+
+    assert "the snapshot is stored, but" in failed.stderr
+    assert "--no-recovery-set" in failed.stderr
+    assert list(store.glob("*.recovery.*")) == []
+
+
 def test_quiet_success_prints_nothing_and_writes_metrics(orchestrator, store, tmp_path):
     metrics = tmp_path / "etcd.prom"
 

@@ -197,6 +197,10 @@ def _reasons_to_keep(
     for record in snapshots.records:
         kept_by_rules = kept_among_good if snapshots.is_good(record) else kept_among_all
         reasons[record.name] = protected.get(record.name, ()) + kept_by_rules.get(record.name, ())
+    # A rebuild needs a recovery set. This is not a protection: the set contains keys, so `max-age` still applies.
+    newest_with_set = next((record for record in snapshots.past_good if record.recovery), None)
+    if newest_with_set and not reasons[newest_with_set.name]:
+        reasons[newest_with_set.name] = ("last recovery set",)
     return reasons
 
 

@@ -20,7 +20,16 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.cluster.stores import Store
 from orchestrator.engine.actions import Converge, StepContext, Tools
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams, read_facts, recorded
-from orchestrator.errors import ApiError, BackupError, FactUnreadable, OrchestratorError, Refused
+from orchestrator.errors import (
+    ApiError,
+    BackupError,
+    CommandFailed,
+    CommandTimedOut,
+    FactUnreadable,
+    HostError,
+    OrchestratorError,
+    Refused,
+)
 from orchestrator.maintenance.backup_store import catalogue, records, retention
 from orchestrator.maintenance.backup_store.destinations.url import open_store, parse_destination
 from orchestrator.maintenance.backup_store.encryption import memory_file, pack
@@ -36,6 +45,7 @@ from orchestrator.maintenance.backups.uploads import (
 )
 from orchestrator.maintenance.packages.steps import host_facts
 from orchestrator.maintenance.snapshot_format.contents import kubeadm_configuration
+from orchestrator.paths import replace_file
 from orchestrator.shell import invocation, script
 
 #: The suffix of the file that `save_problem` writes next to a staged file.
@@ -63,30 +73,44 @@ class CollectRecoverySet(Converge):
         file: str
         recipients: tuple[str, ...]  # age public keys; none for no encryption
         snapshot: str = ""  # the staged file of the snapshot that the set belongs to
+        is_required: bool = False  # fail at once if the host cannot pack the set, so that `resume` tries again
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         is_staged: bool = msgspec.field(name="there")  # the recovery set is staged on this machine
+        failure: str = ""  # why the host could not pack it
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        return self.Facts(is_staged=reader.local_file(step.params.file) is not None)
+        problem = _read_problem(reader.local_path(step.params.file))
+        return self.Facts(
+            is_staged=reader.local_file(step.params.file) is not None,
+            failure=problem.why if problem.failed_on_host else "",
+        )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if facts.is_staged:
             return Done("collected")
+        if facts.failure:
+            return Done("failed; continuing without it", warning=facts.failure)
         return Needed("collect certificates, keys, manifests and configuration")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Pack the set on the host, check it as a rebuild would, and encrypt it before any of it is on a disk here."""
-        # An incomplete set does not fail this step, so that the snapshot is still stored: see `ReportDeferredFailure`.
+        # A missing or incomplete set does not keep the snapshot from being stored: see `ReportDeferredFailure`.
         run.guard()
         drop_cached_facts(writer, step.node)
         timeout_s = step.timeout_s or 0.0  # the plan always sets one
         layout = writer.layout(step.node)
         paths = [*kubelet_files(layout), *_files_read_by_static_pods(writer, step.node)]
-        remedy = f"check etcd and tar on {step.node} and try again, or skip the set with --no-recovery-set"
         argv = invocation(_COLLECT, paths=paths)
-        result = run_command(writer, step.node, argv, timeout_s=timeout_s, remedy=remedy, private=True)
-        archive = result.stdout
+        target = writer.local_path(step.params.file)
+        try:
+            archive = run_command(writer, step.node, argv, timeout_s=timeout_s, private=True).stdout
+        except (CommandFailed, CommandTimedOut) as err:
+            if step.params.is_required:
+                raise
+            remedy = f"check etcd, tar and free disk space on {step.node}, or skip the set with --no-recovery-set"
+            save_problem(target, f"the recovery set is missing: {err}", remedy, failed_on_host=True)
+            return
         try:
             archive = recovery.with_layout(archive, layout)
             archive = recovery.with_configuration(archive, lambda: _kubeadm_configuration(writer, step))
@@ -95,7 +119,6 @@ class CollectRecoverySet(Converge):
         except (BackupError, FactUnreadable, Refused) as err:
             warnings = ()
             problem = err
-        target = writer.local_path(step.params.file)
         _stage_recovery_set(archive, target, step.params.recipients, problem)
         run.emit("etcd.recovery", file=str(target), size_bytes=target.stat().st_size)
         # The set is kept, but a rebuild from it has limits. The console prints this event as `NODE: WARNING: why`.
@@ -145,24 +168,26 @@ class ReportDeferredFailure(Converge):
     class Facts(StepFacts, frozen=True, kw_only=True):
         why: str = ""  # what is wrong with the backup
         remedy: str = ""
+        failed_on_host: bool = False  # the host could not pack a recovery set, which has its own exit code
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        file = _problem_file(reader.local_path(step.params.file))
-        return read_facts(json.loads(file.read_text()), self.Facts) if file.is_file() else self.Facts()
+        return _read_problem(reader.local_path(step.params.file))
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if facts.why:
             return Needed(facts.why)
         if not history.has_started:  # a preview: there is no backup to check yet
             return Needed("check that the backup is complete")
-        reported_problem = known_problem(step, history)
-        return Done(f"reported before: {reported_problem}" if reported_problem else "nothing is missing")
+        if problem := known_problem(step, history):
+            return Done(f"reported before: {problem}", warning=problem)
+        return Done("nothing is missing")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         if facts.why:
             _problem_file(writer.local_path(step.params.file)).unlink(missing_ok=True)
             remedy = f"{facts.remedy}\nthen run the backup again"
-            raise BackupError(f"the snapshot is stored, but {facts.why}", remedy=remedy)
+            error_type = HostError if facts.failed_on_host else BackupError
+            raise error_type(f"the snapshot is stored, but {facts.why}", remedy=remedy)
 
 
 def known_problem(step: Step[Any], history: History) -> str:
@@ -171,9 +196,15 @@ def known_problem(step: Step[Any], history: History) -> str:
     return facts.why if facts else ""
 
 
-def save_problem(staged: Path, why: str, remedy: str) -> None:
+def save_problem(staged: Path, why: str, remedy: str, *, failed_on_host: bool = False) -> None:
     """Keep what is wrong with a staged file until everything is stored: see `ReportDeferredFailure`."""
-    _problem_file(staged).write_text(json.dumps({"why": why, "remedy": remedy}))
+    problem = ReportDeferredFailure.Facts(why=why, remedy=remedy, failed_on_host=failed_on_host)
+    replace_file(_problem_file(staged), msgspec.json.encode(problem))
+
+
+def _read_problem(staged: Path) -> ReportDeferredFailure.Facts:
+    saved = json.loads(_problem_file(staged).read_bytes()) if has_problem(staged) else {}
+    return read_facts(saved, ReportDeferredFailure.Facts)
 
 
 def has_problem(staged: Path) -> bool:
@@ -341,7 +372,7 @@ class ApplyRetention(Converge):
             return self.Facts(to_delete=None)
         recovery_set = step.params.recovery
         if recovery_set and has_problem(reader.local_path(recovery_set)):
-            return self.Facts(to_delete={}, why="the new recovery set is incomplete")
+            return self.Facts(to_delete={}, why="the new recovery set is missing or incomplete")
         directories = (url for url in step.params.destinations if not parse_destination(url).file)  # not `FILE.db`
         return self.Facts(to_delete={url: self._expired(reader, step, url, record) for url in directories})
 

@@ -72,7 +72,7 @@ def _refuse_different_cas(recovery: RecoverySet, record: Record | None) -> None:
     if record and record.ca_sha256 and record.ca_sha256 != ca:
         raise Refused(
             f"the snapshot and the recovery set have different CAs: {record.ca_sha256[:16]}… and {ca[:16]}…",
-            remedy="use the recovery set that is stored next to the snapshot",
+            remedy="use a snapshot and a recovery set from the same backup",
         )
 
 

@@ -142,7 +142,8 @@ def _locate_recovery_set(
     if record is None or record.recovery is None:
         raise BadUsage(
             f"there is no recovery set next to {snapshot.display_name}",
-            remedy="pass one with --recovery-set FILE. `etcd backup` only stores one if you give it a --recipient",
+            remedy="pass one with --recovery-set FILE, such as that of an earlier backup\n"
+            "`etcd backup` only stores one if you give it a --recipient",
         )
     if not snapshot.file.downloaded:
         return _SourceFile(snapshot.file.path.with_name(record.recovery.file), downloaded=False)

@@ -249,15 +249,33 @@ def test_files_in_api_server_flags_are_collected(world, recipients):
     assert world.machine("cp-1").collected == [*KUBELET_FILES, "/etc/audit.yaml"]
 
 
-def test_a_host_that_cannot_pack_it_leaves_nothing_here(world, recipients):
+def test_failure_to_pack_the_set_is_a_warning_with_its_cause(world, recipients):
+    taken(world)
     world.machine("cp-1").faults["collect"] = "refuses"
-    stage = stage_of(world, "etcd.recovery", recipients=recipients)
+
+    assert "Input/output error" in stage_of(world, "etcd.recovery", recipients=recipients).apply().warning
+
+
+def test_cluster_stop_does_not_continue_without_a_recovery_set(world, recipients):
+    world.machine("cp-1").faults["collect"] = "refuses"
+    stage = stage_of(world, "etcd.recovery", recipients=recipients, reason="pre-stop")
 
     with pytest.raises(CommandFailed, match="Input/output error") as caught:
         stage.apply()
 
-    assert "--no-recovery-set" in caught.value.remedy
+    assert "--no-recovery-set" not in caught.value.remedy  # `cluster stop` has no such flag
     assert list(world.site.kept.rglob("*")) == []
+    assert isinstance(stage.decide(), Needed)
+
+
+def test_incomplete_set_is_collected_again_if_the_run_died_before_staging_it(world, recipients):
+    world.machine("cp-1").faults["collect"] = f"{DEFAULT_PKI}/sa.key"
+    stage = stage_of(world, "etcd.recovery", recipients=recipients)
+    stage.apply()
+
+    staged(world, "backup-1.recovery.tar").unlink()
+
+    assert isinstance(stage.decide(), Needed)
 
 
 @pytest.mark.parametrize(
@@ -288,6 +306,7 @@ def test_incomplete_recovery_set_is_stored_and_fails_the_backup(world, recipient
     assert isinstance(again, Done)
     assert again.why.startswith("reported before: ")
     assert path in again.why
+    assert path in again.warning
 
 
 def test_undo_discards_the_saved_problem(world, recipients):

@@ -26,6 +26,7 @@ from orchestrator.errors import (
     BackupError,
     BadUsage,
     CommandFailed,
+    HostError,
     HostUnreachable,
     Interrupted,
     Locked,
@@ -1004,6 +1005,25 @@ def test_incomplete_recovery_set_is_reported(desk, tmp_path):
     assert found.failures == ()
 
 
+@pytest.mark.parametrize(("fault", "cause"), [("refuses", "Input/output error"), ("hangs", "timed out")])
+def test_snapshot_is_stored_if_the_host_cannot_pack_a_recovery_set(desk, tmp_path, fault, cause):
+    key = keys(tmp_path)
+    directory = desk.world.destination("a")
+    desk.take(recipients=(key.recipient,), with_recovery_set=True)
+    [earlier_set] = directory.glob("*.recovery.*")
+    desk.clock.sleep(3600)
+    desk.site.machines["cp-1"].faults["collect"] = fault
+
+    with pytest.raises(HostError, match=f"^the snapshot is stored, but .*{cause}") as caught:
+        desk.take(recipients=(key.recipient,), with_recovery_set=True, keep="last=1")
+
+    assert "--no-recovery-set" in caught.value.remedy
+    assert len(list(directory.glob("*.db.age"))) == 2
+    assert list(directory.glob("*.recovery.*")) == [earlier_set]
+    assert library.verify(desk.library(identities=(key.path,)), "last").failures == ()
+    assert list((desk.site.kept / "staging").iterdir()) == []
+
+
 def test_modified_recovery_set_makes_the_copy_damaged(desk, tmp_path):
     key = keys(tmp_path)
     desk.take(recipients=(key.recipient,), with_recovery_set=True)
@@ -1248,10 +1268,11 @@ def test_interrupted_run_is_a_failed_attempt_and_its_resume_a_success(desk):
     assert [(c.destination, c.ok) for c in found.copies] == [(desk.url("a"), True)]
 
 
-def test_resuming_with_an_incomplete_recovery_set_is_not_a_success(desk):
-    desk.site.machines["cp-1"].faults["collect"] = f"{DEFAULT_PKI}/sa.key"
+@pytest.mark.parametrize(("fault", "error"), [(f"{DEFAULT_PKI}/sa.key", BackupError), ("refuses", HostError)])
+def test_resuming_without_a_complete_recovery_set_is_not_a_success(desk, fault, error):
+    desk.site.machines["cp-1"].faults["collect"] = fault
     recipient = str(pyrage.x25519.Identity.generate().to_public())
-    with pytest.raises(BackupError, match="the snapshot is stored, but"):
+    with pytest.raises(error, match="the snapshot is stored, but"):
         desk.take(recipients=(recipient,), with_recovery_set=True)
 
     monitoring.resume(desk.app, "last", desk.app.resume)

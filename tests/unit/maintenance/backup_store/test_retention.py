@@ -67,6 +67,16 @@ def hourly(count, end=NOW):
 # ---- rules that count -----------------------------------------------------------------------------------------
 
 
+def test_snapshots_without_a_recovery_set_do_not_displace_the_last_one_that_has_one():
+    recovery = Part(file="set", size_bytes=10, sha256="00")
+    without_set = hourly(3)
+    with_set = [taken(NOW - days * DAY, recovery=recovery) for days in (2, 3)]
+    records = without_set + with_set
+
+    assert kept(records, RetentionPolicy(last=2)) == [*without_set[:2], with_set[0]]
+    assert kept(records, RetentionPolicy(last=2, max_age_s=DAY)) == without_set[:2]
+
+
 def test_last_keeps_the_newest_and_deletes_the_rest():
     records = hourly(4)
 
