@@ -92,6 +92,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     prefixes: dict[str, int] = {}  # `/registry/pods` -> live keys under it
     alarms: tuple[str, ...] = ()  # as text. They survive a restore
     recovery: Part | None = None  # the stored recovery set; None without one
+    recovery_is_incomplete: bool = False  # the set failed the backup's check. Not recorded before 0.3.0
     recipients: tuple[str, ...] = ()  # age public keys; none if the files are not encrypted
     tool: str = ""  # the version of orchestrator that wrote it
     pin: str = ""  # why it is pinned, which exempts it from pruning; "" if it is not

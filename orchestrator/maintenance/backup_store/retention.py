@@ -198,9 +198,11 @@ def _reasons_to_keep(
         kept_by_rules = kept_among_good if snapshots.is_good(record) else kept_among_all
         reasons[record.name] = protected.get(record.name, ()) + kept_by_rules.get(record.name, ())
     # A rebuild needs a recovery set. This is not a protection: the set contains keys, so `max-age` still applies.
-    newest_with_set = next((record for record in snapshots.past_good if record.recovery), None)
-    if newest_with_set and not reasons[newest_with_set.name]:
-        reasons[newest_with_set.name] = ("last recovery set",)
+    with_set = [record for record in snapshots.past_good if record.recovery]
+    with_complete_set = [record for record in with_set if not record.recovery_is_incomplete]
+    for candidates, reason in ((with_set, "last recovery set"), (with_complete_set, "last complete recovery set")):
+        if candidates and not reasons[candidates[0].name]:
+            reasons[candidates[0].name] = (reason,)
     return reasons
 
 

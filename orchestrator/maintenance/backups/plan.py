@@ -88,11 +88,7 @@ def _backup_steps(build: PlanBuilder, request: BackupRequest) -> Iterator[Step[A
         yield on_snapshot_node(DrillSnapshot.Params(file=staged_snapshot), DRILL_S)
     if request.with_recovery_set:
         collect = steps.CollectRecoverySet.Params(
-            file=staged_recovery_set,
-            recipients=request.recipients,
-            snapshot=staged_snapshot,
-            is_required=request.reason == "pre-stop",  # a stopped cluster cannot be backed up again
-            **lock_params,
+            file=staged_recovery_set, recipients=request.recipients, snapshot=staged_snapshot, **lock_params
         )
         yield build.step(request.recovery_node or request.node, collect, RECOVERY_S)
 

@@ -112,7 +112,7 @@ def check_collected(archive: IO[bytes], node: str) -> tuple[str, ...]:
             return (f"{node} {why}: {by_hand}",)
         info = recovery_set.parse_set(texts, files.keys())
     except OrchestratorError as err:
-        err.remedy = f"fix that on {node}, or skip the set with --no-recovery-set"
+        err.remedy = f"fix that on {node}"
         raise
     return recovery_set.rebuild_warnings(info, texts)
 
@@ -126,7 +126,7 @@ def _incomplete_error(node: str, missing: list[str]) -> BackupError:
         remedies.append(f"find out why these files are missing on {node}")
     return BackupError(
         f"the recovery set of {node} lacks files that a rebuild needs: {', '.join(missing)}",
-        remedy=f"{'; '.join(remedies)}; or skip the set with --no-recovery-set",
+        remedy="; ".join(remedies),
     )
 
 

@@ -15,6 +15,7 @@ from typing import Any
 
 import msgspec
 
+from orchestrator import suggest
 from orchestrator.cluster.commands import drop_cached_facts, run_command
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.cluster.stores import Store
@@ -73,7 +74,6 @@ class CollectRecoverySet(Converge):
         file: str
         recipients: tuple[str, ...]  # age public keys; none for no encryption
         snapshot: str = ""  # the staged file of the snapshot that the set belongs to
-        is_required: bool = False  # fail at once if the host cannot pack the set, so that `resume` tries again
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         is_staged: bool = msgspec.field(name="there")  # the recovery set is staged on this machine
@@ -96,6 +96,10 @@ class CollectRecoverySet(Converge):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Pack the set on the host, check it as a rebuild would, and encrypt it before any of it is on a disk here."""
         # A missing or incomplete set does not keep the snapshot from being stored: see `ReportDeferredFailure`.
+        # But a stopped cluster cannot be backed up again, so `cluster stop` fails here, where `resume` tries again.
+        record = read_record(writer.local_file(step.params.snapshot))
+        is_before_stop = record is not None and record.reason == "pre-stop"
+        how_to_skip = _how_to_skip_the_set(is_before_stop=is_before_stop)
         run.guard()
         drop_cached_facts(writer, step.node)
         timeout_s = step.timeout_s or 0.0  # the plan always sets one
@@ -106,10 +110,10 @@ class CollectRecoverySet(Converge):
         try:
             archive = run_command(writer, step.node, argv, timeout_s=timeout_s, private=True).stdout
         except (CommandFailed, CommandTimedOut) as err:
-            if step.params.is_required:
+            err.remedy = f"check etcd, tar and free disk space on {step.node}\n{how_to_skip}"
+            if is_before_stop:
                 raise
-            remedy = f"check etcd, tar and free disk space on {step.node}, or skip the set with --no-recovery-set"
-            save_problem(target, f"the recovery set is missing: {err}", remedy, failed_on_host=True)
+            save_problem(target, f"the recovery set is missing: {err}", err.remedy, failed_on_host=True)
             return
         try:
             archive = recovery.with_layout(archive, layout)
@@ -118,12 +122,21 @@ class CollectRecoverySet(Converge):
             problem = None
         except (BackupError, FactUnreadable, Refused) as err:
             warnings = ()
-            problem = err
+            problem = BackupError(str(err), remedy=f"{err.remedy}\n{how_to_skip}")
+            if is_before_stop:
+                raise problem from err
         _stage_recovery_set(archive, target, step.params.recipients, problem)
         run.emit("etcd.recovery", file=str(target), size_bytes=target.stat().st_size)
         # The set is kept, but a rebuild from it has limits. The console prints this event as `NODE: WARNING: why`.
         for why in warnings:
             run.emit("etcd.reserved", level="warning", why=why)
+
+
+def _how_to_skip_the_set(*, is_before_stop: bool) -> str:
+    if is_before_stop:
+        backup = suggest.orchestrator("etcd backup", "--no-recovery-set")
+        return f"or undo this run, pass your --to and --recipient to `{backup}`, and stop with --no-snapshot"
+    return "or skip the set with --no-recovery-set"
 
 
 def _files_read_by_static_pods(reader: ClusterReader, node: str) -> Iterator[str]:
@@ -319,7 +332,12 @@ class StoreSnapshot(Converge):
         packed_path, data = self._pack(step, path, record)
         recovery_part = upload_recovery_set(reader, store, step.params.recovery, record.name)
         stored_record = msgspec.structs.replace(
-            record, data=data, pin=step.params.pin, recovery=recovery_part, recipients=step.params.recipients
+            record,
+            data=data,
+            pin=step.params.pin,
+            recovery=recovery_part,
+            recovery_is_incomplete=recovery_part is not None and has_problem(reader.local_path(step.params.recovery)),
+            recipients=step.params.recipients,
         )
         store.put(packed_path, data.file, data.sha256)
         store.put_bytes(records.encode(stored_record), record.name + records.RECORD_SUFFIX)

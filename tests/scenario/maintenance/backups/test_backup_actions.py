@@ -256,16 +256,26 @@ def test_failure_to_pack_the_set_is_a_warning_with_its_cause(world, recipients):
     assert "Input/output error" in stage_of(world, "etcd.recovery", recipients=recipients).apply().warning
 
 
-def test_cluster_stop_does_not_continue_without_a_recovery_set(world, recipients):
-    world.machine("cp-1").faults["collect"] = "refuses"
+@pytest.mark.parametrize(
+    ("fault", "error", "cause"),
+    [("refuses", CommandFailed, "Input/output error"), (f"{DEFAULT_PKI}/sa.key", BackupError, "sa.key")],
+)
+def test_cluster_stop_does_not_continue_without_a_complete_recovery_set(world, recipients, fault, error, cause):
+    taken(world, reason="pre-stop")
+    world.machine("cp-1").faults["collect"] = fault
     stage = stage_of(world, "etcd.recovery", recipients=recipients, reason="pre-stop")
 
-    with pytest.raises(CommandFailed, match="Input/output error") as caught:
+    with pytest.raises(error, match=cause) as caught:
         stage.apply()
 
-    assert "--no-recovery-set" not in caught.value.remedy  # `cluster stop` has no such flag
-    assert list(world.site.kept.rglob("*")) == []
+    assert "etcd backup --no-recovery-set" in caught.value.remedy  # `cluster stop` has no such flag
+    assert "--no-snapshot" in caught.value.remedy
+    assert list(world.site.kept.rglob("*recovery*")) == []
     assert isinstance(stage.decide(), Needed)
+
+    del world.machine("cp-1").faults["collect"]
+
+    assert stage.apply().why == "collected"
 
 
 def test_incomplete_set_is_collected_again_if_the_run_died_before_staging_it(world, recipients):

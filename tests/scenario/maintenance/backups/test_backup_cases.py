@@ -1024,6 +1024,20 @@ def test_snapshot_is_stored_if_the_host_cannot_pack_a_recovery_set(desk, tmp_pat
     assert list((desk.site.kept / "staging").iterdir()) == []
 
 
+def test_prune_keeps_the_last_complete_recovery_set(desk, tmp_path):
+    recipients = (keys(tmp_path).recipient,)
+    desk.take(recipients=recipients, with_recovery_set=True)
+    [complete_set] = desk.world.destination("a").glob("*.recovery.*")
+    desk.clock.sleep(3600)
+    desk.site.machines["cp-1"].faults["collect"] = f"{DEFAULT_PKI}/sa.key"
+    with pytest.raises(BackupError, match="the snapshot is stored, but"):
+        desk.take(recipients=recipients, with_recovery_set=True)
+
+    backups.prune(desk.library(), retention.parse("last=1"), desk.clock.wall(), dry_run=False)
+
+    assert complete_set.exists()
+
+
 def test_modified_recovery_set_makes_the_copy_damaged(desk, tmp_path):
     key = keys(tmp_path)
     desk.take(recipients=(key.recipient,), with_recovery_set=True)

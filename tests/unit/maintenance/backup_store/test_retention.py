@@ -77,6 +77,13 @@ def test_snapshots_without_a_recovery_set_do_not_displace_the_last_one_that_has_
     assert kept(records, RetentionPolicy(last=2, max_age_s=DAY)) == without_set[:2]
 
 
+def test_incomplete_recovery_set_is_kept_if_there_is_no_complete_one():
+    recovery = Part(file="set", size_bytes=10, sha256="00")
+    records = [taken(NOW), taken(NOW - DAY, recovery=recovery, recovery_is_incomplete=True)]
+
+    assert kept(records, RetentionPolicy(last=1)) == records
+
+
 def test_last_keeps_the_newest_and_deletes_the_rest():
     records = hourly(4)
 

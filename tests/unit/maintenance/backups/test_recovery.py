@@ -131,7 +131,7 @@ def test_missing_files_are_reported_at_backup_time(path):
     with pytest.raises(BackupError, match=path) as caught:
         gathered([path])
 
-    assert "--no-recovery-set" in caught.value.remedy
+    assert "on cp-1" in caught.value.remedy
 
 
 MOUNTED = """\
@@ -275,11 +275,11 @@ def test_unusual_etcd_setup_needs_a_manual_rebuild():
 
 
 @pytest.mark.parametrize("changes", [{"configmaps": ""}, {"etcd": "# - image: x\n- image: x\n- --name=cp-1\n"}])
-def test_unparsable_set_suggests_no_recovery_set(changes):
+def test_unparsable_set_names_the_host_to_fix(changes):
     with pytest.raises(FactUnreadable) as caught:
         gathered(**changes)
 
-    assert "--no-recovery-set" in caught.value.remedy
+    assert "on cp-1" in caught.value.remedy
 
 
 def test_optional_files_are_warnings():
