@@ -153,9 +153,9 @@ class TakeSnapshot(Converge):
         # Encryption deletes the plain file last, so it has only finished once that file is gone.
         if path is None and (encrypted := encrypted_snapshot(reader, step.params.file)):
             return self.Facts(path=str(encrypted), intact=True)
-        # The snapshot of `etcd backup` is encrypted later, when it is stored.
-        precedes_change = step.params.reason.startswith("pre-")
-        pending_recipients = resolve_recipients(self.tools.backup_recipients) if precedes_change else ()
+        # The snapshots of `etcd backup` and `cluster stop` are encrypted later, when they are stored.
+        is_staged = step.params.file.startswith(f"{STAGING}/")
+        pending_recipients = () if is_staged else resolve_recipients(self.tools.backup_recipients)
         intact = path is not None and read_record(path) is not None and self._is_intact(path)
         return self.Facts(path=str(path or ""), intact=intact, pending_recipients=list(pending_recipients))
 

@@ -6,6 +6,7 @@ import socket
 from dataclasses import replace
 from functools import cache, partial
 
+import pyrage
 import pytest
 
 from orchestrator.commands.cluster.facts import RECORD_FILE
@@ -100,6 +101,42 @@ def killed_at(run, cluster, words, effect):
     """Kill a command right after its first change of this kind."""
     with pytest.raises(Crash):
         run(cluster, *words, life=At((effect,)))
+
+
+# ---- backup ----------------------------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def encrypted_backups(tmp_path, monkeypatch, operator, cluster):
+    """Set a destination and a recipient in the settings file. Returns the destination."""
+    operator(cluster)
+    recipient = pyrage.x25519.Identity.generate().to_public()
+    settings = tmp_path / "settings.yaml"
+    settings.write_text(f"backup: {{to: [{tmp_path}/backups], recipients: [{recipient}]}}")
+    monkeypatch.setenv("ORCHESTRATOR_CONFIG", str(settings))
+    return tmp_path / "backups"
+
+
+def test_stop_encrypts_its_backup_for_the_recipients_in_the_settings(run, cluster, encrypted_backups):
+    run(cluster, "cluster", "stop", "--yes")
+
+    assert is_stopped(cluster)
+    endings = {path.name.partition(".")[2] for path in encrypted_backups.iterdir()}
+    assert endings == {"json", "db.zst.age", "recovery.tar.zst.age"}
+
+
+def test_stop_only_resumes_with_a_complete_recovery_set(run, cluster, encrypted_backups):
+    faults = cluster.machines["cp-1"].faults
+    faults["collect"] = "/etc/kubernetes/pki/sa.key"
+    run(cluster, "cluster", "stop", "--yes", code=40)
+    run(cluster, *RESUME, code=40)
+    assert held(cluster) == []
+
+    faults.clear()
+    run(cluster, *RESUME)
+
+    assert is_stopped(cluster)
+    assert len(list(encrypted_backups.glob("*.recovery.*"))) == 1
 
 
 # ---- screens --------------------------------------------------------------------------------------------------------
