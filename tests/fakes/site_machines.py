@@ -825,6 +825,8 @@ class FakeMachine:
     def _collect(self):
         if self.faults.get("collect") == "refuses":
             return 2, b"", b"tar: /etc/kubernetes: Cannot open: Input/output error\n"
+        if self.faults.get("collect") == "garbles":
+            return 0, b"not a tar archive", b""
         if self.faults.get("collect") == "hangs":
             raise CommandTimedOut(f"{self.name}: the script timed out", remedy="try again")
         ca = self.files.get(f"{DEFAULT_PKI}/ca.crt", b"").decode()

@@ -15,7 +15,7 @@ from orchestrator.engine.plan import History, Plan, PlanBuilder, Step
 from orchestrator.maintenance.backup_store.records import RecordedHost
 from orchestrator.maintenance.backups import steps
 from orchestrator.maintenance.backups.drill.steps import DrillSnapshot
-from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
+from orchestrator.maintenance.backups.snapshot_steps import STAGING, TakeSnapshot
 from orchestrator.maintenance.rolling.steps import TidyHost
 
 KIND = "backup"
@@ -71,8 +71,8 @@ def _clean_up_failed_runs(build: PlanBuilder, request: BackupRequest) -> Iterato
 
 
 def _backup_steps(build: PlanBuilder, request: BackupRequest) -> Iterator[Step[Any]]:
-    staged_snapshot = f"staging/{request.name}.db"
-    staged_recovery_set = f"staging/{request.name}.recovery.tar" if request.with_recovery_set else ""
+    staged_snapshot = f"{STAGING}/{request.name}.db"
+    staged_recovery_set = f"{STAGING}/{request.name}.recovery.tar" if request.with_recovery_set else ""
     lock_params: dict[str, Any] = {"without_api": True, "lock_node": request.lock_node} if request.lock_node else {}
     on_snapshot_node = partial(build.step, request.node)
 
@@ -88,7 +88,11 @@ def _backup_steps(build: PlanBuilder, request: BackupRequest) -> Iterator[Step[A
         yield on_snapshot_node(DrillSnapshot.Params(file=staged_snapshot), DRILL_S)
     if request.with_recovery_set:
         collect = steps.CollectRecoverySet.Params(
-            file=staged_recovery_set, recipients=request.recipients, snapshot=staged_snapshot, **lock_params
+            file=staged_recovery_set,
+            recipients=request.recipients,
+            snapshot=staged_snapshot,
+            destinations=request.destinations,
+            **lock_params,
         )
         yield build.step(request.recovery_node or request.node, collect, RECOVERY_S)
 

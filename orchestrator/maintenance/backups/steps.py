@@ -74,6 +74,7 @@ class CollectRecoverySet(Converge):
         file: str
         recipients: tuple[str, ...]  # age public keys; none for no encryption
         snapshot: str = ""  # the staged file of the snapshot that the set belongs to
+        destinations: tuple[str, ...] = ()  # only for hints; empty in journals from before 0.3.0
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         is_staged: bool = msgspec.field(name="there")  # the recovery set is staged on this machine
@@ -99,7 +100,7 @@ class CollectRecoverySet(Converge):
         # But a stopped cluster cannot be backed up again, so `cluster stop` fails here, where `resume` tries again.
         record = read_record(writer.local_file(step.params.snapshot))
         is_before_stop = record is not None and record.reason == "pre-stop"
-        how_to_skip = _how_to_skip_the_set(is_before_stop=is_before_stop)
+        how_to_skip = _how_to_skip_the_set(step.params, is_before_stop=is_before_stop)
         run.guard()
         drop_cached_facts(writer, step.node)
         timeout_s = step.timeout_s or 0.0  # the plan always sets one
@@ -132,11 +133,17 @@ class CollectRecoverySet(Converge):
             run.emit("etcd.reserved", level="warning", why=why)
 
 
-def _how_to_skip_the_set(*, is_before_stop: bool) -> str:
-    if is_before_stop:
-        backup = suggest.orchestrator("etcd backup", "--no-recovery-set")
-        return f"or undo this run, pass your --to and --recipient to `{backup}`, and stop with --no-snapshot"
-    return "or skip the set with --no-recovery-set"
+def _how_to_skip_the_set(params: CollectRecoverySet.Params, *, is_before_stop: bool) -> str:
+    if not is_before_stop:
+        return "or skip the set with --no-recovery-set"
+    flags = ["--no-recovery-set"]
+    for url in params.destinations:
+        flags += ["--to", url]
+    for recipient in params.recipients:
+        flags += ["--recipient", recipient]
+    backup = suggest.orchestrator("etcd backup", *flags)
+    reminder = "" if params.destinations else " with your --to"
+    return f"or undo this run, run `{backup}`{reminder}, and stop with --no-snapshot"
 
 
 def _files_read_by_static_pods(reader: ClusterReader, node: str) -> Iterator[str]:

@@ -2,6 +2,7 @@
 
 import json
 import re
+import shlex
 import socket
 from dataclasses import replace
 from functools import cache, partial
@@ -137,6 +138,23 @@ def test_stop_only_resumes_with_a_complete_recovery_set(run, cluster, encrypted_
 
     assert is_stopped(cluster)
     assert len(list(encrypted_backups.glob("*.recovery.*"))) == 1
+
+
+def test_hint_to_skip_the_recovery_set_keeps_the_destinations_and_recipients(run, cluster, tmp_path):
+    cluster.machines["cp-1"].faults["collect"] = "/etc/kubernetes/pki/sa.key"
+    destinations = [tmp_path / "backups", tmp_path / "off site"]
+    recipient = str(pyrage.x25519.Identity.generate().to_public())
+    flags = [*(f"--to={each}" for each in destinations), "--recipient", recipient]
+    run(cluster, "cluster", "stop", "--yes", *flags, code=40)
+    output = run(cluster, *RESUME, code=40)  # this command line has none of the flags
+    (hint,) = re.findall(r"`orchestrator (etcd backup .*?)`", output)
+
+    run(cluster, *UNDO)
+    run(cluster, *shlex.split(hint))
+    run(cluster, *STOP)
+
+    assert is_stopped(cluster)
+    assert [len(list(each.glob("*.db.zst.age"))) for each in destinations] == [1, 1]
 
 
 # ---- screens --------------------------------------------------------------------------------------------------------

@@ -258,7 +258,11 @@ def test_failure_to_pack_the_set_is_a_warning_with_its_cause(world, recipients):
 
 @pytest.mark.parametrize(
     ("fault", "error", "cause"),
-    [("refuses", CommandFailed, "Input/output error"), (f"{DEFAULT_PKI}/sa.key", BackupError, "sa.key")],
+    [
+        ("refuses", CommandFailed, "Input/output error"),
+        ("garbles", BackupError, "recovery set"),
+        (f"{DEFAULT_PKI}/sa.key", BackupError, "sa.key"),
+    ],
 )
 def test_cluster_stop_does_not_continue_without_a_complete_recovery_set(world, recipients, fault, error, cause):
     taken(world, reason="pre-stop")
@@ -276,6 +280,16 @@ def test_cluster_stop_does_not_continue_without_a_complete_recovery_set(world, r
     del world.machine("cp-1").faults["collect"]
 
     assert stage.apply().why == "collected"
+
+
+def test_hint_asks_for_the_destinations_if_the_journal_has_none(world, recipients):
+    taken(world, reason="pre-stop")
+    world.machine("cp-1").faults["collect"] = "refuses"
+
+    with pytest.raises(CommandFailed) as caught:
+        stage_of(world, "etcd.recovery", recipients=recipients, reason="pre-stop", destinations=()).apply()
+
+    assert "with your --to" in caught.value.remedy
 
 
 def test_incomplete_set_is_collected_again_if_the_run_died_before_staging_it(world, recipients):
@@ -317,6 +331,17 @@ def test_incomplete_recovery_set_is_stored_and_fails_the_backup(world, recipient
     assert again.why.startswith("reported before: ")
     assert path in again.why
     assert path in again.warning
+
+
+def test_unreadable_recovery_set_fails_the_backup_with_a_hint_to_skip_it(world, recipients):
+    world.machine("cp-1").faults["collect"] = "garbles"
+    taken(world)
+    stage_of(world, "etcd.recovery", recipients=recipients).apply()
+
+    with pytest.raises(BackupError, match="recovery set") as caught:
+        stage_of(world, "etcd.complete", recipients=recipients).apply()
+
+    assert "--no-recovery-set" in caught.value.remedy
 
 
 def test_undo_discards_the_saved_problem(world, recipients):

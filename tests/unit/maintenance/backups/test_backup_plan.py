@@ -80,7 +80,7 @@ def test_without_a_writable_api_the_lock_is_on_a_host():
 def test_keys_are_collected_for_the_recipients_only():
     assert params("etcd.recovery") == {
         "plan": NAME, "file": f"staging/{NAME}.recovery.tar", "recipients": ["age1abc", "age1def"],
-        "snapshot": f"staging/{NAME}.db",
+        "snapshot": f"staging/{NAME}.db", "destinations": ["s3://b/prod", "/srv"],
     }  # fmt: skip
 
 
