@@ -1,12 +1,12 @@
 # $1 the plan. Each line of the input is `MODE PATH BASE64`, or `remove PATH`. All new files are written before the first
 # one replaces its old file, which is backed up. Owners, modes and symbolic links are preserved.
-# The kubelet ignores manifests whose names begin with a dot. printf is built in, so no key is in an argument list.
+# printf is built in, so no key is in an argument list.
 # Parameters: plan
 . ./commands/certificates/paths.sh
+. ./maintenance/components/temporary_path.sh
 set -eu; umask 077
 lock_certificates
 backup=$(backup_directory "$1") files=
-temporary_path() { echo "${1%/*}/.${1##*/}.orchestrator"; }
 while read -r mode path content; do
   path=$(readlink -f "$path"); new=$(temporary_path "$path"); files="$files $path"
   if [ -e "$path" ] && [ ! -e "$backup$path" ]; then

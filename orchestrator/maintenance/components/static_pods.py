@@ -120,7 +120,7 @@ def recovery_commands(step: Step[Any], run: str, *, control_plane: bool) -> str:
     `resume` and a plain `undo` are not among them: every error of a run ends with those.
     """
     fix_and_resume = "fix the cause, then resume the run"
-    if not step.params.version:  # not an upgrade: no version has changed
+    if not step.params.version or getattr(step.params, "new_node", False):  # not an upgrade: no version has changed
         return fix_and_resume
     if getattr(step.params, "rollback", False):  # not all kinds of steps have this field
         hints = _failed_rollback_hints(step, control_plane=control_plane)

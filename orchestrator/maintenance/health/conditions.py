@@ -15,6 +15,7 @@ from orchestrator.cluster.facts.units import UNITS, parse_units
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.actions import Tools
 from orchestrator.engine.parallel import run_all
+from orchestrator.kube.model import Pod
 from orchestrator.kube.versions import Version
 from orchestrator.maintenance.components.static_pods import outdated_static_pods
 from orchestrator.maintenance.custom_checks.model import HealthCheck
@@ -90,6 +91,7 @@ def conditions(tools: Tools) -> Mapping[str, HealthCondition]:
     return {
         "node": HealthCondition(problems=partial(_node_problems, leases)),
         "components": HealthCondition(problems=_component_problems),
+        "static-pods": HealthCondition(problems=_static_pod_problems),
         "api": HealthCondition(problems=_api_problems),
         "leaders": HealthCondition(problems=partial(_leader_problems, leases)),
         "etcd": HealthCondition(problems=_etcd_problems, comparison=Comparison(_read_absent_members, _lost_members)),
@@ -206,6 +208,23 @@ def _component_problems(reader: ClusterReader, scope: Scope) -> list[str]:
         return problems
     outdated = outdated_static_pods(reader, scope.node, mirrors_may_lag=scope.mirrors_may_lag)
     return [f"{name} on {scope.node}: the pod or mirror pod does not match its manifest yet" for name in outdated]
+
+
+def _static_pod_problems(reader: ClusterReader, scope: Scope) -> list[str]:
+    """Report a new node's static pods that have not started, except those that do not start on a peer either."""
+    peers = (node for node in scope.control_planes if node != scope.node)
+    unstarted_on_peers = {name for peer in peers for name in _unstarted_static_pods(reader, peer)}
+    return [
+        f"static pod {pod.key} has not started ({pod.waiting_reason_and_message or pod.phase})"
+        for name, pod in _unstarted_static_pods(reader, scope.node).items()
+        if name not in unstarted_on_peers
+    ]
+
+
+def _unstarted_static_pods(reader: ClusterReader, node: str) -> dict[str, Pod]:
+    """Return Pending and Failed mirror pods by `namespace/name`, without the node name that the kubelet appends."""
+    mirrors = (pod for pod in reader.pods_on(node).pods if pod.mirror)
+    return {pod.key.removesuffix(f"-{node}"): pod for pod in mirrors if pod.phase in ("Pending", "Failed")}
 
 
 def _api_problems(reader: ClusterReader, scope: Scope) -> list[str]:

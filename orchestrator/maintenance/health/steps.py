@@ -79,6 +79,7 @@ class HealthGate(Wait):
         #: The parameters of a drain: if it has no pods to evict, only `api` is checked.
         drain: dict[str, Any] | None = None
         rollback: bool = False  # the step belongs to a rollback
+        new_node: bool = False  # the node has just joined, so it has no previous version
         #: The nodes that the condition `pods` covers; () for the step's node.
         reachability_nodes: tuple[str, ...] = msgspec.field(default=(), name="serving")
         #: The user's own checks, which make up the condition `custom`.

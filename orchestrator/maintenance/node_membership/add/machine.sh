@@ -2,6 +2,7 @@
 # `$added` is the directory where the plan records its changes to this host.
 . ./maintenance/node_membership/add/paths.sh
 . ./cluster/facts/processes.sh
+. ./maintenance/components/temporary_path.sh
 # Source: kubeadm, `DetectCRISocket`: with several runtimes on a host, it has to be told which one.
 socket=unix:///run/containerd/containerd.sock
 # Save a file, or note that it does not exist, before it is changed for the first time.
@@ -18,7 +19,11 @@ trust_cas() {
 # A copy keeps the SELinux label of the place where it was unpacked or saved. Source: cp(1), `--archive`.
 relabel() { ! command -v restorecon > /dev/null || restorecon -- "$1"; }
 # `put SOURCE TARGET` replaces a file atomically, and saves the original for an undo.
-put() { save "$2"; mkdir -p -- "${2%/*}"; cp -a -- "$1" "$2.orchestrator"; mv -f -- "$2.orchestrator" "$2"; relabel "$2"; }
+put() {
+  save "$2"; mkdir -p -- "${2%/*}"
+  temporary=$(temporary_path "$2")
+  cp -a -- "$1" "$temporary"; mv -f -- "$temporary" "$2"; relabel "$2"
+}
 # `put_all DIRECTORY` does so for each file below the directory, at the same path below /.
 put_all() { (cd "$1" && find . -type f) | while read -r file; do put "$1/$file" "${file#.}"; done; }
 # `needs_packages VERSION` is true unless Kubernetes comes as binaries and the host has everything else.

@@ -110,11 +110,12 @@ def join_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> 
     yield build.step(machine.name, join, JOIN_S)
     if request.labels:
         yield build.step(machine.name, LabelNode.Params(**common, labels=request.labels), SHORT_STEP_S)
-    control_plane_checks = ("components", "api", "etcd") if control_plane else ()
+    control_plane_checks = ("components", "static-pods", "api", "etcd") if control_plane else ()
     gate = HealthGate.Params(
         checks=("node", *control_plane_checks, "daemons", "kubelet", "pods"),
         version=request.version,
         control_planes=(*request.control_planes, machine.name) if control_plane else request.control_planes,
+        new_node=True,
         api_stable_s=LASTS_S if control_plane else 0.0,
         baseline_step_id="",  # no earlier step has recorded a baseline to compare with
         **connection_params(machine),

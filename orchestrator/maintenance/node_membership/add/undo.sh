@@ -40,7 +40,9 @@ for directory in /var/lib/kubelet /etc/kubernetes /var/lib/containerd; do
 done
 while read -r file; do
   if [ -e "$added/before$file" ]; then mkdir -p -- "${file%/*}"; cp -a --remove-destination -- "$added/before$file" "$file"; relabel "$file"
-  else rm -f -- "$file" "$file.orchestrator"; fi
+  else rm -f -- "$file"; fi
+  # Before 0.3.0, temporary files were not hidden.
+  rm -f -- "$(temporary_path "$file")" "$file.orchestrator"
 done < "$added/files"
 while read -r key value; do echo "$value" > "/proc/sys/$key"; done < "$added/settings"
 find /etc/containerd /etc/systemd/system/containerd.service.d -depth -type d -empty -delete 2> /dev/null || true

@@ -59,3 +59,16 @@ def test_the_sites_static_pods_appear_only_after_kubeadm_has_finished(host):
     host.do(JOIN, "add-1")
 
     assert host.read(manifest) == "kind: Pod"
+
+
+def test_the_kubelet_never_sees_a_temporary_copy_of_a_manifest(host):
+    host.write("/run/orchestrator-add-1/pods/kube-vip.yaml", "kind: Pod")
+    host.write("/var/lib/orchestrator/add-1/added/there", "/etc/kubernetes\n")
+    host.fail("mv", "*/kube-vip.yaml")
+
+    assert host.run(JOIN, "add-1").returncode != 0
+    (temporary,) = host.path("/etc/kubernetes/manifests").iterdir()
+    assert temporary.name.startswith(".")
+
+    host.do(UNDO, "add-1")
+    assert not temporary.exists()

@@ -43,6 +43,34 @@ def test_new_node_gets_the_static_pods_with_its_own_address_and_their_files(site
     assert "kube-vip.yaml" in output.err
 
 
+def add_stuck_kube_vip(site, node, phase="Pending"):
+    state = {"phase": phase, "ready": False, "waiting_reason": "ImagePullBackOff"}
+    return site.add_pod("kube-system", f"kube-vip-{node}", node, mirror=True, **state)
+
+
+@pytest.mark.parametrize("phase", ["Pending", "Failed"])
+def test_node_is_only_added_once_its_static_pods_have_started(site, run, phase):
+    pod = add_stuck_kube_vip(site, "new-1", phase)
+
+    output = run(ADD, code=30).err
+
+    assert pod.key in output
+    assert "ImagePullBackOff" in output
+    assert "upgrade rollback" not in output
+
+    site.change_pod(pod.key, phase="Running", waiting_reason="")
+    run("resume last")
+
+
+def test_static_pod_that_is_also_pending_on_a_peer_does_not_block_the_new_node(site, run):
+    for node in ("cp-2", "new-1"):
+        add_stuck_kube_vip(site, node)
+
+    run(ADD)
+
+    assert "new-1" in site.nodes
+
+
 def test_new_node_gets_the_flags_that_were_added_by_hand_with_its_own_address(site, run):
     def flags_of(machine):
         return {f"--bind-address={machine.address}", f"--encryption-provider-config={ENCRYPTION}"}
