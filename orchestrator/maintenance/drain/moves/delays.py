@@ -59,7 +59,7 @@ _WAIT_LIMITS_S = {
     DelayReason.CRASHES: 60.0,
     DelayReason.CANNOT_START: 30.0,
     DelayReason.NO_IMAGE: 30.0,
-    DelayReason.MISSING: 15.0,
+    DelayReason.MISSING: 60.0,  # the controller manager may be busy, or electing a leader
     DelayReason.QUOTA: 15.0,
     DelayReason.NOT_ADMITTED: 10.0,
 }

@@ -162,9 +162,16 @@ def test_all_pods_of_a_workload_are_given_up_together():
     queue = moves([pod("a"), pod("b")])
     begin(queue)
 
-    [late] = queue.pop_overdue(15.0)
+    [late] = queue.pop_overdue(60.0)
     assert [old.name for old in late.pods] == ["a", "b"]
-    assert list(queue.begin_moves(15.0)) == []
+    assert list(queue.begin_moves(60.0)) == []
+
+
+def test_a_move_waits_for_a_busy_controller_manager_to_create_the_replacement():
+    queue = moves([pod("a")])
+    begin(queue)
+
+    assert list(queue.pop_overdue(45.0)) == []
 
 
 def test_a_refused_move_ends_those_that_have_not_begun():
