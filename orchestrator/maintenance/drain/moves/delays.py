@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 #: Source: kubelet, `pkg/kubelet/images/types.go` and `kuberuntime/kuberuntime_container.go`.
 _NO_IMAGE = frozenset({"ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull"})
 _CANNOT_START = frozenset({"CreateContainerConfigError", "CreateContainerError", "RunContainerError"})
+#: Source: `k8s.io/api/core/v1/types.go`: `SchedulerError` is an internal error of the scheduler.
+_SCHEDULER_UNDECIDED = frozenset({"", "SchedulerError"})
 #: A container that crashes is `Running` for a moment between its back-offs. After this many restarts, that counts too.
 _CRASH_LOOP_RESTARTS = 2
 #: A running pod gets this multiple of the last startup time to become ready, and at least this many seconds.
@@ -32,6 +34,7 @@ class DelayReason(IntEnum):
 
     STARTING = auto()
     NOT_READY = auto()  # it runs, but its readiness probe fails
+    SCHEDULING = auto()  # the scheduler has not decided yet whether a node fits
     NO_NODE = auto()
     CRASHES = auto()
     CANNOT_START = auto()
@@ -55,6 +58,7 @@ FAILURES = {
 #: How long a delay may last. The kubelet repeats a pull or a start after 10, 20 and 40 s. A crash gets more time,
 #: because its cause may be a database that is leaving the same node.
 _WAIT_LIMITS_S = {
+    DelayReason.SCHEDULING: 60.0,  # the scheduler may be busy, or electing a leader
     DelayReason.NO_NODE: 15.0,
     DelayReason.CRASHES: 60.0,
     DelayReason.CANNOT_START: 30.0,
@@ -69,7 +73,7 @@ _REFUSALS = {RefusedBy.QUOTA: DelayReason.QUOTA, RefusedBy.OUTAGE: DelayReason.W
 def delay_of_pod(pod: Pod) -> DelayReason:
     """Return why a pod is not ready."""
     if not pod.node:
-        return DelayReason.NO_NODE
+        return DelayReason.SCHEDULING if pod.waiting_reason in _SCHEDULER_UNDECIDED else DelayReason.NO_NODE
     if pod.waiting_reason in _NO_IMAGE:
         return DelayReason.NO_IMAGE
     if pod.waiting_reason in _CANNOT_START:
@@ -88,7 +92,7 @@ def delay_of(new_pods: Iterable[Pod], refusal: Refusal | None) -> DelayReason:
 
 def max_delay_s(delay: DelayReason, strategy: EvictionStrategy, *, rollout_may_stop_all: bool) -> float:
     """Return how long the delay may last. `rollout_may_stop_all`: maxUnavailable covers all serving pods."""
-    if delay is DelayReason.NO_NODE and strategy.autoscaled:
+    if delay in (DelayReason.SCHEDULING, DelayReason.NO_NODE) and strategy.autoscaled:
         return math.inf  # an autoscaler may add a node
     if delay is DelayReason.NOT_READY and rollout_may_stop_all:
         # Such a Deployment's rollouts work even if old and new pods cannot be ready together. So the new pod may be

@@ -135,17 +135,26 @@ def test_pods_of_other_workloads_do_not_count():
     assert replaced(queue, 9.0) == []
 
 
-def test_a_new_pod_without_a_node_is_given_up_soon_and_one_that_starts_is_not():
-    for node, until in (("", 16.0), ("node-2", 300.0)):
-        queue = moves([pod("a")])
-        begin(queue)
-        new = pod("b", node, ready=False)
-        change(queue, new, 1.0)
+@pytest.mark.parametrize(
+    ("node", "reason", "autoscaled", "until"),
+    [
+        pytest.param("", "Unschedulable", False, 16.0, id="no node fits"),
+        pytest.param("", "", False, 61.0, id="the scheduler is busy"),
+        pytest.param("", "SchedulerError", False, 61.0, id="the scheduler will retry"),
+        pytest.param("", "", True, 300.0, id="an autoscaler may add a node"),
+        pytest.param("node-2", "", False, 300.0, id="scheduled"),
+    ],
+)
+def test_the_wait_for_a_replacement_depends_on_what_the_scheduler_has_decided(node, reason, autoscaled, until):
+    queue = moves([pod("a")], autoscaled=autoscaled)
+    begin(queue)
+    new = pod("b", node, ready=False, waiting_reason=reason)
+    change(queue, new, 1.0)
 
-        assert queue.next_at(1.0) == until
-        assert list(queue.pop_overdue(until - 1)) == []
-        [late] = queue.pop_overdue(until)
-        assert ([old.name for old in late.pods], late.new, late.deployment.name) == (["a"], (new,), "web")
+    assert queue.next_at(1.0) == until
+    assert list(queue.pop_overdue(until - 1)) == []
+    [late] = queue.pop_overdue(until)
+    assert ([old.name for old in late.pods], late.new, late.deployment.name) == (["a"], (new,), "web")
 
 
 def test_nobody_waits_longer_than_the_drain_has_time_unless_always():
