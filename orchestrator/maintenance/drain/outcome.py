@@ -137,12 +137,28 @@ def _poll_until_scheduled(
         pods = pods_in_namespaces(reader, {key.namespace for key in to_read})
         after = _group_by_workload(pod for pod in pods if pod.deleting_since is None and not pod.finished)
         for key in to_read:
-            found[key] = _WorkloadPods(f"{key.namespace}/{key.name}", evicted_by_workload[key], before[key], after[key])
+            found[key] = _WorkloadPods(
+                name=f"{key.namespace}/{key.name}",
+                evicted=evicted_by_workload[key],
+                ready_before=_without_replacements(before[key]),
+                after=after[key],
+            )
         to_read = {key for key in to_read if found[key].awaits_scheduling}
         if not to_read or run.clock.now() >= deadline or run.is_stop_requested():
             break
         run.clock.sleep(_POLL_INTERVAL_S)
     return found
+
+
+def _without_replacements(serving: Sequence[Pod]) -> Sequence[Pod]:
+    """Return the pods that served before any move. After a killed drain, a pod and its replacement both serve."""
+    records = [pod.move_record for pod in serving if pod.move_record]
+    if not records:
+        return serving
+    recorded = max(record.serving for record in records)
+    original_count = max(recorded, len(serving) - len(records))  # the workload may have been scaled up since
+    replacements_last = sorted(serving, key=lambda pod: (pod.move_record is None, pod.ready_since or 0.0))
+    return replacements_last[:original_count]
 
 
 def _is_scaled_to_zero(reader: KubeReader, workload: ApplicationKey) -> bool:

@@ -424,6 +424,32 @@ def kill_during_moves(world, moves, **flags):
     world.cluster.pass_time(10)
 
 
+@pytest.mark.parametrize(("replicas", "moves"), [(1, 1), (3, 1), (3, 2)])
+def test_a_resumed_drain_does_not_count_both_a_pod_and_its_replacement(world, cluster, replicas, moves):
+    for node, zone in (("node-1", "a"), ("node-2", "b"), ("node-3", "b")):
+        cluster.change_node(node, labels={"topology.kubernetes.io/zone": zone})
+    web(cluster, replicas, max_surge=moves, ready_after_s=5.0)
+    kill_during_moves(world, moves, move_first="always")
+
+    world.resume()
+
+    assert on(cluster, "node-1") == []
+    assert world.sink.named("drain.starting") == []
+    assert world.sink.named("drain.reduced") == []
+
+
+def test_a_resumed_drain_still_reports_a_lost_zone(world, cluster):
+    for node, zone in (("node-1", "a"), ("node-2", "b"), ("node-3", "b")):
+        cluster.change_node(node, labels={"topology.kubernetes.io/zone": zone})
+    web(cluster, 2, on=("node-1", "node-2"), ready_after_s=5.0)
+    kill_during_moves(world, 1, move_first="always")
+
+    world.resume()
+
+    [event] = world.sink.named("drain.reduced")
+    assert "1 zone instead of 2" in event.fields["why"]
+
+
 def test_pod_of_an_unfinished_move_is_not_a_spare_pod_of_its_pdb(world, cluster):
     web(cluster, 2, max_surge=1, ready_after_s=5.0)
     cluster.add_budget("shop", "web", max_unavailable=0, app="web")
