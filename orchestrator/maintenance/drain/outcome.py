@@ -13,7 +13,7 @@ from orchestrator.kube.indexes import in_namespaces
 from orchestrator.kube.model import Pod
 from orchestrator.kube.scheduling import ZONE
 from orchestrator.kube.workloads import ApplicationKey
-from orchestrator.maintenance.drain.moves.delays import FAILURES, delay_of_pod
+from orchestrator.maintenance.drain.moves.delays import FAILURES, DelayReason, delay_of_pod
 from orchestrator.maintenance.drain.namespaces import pods_in_namespaces
 from orchestrator.maintenance.drain_rules.interrupts import serves_volumes
 from orchestrator.maintenance.drain_rules.moved_pods import is_serving, workload_key_of
@@ -82,8 +82,9 @@ def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[P
     evicted_by_workload = {workload_key_of(pod): pod for pod in evicted if _expects_replacement(pod)}
     pods_before = in_namespaces(before.pods, (key.namespace for key in evicted_by_workload))
     serving_by_workload = _group_by_workload(filter(is_serving, pods_before))
+    originals_by_workload = {key: _without_replacements(serving_by_workload[key]) for key in evicted_by_workload}
     try:
-        workloads = _read_workloads(reader, evicted_by_workload, serving_by_workload, run)
+        workloads = _read_workloads(reader, evicted_by_workload, originals_by_workload, run)
     except ApiError:  # this report must not change the result of the drain
         return
     zones = {node.name: node.labels[ZONE] for node in before.nodes if ZONE in node.labels}
@@ -107,9 +108,9 @@ def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[P
 
 
 def _is_stuck(pod: Pod) -> bool:
-    cannot_start = delay_of_pod(pod) in FAILURES  # such as a crash loop or a missing image
-    is_unschedulable = not pod.node and bool(pod.waiting_reason)
-    return cannot_start or is_unschedulable
+    """Whether the pod is unschedulable, or cannot start, for example because of a crash loop or a missing image."""
+    delay = delay_of_pod(pod)
+    return delay is DelayReason.NO_NODE or delay in FAILURES
 
 
 def _expects_replacement(pod: Pod) -> bool:
@@ -140,7 +141,7 @@ def _poll_until_scheduled(
             found[key] = _WorkloadPods(
                 name=f"{key.namespace}/{key.name}",
                 evicted=evicted_by_workload[key],
-                ready_before=_without_replacements(before[key]),
+                ready_before=before[key],
                 after=after[key],
             )
         to_read = {key for key in to_read if found[key].awaits_scheduling}

@@ -424,10 +424,14 @@ def kill_during_moves(world, moves, **flags):
     world.cluster.pass_time(10)
 
 
-@pytest.mark.parametrize(("replicas", "moves"), [(1, 1), (3, 1), (3, 2)])
-def test_a_resumed_drain_does_not_count_both_a_pod_and_its_replacement(world, cluster, replicas, moves):
+def put_first_node_in_its_own_zone(cluster):
     for node, zone in (("node-1", "a"), ("node-2", "b"), ("node-3", "b")):
         cluster.change_node(node, labels={"topology.kubernetes.io/zone": zone})
+
+
+@pytest.mark.parametrize(("replicas", "moves"), [(1, 1), (3, 1), (3, 2)])
+def test_a_resumed_drain_does_not_count_both_a_pod_and_its_replacement(world, cluster, replicas, moves):
+    put_first_node_in_its_own_zone(cluster)
     web(cluster, replicas, max_surge=moves, ready_after_s=5.0)
     kill_during_moves(world, moves, move_first="always")
 
@@ -439,8 +443,7 @@ def test_a_resumed_drain_does_not_count_both_a_pod_and_its_replacement(world, cl
 
 
 def test_a_resumed_drain_still_reports_a_lost_zone(world, cluster):
-    for node, zone in (("node-1", "a"), ("node-2", "b"), ("node-3", "b")):
-        cluster.change_node(node, labels={"topology.kubernetes.io/zone": zone})
+    put_first_node_in_its_own_zone(cluster)
     web(cluster, 2, on=("node-1", "node-2"), ready_after_s=5.0)
     kill_during_moves(world, 1, move_first="always")
 

@@ -63,6 +63,19 @@ def test_a_workload_that_keeps_a_ready_pod_but_cannot_replace_the_other_is_repor
     assert "1 of 2" in event.fields["why"]
 
 
+def test_a_pod_that_the_scheduler_will_retry_is_not_reported_as_unschedulable(world):
+    world.cluster.change_node("node-2", unschedulable=True)
+    world.cluster.add_controller(
+        "ReplicaSet", "shop", "web", 2, on=("node-1", "node-2"), waiting_reason="SchedulerError"
+    )
+
+    world.start(drain("node-1"))
+
+    [event] = world.sink.named("drain.starting")
+    assert event.fields["workloads"] == [{"workload": "shop/web", "ready": 1, "before": 2}]
+    assert world.sink.named("drain.reduced") == []
+
+
 def test_workloads_whose_new_pods_are_starting_are_listed_without_a_warning(world):
     world.cluster.add_controller("ReplicaSet", "shop", "web", 2, on=("node-1", "node-2"), ready_after_s=60.0)
     world.cluster.add_controller("ReplicaSet", "shop", "quick", 2, on=("node-1", "node-2"), ready_after_s=0.1)
