@@ -27,6 +27,8 @@ API_VERSION = os.environ.get("LAB_VERSION", versions.API_TIER)
 READY_MADE = "LAB_VERSION" not in os.environ
 #: `make test` leaves out tests with these markers, and API tests that are not `essential`.
 OUTSIDE_MAKE_TEST = {"root", "compiled", "lab", "lab_full"}
+#: Coverage triples the time of tests with these markers, and they reach no lines that other tests miss.
+WITHOUT_COVERAGE = {"matrix", "hypothesis", "scans_source"}
 #: Test IDs that begin like this run in one process, so that they use one cluster at a time.
 LANES = {
     "real nodes": REAL_NODE_TESTS,
@@ -125,8 +127,7 @@ def pytest_runtest_setup(item):
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item):
-    """Coverage triples the time of long matrices and properties, and they reach no other lines."""
-    if not (item.get_closest_marker("matrix") or item.get_closest_marker("hypothesis")):
+    if WITHOUT_COVERAGE.isdisjoint(marker.name for marker in item.iter_markers()):
         return (yield)
     with _without_coverage():
         return (yield)

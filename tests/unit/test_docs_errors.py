@@ -24,18 +24,16 @@ def texts():
                 yield shown(node)
 
 
-@pytest.fixture(scope="module")
-def literals():
-    return "\n".join(texts())
+def pattern(message):
+    """`…` matches one or more values."""
+    return r"[^\n]*?".join(map(re.escape, message.strip("…").split("…")))
 
 
-def test_the_page_has_messages():
+@pytest.mark.scans_source
+def test_quoted_messages_are_in_the_code():
+    literals = "\n".join(texts())
+
+    reworded_or_removed = [message for message in MESSAGES if not re.search(pattern(message), literals)]
+
+    assert reworded_or_removed == []
     assert len(MESSAGES) > 30
-
-
-@pytest.mark.parametrize("message", MESSAGES)
-def test_quoted_message_is_in_the_code(literals, message):
-    """If this fails, the message was reworded or removed. `…` matches one or more values."""
-    parts = [re.escape(part) for part in message.split("…")]
-
-    assert re.search(r"[^\n]*?".join(parts), literals)

@@ -184,6 +184,7 @@ def test_documented_version_matches_the_code():
 # ---- events ---------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.scans_source
 def test_documented_event_names_match_the_code():
     levels, _ = events()
 

@@ -5,6 +5,7 @@ import re
 from functools import cache
 from pathlib import Path
 
+import pytest
 from typer.main import get_command
 
 import orchestrator
@@ -13,6 +14,8 @@ from orchestrator.cli.help_layout import old_spellings
 from orchestrator.cli.main import typer_app
 from orchestrator.commands.help.manual import pages
 from orchestrator.features import features
+
+pytestmark = pytest.mark.scans_source
 
 ROOT = get_command(typer_app)
 SOURCES = Path(orchestrator.__file__).parent
