@@ -16,21 +16,20 @@ GRACE_S, OVERDUE_S = 3, 2
 
 @pytest.fixture(scope="module")
 def story(real, place, tmp_path_factory):
-    """One outage for all tests: one worker loses power during a drain, the other its network; both return.
+    """One outage for all tests: one worker loses power just before its drain, the other its network; both return.
 
-    Pods that exceed their grace period would be killed by their kubelet, which is gone.
+    The node still looks Ready, but its kubelet is gone, so the evicted pods outlast their grace period.
     """
     told = SimpleNamespace()
     command = Command(real.cluster.kubeconfig, tmp_path_factory.mktemp("home"), {"ORCHESTRATOR_DESPITE": "never"})
     place.create(pod("witness", serving("witness"), node=WORKER2))
-    slow = serving("slow", ending="/bin/busybox sleep 60;", grace_s=GRACE_S)
+    slow = serving("slow", grace_s=GRACE_S)
     place.create(deployment("slow", 2, {**slow, "nodeSelector": {"kubernetes.io/hostname": WORKER}}))
     place.until_ready(3)
     try:
+        lab("power", WORKER, "off")
         patience = ("--timeout", "5m", "--skip-wait-for-delete-timeout", str(OVERDUE_S), "-o", "json")
         draining = command.start("drain", WORKER, "--ignore-daemonsets", *patience)
-        until("pods to be terminating", lambda: len(leaving(place)) == 2)
-        lab("power", WORKER, "off")
         lab("network", WORKER2, "cut")
         told.code = draining.wait(timeout=120)
         told.result = json.loads((command.home / "stdout").read_text())
