@@ -12,7 +12,7 @@ from tests.fakes.kubeadmhost import NEW, NODE, OLD, KubeadmHost
 from tests.fakes.situations import at
 from tests.fakes.situations import plane as control_plane_node
 
-pytestmark = [pytest.mark.api, pytest.mark.essential]
+pytestmark = pytest.mark.api
 
 MESSAGE = "every container needs limits"
 ROLE = "node-role.kubernetes.io/control-plane"

@@ -85,7 +85,6 @@ def test_server_dry_run_of_an_uncordon_is_checked_by_the_server(world, orchestra
     assert world.cordoned("n1")
 
 
-@pytest.mark.essential
 def test_nothing_is_done_twice(world, orchestrator, requests):
     world.deploy("web", 3)
     orchestrator("drain", "n1")
@@ -133,7 +132,6 @@ def test_pods_that_exhaust_a_pdb_are_reported(world, orchestrator):
 
 
 @pytest.mark.usefixtures("despite_never")
-@pytest.mark.essential
 def test_a_stopped_drain_is_resumed_once_the_pdb_has_room(world, orchestrator):
     world.deploy("db", 1, budget={"minAvailable": 1})
     orchestrator("drain", "n1", "--timeout", "15s", code=30)  # the resumed drain has to finish within this, too
@@ -210,7 +208,6 @@ def test_a_second_run_is_refused_with_the_holders_name(world, orchestrator):
 
 
 @pytest.mark.usefixtures("despite_never")
-@pytest.mark.essential
 def test_killed_run_does_not_block_other_runs_on_the_same_machine(world, orchestrator):
     world.deploy("db", 1, budget={"minAvailable": 1})
     run = orchestrator.start("drain", "n1", "--timeout", "60s")
@@ -226,7 +223,6 @@ def test_killed_run_does_not_block_other_runs_on_the_same_machine(world, orchest
 
 
 @pytest.mark.usefixtures("despite_never")
-@pytest.mark.essential
 def test_a_run_whose_lease_is_deleted_stops_before_its_next_effect(world, orchestrator, requests):
     world.deploy("db", 1, budget={"minAvailable": 1})
     run = orchestrator.start("drain", "n1")
@@ -245,7 +241,6 @@ def test_a_run_whose_lease_is_deleted_stops_before_its_next_effect(world, orches
 
 @pytest.mark.parametrize("sign", [signal.SIGINT, signal.SIGTERM])
 @pytest.mark.usefixtures("despite_never")
-@pytest.mark.essential
 def test_a_signal_stops_a_drain_within_seconds_and_the_run_continues_later(world, orchestrator, sign):
     world.deploy("db", 1, budget={"minAvailable": 1})
     run = orchestrator.start("drain", "n1")
@@ -295,7 +290,6 @@ def test_an_api_server_that_never_answers_does_not_outlast_the_deadline(world, p
     assert code in (21, 30), orchestrator.stderr
 
 
-@pytest.mark.essential
 def test_another_owners_cordon_is_only_undone_on_request(world, orchestrator):
     orchestrator("cordon", "n1", "--owner", "ann@ops", "--reason", "bad memory")
 

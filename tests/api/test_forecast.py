@@ -92,7 +92,6 @@ def test_only_pod_of_a_webhook_blocks_the_drain_and_really_would_not_come_back(w
     assert world.pods() == []
 
 
-@pytest.mark.essential
 def test_unschedulable_pods_block_the_drain_and_saved_files_give_the_same_forecast(
     world, database, plane, orchestrator
 ):

@@ -27,7 +27,6 @@ def test_a_service_always_has_as_many_pods_as_before(world, service, orchestrato
 
 
 @pytest.mark.parametrize("then", ["resume", "release"])
-@pytest.mark.essential
 def test_a_run_that_is_killed_while_pods_move_leaves_none_behind(world, service, orchestrator, then):
     world.deploy("web", 2, moves=True)
     serving = service("web")

@@ -6,7 +6,6 @@ pytestmark = pytest.mark.api
 
 
 @pytest.mark.usefixtures("despite_never")
-@pytest.mark.essential
 def test_playbook_killed_during_a_drain_resumes_within_that_drain(world, orchestrator, tmp_path):
     """Neither the drain's own run nor the finished steps start over."""
     world.deploy("db", 1, budget={"minAvailable": 1})

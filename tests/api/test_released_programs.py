@@ -24,7 +24,6 @@ def killed_run(world, orchestrator, commit):
     return run["id"]
 
 
-@pytest.mark.essential
 def test_drain_of_a_release_is_resumed(world, orchestrator, killed_run):
     orchestrator("resume", killed_run)
 

@@ -13,7 +13,7 @@ pytest.register_assert_rewrite("tests.contract.hosts_detached")
 from tests.contract.hosts_detached import *  # noqa: E402, F403
 from tests.contract.hosts_detached import count, detached, noting, stop  # noqa: E402
 
-pytestmark = pytest.mark.sshd
+pytestmark = [pytest.mark.sshd, pytest.mark.lab_full]
 
 
 @pytest.fixture
@@ -41,7 +41,6 @@ def unit(tmp_path):
         stop(local(), one)
 
 
-@pytest.mark.lab_full
 def test_network_outage_is_waited_out(server, config, known_hosts, unit):
     one = unit("away")
     with Wire(server.port) as wire:

@@ -22,7 +22,7 @@ from tests.fakes.hosts import as_oneself
 from tests.fakes.sources import Eventful
 from tests.scenario.maintenance.backup_store.test_stores import BIG, Disks, digest, names_in, small_disk
 
-pytestmark = pytest.mark.sshd
+pytestmark = [pytest.mark.sshd, pytest.mark.lab_full]
 LARGE = BIG * 3
 
 
@@ -138,7 +138,6 @@ class TestSftp(Hosts):
         assert home.tidy(0, 9e9) == ()
 
 
-@pytest.mark.lab_full
 class TestSftpOfAShell(Hosts):
     """The same protocol, by a server that starts another program for it."""
 
@@ -166,7 +165,6 @@ class Piped:
                 process.kill()
 
 
-@pytest.mark.lab_full
 class TestSftpWithoutExtensions(Hosts):
     """Servers that are not OpenSSH's."""
 

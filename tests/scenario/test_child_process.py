@@ -32,7 +32,7 @@ def test_the_program_can_clean_up():
     assert killed("trap 'echo unlocked; exit' TERM; echo begun; sleep 600 & wait") == "begun\nunlocked\n"
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_a_program_that_ignores_the_request_is_killed():
     assert killed("trap '' TERM; echo begun; sleep 600; echo late") == "begun\n"
 

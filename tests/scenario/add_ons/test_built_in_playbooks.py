@@ -27,6 +27,7 @@ def install(machine, version, _job):
         machine.restart_kubelet()
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize("name", sorted(set(built_in_playbooks()) - {BACKUP}))
 def test_playbook_drains_all_workers_once_it_may_delete_empty_dirs(simulation, site, name):
     variables = VARIABLES.get(name, "")

@@ -265,7 +265,7 @@ def test_a_drain_that_finds_nothing_to_do_changes_nothing(run, cluster):
     assert run("drain", "node/n1").out == "node/n1 already drained\n"
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_deletion_instead_of_eviction_is_asked_of_the_pods_themselves(run, cluster):
     api = cluster(pods=[wire.pod("a")], budgets=[wire.budget()])
 
@@ -529,7 +529,7 @@ def test_a_request_to_stop_that_comes_with_the_last_step_exits_with_130_too(clus
     assert ["Ctrl-C" in line for line in heard] == [True]
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_last_is_the_run_that_is_open_not_what_came_after_it(run, cluster):
     api = cluster(pods=[wire.pod("a")])
     refused_drain(run, api)
@@ -781,7 +781,7 @@ def all_of(screen):
     return shown.decode()
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_on_a_terminal_several_nodes_are_asked_for_and_the_cursor_comes_back(cluster, monkeypatch):
     monkeypatch.setenv("TERM", "xterm-256color")
     api = cluster(nodes=two_nodes(), pods=[wire.pod("a"), wire.pod("b", on="n2")])
@@ -801,7 +801,7 @@ def test_on_a_terminal_several_nodes_are_asked_for_and_the_cursor_comes_back(clu
     assert api.pods == {}
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_the_user_sees_the_plan_first_however_quiet_the_command_is(cluster):
     cluster(nodes=two_nodes())
     screen, terminal = pty.openpty()
@@ -949,7 +949,7 @@ def test_when_the_time_to_wait_is_up_the_result_is_shown_with_20(run, cluster, t
     assert 'kind="node_cordoned"} 1\n' in (tmp_path / "status.prom").read_text()
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_a_wait_reports_what_it_waits_for_and_ctrl_c_ends_it_with_130(cluster):
     cluster(nodes=[wire.node(unschedulable=True)])
 
@@ -1133,7 +1133,7 @@ def test_a_drain_stops_before_the_cordon_if_pods_would_fit_nowhere_and_names_the
     assert run("drain", "n1", "n2", "-y", *shlex.split(accept)).code == 0
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_a_role_without_the_permissions_of_the_forecast_still_drains(run, cluster):
     api = cluster(nodes=two_nodes(), pods=[wire.pod("a")])
     for path in (*FORECAST, AUTOSCALER):
@@ -1145,7 +1145,7 @@ def test_a_role_without_the_permissions_of_the_forecast_still_drains(run, cluste
     assert re.search("forecast.*Jobs.*Services", " ".join(result.err.split()))
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_max_unavailable_cordons_all_nodes_first_and_keeps_the_nodes_of_an_application_apart(run, cluster):
     nodes = [wire.node(f"n{number}") for number in range(1, 6)]
     api = cluster(nodes=nodes, pods=[wire.pod("a"), wire.pod("b", on="n2")])

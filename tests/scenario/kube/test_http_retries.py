@@ -192,7 +192,7 @@ def test_silent_server_times_out(server, clock, sink, tmp_path):
     assert "no response" in str(caught.value)
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_one_of_several_servers_that_never_answers_leaves_time_to_ask_another(server, sink, tmp_path):
     """As behind a load balancer that has not seen yet that the etcd of one is gone."""
     server.on("GET", NODE, Silence(), ok(wire.node()))

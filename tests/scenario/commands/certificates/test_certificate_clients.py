@@ -147,6 +147,7 @@ def test_a_workload_that_the_operator_restarts_during_the_pause_is_not_listed_ag
     assert cluster.rollouts == [WEB]
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize("resumed", [False, True])
 def test_the_command_that_keep_old_prints_removes_the_old_ca(operate, resumed):
     cluster = with_web()

@@ -386,7 +386,7 @@ def test_replacement_reports_its_documented_outcome(operate):
     assert json.loads(said.out)["outcome"] == "switched to the new authorities"
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_a_superseded_run_changes_nothing(operate):
     cluster = with_web()
     run = operate(cluster)
@@ -434,7 +434,7 @@ def test_a_personal_certificate_keeps_its_name_and_its_expiry(operate, tmp_path)
     assert text.count("BEGIN EC PRIVATE KEY") == 1
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_a_rollout_that_hangs_stops_the_run_before_the_old_ca_goes(operate):
     cluster = with_web(1)
     run, life = operate(cluster), Life(then={1: lambda: cluster.refuse_pods("shop", "exceeded quota")})

@@ -22,6 +22,7 @@ def test_certificates_are_listed_and_renewed_in_the_hosts_directory(operate, pki
     assert ("minikube start" in said) is (pki == MINIKUBE)
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize("link", ["", PKI])
 def test_cas_are_replaced_on_kubespray_whichever_path_the_manifests_use(operate, link):
     cluster, broken = with_web(directory=KUBESPRAY, link=link), set()

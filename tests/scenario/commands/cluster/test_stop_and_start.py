@@ -268,7 +268,7 @@ def test_a_stuck_stage_does_not_block_the_start(run, cluster):
     assert "5 of 5" in said
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_an_application_that_does_not_come_back_is_listed_with_its_cause(run, cluster):
     run(cluster, *STOP)
     cluster.change_pod("office/notebook", ready=False, waiting_message="back-off 5m0s restarting failed container")
@@ -385,7 +385,7 @@ def test_a_colleague_starts_the_cluster_from_another_machine_while_its_hosts_boo
     assert state(cluster) == before
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_a_host_that_does_not_come_back_is_left_out_and_started_later(run):
     cluster = shop(planes=3)
     before = state(cluster)

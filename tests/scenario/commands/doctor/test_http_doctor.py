@@ -111,7 +111,7 @@ def test_without_a_kubeconfig_the_cluster_checks_are_skipped(tmp_path):
     assert found["kubeconfig"].remedy
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_a_server_that_is_down_is_one_finding_and_the_credentials_are_still_looked_at(api, tmp_path):
     path = api.kubeconfig(tmp_path)
     api.down()

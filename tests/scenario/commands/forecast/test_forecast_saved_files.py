@@ -306,7 +306,7 @@ def test_a_file_above_the_size_limit_is_refused(run, tmp_path):
     assert "larger than 512 MiB" in run(tmp_path / "sparse.json")
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_a_file_that_is_too_large_after_decompression_is_refused(forecast):
     member = gzip.compress(b" " * (read_content.MAX_BYTES // 64))
 
@@ -329,7 +329,7 @@ def test_standard_input_is_combined_with_files(expected, tmp_path):
     assert verdicts == [(each["name"], each["verdict"]) for each in expected["applications"]]
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_empty_or_repeated_standard_input_is_refused():
     assert "standard input is empty" in in_a_process("-", input="").stderr
     assert "only once" in in_a_process("-", "-", input="").stderr

@@ -48,6 +48,7 @@ def id_of(desk, kind):
     return re.search(rf"^{kind}-\S+", desk.run("runs").out, re.MULTILINE)[0]
 
 
+@pytest.mark.lab_full
 def test_killing_a_playbook_stops_its_command_and_resume_continues(desk, api, states, draining):
     draining.kill()
     wait_for_end(desk, draining)

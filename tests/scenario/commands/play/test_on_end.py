@@ -43,7 +43,7 @@ def test_hook_does_not_run_without_a_run(desk, words):
     assert desk.told() == []
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_a_playbook_is_one_run_whose_error_is_one_line(desk):
     (desk.path / "night.yaml").write_text(
         "name: Night\nsteps:\n  - run: test -e ready\n  - {cordon: n2, when: always}\n"
@@ -69,7 +69,7 @@ def test_an_undo_is_a_run_too(desk):
     assert desk.told()[1].startswith("ok|0|release ")
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_after_ctrl_c_the_line_still_runs(desk):
     code = desk.play_until_ctrl_c()
 

@@ -49,6 +49,7 @@ def test_a_dry_run_shows_all_steps_and_changes_nothing(desk):
     assert (desk.cordoned(), desk.told()) == ([], [])
 
 
+@pytest.mark.lab_full
 def test_what_one_step_would_refuse_is_known_before_the_first_one_starts(desk):
     (desk.path / "night.yaml").write_text("steps:\n  - cordon: n1\n  - cordon: n3\n")
 
@@ -96,6 +97,7 @@ def test_without_a_terminal_a_playbook_has_to_be_confirmed(desk):
     assert desk.told() == []
 
 
+@pytest.mark.lab_full
 def test_failure_steps_run_and_resume_continues_at_the_failed_step(desk):
     failed = desk.run("play", "night.yaml", "--yes")
     before = desk.cordoned(), desk.told()
@@ -138,6 +140,7 @@ def test_a_name_that_all_clusters_have_is_refused_with_a_better_one(desk, name):
     assert desk.run("play", "night.yaml", "--yes").code == 0
 
 
+@pytest.mark.lab_full
 def test_lines_end_with_the_first_that_fails_and_the_next_step_does_not_start(desk):
     (desk.path / "night.yaml").write_text(
         "steps:\n  - run: |\n      cat missing\n      echo on >> told\n  - cordon: n1\n"
@@ -149,6 +152,7 @@ def test_lines_end_with_the_first_that_fails_and_the_next_step_does_not_start(de
     assert (desk.cordoned(), desk.told()) == ([], [])
 
 
+@pytest.mark.lab_full
 def test_missing_flag_is_suggested_as_a_key_with_its_line(desk, api):
     (desk.path / "night.yaml").write_text("steps:\n  - cordon: n2\n  - drain: n1\n")
     api.pods["web"] = wire.pod("web", owner=None)
@@ -159,6 +163,7 @@ def test_missing_flag_is_suggested_as_a_key_with_its_line(desk, api):
     assert "orchestrator drain" not in done.err
 
 
+@pytest.mark.lab_full
 def test_the_question_says_what_happens_to_hosts(desk):
     (desk.path / "night.yaml").write_text("name: Sunday\nsteps:\n  - drain: n1\n  - run: date\n")
 
@@ -167,6 +172,7 @@ def test_the_question_says_what_happens_to_hosts(desk):
     assert re.search(r"stub.*Sunday.*2 steps.*drained", done.err, re.MULTILINE)
 
 
+@pytest.mark.lab_full
 def test_the_whole_playbook_has_one_lock(desk):
     (desk.path / "night.yaml").write_text("steps:\n  - run: cat fifo\n  - cordon: n1\n")
     os.mkfifo(desk.path / "fifo")
@@ -230,6 +236,7 @@ def test_a_command_that_stopped_halfway_is_resumed_with_the_flags_that_it_had(de
     assert api.pods == {}
 
 
+@pytest.mark.lab_full
 def test_failure_lists_the_undo_of_each_finished_command(desk):
     (desk.path / "night.yaml").write_text("steps:\n  - cordon: n1\n  - run: test -e ready\n")
     failed = desk.run("play", "night.yaml", "--yes")

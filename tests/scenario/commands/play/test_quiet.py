@@ -51,6 +51,7 @@ def test_a_dry_run_still_shows_the_steps(desk):
     assert "step 3 of 3: Tell the team" in done.err
 
 
+@pytest.mark.lab_full
 def test_a_failure_shows_the_output_of_the_step_that_failed_and_no_other(desk):
     failed = desk.run("play", "night.yaml", "--yes", "-q")
     (desk.path / "ready").touch()
@@ -65,6 +66,7 @@ def test_a_failure_shows_the_output_of_the_step_that_failed_and_no_other(desk):
     assert (again.code, again.out, again.err) == (0, "", "")
 
 
+@pytest.mark.lab_full
 def test_what_a_step_would_refuse_is_shown(desk):
     (desk.path / "night.yaml").write_text("steps:\n  - cordon: n1\n  - cordon: n3\n")
 

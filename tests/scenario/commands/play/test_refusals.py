@@ -65,7 +65,7 @@ def test_playbooks_and_rollouts_report_for_their_commands(desk, monkeypatch, var
     assert (desk.run("cordon", "n3").code, desk.told()) == (2, [])
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_detached_command_reports_its_refusal_once(desk):
     with desk.start("drain", "n3", "--detach") as process:
         process.communicate()

@@ -28,6 +28,7 @@ def test_a_line_gets_the_report_of_the_playbook_so_far(desk):
     assert any("code 1" in line for line in after[:5])
 
 
+@pytest.mark.lab_full
 def test_no_report_is_written_for_commands_which_do_not_read_it(desk):
     (desk.path / "night.yaml").write_text("steps:\n  - cordon: n1\n")
 
@@ -38,6 +39,7 @@ def test_no_report_is_written_for_commands_which_do_not_read_it(desk):
     assert [*desk.path.rglob("report.md")] == []
 
 
+@pytest.mark.lab_full
 def test_report_shows_that_ctrl_c_stopped_the_run(desk):
     code = desk.play_until_ctrl_c()
 

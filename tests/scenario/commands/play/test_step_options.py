@@ -45,6 +45,7 @@ def fleet(desk, api):
     return ("--fleet", "fleet.yaml")
 
 
+@pytest.mark.lab_full
 def test_hint_of_a_refused_step_works(desk, night):
     refused = desk.run(*night)
     hint = refused.err.partition("add to the play command: ")[2].splitlines()[0]
@@ -54,6 +55,7 @@ def test_hint_of_a_refused_step_works(desk, night):
     assert desk.run(*night, *shlex.split(hint)).code == 3
 
 
+@pytest.mark.lab_full
 def test_settings_reach_a_step_and_can_be_overridden(desk, night):
     (desk.path / "s.yaml").write_text("force-drain: true\ndelete-emptydir-data: true\ngrace-period: 5\n")
 
@@ -111,7 +113,7 @@ def test_hint_for_other_flags_is_limited_to_the_step():
     assert hint == "-e step2.accept=ApplicationsAtRisk=a/b--c --owner me"
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_drain_options_reach_the_clusters_of_a_fleet(desk, night, fleet):
     rollout = (*night, *fleet)
 
@@ -122,7 +124,7 @@ def test_drain_options_reach_the_clusters_of_a_fleet(desk, night, fleet):
     assert desk.run(*rollout, "-e", "drain.unknown=1").code == 2
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_title_of_a_rollout_lists_each_value_of_a_repeated_drain_option(desk, fleet):
     (desk.path / "night.yaml").write_text("steps:\n  - run: exit 1\n  - drain: n1\n")
     options = ("--var=drain.evict-last=app=a", "--var=drain.evict-last=app=b")

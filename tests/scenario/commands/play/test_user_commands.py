@@ -33,6 +33,7 @@ def play(desk, steps, *flags, **variables):
     return desk.run("play", "p.yaml", "--yes", *flags)
 
 
+@pytest.mark.lab_full
 def test_every_command_reaches_the_runs_context_also_after_resume(desk, contexts, monkeypatch):
     monkeypatch.setenv("ORCHESTRATOR_ON_END", TELL_CONTEXT)
     steps = [

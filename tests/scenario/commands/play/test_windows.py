@@ -32,8 +32,8 @@ def test_within_its_window_it_continues(desk):
     assert desk.cordoned() == ["n1"]
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize(("window", "code", "cordoned"), [(3, 4, []), (0, 0, ["n1"])])
-@pytest.mark.slow
 def test_a_playbook_has_a_window_of_its_own(desk, window, code, cordoned):
     text = hours(window) if window else OPEN
     (desk.path / "night.yaml").write_text(f"window: {text}\nsteps:\n  - cordon: n1\n")

@@ -254,7 +254,7 @@ def test_without_any_permission_nothing_is_written(export, target, cluster):
     assert not Path(target / "orchestrator.yaml").exists()
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_an_api_server_that_goes_down_ends_the_export_and_the_old_one_stays(export, target, cluster):
     export()
     before = files(target)

@@ -53,7 +53,7 @@ def test_the_line_works_without_the_environment_of_a_login(run, programs, tmp_pa
         assert api.nodes["n1"]["spec"]["unschedulable"]
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_a_scheduled_playbook_writes_metrics(run, programs, tmp_path, monkeypatch):
     with Api(nodes=[wire.node("n1")]) as api:
         monkeypatch.setenv("KUBECONFIG", str(api.kubeconfig(tmp_path)))

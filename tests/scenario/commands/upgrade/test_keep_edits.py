@@ -69,6 +69,7 @@ def test_other_edits_can_be_dropped_on_purpose(site, run):
     assert site.machines["cp-1"].edits.flags["kube-apiserver"] == ()
 
 
+@pytest.mark.lab_full
 def test_another_machine_finishes_a_trial_with_its_options(site, run, tmp_path, monkeypatch):
     for machine in site.machines.values():
         machine.files[MAX_PODS] = b"podsPerCore: 20\n"
@@ -91,6 +92,7 @@ def test_typed_option_overrides_the_trials(site, run):
     assert "Using the trial's options: --keep-edits\n" in preview.err
 
 
+@pytest.mark.lab_full
 def test_trial_of_an_earlier_release_is_not_finished_without_its_edits(site, run):
     run("upgrade apply --trial --keep-edits --yes")
     del site.machines["cp-1"].files[TRIAL_OPTIONS]
@@ -176,6 +178,7 @@ def test_kept_flag_that_the_new_binary_does_not_know_is_found_before_any_change(
     assert site.changes == []
 
 
+@pytest.mark.lab_full
 def test_outdated_addons_are_upgraded_with_their_edits_and_without_a_drain(site, run):
     run(f"{APPLY} --keep-edits")
     site.addons, site.edited_addons, site.changes[:] = "1.36.3", {}, []  # as after the restore of an old snapshot

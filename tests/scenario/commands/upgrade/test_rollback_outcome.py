@@ -115,6 +115,7 @@ def test_rollback_says_how_to_remove_the_cordon_of_the_closed_upgrade(simulation
     assert not any(simulation.site.cordons().values())
 
 
+@pytest.mark.lab_full
 def test_partly_rolled_back_upgrade_cannot_be_resumed(tmp_path, monkeypatch):
     simulation = Simulation(kubeadm_cluster(planes=3), tmp_path, monkeypatch)
     simulation.site.machines["cp-1"].faults["kubeadm"] = "refuses"  # etcd's leader comes last

@@ -85,6 +85,7 @@ def test_a_rollback_leaves_control_plane_nodes_and_configuration_as_before(three
     assert three.world.order("cordon") == []
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize("asks_itself", [True, False])
 def test_after_a_rollback_a_second_trial_is_finished(three, asks_itself):
     for machine in three.site.planes():
@@ -174,6 +175,7 @@ def test_trial_in_progress_is_shown_and_blocks_other_upgrades(one):
         joinable_version(one.site.reader(), ["cp-1"])
 
 
+@pytest.mark.lab_full
 def test_stopped_finish_cannot_be_rolled_back_but_can_be_repeated(three):
     three.run(*BEGIN)
     with pytest.raises(Paused):

@@ -134,6 +134,7 @@ def test_a_cordon_that_somebody_takes_over_in_the_middle_stays(root):
     assert world.shortcomings(TO, cordoned={"node-1"}) == []
 
 
+@pytest.mark.lab_full
 def test_preview_is_not_blocked_for_any_cluster_shape(root):
     for number, site in enumerate(({}, {"planes": 3}, {"workers": 0}, {"workers": 4, "max_unavailable": 2})):
         world = SiteWorld(root / str(number), **site)

@@ -201,6 +201,7 @@ def test_whole_and_json_output(run):
     assert json.loads(run("extract", "deploy", "shop/web", "--whole", "-o", "json").out) == WEB
 
 
+@pytest.mark.lab_full
 def test_notes_go_to_stderr_unless_quiet(run, stand):
     owned = {**WEB, "metadata": {**WEB["metadata"], "ownerReferences": [{"kind": "App", "name": "a"}]}}
     stand.say("object", json.dumps(owned))
@@ -469,6 +470,7 @@ def test_an_object_that_is_missing_is_a_drill_that_failed(run, stand):
     assert "widgets.example.com: 0 objects" in found.out
 
 
+@pytest.mark.lab_full
 def test_all_pages_are_read(run, stand):
     text = listed(1).replace('"resourceVersion":"1"', '"continue":"ab","remainingItemCount":700')
     kubectl = stand.programs / "kubectl"
@@ -492,6 +494,7 @@ def test_a_drill_without_an_api_server_starts_none(run, stand):
     assert "succeeded" in found.out
 
 
+@pytest.mark.lab_full
 def test_a_server_that_does_not_start_is_a_drill_that_failed(run, stand):
     stand.say("server-fails", "")
 
@@ -518,6 +521,7 @@ def waiting(stand, *words):
     return process, shell
 
 
+@pytest.mark.lab_full
 def test_temporary_server_exits_if_the_command_is_killed(stand):
     process, _ = waiting(stand, "extract", "deploy", "shop/web")
     assert stand.left
@@ -529,6 +533,7 @@ def test_temporary_server_exits_if_the_command_is_killed(stand):
     until(lambda: stand.left == [])
 
 
+@pytest.mark.lab_full
 def test_temporary_server_exits_if_its_shell_is_killed(stand):
     process, shell = waiting(stand, "extract", "deploy", "shop/web")
     os.kill(shell, signal.SIGKILL)
@@ -538,6 +543,7 @@ def test_temporary_server_exits_if_its_shell_is_killed(stand):
     until(lambda: stand.left == [])
 
 
+@pytest.mark.lab_full
 def test_terminated_shell_cleans_up(stand):
     process, shell = waiting(stand, "extract", "deploy", "shop/web")
     os.kill(shell, signal.SIGTERM)

@@ -383,8 +383,8 @@ def drain_again(world):
     world.start(drain("node-1"), run="run-2")
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize("then", [lambda world: world.proceed(drain("node-1")), drain_again], ids=["resume", "drain"])
-@pytest.mark.slow
 def test_a_run_that_is_killed_at_any_point_ends_its_moves_when_it_continues(tmp_path, then):
     _, life = killed(tmp_path, "reference", None)
 

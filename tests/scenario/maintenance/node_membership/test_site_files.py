@@ -48,6 +48,7 @@ def add_stuck_kube_vip(site, node, phase="Pending"):
     return site.add_pod("kube-system", f"kube-vip-{node}", node, mirror=True, **state)
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize("phase", ["Pending", "Failed"])
 def test_node_is_only_added_once_its_static_pods_have_started(site, run, phase):
     pod = add_stuck_kube_vip(site, "new-1", phase)

@@ -86,7 +86,7 @@ def test_replicas_are_lost_with_the_check_turned_off(operator):
     assert replicas.fewest == 0
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_upgrade_waits_for_storage_too(operator):
     replicas = Replicas(operator.site).as_longhorn()
 
@@ -109,7 +109,7 @@ def test_accepted_ceph_warning_does_not_hide_the_rebuild(operator, screen):
     assert replicas.fewest == 2
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_accepted_problem_counts_again_once_it_was_resolved(operator):
     replicas = Replicas(operator.site).as_ceph()
     replicas.warnings["PG_DEGRADED"] = {}
@@ -125,7 +125,7 @@ def test_accepted_problem_counts_again_once_it_was_resolved(operator):
     assert replicas.fewest == 2
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_resume_checks_again_before_the_cordon(operator):
     healthy = [True]
     operator.site.commands["check"] = lambda: (0 if healthy else 1, "")
@@ -176,6 +176,7 @@ def test_several_nodes_at_once_get_a_warning(operator):
     assert "StorageAtRisk" in operator.said
 
 
+@pytest.mark.lab_full
 def test_new_alert_stops_the_roll_until_it_is_gone_but_an_old_one_does_not(operator):
     names = ["Old"]
     operator.configure(health_checks=[serve_alerts(operator.site, names)], health_timeout="5m")
@@ -190,7 +191,7 @@ def test_new_alert_stops_the_roll_until_it_is_gone_but_an_old_one_does_not(opera
     assert operator.world.order("cordon") == list(WORKERS)
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_alertmanager_that_becomes_unreachable_never_counts_as_passed(operator):
     operator.configure(health_checks=[serve_alerts(operator.site, [])])
 
@@ -267,7 +268,7 @@ def test_node_that_was_uncordoned_is_drained_again_without_checking_what_its_hoo
     assert operator.site.machines["node-1"].boots == 2
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_accepted_degradation_does_not_hide_the_rebuild(operator):
     replicas = Replicas(operator.site).as_ceph()
     replicas.warnings["PG_DEGRADED"] = {"message": "1 pg degraded"}

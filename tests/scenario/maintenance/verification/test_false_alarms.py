@@ -84,6 +84,7 @@ def test_noise_never_stops_a_run(cluster, site, seed):
     assert (len(site.nodes), leftovers(site), set(site.cordons().values())) == (3, [], {None})
 
 
+@pytest.mark.lab_full
 def test_deleted_node_is_skipped_and_not_counted(cluster, site):
     after_the_reboot(site, "node-1", lambda: site.remove_node("node-3"))
 
@@ -93,6 +94,7 @@ def test_deleted_node_is_skipped_and_not_counted(cluster, site):
     assert "node-3: deleted during the run" in text
 
 
+@pytest.mark.lab_full
 def test_finished_node_that_is_deleted_is_reported(cluster, site):
     after_the_reboot(site, "node-2", lambda: site.remove_node("node-1"))
 
@@ -111,6 +113,7 @@ def test_printed_command_accepts_one_workload(cluster, site, screen):
     assert text[text.index("Checked:") :] == screen
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize(("fault", "subject"), [("udp", "node-1"), ("daemon", "node-1"), ("daemon", "shop/agent")])
 def test_accepted_subject_passes_the_checks_of_its_node(cluster, site, fault, subject):
     agent = site.add_controller("DaemonSet", "shop", "agent", 0)

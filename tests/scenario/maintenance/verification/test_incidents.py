@@ -54,6 +54,7 @@ def test_workload_that_the_new_api_server_crashes_stops_the_upgrade_before_any_w
     assert "help rollback" in error
 
 
+@pytest.mark.lab_full
 def test_soak_of_the_control_plane_catches_a_later_crash(cluster, site):
     ingress = site.add_deployment("shop", "ingress", 2, on=WORKERS)
     after_the_uncordon(site, "cp-1", lambda: crash(site, ingress), 300)
@@ -63,6 +64,7 @@ def test_soak_of_the_control_plane_catches_a_later_crash(cluster, site):
     assert cordoned(site) == ["cp-1"]
 
 
+@pytest.mark.lab_full
 def test_new_kube_proxy_is_tried_on_the_workers_before_any_is_drained(cluster, site):
     after_the_new_api_server(site, lambda: site.machines["node-3"].faults.update({"stale-rules": True}))
 
@@ -70,12 +72,14 @@ def test_new_kube_proxy_is_tried_on_the_workers_before_any_is_drained(cluster, s
     assert cordoned(site) == ["cp-1"]
 
 
+@pytest.mark.lab_full
 def test_workload_that_fails_only_when_it_is_restarted_stops_the_upgrade(cluster, site):
     site.add_deployment("shop", "operator", 1, on=["node-2"], ready_after_s=1e6)
 
     cluster.run(UPGRADE, code=30)
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize("delay_s", [0, 120])
 def test_lost_routes_stop_the_upgrade_of_three_control_plane_nodes(tmp_path, monkeypatch, delay_s):
     site = kubeadm_cluster(planes=3, workers=3)
@@ -86,6 +90,7 @@ def test_lost_routes_stop_the_upgrade_of_three_control_plane_nodes(tmp_path, mon
     Simulation(site, tmp_path, monkeypatch).run(UPGRADE, code=30)
 
 
+@pytest.mark.lab_full
 def test_daemon_that_crashes_a_minute_after_each_reboot_stops_the_run(cluster, site):
     cni = site.add_controller("DaemonSet", "kube-system", "cni", 0)
     for name in site.nodes:
@@ -106,6 +111,7 @@ def test_daemon_that_is_ready_between_its_crashes_stops_the_run(cluster, site):
     assert cordoned(site) == ["node-1"]
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize("change", [{"ready": False}, {"conditions": {"DiskPressure": NodeCondition("True", "")}}])
 def test_finished_node_that_gets_worse_stops_the_run(cluster, site, change):
     after_the_uncordon(site, "node-1", lambda: site.change_node("node-1", **change), 60)
@@ -113,6 +119,7 @@ def test_finished_node_that_gets_worse_stops_the_run(cluster, site, change):
     assert "--accept Unhealthy=node-1" in error_of(cluster.run(REBOOT, code=30))
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize("fault", [{"network": "firewall"}, {"udp": True}])
 @pytest.mark.parametrize("line", [REBOOT, UPGRADE])
 def test_canary_that_breaks_during_its_soak_stays_the_only_worker(cluster, site, line, fault):
@@ -123,6 +130,7 @@ def test_canary_that_breaks_during_its_soak_stays_the_only_worker(cluster, site,
     assert site.machines["node-2"].packages["kubeadm"].version == "1.36.3"
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize(
     ("fault", "cause"),
     [
@@ -143,6 +151,7 @@ def test_ready_node_that_does_not_work_stays_cordoned_until_it_is_repaired(clust
     cluster.run("resume last")
 
 
+@pytest.mark.lab_full
 def test_same_command_does_not_go_past_what_stopped_the_first_run(cluster, site):
     shop = site.add_controller("StatefulSet", "shop", "orders", 1, on=["node-3"])
     after_the_reboot(site, "node-1", lambda: crash(site, shop))
@@ -165,6 +174,7 @@ def test_same_command_refuses_while_the_check_that_stopped_it_fails(cluster, sit
     assert cordoned(site) == ["node-1"]
 
 
+@pytest.mark.lab_full
 def test_resume_checks_the_cluster_again_before_the_next_node(cluster, site):
     cluster.run(f"{UPGRADE} --pause-after first-worker", code=4)
     site.change_node("node-1", ready=False)
@@ -210,6 +220,7 @@ def test_fault_that_appears_after_the_uncordon_is_found_at_the_end(cluster, site
     assert "node-1: a new pod cannot resolve names" in error_of(cluster.run(REBOOT, code=30))
 
 
+@pytest.mark.lab_full
 def test_retry_with_no_work_left_does_not_hide_a_failed_check(cluster, site):
     after_the_uncordon(site, "node-2", lambda: site.machines["node-1"].faults.update(udp=True), 0)
     cluster.run(UPGRADE, code=30)

@@ -83,7 +83,7 @@ def test_machine_with_etcd_data_is_not_claimed_and_no_other_script_touches_it(ho
     assert (codes, host.read(f"{DATA}/member/snap/db")) == ([6, 7], "theirs")
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_data_goes_where_a_symlink_points_and_undo_keeps_the_link_usable(host, tmp_path):
     host.path("/var/ssd/etcd").mkdir(parents=True)
     host.path(DATA).symlink_to("../ssd/etcd")

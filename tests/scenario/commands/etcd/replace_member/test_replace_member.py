@@ -99,6 +99,7 @@ def test_temporary_etcd_errors_are_retried(world, plan, said):
     assert shortcomings(world) == []
 
 
+@pytest.mark.lab_full
 def test_permanent_etcd_error_stops_the_run_and_it_can_be_resumed(world, plan):
     world.site.complaint = "etcdserver: permission denied"
 
@@ -109,6 +110,7 @@ def test_permanent_etcd_error_stops_the_run_and_it_can_be_resumed(world, plan):
     assert shortcomings(world) == []
 
 
+@pytest.mark.lab_full
 def test_failure_of_another_member_blocks_the_removal(world, plan):
     for number in (4, 5):
         world.site.listed[number] = [f"cp-{number}", f"https://198.18.0.1{number}:2380", True]
@@ -159,6 +161,7 @@ def found_again(world):
     return data == "old" and manifest == site.manifest and world.left() == [] and 3 in site.listed
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize("effect", ["stop", "aside"])
 def test_undo_before_the_removal_puts_everything_back(world, plan, effect):
     with suppress(Crash):
@@ -209,6 +212,7 @@ def test_undo_detects_a_removal_that_the_journal_does_not_show(world, plan):
     assert shortcomings(world) == []
 
 
+@pytest.mark.lab_full
 def test_cleanup_deletes_the_old_data_and_the_copy_of_the_manifest(world, plan):
     world.start(plan)
 
@@ -278,6 +282,7 @@ def actions_of(plan):
     return [step.action for step in plan.steps()]
 
 
+@pytest.mark.lab_full
 def test_a_lost_member_is_replaced_with_the_snapshot_of_a_follower(world, desk):
     found = prepare(desk)
 
@@ -358,6 +363,7 @@ def test_member_with_different_keys_is_not_healthy(world, desk):
     assert "member.remove" in actions_of(prepare(desk).plan)
 
 
+@pytest.mark.lab_full
 def test_alarm_of_a_corrupt_member_is_cleared_after_its_removal(world, desk):
     following(world, votes=True)
     world.site.alarms = [{"memberID": 3, "alarm": 2}]
@@ -617,6 +623,7 @@ def test_finished_plan_has_nothing_left_to_do(world, plan):
     assert isinstance(found["member.add"], Done)
 
 
+@pytest.mark.lab_full
 def test_hint_for_a_removed_learner_leads_to_a_complete_replacement(world, plan, desk):
     site = world.site
     with suppress(Crash):

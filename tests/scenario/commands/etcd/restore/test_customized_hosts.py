@@ -72,6 +72,7 @@ def test_api_url_does_not_depend_on_yaml_style(tmp_path, spelling):
     assert " --server=https://198.18.0.1:6443 " in host.calls("kubectl")[0]
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize("seed", range(2))
 def test_restore_into_a_new_directory_works_in_any_style(tmp_path, seed):
     restored = Restored(tmp_path, target=TARGET)
@@ -84,6 +85,7 @@ def test_restore_into_a_new_directory_works_in_any_style(tmp_path, seed):
     assert host.read(f"{TARGET}/member/snap/db") == "new"
 
 
+@pytest.mark.lab_full
 def test_restored_data_stays_behind_a_symlink(tmp_path):
     restored = behind_a_symlink(tmp_path)
     host = restored.host
@@ -108,6 +110,7 @@ def test_kubeadm_is_never_given_the_path_behind_a_symlink(tmp_path):
     assert [step.params.path for step in undo.steps_of(UpdateKubeadmDataDir.Params)] == [DATA]
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize("entries", [["member", "notes"], ["member.broken", "notes"], ["lost+found"], []])
 def test_damaged_or_empty_data_directory_is_accepted(tmp_path, entries):
     restored = Restored(tmp_path)
@@ -121,6 +124,7 @@ def test_damaged_or_empty_data_directory_is_accepted(tmp_path, entries):
     assert restored.host.read(f"{DATA}/member/snap/db") == "new"
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize("action", ["restore.stage", "restore.swap"])
 def test_directory_with_other_contents_is_not_moved(tmp_path, action):
     restored = Restored(tmp_path)
@@ -144,6 +148,7 @@ def test_directory_with_other_contents_is_refused_before_a_run(tmp_path):
         refuse_foreign_data(described(host))
 
 
+@pytest.mark.lab_full
 def test_cleanup_does_not_delete_a_directory_with_other_contents(tmp_path):
     restored = Restored(tmp_path)
     restored.do(restored.steps(""))

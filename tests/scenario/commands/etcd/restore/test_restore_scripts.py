@@ -139,6 +139,7 @@ def test_etcd_runs_on_the_restored_data_and_the_old_data_is_kept(restored):
     assert not any("orchestrator-restore" in name or ".restore-" in name for name in restored.host.tree())
 
 
+@pytest.mark.lab_full
 @on_one_layout
 def test_restored_data_is_private(restored):
     restored.do(restored.steps(""))
@@ -163,6 +164,7 @@ def test_undo_returns_the_host_to_its_state_and_keeps_both_copies(restored):
     assert not any("before-" in name or "back-" in name for name in after)
 
 
+@pytest.mark.lab_full
 @on_one_layout
 def test_undo_raises_the_old_revision_while_the_restored_cluster_is_up(restored):
     restored.do(restored.steps(""))
@@ -176,6 +178,7 @@ def test_undo_raises_the_old_revision_while_the_restored_cluster_is_up(restored)
     assert restored.host.writer.local_file(raised.params.file).read_text() == "old"
 
 
+@pytest.mark.lab_full
 @on_one_layout
 def test_undo_removes_a_staged_copy(restored):
     before = set(restored.host.tree())
@@ -188,6 +191,7 @@ def test_undo_removes_a_staged_copy(restored):
     assert restored.live().read_text() == "old"
 
 
+@pytest.mark.lab_full
 @on_one_layout
 def test_undo_keeps_data_that_somebody_started_etcd_on(restored):
     steps = restored.steps("restore.swap")
@@ -245,6 +249,7 @@ def test_second_undo_stops_nothing(restored):
 # ---- a new data directory ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.lab_full
 def test_new_path_changes_exactly_three_lines_of_the_manifest(tmp_path):
     restored = Restored(tmp_path, target=TARGET)
     restored.do(restored.steps(""))
@@ -300,6 +305,7 @@ def test_data_is_not_swapped_while_etcd_runs(restored):
     assert restored.live().read_text() == "old"
 
 
+@pytest.mark.lab_full
 def test_data_is_not_swapped_while_any_process_has_it_open(tmp_path):
     restored = Restored(tmp_path)
     *before, swap = restored.steps("restore.swap")
@@ -314,6 +320,7 @@ def test_data_is_not_swapped_while_any_process_has_it_open(tmp_path):
     assert restored.apply(swap)
 
 
+@pytest.mark.lab_full
 @on_one_layout
 def test_cleanup_is_blocked_while_etcd_is_down(restored):
     restored.do(restored.steps(""))
@@ -390,6 +397,7 @@ def test_kubelet_in_back_off_for_the_component_is_restarted_once(tmp_path, name,
     assert restored.host.told[told:] == ["start kubelet", *(["restart kubelet"] if restarted else [])]
 
 
+@pytest.mark.lab_full
 def test_kubelet_is_stopped_so_that_it_cannot_restart_static_pods(tmp_path):
     restored = Restored(tmp_path)
     steps = restored.steps("restore.start")
@@ -400,6 +408,7 @@ def test_kubelet_is_stopped_so_that_it_cannot_restart_static_pods(tmp_path):
     assert not list(restored.host.manifests.iterdir())
 
 
+@pytest.mark.lab_full
 def test_kubelet_that_stops_static_pods_itself_keeps_running(tmp_path):
     restored = Restored(tmp_path, hears=True)
     steps = restored.steps("restore.start")
