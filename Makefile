@@ -44,10 +44,10 @@ check: $(READY) ## run lint, types, the unit tests and the quick scenarios; use 
 	+@$(MAKE) --no-print-directory -j2 lint types-linux
 	+@$(MAKE) --no-print-directory unit
 
-test: ## also run the other scenarios, the contracts, the essential API tests and an install; needs no root, Go or Docker
+test: ## also run the slow scenarios, the contracts, the essential API tests and an install; needs no root, Go or Docker
 	+@$(STAGES) setup static covered without-root
 
-test-nodes: ## run the exercises and a short test for each command that changes a host; needs root on Debian
+test-nodes: ## run the exercises on real nodes: a drain, a backup, two restores and an upgrade; needs root on Debian
 	+@$(STAGES) setup node-images exercises
 
 lab-full: $(READY) ## run every suite and journey that has not passed on this commit, the most due first; takes hours
@@ -96,7 +96,7 @@ node-images: $(READY)
 	@$(BIN)/python -m lab prepare
 
 exercises: $(READY)
-	$(BIN)/pytest -q tests/lab/test_exercises.py
+	$(BIN)/pytest -q tests/lab/test_exercises.py -m "not lab_full"
 
 lab: $(READY) ## start a real cluster: 1 control plane node, 2 workers
 	$(BIN)/python -m lab up

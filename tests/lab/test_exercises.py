@@ -1,7 +1,7 @@
-"""All tests of `make test-nodes` on real nodes, on one cluster, with the program installed without the lock file.
+"""Short tests on one cluster with real nodes, with the program installed without the lock file.
 
-First come the maintenance exercises of administration courses, then a short case for each other command that changes
-a host. Each test starts from the state that the previous one left.
+First come the maintenance exercises of administration courses, which `make test-nodes` runs. The suite `exercises`
+adds a short case for each other command that changes a host. Each test starts from what the previous one left.
 """
 
 import dataclasses
@@ -179,6 +179,7 @@ class TestOneCluster:
         site.command(*done["restore"]["diff"].split()[1:])
         lose_the_application(site)  # the drains from here on need not wait for it
 
+    @pytest.mark.lab_full
     def test_etcd_is_defragmented(self, site):
         fragment(site.access, [site.plane])
 
@@ -188,6 +189,7 @@ class TestOneCluster:
         assert "Nothing to do" in site.command("etcd", "defrag").stdout
         assert site.command.json("etcd", "status")["troubles"] == []
 
+    @pytest.mark.lab_full
     @pytest.mark.parametrize("command", ["os-upgrade", "reboot"])
     def test_the_worker_is_rebooted_with_its_updates(self, site, command):
         [worker], before = site.workers, boot_ids(site)
@@ -200,6 +202,7 @@ class TestOneCluster:
         assert (cordoned(site), site.real.ready(worker)) == ([], "True")
         assert site.access.ssh(worker, "dpkg-query -W -f '${Version}' lab-plain") == systempackages.NEWER
 
+    @pytest.mark.lab_full
     def test_the_cluster_is_stopped_and_started(self, site):
         site.command("cluster", "stop", "--yes")
         while_stopped = site.real.attempt("get", "nodes", "--request-timeout=1s")
@@ -211,6 +214,7 @@ class TestOneCluster:
         assert [each for each in started["applications"] if each["ready"] < each["readyBefore"]] == []
         assert cordoned(site) == []
 
+    @pytest.mark.lab_full
     def test_certificates_are_renewed(self, site):
         command, server = (
             certifying.with_own_kubeconfig(site.command),
@@ -223,6 +227,7 @@ class TestOneCluster:
         assert certifying.by_file(command)[server]["ends"] > before[server]["ends"]
         assert certifying.status_for(command.kubeconfig) == 200
 
+    @pytest.mark.lab_full
     def test_a_machine_joins_as_a_worker_and_is_removed_again(self, site):
         with machine("course-spare", site.real.cluster, site.command) as spare:
             site.command("node", "add", spare, "--role", "worker", "--accept", "SystemVerification")
@@ -234,8 +239,9 @@ class TestOneCluster:
             assert sorted(site.kubelets()) == site.nodes
             assert site.real.ssh(spare, "ls /etc/kubernetes/*.conf 2> /dev/null; true") == ""
 
+    @pytest.mark.lab_full
     def test_the_commands_that_take_minutes_examine_the_hosts_and_change_nothing(self, site):
-        """Their real runs are in `make lab-full`."""
+        """Their real runs are in other suites."""
         before = site.access.ssh(site.plane, CONTROL_PLANE_FILES)
 
         site.command("certificates", "replace-ca", "--dry-run", code=3)
