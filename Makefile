@@ -16,7 +16,8 @@ PIN := $(BIN)/uv pip compile -q --universal --python-version 3.11 --generate-has
   --no-python-downloads
 DOCKER ?= $(shell command -v docker || command -v podman)
 STAGES = bash lab/files/stages.sh "$(MAKE)"
-PYTEST := $(BIN)/pytest -q -n auto
+# Delete each test's files when it passes. Otherwise a later run has to delete them all at its end, on one core.
+PYTEST := $(BIN)/pytest -q -n auto -o tmp_path_retention_policy=failed
 BY_MODULE := --dist loadscope --no-loadscope-reorder
 .PHONY: help setup demo demo-upgrade check test test-nodes lab-full suites suite-next suite lint types unit api lab \
   lab-down bench screens picture docs dist image lock clean
@@ -83,7 +84,11 @@ api: $(READY) ## run the contracts and the essential API tests on a prebuilt con
 # The stages of `test` and `test-nodes`.
 
 static: $(READY)
-	+@$(MAKE) --no-print-directory -j2 types-linux types-darwin lint
+	+@$(MAKE) --no-print-directory -j2 collect types-linux types-darwin lint
+
+# Checks that the suites' modules can be imported too, and compiles all tests once instead of once in each worker.
+collect: $(READY)
+	$(BIN)/pytest --collect-only -qq -p no:syrupy | sed -E '/^tests.*: [0-9]+$$/d'
 
 covered: $(READY)
 	$(PYTEST) tests/unit --dist worksteal -m "not suite" --cov --cov-report=

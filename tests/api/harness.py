@@ -38,7 +38,7 @@ class RealHarness:
         self._session = connect(kubeconfig, None)
         self._clock = SystemClock()
         self._nodes = []
-        self._outside = []  # paths of other objects that are not deleted with the namespace
+        self._outside = []  # paths of other objects outside the namespace
         self.writer = ApiWriter(self._session, self._clock, NullSink())
         self.leases = KubeLeases(self._session)
         self.records = LeaseRecords(self._session, self._clock, NullSink())
@@ -49,12 +49,16 @@ class RealHarness:
         objects.ensure_account(client, self.namespace)
 
     def clear(self):
+        """Empty the namespace, but keep it: deleting one takes the control plane more CPU time than most tests do."""
         for kind in ("deployments", "replicasets", "statefulsets", "daemonsets"):
             self._client.ask("DELETE", f"/apis/apps/v1/namespaces/{self.namespace}/{kind}")
         self._client.ask("DELETE", f"/apis/policy/v1/namespaces/{self.namespace}/poddisruptionbudgets")
         self._client.ask("DELETE", f"/api/v1/namespaces/{self.namespace}/pods?gracePeriodSeconds=0")
+        self._client.ask("DELETE", f"/apis/networking.k8s.io/v1/namespaces/{self.namespace}/networkpolicies")
+        for kind in ("services", "resourcequotas"):
+            self._client.ask("DELETE", f"/api/v1/namespaces/{self.namespace}/{kind}")
         self._client.delete([f"/api/v1/nodes/{name}" for name in self._nodes])
-        self._client.delete([f"/api/v1/namespaces/{self.namespace}", LEASE, RECORDS, *self._outside])
+        self._client.delete([LEASE, RECORDS, *self._outside])
 
     @property
     def reader(self):

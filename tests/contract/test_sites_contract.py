@@ -143,5 +143,8 @@ class ThisMachine:
 
 
 @pytest.fixture(params=[InMemory, ThisMachine])
-def place(request, tmp_path):
+def place(request, tmp_path, monkeypatch):
+    # Hide this machine's package lists, which apt-cache would parse for every query.
+    (tmp_path / "apt.conf").write_text(f'Dir "{tmp_path}";\n')
+    monkeypatch.setenv("APT_CONFIG", str(tmp_path / "apt.conf"))
     return request.param(tmp_path)
