@@ -112,6 +112,7 @@ def test_edits_survive_the_next_kubeadm_along_with_its_own_changes(host):
     assert {(edit.target, edit.path) for edit in host.compare().edits} == {(e.target, e.path) for e in found.edits}
 
 
+@pytest.mark.lab_full
 def test_edited_flag_of_etcd_3_5_replaces_its_successor(host):
     flags = ["--experimental-watch-progress-notify-interval=10s", "--experimental-initial-corrupt-check=false"]
     host.edit("etcd", lambda it: replace_flag(it.container, "--experimental", flags))
@@ -121,6 +122,7 @@ def test_edited_flag_of_etcd_3_5_replaces_its_successor(host):
     assert sorted(word for word in words if "notify" in word or "orrupt" in word) == sorted(flags)
 
 
+@pytest.mark.lab_full
 def test_other_port_and_admission_plugins_survive(host):
     def change(it):
         replace_flag(it.container, "--secure-port", ["--secure-port=8443"])
@@ -138,6 +140,7 @@ def test_other_port_and_admission_plugins_survive(host):
     assert {server[probe]["httpGet"]["port"] for probe in PROBES} == {8443}
 
 
+@pytest.mark.lab_full
 def test_edit_that_is_also_in_the_configuration_or_a_patch_is_not_reported(host):
     host.edit("kube-apiserver", encrypt)
     host.edit("kube-scheduler", lambda it: it.spec.update(dnsPolicy="Default"))
@@ -149,6 +152,7 @@ def test_edit_that_is_also_in_the_configuration_or_a_patch_is_not_reported(host)
     assert host.compare("/etc/my patches/").edits == ()
 
 
+@pytest.mark.lab_full
 def test_change_that_is_only_in_the_configuration_or_a_patch_is_left_to_the_upgrade(host):
     host.configuration["scheduler"] = {"extraArgs": [{"name": "bind-address", "value": "0.0.0.0"}]}
     host.write("/patches/etcd.yaml", "spec: {containers: [{name: etcd, resources: {limits: {memory: 1Gi}}}]}\n")
@@ -156,6 +160,7 @@ def test_change_that_is_only_in_the_configuration_or_a_patch_is_left_to_the_upgr
     assert host.compare("/patches").edits == ()
 
 
+@pytest.mark.lab_full
 def test_edits_that_kubeadm_drops_in_spite_of_a_patch_are_reported(host):
     host.edit("kube-scheduler", lambda it: it.container.update(image="example.org/kube-scheduler:v1.33.4", typo=1))
     host.edit("etcd", lambda it: it.container["command"].append("--quota-backend-bytes=8589934592"))
@@ -166,6 +171,7 @@ def test_edits_that_kubeadm_drops_in_spite_of_a_patch_are_reported(host):
     assert [edit.name for edit in found.keepable] == ["--quota-backend-bytes"]
 
 
+@pytest.mark.lab_full
 def test_patch_fails_instead_of_replacing_another_flag(host):
     host.edit("etcd", customize_etcd)
     found = host.compare()

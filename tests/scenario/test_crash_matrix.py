@@ -133,6 +133,7 @@ def test_run_killed_at_any_point_resumes_to_the_same_state_as_an_undisturbed_one
     assert len(reference.life.points()) > 60
 
 
+@pytest.mark.lab_full
 @pytest.mark.matrix
 def test_a_run_killed_twice_resumes_to_the_same_state_anyway(reference, root):
     points = reference.life.points()
@@ -218,6 +219,7 @@ def test_an_undo_leaves_the_nodes_as_they_were_found(ended, root):
     assert settled(world)[0] == BEFORE
 
 
+@pytest.mark.lab_full
 @pytest.mark.matrix
 @pytest.mark.parametrize("ended", [stopped, failed])
 def test_undo_killed_at_any_point_can_be_resumed_or_started_again(ended, root):

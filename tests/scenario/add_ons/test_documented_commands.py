@@ -6,6 +6,7 @@ import shlex
 import pytest
 
 from lab.installation import CHECKOUT
+from tests.fakes.matrix import sample
 from tests.fakes.site_outcome import shortcomings
 
 pytestmark = pytest.mark.slow
@@ -39,7 +40,8 @@ def test_each_command_has_an_example():
     assert commands == {"drain", "forecast", "status", "reboot", "os-upgrade", "play"}
 
 
-@pytest.mark.parametrize("line", documented_lines())
+@pytest.mark.matrix
+@pytest.mark.parametrize("line", sample(documented_lines(), kind=lambda line: line.split()[0]))
 def test_line_works_and_the_cluster_recovers(simulation, site, line):
     command, *arguments = shlex.split(line)
     confirmation = () if command in {"status", "forecast"} else ("--yes",)

@@ -10,6 +10,7 @@ from orchestrator.cluster.facts.host_manifests import MOVED_PREFIX, HostManifest
 from orchestrator.cluster.facts.kubeadm import STATIC_PODS
 from orchestrator.cluster.facts.manifest import Manifest, parse_manifests
 from orchestrator.cluster.facts.sections import sections
+from tests.fakes.matrix import examples
 from tests.fakes.services import section
 from tests.fakes.static_pods import restyled, static_pod
 
@@ -38,7 +39,7 @@ def test_kubeadms_manifests_are_understood():
     assert all(REAL[name].version and REAL[name].pod_name == name for name in STATIC_PODS)
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", range(examples(40)))
 def test_style_changes_no_fact(seed):
     for original in REAL.values():
         text = restyled(original.text, Random(seed))
@@ -48,7 +49,7 @@ def test_style_changes_no_fact(seed):
         assert facts_of(printed) == facts_of(original), text
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", range(examples(40)))
 def test_new_data_directory_changes_nothing_else_in_any_style(seed):
     original = REAL["etcd"]
     expected = Manifest(original.path, original.text.replace("/var/lib/etcd", "/ssd/new"))

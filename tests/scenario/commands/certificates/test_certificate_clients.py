@@ -115,6 +115,7 @@ def test_the_old_ca_is_not_taken_from_a_system_workload_unless_that_is_accepted(
     assert "--delete-emptydir-data" not in result
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize("by_hand", [False, True])
 def test_after_the_ca_has_expired_the_hosts_are_repaired_and_no_rollout_begins_without_the_network(operate, by_hand):
     cluster = with_network_at_risk(days=(-400, -35), ca_days=(-3685, -35))
@@ -132,6 +133,7 @@ def test_after_the_ca_has_expired_the_hosts_are_repaired_and_no_rollout_begins_w
     assert_replaced(cluster, run, before)
 
 
+@pytest.mark.lab_full
 def test_a_workload_that_the_operator_restarts_during_the_pause_is_not_listed_again(operate):
     cluster = with_network_at_risk()
     run = operate(cluster)

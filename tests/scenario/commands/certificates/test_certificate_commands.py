@@ -337,6 +337,7 @@ def test_trust_never_breaks_during_a_replacement_and_no_key_is_recorded(operate,
     assert encoded(b"-----BEGIN EC PRI")[:20] not in records
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize("words", [RENEW, REPLACE])
 def test_no_files_of_the_restarts_stay_on_the_hosts(operate, words):
     cluster = with_web()
@@ -347,9 +348,9 @@ def test_no_files_of_the_restarts_stay_on_the_hosts(operate, words):
     assert not any(host.left for host in cluster.machines.values())
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize("way", [("resume", "last"), REPLACE], ids=["resume", "again"])
 @pytest.mark.parametrize("changes", sample(range(1, 42), lambda number: number // 14))
-@pytest.mark.slow
 def test_a_replacement_continues_after_a_kill(operate, changes, way):
     cluster = with_web()
     run, before = operate(cluster), files_of(cluster)

@@ -120,6 +120,7 @@ def test_restore_of_an_older_version_reports_the_outdated_addons(cluster):
     assert "orchestrator upgrade apply --to 1.37.2" in finding["remedy"]
 
 
+@pytest.mark.lab_full
 def test_prune_keeps_the_snapshot_of_a_trial_after_the_rollback_of_one_node(tmp_path, monkeypatch):
     cluster = Simulation(kubeadm_cluster(planes=3, workers=0), tmp_path, monkeypatch)
     cluster.run(f"{UPGRADE} --trial")

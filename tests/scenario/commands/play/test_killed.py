@@ -143,6 +143,7 @@ def test_sigterm_reaches_all_processes_of_a_script(desk, states):
     assert states() == {"play": "stopped"}
 
 
+@pytest.mark.lab_full
 def test_a_line_can_clean_up_and_the_run_has_not_ended_before(desk, states):
     (desk.path / "night.yaml").write_text(
         "steps:\n  - run: trap 'echo cleaning; read word < fifo; exit' TERM; echo begun; cat wait & wait\n"
@@ -164,6 +165,7 @@ def test_a_line_can_clean_up_and_the_run_has_not_ended_before(desk, states):
     assert states() == {"play": "stopped"}
 
 
+@pytest.mark.lab_full
 def test_a_refused_resume_leaves_a_failed_playbook_as_it_was(desk, states):
     (desk.path / "bad.yaml").write_text("""\
 steps:

@@ -89,7 +89,7 @@ def test_failing_hook_is_a_warning_and_writes_to_stderr(desk, settings):
     assert "to the team" not in done.out
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_a_command_in_the_line_does_not_start_the_line_again(desk, settings):
     settings.write_text(f"on-end: echo again >> told; {sys.executable} -m orchestrator cordon n2\n")
 

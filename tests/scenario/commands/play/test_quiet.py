@@ -44,6 +44,7 @@ def test_a_result_that_is_asked_for_is_still_printed(desk):
     assert done.err == ""
 
 
+@pytest.mark.lab_full
 def test_a_dry_run_still_shows_the_steps(desk):
     done = desk.run("play", "night.yaml", "-q", "--dry-run")
 

@@ -109,7 +109,7 @@ def test_rollout_with_a_repaired_fleet_file_reports_for_itself(desk, api):
     assert exit_codes(desk) == {}
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_declined_confirmation_is_not_reported(desk):
     keyboard, terminal = pty.openpty()
     argv = [sys.executable, "-m", "orchestrator", "drain", "n1", "n2", "--metrics-file", "m.prom"]

@@ -16,6 +16,7 @@ steps:
 """
 
 
+@pytest.mark.lab_full
 def test_a_line_gets_the_report_of_the_playbook_so_far(desk):
     (desk.path / "night.yaml").write_text(PLAYBOOK)
 

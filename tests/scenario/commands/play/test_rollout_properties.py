@@ -144,7 +144,7 @@ class Rollouts(RuleBasedStateMachine):
 @pytest.mark.matrix
 def test_later_stages_only_get_what_the_earlier_ones_have_soaked_and_still_have():
     how = settings(
-        max_examples=150 if WHOLE else 8,
+        max_examples=150 if WHOLE else 3,
         stateful_step_count=25,
         deadline=None,
         derandomize=True,

@@ -84,6 +84,7 @@ def test_another_machine_finishes_a_trial_with_its_options(site, run, tmp_path, 
     assert TRIAL_OPTIONS not in site.machines["cp-1"].files
 
 
+@pytest.mark.lab_full
 def test_typed_option_overrides_the_trials(site, run):
     run("upgrade apply --trial --keep-edits --no-certificate-renewal --yes")
 
@@ -261,6 +262,7 @@ def test_kubeadm_that_stops_working_is_not_blamed_on_the_edits(site, run):
     assert findings(plan, "ManifestsNotCompared")
 
 
+@pytest.mark.lab_full
 def test_etcd_gets_no_flag_that_it_has_as_a_variable(tmp_path, monkeypatch):
     site = kubeadm_cluster(planes=3, workers=0)
     site.machines["cp-1"].edits.etcd_variables = {"ETCD_INITIAL_CLUSTER_STATE": "existing"}
@@ -271,6 +273,7 @@ def test_etcd_gets_no_flag_that_it_has_as_a_variable(tmp_path, monkeypatch):
     assert SAVED_PATCH_DIR in site.machines["cp-1"].edits.directories, "kubeadm fails without it, even if it is empty"
 
 
+@pytest.mark.lab_full
 def test_outdated_coredns_is_upgraded_without_kube_proxy(site, run):
     run(f"{APPLY} --keep-edits")
     site.addons = "1.36.3"

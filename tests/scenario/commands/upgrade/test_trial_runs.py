@@ -100,6 +100,7 @@ def test_after_a_rollback_a_second_trial_is_finished(three, asks_itself):
     assert json.loads(three.type("plan", "-o", "json").out)["trial"] is None
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize(("words", "server"), [(ROLLBACK, OLD), (FINISH, NEW), (BEGIN, NEW)])
 def test_partial_trial_can_be_rolled_back_finished_or_continued(three, words, server):
     with pytest.raises(Paused):
@@ -121,6 +122,7 @@ def test_rolling_back_the_last_node_ends_the_trial(three):
     assert (on, three.planes()) == (["1.36", "1.36", ""], AS_BEFORE)
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize(("flags", "detours"), [((), 2), (("--no-detour",), 0)])
 def test_clients_are_redirected_unless_the_detour_is_disabled(three, flags, detours):
     three.run(*BEGIN, *flags)

@@ -59,6 +59,7 @@ def test_etcd_leader_is_upgraded_last(root, asks_itself):
     assert world.order("cordon") == ["cp-2", "cp-3", "cp-1", "node-1"]
 
 
+@pytest.mark.lab_full
 def test_control_plane_kubelets_that_may_use_any_api_server_wait_for_all_of_them(root):
     world = SiteWorld(root, planes=3, workers=1)
     for machine in world.site.planes():
@@ -191,6 +192,7 @@ def repeated(effects, reference):
     return sum(others.values()) + sum(evictions.values()) - len(evictions)
 
 
+@pytest.mark.lab_full
 def test_snapshot_is_taken_again_after_a_kill_between_its_cleanup_and_its_record(root):
     reference, world = SiteWorld(root / "reference"), SiteWorld(root / "killed")
     reference.start(reference.upgrade(TO))
@@ -233,6 +235,7 @@ def test_upgrade_killed_at_any_point_resumes_to_the_same_result(root, kind, part
     assert died > len(points) * (0.9 if WHOLE else 0.5)
 
 
+@pytest.mark.lab_full
 @pytest.mark.matrix
 def test_upgrade_killed_repeatedly_finishes(root):
     reference, life = SiteWorld(root / "reference"), Life()

@@ -93,8 +93,8 @@ def test_run_resumes_after_kubeadm_is_fixed(root):
     assert world.started("cp-1").count("kubeadm.upgrade") == 3
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize("node", ["cp-2", "node-1"])
-@pytest.mark.slow
 def test_a_kubeadm_that_fails_in_its_last_phase_is_run_again(root, node):
     """Its static pods are new by then: that alone does not make it done."""
     world = SiteWorld(root, planes=3, workers=1)
@@ -152,6 +152,7 @@ def test_hanging_kubeadm_times_out_and_the_state_is_reported(root):
     assert world.shortcomings(TO) == []
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize("fault", ["refuses", "lock", "disk"])
 @pytest.mark.parametrize(("node", "step"), [("cp-1", "packages.install"), ("node-1", "kubelet.upgrade")])
 def test_failed_apt_stops_the_run_restores_holds_and_can_be_resumed(root, fault, node, step):
@@ -323,7 +324,7 @@ def test_a_member_that_is_lost_during_a_drain_keeps_the_kubelet_from_being_repla
     assert world.shortcomings(TO) == []
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_brief_etcd_member_outage_is_waited_for(root):
     world = SiteWorld(root, planes=3, workers=1)
 
@@ -351,7 +352,7 @@ def test_stop_request_interrupts_the_wait_for_quorum(root):
     assert world.machine("cp-2").packages["kubelet"].version == "1.36.3"
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 def test_lost_control_plane_node_counts_as_a_lost_member(root):
     world = SiteWorld(root, planes=3, workers=1)
 

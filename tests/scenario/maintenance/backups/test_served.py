@@ -197,6 +197,7 @@ def test_an_object_comes_out_clean_and_everything_is_gone(run, stand):
     )
 
 
+@pytest.mark.lab_full
 def test_whole_and_json_output(run):
     assert json.loads(run("extract", "deploy", "shop/web", "--whole", "-o", "json").out) == WEB
 
@@ -234,6 +235,7 @@ def test_no_secret_is_in_a_command_line(run, stand):
     assert "EC PRIVATE KEY" in stand.read("accounts.key")
 
 
+@pytest.mark.lab_full
 def test_each_server_has_a_new_token_and_key(run, stand):
     seen = set()
     for _ in range(2):
@@ -294,6 +296,7 @@ def silent(stand, monkeypatch, capsys):
     return called
 
 
+@pytest.mark.lab_full
 def test_keys_of_an_api_server_that_does_not_run_are_where_the_host_has_them(silent, stand):
     (stand.place / "enc").mkdir()
     stand.say("enc/keys.yaml", "kind: EncryptionConfiguration\n")
@@ -304,6 +307,7 @@ def test_keys_of_an_api_server_that_does_not_run_are_where_the_host_has_them(sil
     assert stand.read("encryption.yaml") == "kind: EncryptionConfiguration\n"
 
 
+@pytest.mark.lab_full
 def test_api_server_that_just_exited_counts_as_stopped(silent, stand):
     ended = 'case "$*" in /proc/*/kube-apiserver*) echo /proc/999999999/exe; exit;; esac'
     (stand.place / "tools" / "find").write_text(f"#!/bin/sh\n{ended}\n{FIND}\n")
@@ -400,6 +404,7 @@ def test_missing_object_is_reported_with_similar_ones(run, stand):
     assert re.search("configmaps shop/web.*Deployment shop/web", found.err)
 
 
+@pytest.mark.lab_full
 def test_resource_with_a_conversion_webhook_is_read_in_its_stored_version(run, stand):
     (stand.place / "object").unlink()
     stand.say("said", "Error from server: conversion webhook for example.com/v1beta1, Kind=Widget failed: no\n")
@@ -410,6 +415,7 @@ def test_resource_with_a_conversion_webhook_is_read_in_its_stored_version(run, s
     assert "-- Widget.v1beta1.example.com w1" in stand.read("calls")
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize("name", ["etcd", "etcdutl", "kube-apiserver", "kubectl"])
 def test_a_binary_that_is_missing_is_reported(run, stand, monkeypatch, name):
     others = stand.place / "others"
@@ -570,6 +576,7 @@ def test_next_drill_deletes_abandoned_directories_only(run, stand):
     assert (old.exists(), held.exists(), new.exists()) == (False, True, True)
 
 
+@pytest.mark.lab_full
 def test_drill_without_a_record_warns_that_it_writes_no_metrics(run, tmp_path):
     metrics_file = tmp_path / "etcd.prom"
 

@@ -138,6 +138,7 @@ def test_members_are_queried_with_the_processs_settings(host, start):
     assert host.told() == [THERE] * 4
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize("start", WAYS)
 def test_flags_variables_and_config_files_give_the_same_facts(host, start):
     start(host)
@@ -299,6 +300,7 @@ def test_service_that_the_api_server_uses_is_chosen(host, servers, own):
     assert parse_host("cp-1", host.answer(ETCD_HOST)).member_name == "etcd1"
 
 
+@pytest.mark.lab_full
 def test_an_api_server_that_is_a_service_itself_reports_which_etcd_it_uses(host):
     host.start_etcd(["--name=app", "--listen-client-urls=http://127.0.0.1:12379"])
     host.start("kube-apiserver", "--etcd-servers", "https://127.0.0.1:2379")
@@ -411,6 +413,7 @@ def stopped_behind_a_shell(host):
     unit(host, "etcd.service", command, variables(host, SERVICE))
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize(
     "make", [stopped_with_flags, stopped_with_variables, stopped_with_a_file, stopped_behind_a_shell]
 )
@@ -425,6 +428,7 @@ def test_a_stopped_service_reports_what_its_process_would(host, make):
     assert parse_etcd(host.answer(ETCD)).stacked
 
 
+@pytest.mark.lab_full
 def test_the_file_of_a_stopped_service_is_found_before_another_command_of_its_shell(host):
     (host.root / "etcd.yaml").write_text(YAML)
     unit(host, "etcd.service", "/bin/sh -c /usr/bin/etcd --config-file /etcd.yaml; exit $$?")
@@ -449,6 +453,7 @@ def test_unconfigured_package_unit_is_not_a_member(host):
     assert parse_host("cp-1", host.answer(ETCD_HOST)).start_method == ""
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize(("given", "data"), [("link/", "disk"), ("disk/", "disk"), ("", "etcd1.etcd")])
 def test_data_directory_of_a_service_is_resolved(host, given, data):
     host.path("/srv/disk").mkdir(parents=True)
@@ -459,6 +464,7 @@ def test_data_directory_of_a_service_is_resolved(host, given, data):
     assert parse_host("cp-1", host.answer(ETCD_HOST)).data_path == f"/srv/{data}"
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize(
     ("flag", "fact"), [("--force-new-cluster", "forces_new_cluster"), ("--initial-cluster=a=b", "wrapped")]
 )

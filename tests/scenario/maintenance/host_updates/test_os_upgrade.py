@@ -195,6 +195,7 @@ def test_local_machine_gets_updates_that_need_no_reboot(tmp_path):
     assert "system.reboot" not in {step.action for step in plan.steps()}
 
 
+@pytest.mark.lab_full
 @pytest.mark.matrix
 def test_updates_killed_at_any_point_resume_to_their_end_and_no_host_boots_twice(tmp_path):
     updates = {"curl": "8.1", "libc6": "2.37"}

@@ -67,6 +67,7 @@ def test_a_cluster_of_one_machine_reboots_and_has_its_pods_again(tmp_path):
     assert {each.name: each.ready for each in desk.site.reader().workloads()} == {"web": 4, "db": 2, "proxy": 1}
 
 
+@pytest.mark.lab_full
 @BOTH
 def test_servers_with_only_etcd_do_not_count_as_workers(tmp_path, program):
     desk = cluster(tmp_path, program, API_ONLY, ETCD_ONLY, ETCD_ONLY, ETCD_ONLY, workers=3, max_unavailable=2)
@@ -183,6 +184,7 @@ def test_an_agent_without_a_tunnel_fails_the_health_check(tmp_path):
         desk.world.start(ready(desk, "node-1").plan, life=cut)
 
 
+@pytest.mark.lab_full
 @BOTH
 def test_all_hosts_get_their_updates_and_boot(tmp_path, program):
     desk = cluster(tmp_path, program, SERVER, SERVER, SERVER, workers=2)

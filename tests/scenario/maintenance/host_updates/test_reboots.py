@@ -221,6 +221,7 @@ def test_a_resumed_run_starts_the_soak_again(tmp_path):
 # ---- killed anywhere -----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.lab_full
 @pytest.mark.matrix
 def test_reboots_killed_at_any_point_resume_to_their_end_and_no_node_boots_twice(tmp_path):
     reference, life = SiteWorld(tmp_path / "reference"), Life()

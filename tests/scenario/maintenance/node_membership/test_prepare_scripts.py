@@ -103,6 +103,7 @@ def test_a_runtime_that_can_read_the_settings_of_the_cluster_gets_them_as_they_a
     assert host.read("/etc/containerd/certs.d/mirror.example/hosts.toml") == "a mirror"
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize(("settings", "reads"), [(3, 2), (4, 3), (1, 3), (None, 2), (None, 3)])
 def test_other_runtimes_get_only_the_essential_settings(plane, host, prepare, settings, reads):
     if settings:
@@ -143,6 +144,7 @@ def test_settings_come_from_the_file_that_the_control_plane_nodes_runtime_reads(
     assert host.read("/etc/containerd/config.toml") == used.read_text()
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize(("flags", "redirected"), [(" --config ${CONTAINERD_CONFIG}", True), ("", False)])
 def test_runtime_is_pointed_to_the_new_settings_if_its_unit_names_another_file(host, prepare, flags, redirected):
     shown = f"{{ path=/usr/bin/containerd ; argv[]=/usr/bin/containerd{flags} ; ignore_errors=no ; pid=0 }}"
@@ -365,6 +367,7 @@ def test_a_host_that_would_switch_forwarding_off_at_the_next_boot_is_refused(hos
 # ---- SELinux ----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize(("cluster", "then"), [("Permissive", "permissive"), (None, "permissive"), ("Enforcing", "")])
 def test_selinux_is_enforced_only_if_the_cluster_enforces_it_and_undo_restores_it(plane, host, prepare, cluster, then):
     if cluster:

@@ -120,6 +120,7 @@ def test_label_of_a_killed_run_is_removed(operator, way):
     assert (labeled(operator.site), operator.site.nodes["node-1"].unschedulable) == ([], False)
 
 
+@pytest.mark.lab_full
 @pytest.mark.matrix
 def test_reboot_that_is_killed_anywhere_leaves_no_label(operator, tmp_path):
     operator.site.balancers.append(WEB)

@@ -260,6 +260,7 @@ def test_command_does_not_start_on_a_control_plane_node_without_quorum(operator,
     assert starts == []
 
 
+@pytest.mark.lab_full
 @pytest.mark.matrix
 def test_run_that_is_killed_anywhere_runs_the_command_once_on_each_node(operator, tmp_path):
     install(operator.site)

@@ -297,7 +297,7 @@ def test_dead_prometheus_stops_the_roll(operator):
     assert operator.world.order("cordon") == ["node-1"]
 
 
-@pytest.mark.slow
+@pytest.mark.lab_full
 @pytest.mark.parametrize("words", [("reboot", "node-1"), ("upgrade", "apply", "--to", "1.37", "--no-try-data")])
 def test_quiet_run_prints_what_it_ignores(operator, words):
     operator.configure(health_checks=[serve_alerts(operator.site, ["ShopDown"])])

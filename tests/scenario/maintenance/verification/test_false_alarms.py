@@ -70,7 +70,7 @@ NOISE = (bad_deployment, scale_to_zero, deletion, failing_job, scale_down, resta
 
 
 @pytest.mark.matrix
-@pytest.mark.parametrize("seed", range(100 if WHOLE else 6))
+@pytest.mark.parametrize("seed", range(100 if WHOLE else 2))
 def test_noise_never_stops_a_run(cluster, site, seed):
     chance = random.Random(seed)
     line = chance.choice([REBOOT, UPGRADE]) + chance.choice(["", " --canary 1 --soak 2m"])

@@ -100,6 +100,7 @@ def test_daemon_that_crashes_a_minute_after_each_reboot_stops_the_run(cluster, s
     assert "cp-1" not in cordoned(site)
 
 
+@pytest.mark.lab_full
 def test_daemon_that_is_ready_between_its_crashes_stops_the_run(cluster, site):
     def crash_forever():
         restart(site, site.controller_of("kube-system", "DaemonSet", "proxy"), "node-1")
@@ -184,6 +185,7 @@ def test_resume_checks_the_cluster_again_before_the_next_node(cluster, site):
     assert cordoned(site) == ["cp-1", "node-1"]
 
 
+@pytest.mark.lab_full
 @pytest.mark.parametrize(
     "lines", [("etcd backup", "etcd restore last --yes"), ("cluster stop --yes", "cluster start --yes")]
 )
@@ -247,6 +249,7 @@ def test_rollback_that_leaves_the_upgrades_damage_fails(cluster, site):
     assert "shop/ingress has 0 of" in error_of(cluster.run("upgrade rollback --yes", code=30))
 
 
+@pytest.mark.lab_full
 def test_quiet_run_ends_with_what_it_ignored(cluster, site):
     crash(site, site.add_deployment("shop", "ingress", 2, on=WORKERS))
 
