@@ -29,6 +29,8 @@ READY_MADE = "LAB_VERSION" not in os.environ
 OUTSIDE_MAKE_TEST = {"root", "compiled", "lab", "lab_full"}
 #: Coverage triples the time of tests with these markers, and they reach no lines that other tests miss.
 WITHOUT_COVERAGE = {"matrix", "hypothesis", "scans_source"}
+#: The trace functions of coverage, or of a debugger.
+TRACERS = pytest.StashKey()
 #: Test IDs that begin like this run in one process, so that they use one cluster at a time.
 LANES = {
     "real nodes": REAL_NODE_TESTS,
@@ -86,16 +88,19 @@ def pytest_addoption(parser):
 
 
 @contextmanager
-def _without_coverage():
-    """pytest-cov 7.1 has a mark for this, `no_cover`, which does nothing in the processes of xdist."""
-    traced = sys.gettrace(), threading.gettrace()
-    sys.settrace(None)
-    threading.settrace(None)
+def _tracing(this_thread, new_threads):
+    """Install these trace functions, and yield the previous ones. None pauses coverage.
+
+    pytest-cov 7.1 has a mark for this, `no_cover`, which does nothing in the processes of xdist.
+    """
+    previous = sys.gettrace(), threading.gettrace()
+    sys.settrace(this_thread)
+    threading.settrace(new_threads)
     try:
-        yield
+        yield previous
     finally:
-        sys.settrace(traced[0])
-        threading.settrace(traced[1])
+        sys.settrace(previous[0])
+        threading.settrace(previous[1])
 
 
 @pytest.hookimpl(wrapper=True)
@@ -106,7 +111,7 @@ def pytest_collection_modifyitems(items):
         markers = {marker.name for marker in item.iter_markers()}
         if markers & OUTSIDE_MAKE_TEST or ("api" in markers and "essential" not in markers):
             item.add_marker("suite")
-    with _without_coverage():  # Hypothesis parses every imported module here
+    with _tracing(None, None):  # Hypothesis parses every imported module here
         return (yield)
 
 
@@ -125,17 +130,31 @@ def pytest_runtest_setup(item):
     os.environ[forbidden.VARIABLE] = ",".join(actions)
 
 
+@pytest.hookimpl(wrapper=True, trylast=True)
+def pytest_runtestloop(session):
+    """Trace only fixtures and tests. Under coverage, pytest's own work takes as long as most unit tests do."""
+    with _tracing(None, None) as tracers:
+        session.stash[TRACERS] = tracers
+        return (yield)
+
+
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_call(item):
-    if WITHOUT_COVERAGE.isdisjoint(marker.name for marker in item.iter_markers()):
-        return (yield)
-    with _without_coverage():
+def pytest_fixture_setup(request):
+    with _tracing(*request.session.stash[TRACERS]):
         return (yield)
 
 
-def pytest_xdist_auto_num_workers():
-    """For `-n auto`: one more than the number of cores, because some tests wait for real processes."""
-    return usable_cores() + 1
+@pytest.hookimpl(wrapper=True)
+def pytest_pyfunc_call(pyfuncitem):
+    if WITHOUT_COVERAGE.intersection(marker.name for marker in pyfuncitem.iter_markers()):
+        return (yield)
+    with _tracing(*pyfuncitem.session.stash[TRACERS]):
+        return (yield)
+
+
+def pytest_xdist_auto_num_workers(config):
+    """For `-n auto`: one per core, and one more for tests that wait for real processes, which unit tests rarely do."""
+    return usable_cores() if config.args == ["tests/unit"] else usable_cores() + 1
 
 
 class Lanes(LoadScopeScheduling):
