@@ -35,6 +35,12 @@ DNS_PORT = 53
 KURED_LOCK = "weave.works/kured-node-lock"
 #: Source: the kubelet resets a container's back-off once it has run for this long.
 CRASH_LOOP_S = 600.0
+#: Why a container waits if its image is missing, and if the runtime cannot create or start it.
+#: Source: kubelet, `pkg/kubelet/images/types.go` and `kuberuntime/kuberuntime_container.go`.
+IMAGE_ERRORS = frozenset(
+    {"ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull", "ImageInspectError"}
+)
+START_ERRORS = frozenset({"CreateContainerConfigError", "CreateContainerError", "RunContainerError"})
 #: The ConfigMap in kube-system that the Cluster Autoscaler keeps. Source: its FAQ, `--status-config-map-name`.
 AUTOSCALER_STATUS = "cluster-autoscaler-status"
 

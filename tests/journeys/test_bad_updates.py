@@ -1,5 +1,6 @@
 """An update breaks each worker that gets it, and leaves it Ready at first. It must never reach the second one."""
 
+import json
 import re
 import shlex
 
@@ -12,6 +13,22 @@ from tests.journeys.journey import Setup
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 SETUP = Setup(Shape(1, 2), customized=True)
+STATIC_POD = {
+    "apiVersion": "v1",
+    "kind": "Pod",
+    "metadata": {"name": "edge", "namespace": "kube-system"},
+    "spec": {"hostNetwork": True, "containers": [{"name": "edge", "image": "lab/missing", "imagePullPolicy": "Never"}]},
+}
+MANIFEST = "/etc/kubernetes/manifests/edge.json"
+FAULTS = {
+    **faults.FAULTS,
+    "static_pod_without_image": faults.NodeFault(
+        f"echo {shlex.quote(json.dumps(STATIC_POD))} > {MANIFEST}\n"
+        "until kubectl --kubeconfig=/etc/kubernetes/kubelet.conf -n kube-system get pod edge-$(hostname) |\n"
+        "  grep -q ErrImageNeverPull; do sleep 1; done",
+        f"rm {MANIFEST}",
+    ),
+}
 #: Fault -> what the error must say about it.
 CAUSES = {
     "no_new_sandboxes": "a new pod does not start .*failed to start shim",
@@ -22,6 +39,7 @@ CAUSES = {
     "crashing_daemon": r"agent-\w+ (is not Ready|keeps restarting)",
     "full_disk": "no space left on device",
     "kubelet_dies_later": "during the soak .*(not Ready|its lease|port 10250|its kubelet)",
+    "static_pod_without_image": "kube-system/edge-.*ErrImageNeverPull",
 }
 
 
@@ -39,7 +57,7 @@ def undo_a_run_that_was_killed_in_a_probe(journey):
 
 def stage_for(name):
     def stage(journey):
-        access, fault = journey.site.access, faults.FAULTS[name]
+        access, fault = journey.site.access, FAULTS[name]
         first, second = journey.site.workers
         for host in (first, second):
             access.ssh(host, f"rm -f /root/updated; printf %s {shlex.quote(fault.cause)} > /root/update")
@@ -66,7 +84,7 @@ def stage_for(name):
     return stage
 
 
-STAGES = (probe_the_healthy_cluster, undo_a_run_that_was_killed_in_a_probe, *map(stage_for, faults.FAULTS))
+STAGES = (probe_the_healthy_cluster, undo_a_run_that_was_killed_in_a_probe, *map(stage_for, FAULTS))
 
 
 def test_stage(travel, stage):

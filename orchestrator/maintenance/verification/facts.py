@@ -13,7 +13,7 @@ from dataclasses import dataclass
 import msgspec
 
 from orchestrator.kube.indexes import by_namespace, having
-from orchestrator.kube.model import CRASH_LOOP_S, Node, OwnerRef, Pod, Workload
+from orchestrator.kube.model import CRASH_LOOP_S, IMAGE_ERRORS, START_ERRORS, Node, OwnerRef, Pod, Workload
 from orchestrator.maintenance.health.excuses import rollout_fingerprints, subject_of, workload_key
 
 #: A reboot or an outage of the API may restart a container once. More often than that is a crash loop.
@@ -23,6 +23,10 @@ STABLE_S = 30.0
 #: Source: the cluster autoscaler and Karpenter set these before they drain a node and delete its machine.
 _REMOVAL_TAINTS = ("ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted")
 _KEEP_PODS_RUNNING = ("ReplicaSet", "StatefulSet", "DaemonSet", "ReplicationController")
+_CRASH_LOOP = "CrashLoopBackOff"
+#: A static pod only counts as failing if the kubelet reports one of these. Source: kubernetes#137309 and #109433: its
+#: mirror pod can stay Pending or Failed while it runs.
+_STATIC_POD_FAILURES = IMAGE_ERRORS | START_ERRORS | {_CRASH_LOOP}
 
 ProblemsByNode = dict[str, dict[str, str]]
 
@@ -100,8 +104,8 @@ def _daemon_problems(pods: Iterable[Pod], key_by_uid: Mapping[str, str], restart
     problems: ProblemsByNode = {}
     for pod in pods:
         owner = pod.controller
-        if pod.mirror:  # its readiness lags behind, so only crashes count
-            if pod.waiting_reason == "CrashLoopBackOff" and not pod.ready:
+        if pod.mirror:
+            if pod.waiting_reason in _STATIC_POD_FAILURES and not pod.ready:
                 problems.setdefault(pod.node, {})[f"Pod {pod.key}"] = _pod_problem(pod, restarting)
         elif owner and owner.kind == "DaemonSet" and (problem := _pod_problem(pod, restarting)):
             problems.setdefault(pod.node, {})[_owner_key(owner, pod.namespace, key_by_uid)] = problem
@@ -258,16 +262,31 @@ def _node_regressions(before: ClusterHealth, after: ClusterHealth, scope: RunSco
 
 
 def _daemon_regressions(before: ClusterHealth, after: ClusterHealth, scope: RunScope) -> Iterator[Regression]:
-    failing_anywhere = {key for problems in before.daemons.values() for key in problems}
+    failing_anywhere = {
+        _key_on_any_node(key, node, problem)
+        for node, problems in before.daemons.items()
+        for key, problem in problems.items()
+    }
     for node, problems in after.daemons.items():
         is_gone_or_leaving = node not in after.nodes
         if node not in scope.changed_nodes or is_gone_or_leaving or node in scope.accepted:
             continue
-        # A new node has no baseline, so what already failed on any node is excused there.
-        known = before.daemons.get(node, ()) if node in before.nodes else failing_anywhere
         for key, problem in problems.items():
-            excuse = _PREEXISTING if key in known else _spec_change_excuse(key, before, after, scope)
+            if node in before.nodes:
+                failed_before = key in before.daemons.get(node, ())
+            else:  # a new node has no baseline, so what already failed on any node is excused there
+                failed_before = _key_on_any_node(key, node, problem) in failing_anywhere
+            excuse = _PREEXISTING if failed_before else _spec_change_excuse(key, before, after, scope)
             yield Regression(subject_of(key), f"{key} fails on {node} ({problem})", excuse)
+
+
+def _key_on_any_node(key: str, node: str, problem: str) -> str:
+    """Remove the node's name from the key of a static pod that cannot start, for example because its image is gone.
+
+    A crashing one keeps it, so that it excuses no other: it may depend on its node, such as on a network interface.
+    """
+    is_unstarted_static_pod = key.startswith("Pod ") and _CRASH_LOOP not in problem
+    return key.removesuffix(f"-{node}") if is_unstarted_static_pod else key
 
 
 def _required_ready(previous: WorkloadHealth, current: WorkloadHealth) -> int:

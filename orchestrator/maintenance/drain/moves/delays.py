@@ -12,14 +12,12 @@ from enum import IntEnum, auto
 from typing import TYPE_CHECKING
 
 from orchestrator.kube.admission import Refusal, RefusedBy
+from orchestrator.kube.model import IMAGE_ERRORS, START_ERRORS
 
 if TYPE_CHECKING:
     from orchestrator.kube.model import Pod
     from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
 
-#: Source: kubelet, `pkg/kubelet/images/types.go` and `kuberuntime/kuberuntime_container.go`.
-_NO_IMAGE = frozenset({"ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull"})
-_CANNOT_START = frozenset({"CreateContainerConfigError", "CreateContainerError", "RunContainerError"})
 #: Source: `k8s.io/api/core/v1/types.go`: `SchedulerError` is an internal error of the scheduler.
 _SCHEDULER_UNDECIDED = frozenset({"", "SchedulerError"})
 #: A container that crashes is `Running` for a moment between its back-offs. After this many restarts, that counts too.
@@ -74,9 +72,9 @@ def delay_of_pod(pod: Pod) -> DelayReason:
     """Return why a pod is not ready."""
     if not pod.node:
         return DelayReason.SCHEDULING if pod.waiting_reason in _SCHEDULER_UNDECIDED else DelayReason.NO_NODE
-    if pod.waiting_reason in _NO_IMAGE:
+    if pod.waiting_reason in IMAGE_ERRORS:
         return DelayReason.NO_IMAGE
-    if pod.waiting_reason in _CANNOT_START:
+    if pod.waiting_reason in START_ERRORS:
         return DelayReason.CANNOT_START
     if pod.waiting_reason == "CrashLoopBackOff" or pod.restarts >= _CRASH_LOOP_RESTARTS:
         return DelayReason.CRASHES

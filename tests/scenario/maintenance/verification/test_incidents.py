@@ -101,6 +101,18 @@ def test_daemon_that_crashes_a_minute_after_each_reboot_stops_the_run(cluster, s
 
 
 @pytest.mark.lab_full
+def test_static_pod_that_cannot_pull_its_image_after_a_reboot_stops_the_run(cluster, site):
+    proxy = site.add_pod("kube-system", "nginx-proxy-node-1", "node-1", mirror=True)
+    no_image = {"phase": "Pending", "ready": False, "waiting_reason": "ImagePullBackOff"}
+    after_the_reboot(site, "node-1", partial(site.change_pod, proxy.key, **no_image))
+
+    error = error_of(cluster.run(REBOOT, code=30))
+
+    assert all(part in error for part in (proxy.key, "ImagePullBackOff"))
+    assert cordoned(site) == ["node-1"]
+
+
+@pytest.mark.lab_full
 def test_daemon_that_is_ready_between_its_crashes_stops_the_run(cluster, site):
     def crash_forever():
         restart(site, site.controller_of("kube-system", "DaemonSet", "proxy"), "node-1")

@@ -106,11 +106,38 @@ def test_daemon_set_without_pods_is_down_unless_it_wants_none():
     assert verdicts(before, health(workloads=[replace(AGENT, wanted=0)])) == []
 
 
-def test_static_pod_only_counts_if_it_crashes_and_a_bare_pod_never():
-    crashing = pod(ready=False, controller=None, waiting_reason="CrashLoopBackOff")
+@pytest.mark.parametrize("reason", ["CrashLoopBackOff", "ImagePullBackOff", "ErrImagePull", "CreateContainerError"])
+def test_static_pod_counts_if_it_crashes_or_cannot_start_and_a_bare_pod_never(reason):
+    failing = pod(ready=False, controller=None, waiting_reason=reason)
 
-    assert verdicts(health(), health(crashing, pod(ready=False, mirror=True))) == []
-    assert verdicts(health(), health(replace(crashing, mirror=True))) == [("shop/p", "stops")]
+    assert verdicts(health(), health(failing)) == []
+    assert verdicts(health(), health(replace(failing, mirror=True))) == [("shop/p", "stops")]
+
+
+@pytest.mark.parametrize(
+    ("on_peer", "on_new_node", "verdict"),
+    [
+        (("vip", "ImagePullBackOff"), ("vip", "ErrImagePull"), "already before the run"),
+        (("vip", "ImagePullBackOff"), ("proxy", "ImagePullBackOff"), "stops"),
+        (("vip", "ImagePullBackOff"), ("vip", "CrashLoopBackOff"), "stops"),
+        (("vip", "CrashLoopBackOff"), ("vip", "CrashLoopBackOff"), "stops"),
+    ],
+)
+def test_static_pod_of_a_new_node_is_only_excused_if_it_cannot_start_on_a_peer_either(on_peer, on_new_node, verdict):
+    def failing(node, name, reason):
+        return replace(pod(node=node, ready=False, mirror=True, waiting_reason=reason), name=f"{name}-{node}")
+
+    before = health(failing("n1", *on_peer))
+    now = health(failing("n2", *on_new_node), nodes=(NODE, replace(NODE, name="n2")))
+
+    [(_, found)] = verdicts(before, now, changed_nodes=["n2"])
+
+    assert found == verdict
+
+
+@pytest.mark.parametrize("reason", ["", "ContainerCreating", "ContainersNotReady"])
+def test_static_pod_whose_status_may_only_lag_does_not_count(reason):
+    assert verdicts(health(), health(pod(ready=False, mirror=True, waiting_reason=reason))) == []
 
 
 def test_users_check_counts_for_new_subjects():
