@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from orchestrator.engine.plan import StepFacts, recorded
 from orchestrator.errors import ApiError
 from orchestrator.kube.causes import find_causes
 from orchestrator.kube.indexes import in_namespaces
@@ -34,7 +35,17 @@ MAX_MESSAGE_LENGTH = 76
 #: Nothing replaces a bare pod, and a Job starts its next pod after a back-off. The forecast reports both.
 _NOT_REPLACED = frozenset({"Pod", "Job"})
 
+#: The name of a note in the journal, followed by the ID of the drain's step.
+_START_NOTE = "drain-start:"
+
 _ByWorkload = Mapping[ApplicationKey, Sequence[Pod]]
+
+
+class DrainStart(StepFacts, frozen=True, kw_only=True):
+    """Separates the original pods from their replacements, even in a resumed drain. The journal stores this."""
+
+    #: When the cluster's newest pod was created. This is the API server's time, so clock skew does not matter.
+    newest_pod_created: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +88,21 @@ class _WorkloadPods:
         return bool(self.ready_before) and not has_viable_pod
 
 
-def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[Pod], run: StepContext) -> None:
+def record_start(before: ClusterFacts, run: StepContext) -> DrainStart | None:
+    """Return when this step began to evict, and store that the first time. None if there is no zone to lose."""
+    if len(set(_zone_by_node(before).values())) <= 1:
+        return None
+    name = _START_NOTE + run.step.id
+    start = recorded(run.read_history(), name, DrainStart)
+    if start is None:
+        start = DrainStart(newest_pod_created=max((pod.created for pod in before.pods), default=0.0))
+        run.note(name, start)
+    return start
+
+
+def report_outcome(
+    reader: KubeReader, before: ClusterFacts, start: DrainStart | None, evicted: Iterable[Pod], run: StepContext
+) -> None:
     """Report each workload of the `evicted` pods that is down, or has fewer ready pods or zones than `before`."""
     evicted_by_workload = {workload_key_of(pod): pod for pod in evicted if _expects_replacement(pod)}
     pods_before = in_namespaces(before.pods, (key.namespace for key in evicted_by_workload))
@@ -87,7 +112,7 @@ def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[P
         workloads = _read_workloads(reader, evicted_by_workload, originals_by_workload, run)
     except ApiError:  # this report must not change the result of the drain
         return
-    zones = {node.name: node.labels[ZONE] for node in before.nodes if ZONE in node.labels}
+    zones = _zone_by_node(before)
     starting = []
     for workload in workloads:
         ready_now = workload.ready_count
@@ -101,10 +126,14 @@ def report_outcome(reader: KubeReader, before: ClusterFacts, evicted: Iterable[P
             run.emit("drain.reduced", level="warning", workload=workload.name, why=why)
         elif ready_now < ready_before:
             starting.append({"workload": workload.name, "ready": ready_now, "before": ready_before})
-        if zone_loss := _describe_lost_zones(workload, zones):
+        if start and (zone_loss := _describe_lost_zones(workload, zones, start)):
             run.emit("drain.reduced", level="warning", workload=workload.name, why=zone_loss)
     if starting:
         run.emit("drain.starting", workloads=starting)
+
+
+def _zone_by_node(cluster: ClusterFacts) -> dict[str, str]:
+    return {node.name: node.labels[ZONE] for node in cluster.nodes if ZONE in node.labels}
 
 
 def _is_stuck(pod: Pod) -> bool:
@@ -156,8 +185,8 @@ def _without_replacements(serving: Sequence[Pod]) -> Sequence[Pod]:
     records = [pod.move_record for pod in serving if pod.move_record]
     if not records:
         return serving
-    recorded = max(record.serving for record in records)
-    original_count = max(recorded, len(serving) - len(records))  # the workload may have been scaled up since
+    recorded_count = max(record.serving for record in records)
+    original_count = max(recorded_count, len(serving) - len(records))  # the workload may have been scaled up since
     replacements_last = sorted(serving, key=lambda pod: (pod.move_record is None, pod.ready_since or 0.0))
     return replacements_last[:original_count]
 
@@ -185,18 +214,22 @@ def _why_not_ready(reader: KubeReader, workload: _WorkloadPods, stuck: Sequence[
         what = "it has no pods"
     elif scheduled := [pod for pod in stuck if pod.node]:
         what = f"{count(len(scheduled), 'pod')} cannot start ({scheduled[0].waiting_reason or 'crashing'})"
+    elif unschedulable := [pod for pod in stuck if delay_of_pod(pod) is DelayReason.NO_NODE]:
+        what = f"{count(len(unschedulable), 'pod')} cannot be scheduled"
+        stuck = unschedulable
     else:
-        what = f"{count(len(stuck), 'pod')} cannot be scheduled"
+        what = f"the scheduler has not placed {count(len(stuck), 'pod')} yet"
     causes = find_causes(reader, stuck, [workload.evicted])
     return f"{what}: {shorten(causes[0].message, MAX_MESSAGE_LENGTH)}" if causes else what
 
 
-def _describe_lost_zones(workload: _WorkloadPods, zones: Mapping[str, str]) -> str | None:
+def _describe_lost_zones(workload: _WorkloadPods, zones: Mapping[str, str], start: DrainStart) -> str | None:
     """Describe the zones that the workload has lost, unless pending pods may still return to them."""
     scheduled = [pod for pod in workload.after if pod.node]
     if not all(pod.node in zones for pod in scheduled):  # a new node may be in any zone
         return None
-    before = {zones[pod.node] for pod in workload.ready_before if pod.node in zones}
+    originals = (pod for pod in workload.ready_before if pod.created <= start.newest_pod_created)
+    before = {zones[pod.node] for pod in originals if pod.node in zones}
     after = {zones[pod.node] for pod in scheduled}
     is_placement_final = len(scheduled) >= len(workload.ready_before) or workload.stuck
     runs_in_fewer_zones = 0 < len(after) < len(before)

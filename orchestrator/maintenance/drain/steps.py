@@ -29,7 +29,7 @@ from orchestrator.maintenance.drain.expectations import Expectations, expectatio
 from orchestrator.maintenance.drain.moves.give_back import await_adoption
 from orchestrator.maintenance.drain.moves.mover import MOVES_DESCRIPTION
 from orchestrator.maintenance.drain.order import groups, webhooks_first
-from orchestrator.maintenance.drain.outcome import report_outcome
+from orchestrator.maintenance.drain.outcome import record_start, report_outcome
 from orchestrator.maintenance.drain.refusal import refusal
 from orchestrator.maintenance.drain.shared_state import SharedState
 from orchestrator.maintenance.drain.stranded import stranded_workloads
@@ -316,12 +316,13 @@ class Drain(Converge):
         for why in sorted(move_denials - self._reported_move_denials):
             self._reported_move_denials.add(why)
             run.emit("drain.degraded", level="warning", what=MOVES_DESCRIPTION, why=why)
+        start = record_start(survey.facts, run)
         try:
             self._run_eviction_loops(writer, step, run, classified, pods, strategies)
         except (GoalNotReached, Refused):  # some pods may still have been evicted
-            report_outcome(writer, survey.facts, pods, run)
+            report_outcome(writer, survey.facts, start, pods, run)
             raise
-        report_outcome(writer, survey.facts, pods, run)
+        report_outcome(writer, survey.facts, start, pods, run)
 
     def _run_eviction_loops(
         self,

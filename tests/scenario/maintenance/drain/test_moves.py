@@ -442,6 +442,20 @@ def test_a_resumed_drain_does_not_count_both_a_pod_and_its_replacement(world, cl
     assert world.sink.named("drain.reduced") == []
 
 
+def test_a_resumed_drain_does_not_count_the_zones_of_finished_moves(world, cluster):
+    put_first_node_in_its_own_zone(cluster)
+    web(cluster, 3, max_surge=1, ready_after_s=5.0)
+    with pytest.raises(GoalNotReached):
+        world.start(drain("node-1", move_first="always", timeout_s=15.0))
+    cluster.pass_time(10)
+    assert 0 < len(on(cluster, "node-1")) < 3
+
+    world.resume()
+
+    assert on(cluster, "node-1") == []
+    assert world.sink.named("drain.reduced") == []
+
+
 def test_a_resumed_drain_still_reports_a_lost_zone(world, cluster):
     put_first_node_in_its_own_zone(cluster)
     web(cluster, 2, on=("node-1", "node-2"), ready_after_s=5.0)

@@ -76,6 +76,16 @@ def test_a_pod_that_the_scheduler_will_retry_is_not_reported_as_unschedulable(wo
     assert world.sink.named("drain.reduced") == []
 
 
+def test_the_only_pod_is_reported_as_not_scheduled_yet_if_the_scheduler_will_retry(world):
+    world.cluster.change_node("node-2", unschedulable=True)
+    world.cluster.add_controller("StatefulSet", "shop", "db", 1, on=("node-1",), waiting_reason="SchedulerError")
+
+    world.start(drain("node-1"))
+
+    [why] = named(world)
+    assert all(part in why for part in ("shop/db is down", "has not placed 1 pod yet"))
+
+
 def test_workloads_whose_new_pods_are_starting_are_listed_without_a_warning(world):
     world.cluster.add_controller("ReplicaSet", "shop", "web", 2, on=("node-1", "node-2"), ready_after_s=60.0)
     world.cluster.add_controller("ReplicaSet", "shop", "quick", 2, on=("node-1", "node-2"), ready_after_s=0.1)
