@@ -72,7 +72,7 @@ class Outcome:
 
 
 @dataclass(frozen=True, slots=True)
-class FoundEdits:
+class Comparison:
     """Both copies of a workload."""
 
     kubectl: Outcome
@@ -88,7 +88,7 @@ class FoundEdits:
 
 @dataclass(frozen=True, slots=True)
 class Batch:
-    comparisons: list[FoundEdits]
+    comparisons: list[Comparison]
     refusal: Run | None  # the drain without --despite, if the forecast says that it stops
     changed_by_refusal: list[str]
     drain: Run | None
@@ -128,7 +128,7 @@ def compare(plane, client, workloads, directory, max_unavailable):
             running = _running_after_uncordon(client, recorder, kubectl_copies + our_copies)
 
             comparisons = [
-                FoundEdits(
+                Comparison(
                     outcomes[theirs],
                     outcomes[ours],
                     forecasts[ours],
