@@ -1,12 +1,18 @@
 """What the demos refuse before they start anything."""
 
 import io
+import re
+import sys
+from importlib.metadata import packages_distributions
 
 import pytest
+from packaging.utils import canonicalize_name
 
 from lab import cli
 from lab.demo import consent
 from lab.errors import LabError
+from lab.installation import CHECKOUT
+from lab.processes import run
 
 
 class Terminal(io.StringIO):
@@ -20,6 +26,18 @@ def tools(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     return tmp_path
+
+
+def test_the_lab_starts_without_the_development_tools():
+    """`make demo` and `make lab-down` only install requirements/demo.txt."""
+    installed = re.findall(r"^([\w.-]+)==", (CHECKOUT / "requirements/demo.txt").read_text(), re.MULTILINE)
+    owners = packages_distributions()
+
+    modules = run([sys.executable, "-c", "import sys, lab.cli; print(*sys.modules)"], cwd=CHECKOUT).split()
+
+    needed = {canonicalize_name(owner) for module in modules for owner in owners.get(module, ())}
+    assert "msgspec" in needed
+    assert needed - {*installed, "kubectl-orchestrator", "setuptools"} == set()  # Python 3.11 loads setuptools itself
 
 
 @pytest.mark.parametrize(
