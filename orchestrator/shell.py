@@ -97,6 +97,13 @@ def command_line(text: str, args: Sequence[str] = ()) -> list[str]:
     return [*argv, "sh", "-c", text, _ARG0, *args]
 
 
+def with_whole_input(argv: Sequence[str], size_bytes: int) -> Sequence[str]:
+    """Return a command line that only starts `argv` once its standard input has ended with this size."""
+    if not size_bytes:
+        return argv
+    return invocation(script(__file__, "whole_input.sh"), size_bytes=str(size_bytes), command=argv)
+
+
 def parameters(text: str) -> list[str]:
     """Return the names of the arguments of a script, as it declares them."""
     return list(_declared_words(_PARAMETERS, text))

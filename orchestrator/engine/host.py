@@ -142,7 +142,8 @@ class RunOptions(TypedDict, total=False):
     """Options of `Host.run`."""
 
     timeout_s: Required[float]  # after this time the command and its children are killed on the host
-    stdin: bytes | Path  # standard input; a Path is streamed
+    stdin: bytes | Path  # standard input; the command only starts once the host has all of it
+    checksummed: bool  # the input is only used after its checksum is verified, so the command gets it as it arrives
     sudo: bool  # run as root, which is the default, not as the user who logs in
     repeatable: bool  # the command can run twice, so it is repeated if the connection breaks
     private: bool  # the output contains secrets: it is not recorded, and errors do not quote standard output

@@ -179,7 +179,7 @@ def _start(host: Host, argv: Sequence[str], unit: Unit, timeout_s: float) -> Com
         shlex.join(_identifying_args(argv)),  # an existing file `argv` must end with these
     ]
     start = command_line(script(__file__, "detached_start.sh"), args)
-    done = host.run(start, stdin=run_script, timeout_s=ASK_S, repeatable=True)
+    done = host.run(start, stdin=run_script, checksummed=True, timeout_s=ASK_S, repeatable=True)
     if done.rc == _RC_OTHER_COMMAND:
         raise Refused(
             f"{host.name}: {unit.directory} belongs to a command other than {describe_command(argv)}",

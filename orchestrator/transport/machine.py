@@ -30,7 +30,7 @@ from orchestrator.errors import (
 )
 from orchestrator.kube.model import Answer
 from orchestrator.paths import fsync_file
-from orchestrator.shell import invocation, script
+from orchestrator.shell import invocation, script, with_whole_input
 from orchestrator.transport import commands
 from orchestrator.transport.commands import Sudo
 from orchestrator.transport.output import CommandOutput
@@ -113,12 +113,13 @@ class Machine:
     def close(self) -> None:
         self.transport.close()
 
-    def run(
+    def run(  # noqa: PLR0913  the options of `RunOptions`
         self,
         argv: Sequence[str],
         *,
         timeout_s: float,
         stdin: bytes | Path = b"",
+        checksummed: bool = False,
         sudo: bool = True,
         repeatable: bool = False,
         private: bool = False,
@@ -129,6 +130,8 @@ class Machine:
         stdin_prefix = commands.password_lines(self._sudo_password.current()) if sudo_mode is Sudo.PASSWORD else b""
         mark = uuid.uuid4().hex
         command = commands.with_environment(argv, self.environment(self, argv) if self.environment else {})
+        if not checksummed:
+            command = with_whole_input(command, _size_bytes(stdin))
 
         def execute(expected_boot_id: str) -> Completed:
             began = self.clock.now()
@@ -263,7 +266,7 @@ class Machine:
 
     def _write(self, source: bytes | Path, path: str, sha256: str, mode: int, owner: str, timeout_s: float) -> None:
         argv = commands.write_file(path, mode=mode, owner=owner, sha256=sha256)
-        done = self.run(argv, stdin=source, timeout_s=timeout_s, repeatable=True)
+        done = self.run(argv, stdin=source, checksummed=True, timeout_s=timeout_s, repeatable=True)
         if done.rc:
             reasons = {commands.IS_DIRECTORY: "it is a directory", commands.DAMAGED: "it was corrupted in transit"}
             reason = reasons.get(done.rc) or done.error_text
@@ -324,6 +327,15 @@ class Machine:
     @property
     def _user(self) -> str:
         return self.transport.user or "this user"
+
+
+def _size_bytes(stdin: bytes | Path) -> int:
+    try:
+        return len(stdin) if isinstance(stdin, bytes) else stdin.stat().st_size
+    except OSError as err:
+        raise HostError(
+            f"cannot read the command's input: {err}", remedy="check the file on this machine, then try again"
+        ) from err
 
 
 def _stdin_chunks(stdin_prefix: bytes, stdin: bytes | Path) -> Iterator[bytes]:

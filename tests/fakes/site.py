@@ -616,8 +616,9 @@ class FakeHost:
         pass
 
     def run(
-        self, argv, *, timeout_s, stdin=b"", sudo=True, repeatable=False, private=False, stdout_to=None, on_line=None
-    ):
+        self, argv, *, timeout_s, stdin=b"", sudo=True, repeatable=False, private=False, stdout_to=None, on_line=None,
+        checksummed=False,
+    ):  # fmt: skip
         argv = unchained(argv)
         with self._reached():
             query = next((q for q in DEFINED if argv[2:3] == [q.script]), None)

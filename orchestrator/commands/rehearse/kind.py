@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 from orchestrator import child_process
 from orchestrator.errors import BadUsage, CommandFailed
 from orchestrator.maintenance.packages.files.node_image import container_engine
-from orchestrator.shell import command_line, script
+from orchestrator.shell import command_line, script, with_whole_input
 
 _INSTALL = script(__file__, "install_kubernetes.sh")
 _MATCH_VERSION = script(__file__, "match_version.sh")
@@ -141,7 +141,8 @@ class KindCluster:
         )
 
     def _execute(self, node: str, code: str, *args: str, what: str, stdin: str = "") -> str:
-        result = _run([self._engine, "exec", "-i", node, *command_line(code, args)], stdin)
+        argv = with_whole_input(command_line(code, args), len(stdin.encode(errors="replace")))
+        result = _run([self._engine, "exec", "-i", node, *argv], stdin)
         if result.returncode:
             raise _failed(result, f"{node}: cannot {what}")
         return result.stdout

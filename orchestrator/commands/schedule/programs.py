@@ -7,6 +7,7 @@ from subprocess import CompletedProcess
 
 from orchestrator import child_process
 from orchestrator.errors import CommandFailed
+from orchestrator.shell import with_whole_input
 
 #: The exit code for a missing program, as in a shell.
 NOT_FOUND = 127
@@ -16,7 +17,9 @@ def run(*argv: str, stdin: str = "") -> CompletedProcess[str]:
     """Run a program, with English messages. If it is missing or not executable, the exit code is 127."""
     try:
         env = {**os.environ, "LC_ALL": "C"}
-        result = child_process.run(argv, capture_output=True, input=os.fsencode(stdin), env=env)
+        content = os.fsencode(stdin)
+        # If this process is killed while it writes, crontab must not install a part of the user's table.
+        result = child_process.run(with_whole_input(argv, len(content)), capture_output=True, input=content, env=env)
     except (FileNotFoundError, PermissionError):  # after `su`, PATH may contain root's directories
         return CompletedProcess(argv, NOT_FOUND, "", f"{argv[0]}: command not found")
     # Bytes that are not valid UTF-8 are preserved.

@@ -121,7 +121,7 @@ class HostStore(StoreBase):
     def _put(self, source: Path | bytes, size_bytes: int, name: str, sha256: str) -> None:
         part = part_name(name)
         try:
-            result = self._run(_WRITE, part, stdin=source, timeout_s=_transfer_timeout_s(size_bytes))
+            result = self._run(_WRITE, part, stdin=source, checksummed=True, timeout_s=_transfer_timeout_s(size_bytes))
             self._check(result, f"cannot write {name} ({size_bytes} bytes)")
             self._verify_checksum(name, self._hash(part, size_bytes), sha256)
             renamed = self._run(_RENAME, part, name)
