@@ -20,6 +20,8 @@ class JoiningOnHost(HostPart):
     Attributes:
         progress: How far `node add` got: `own`, `prepared`, `joining` and `joined`.
         clean: The host has no files of a node.
+        shared_files: The site's files that are on a network file system.
+        files_of_others: What a reset leaves alone, by the name of its section.
         reset_error: Why `kubeadm reset` fails.
         site_files: Path -> content, for the operator's own files. A reset leaves them.
         joined_with: kubeadm's JoinConfiguration. `collected`: the paths that it last packed for a new node.
@@ -29,6 +31,7 @@ class JoiningOnHost(HostPart):
         super().__init__(machine)
         self.progress, self.clean, self.reset_error = set(), False, ""
         self.site_files, self.joined_with, self.collected = {}, None, []
+        self.shared_files, self.files_of_others = [], {}
 
     def answers(self):
         return {
@@ -83,6 +86,7 @@ class JoiningOnHost(HostPart):
                 parts.append(section("path", path, text="\n".join(lines)))
             if found and path not in found:
                 parts.append(section("directory", path, text="\n".join(found)))
+            parts += [section("shared", text=name) for name in found if name in self.shared_files]
         return "".join([*parts, section("end")])
 
     def delete_files(self, files, **_):
@@ -152,6 +156,7 @@ class JoiningOnHost(HostPart):
         machine = self.machine
         left = [] if self.clean else [remove.KUBELET_KUBECONFIG, "/etc/cni/net.d/10-net.conflist", *machine.components]
         parts = [section("left", each) for each in left]
+        parts += [section(name, path) for name, path in self.files_of_others.items()]
         if not machine.units.runs("kubelet"):
             parts.append(section("halted"))
         if "kubeadm" in machine.missing_binaries:

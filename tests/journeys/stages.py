@@ -12,7 +12,7 @@ from tests.lab.upgrading import COMPONENTS, as_wanted
 CGROUP_V1 = "--accept SystemVerification"
 _LEFT_OF_A_NODE = r"""
 ls -d /etc/kubernetes/*.conf /etc/kubernetes/manifests/* /etc/kubernetes/pki/* /etc/cni/net.d/* /var/lib/etcd/* \
-  /var/lib/orchestrator/* /root/.kube/config 2> /dev/null || true
+  /var/lib/orchestrator/* 2> /dev/null || true
 iptables-save | grep -e KUBE- || true
 """
 #: Everything that `node add` could leave on a machine.

@@ -167,6 +167,8 @@ class Listing:
     existing: tuple[str, ...]
     checksums: Mapping[str, str]  # each small file at or below these paths -> its SHA-256
     entries: Mapping[str, tuple[str, ...]]  # each of these paths that is a directory -> the first names in it
+    #: The files in `checksums` that are on a network file system, or behind a link that leaves /etc/kubernetes.
+    shared: frozenset[str] = frozenset()
 
 
 def parse_paths(host: str, answer: str) -> Listing:
@@ -186,6 +188,7 @@ def parse_paths(host: str, answer: str) -> Listing:
         existing=tuple(" ".join(section.fields) for section in parts.get("path", ())),
         checksums=checksums,
         entries=entries,
+        shared=frozenset(path for section in parts.get("shared", ()) for path in section.text.splitlines()),
     )
 
 

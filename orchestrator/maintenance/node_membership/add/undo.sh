@@ -4,6 +4,7 @@
 # `$data` is etcd's data directory. `$state` is /var/lib/orchestrator.
 # Parameters: plan
 . ./maintenance/node_membership/add/machine.sh
+. ./maintenance/node_membership/cni.sh
 . ./maintenance/host_updates/os_family.sh
 . ./cluster/facts/patient.sh
 . ./maintenance/node_membership/add/apt/uninstall.sh
@@ -18,7 +19,7 @@ if [ -e "$added/joining" ] && command -v kubeadm > /dev/null; then
   kubeadm reset --force --cri-socket "$socket" --skip-phases=remove-etcd-member >&2
   rm -rf -- /etc/kubernetes/pki "$data/member"
   for file in /etc/cni/net.d/*; do
-    [ ! -e "$file" ] || grep -qxF -e "$file" "$added/there" || rm -rf -- "$file"
+    [ ! -e "$file" ] || grep -qxF -e "$file" "$added/there" || is_other_network "$file" || rm -rf -- "$file"
   done
 fi
 [ ! -e "$added/release" ] || systemctl disable --quiet kubelet 2> /dev/null || true

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from orchestrator import suggest
 from orchestrator.accepting import accept_flag
 from orchestrator.cluster.connection import Connection
-from orchestrator.cluster.facts.sections import sections
+from orchestrator.cluster.facts.sections import Sections, sections
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine import runs
 from orchestrator.engine.plan import Plan
@@ -38,6 +38,7 @@ from orchestrator.maintenance.node_membership.remove.site_files import find_site
 from orchestrator.maintenance.node_membership.remove.steps import LEFTOVERS, DeleteSiteFiles, LeaveEtcd, ResetHost
 from orchestrator.maintenance.rolling import safeguards
 from orchestrator.output.text import wrap_to_terminal
+from orchestrator.text import names as name_list
 
 #: The name for --accept that removes a node whose host is down.
 UNREACHABLE = "NodeUnreachable"
@@ -83,7 +84,8 @@ def prepare(
             _require_host_down(reader, node)
             refuse_unfenced(reader, node)
         else:
-            _require_resettable_host(reader, node.name)
+            leftovers = _require_resettable_host(reader, node.name)
+            warnings += _kept_file_warnings(node.name, leftovers)
             refuse_unschedulable_pods(reader, node, remaining, request, app.clock.wall())
 
     if removed_control_planes and not unreachable:
@@ -160,7 +162,8 @@ def _with_members(target: RemoveTarget, members: Sequence[Member]) -> RemoveTarg
     )
 
 
-def _require_resettable_host(reader: ClusterReader, name: str) -> None:
+def _require_resettable_host(reader: ClusterReader, name: str) -> Sections:
+    """Return the host's answer to `LEFTOVERS`. Raise Refused if it is unreachable, or has no kubeadm."""
     try:
         answer = sections(reader.ask(name, LEFTOVERS))
     except HostUnreachable as err:
@@ -173,6 +176,18 @@ def _require_resettable_host(reader: ClusterReader, name: str) -> None:
     lacks_kubeadm = "lacks" in answer
     if lacks_kubeadm:
         raise Refused(f"{name} has no kubeadm", remedy="remove the node with the tool that installed it")
+    return answer
+
+
+def _kept_file_warnings(node: str, leftovers: Sections) -> Iterator[str]:
+    """Say which files the reset leaves alone, because they may also belong to something else."""
+    texts = {
+        "user-kubeconfig": f"these kubeconfigs stay on {node}, and may give access to this cluster",
+        "other-network": f"these CNI files of other container engines stay on {node}",
+    }
+    for name, text in texts.items():
+        if paths := [" ".join(section.fields) for section in leftovers.get(name, ())]:
+            yield f"{text}: {name_list(paths)}"
 
 
 def _require_host_down(reader: ClusterReader, node: Node) -> None:

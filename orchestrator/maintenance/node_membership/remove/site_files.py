@@ -19,8 +19,10 @@ def find_site_files(reader: ClusterReader, node: str, staying: Sequence[str]) ->
     """Return the files to delete, and warnings. `staying` lists the remaining control plane nodes."""
     inventory = read_inventory(reader, node)
     config_paths = inventory.config_paths
-    checksums = list_paths(reader, node, config_paths).checksums
-    with_copies = _files_with_copies(reader, staying, config_paths, checksums)
+    listing = list_paths(reader, node, config_paths)
+    checksums = listing.checksums
+    # What looks like another node's copy of a shared file may be the same file.
+    with_copies = _files_with_copies(reader, staying, config_paths, checksums) - listing.shared
     # Files outside of /etc/kubernetes may also be used by other software on the host.
     to_delete = tuple(
         path

@@ -248,7 +248,7 @@ class ResetHost(Converge):
         job_succeeded = facts.job_state == "ended" and facts.rc == 0
         if (has_no_job or job_succeeded) and not facts.left:
             return Done("the host is clean")
-        description = "also removes network rules, CNI configuration and kubeconfigs"  # follows the label
+        description = "also removes network rules and CNI configuration"  # follows the label
         if not facts.unschedulable:
             # A preview shows the step as needed, with the text `preview_reason`, if the drain is still to come.
             return Blocked(

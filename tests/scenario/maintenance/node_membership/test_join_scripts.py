@@ -39,6 +39,16 @@ def test_undo_removes_copied_secrets_and_restores_the_files_they_replaced(host):
     assert replaced.read_text() == "of the host"
 
 
+def test_undo_keeps_a_network_that_podman_has_created_since(host):
+    host.write("/var/lib/orchestrator/add-1/added/joining")
+    for name in ("10-calico.conflist", "87-podman-bridge.conflist"):
+        host.write(f"/etc/cni/net.d/{name}", "{}")
+
+    host.do(UNDO, "add-1")
+
+    assert [path.name for path in host.path("/etc/cni/net.d").iterdir()] == ["87-podman-bridge.conflist"]
+
+
 def test_kubeadm_reset_gets_the_cri_socket(host):
     host.write("/var/lib/orchestrator/add-1/added/joining")
 

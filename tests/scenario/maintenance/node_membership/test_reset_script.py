@@ -15,6 +15,8 @@ RULES = r"""*nat
 -A PREROUTING -j KUBE-SERVICES
 -A PREROUTING -p tcp --dport 80 -j REDIRECT --to-ports 8080
 -A PREROUTING -m comment --comment "DOMAIN\\\\ann" -j ACCEPT
+-A PREROUTING -m addrtype --dst-type LOCAL -j CNI-HOSTPORT-DNAT
+-A KUBE-SERVICES -j RETURN
 COMMIT
 """
 
@@ -34,9 +36,10 @@ class Host(ShellHost):
         self.write("etc/kubernetes/pki/ca.crt", "this cluster")
         self.write("etc/cni/net.d/10-net.conflist", "{}")
 
-    def kubeconfig(self, home, *authorities):
-        data = [base64.b64encode(text.encode()).decode() for text in authorities]
-        self.write(f"{home}/.kube/config", "".join(f"    certificate-authority-data: {each}\n" for each in data))
+    def listed(self, name):
+        """Return the paths in these sections of the answer to `LEFTOVERS`."""
+        self.program("systemctl")
+        return [" ".join(each.fields) for each in sections(self.ask("cp-1", LEFTOVERS)).get(name, ())]
 
     def reset(self):
         return self.run(RESET)
@@ -68,14 +71,74 @@ def test_pod_bridge_is_removed_and_host_bridges_stay(host):
     assert not (host.root / "var/lib/cni").exists()
 
 
-def test_kubeconfig_is_removed_only_if_it_has_no_other_cluster(host):
-    host.kubeconfig("root", "this cluster")
-    host.kubeconfig("home/ann", "this cluster", "another one")
+@pytest.mark.parametrize("others", ["", "- {name: other, cluster: {server: 'https://other.example.org'}}\n"])
+def test_kubeconfigs_of_users_stay_and_are_listed(host, others):
+    """Even one for this cluster alone may be in a home directory that other hosts share."""
+    ca = base64.b64encode(b"this cluster").decode()
+    text = f"clusters:\n- {{name: this, cluster: {{certificate-authority-data: {ca}}}}}\n{others}"
+    file = host.write("home/ann/.kube/config", text)
+
+    assert host.reset().returncode == 0
+    assert file.read_text() == text
+    assert host.listed("user-kubeconfig") == ["/home/ann/.kube/config"]
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("87-podman-bridge.conflist", "{}"),
+        ("office.conflist", '{"plugins": [{"type": "macvlan"}]}'),
+        ("1st.conflist", '{"plugins": [{"bridge": "cni-podman1"}]}'),
+        ("default/nerdctl-web.conflist", '{"nerdctlID": "17f2"}'),
+    ],
+)
+def test_networks_of_other_container_engines_stay_with_their_addresses_and_rules(host, name, text):
+    network = host.write(f"etc/cni/net.d/{name}", text)
+    address = host.write("var/lib/cni/networks/podman/10.88.0.2")
+    host.write("etc/cni/net.d/calico-kubeconfig")
+
+    assert host.reset().returncode == 0
+
+    assert [path for path in host.path("etc/cni/net.d").rglob("*") if path.is_file()] == [network]
+    assert address.exists()
+    assert host.read("restored").splitlines() == [line for line in RULES.splitlines() if "KUBE-" not in line]
+    assert host.listed("other-network") == [f"/etc/cni/net.d/{name.partition('/')[0]}"]
+    assert [path for path in host.listed("left") if "cni" in path] == []
+
+
+def test_bridge_of_another_container_engine_stays(host):
+    host.write("sys/class/net/cni0/address")
+    host.write("etc/cni/net.d/87-podman-bridge.conflist", '{"plugins": [{"bridge": "cni0"}]}')
 
     host.reset()
 
-    assert not (host.root / "root/.kube/config").exists()
-    assert (host.root / "home/ann/.kube/config").exists()
+    assert host.calls("ip") == []
+
+
+def test_rules_that_only_mention_kubernetes_stay(host):
+    rules = '*filter\n:ALLOW-KUBE-API - [0:0]\n-A INPUT -m comment --comment "CNI-VXLAN" -j ALLOW-KUBE-API\nCOMMIT\n'
+    host.write("rules", rules)
+
+    host.reset()
+
+    assert host.read("restored") == rules
+
+
+def test_only_virtual_servers_of_kube_proxy_are_removed(host):
+    host.write("sys/class/net/kube-ipvs0/address")
+    host.write("addresses", "5: kube-ipvs0  inet 10.96.0.1/32 scope global\n5: kube-ipvs0  inet6 fd00::a/128 scope\n")
+    host.write(
+        "servers",
+        "-A -t 10.96.0.1:443 -s rr\n-a -t 10.96.0.1:443 -r 10.0.0.1:6443 -m\n"
+        "-A -u [fd00::a]:53 -s rr\n-A -t 10.96.0.10:80 -s wlc\n-A -f 1 -s rr\n",
+    )
+    host.program("ip", "cat /addresses")
+    host.program("ipvsadm", '[ "$1" != --save ] || cat /servers')
+
+    assert host.reset().returncode == 0
+
+    assert host.calls("ipvsadm")[1:] == ["ipvsadm -D -t 10.96.0.1:443", "ipvsadm -D -u [fd00::a]:53"]
+    assert "ip link delete kube-ipvs0" in host.calls()
 
 
 @pytest.mark.parametrize(

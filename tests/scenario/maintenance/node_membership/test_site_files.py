@@ -137,6 +137,34 @@ def test_removal_keeps_and_names_a_file_that_no_other_node_has(site, run):
     assert ENCRYPTION in site.spares["cp-1"].joining.site_files
 
 
+def test_removal_keeps_and_names_a_file_that_the_nodes_share(site, run):
+    site.machines["cp-1"].joining.shared_files = [ENCRYPTION]
+
+    assert ENCRYPTION in run("node remove cp-1 --yes").err
+    assert ENCRYPTION in site.spares["cp-1"].joining.site_files
+
+
+def test_removal_names_the_kubeconfigs_and_networks_that_stay(site, run):
+    staying = {"user-kubeconfig": "/home/ann/.kube/config", "other-network": "/etc/cni/net.d/87-podman.conflist"}
+    site.machines["node-1"].joining.files_of_others = staying
+
+    shown = run("node remove node-1 --yes").err
+
+    assert [path for path in staying.values() if path not in shown] == []
+
+
+def test_files_on_a_network_file_system_or_behind_a_link_count_as_shared(tmp_path):
+    host = ShellHost(tmp_path)
+    for path in ("/etc/kubernetes/own/key", "/etc/kubernetes/mounted/the key", "/srv/policies/audit.yaml"):
+        host.write(path, "text")
+    host.path("/etc/kubernetes/linked").symlink_to("../../srv/policies")
+    host.program("stat", 'case "$*" in */mounted*) echo nfs ;; *) echo xfs ;; esac')
+
+    listing = list_paths(host, "cp-1", [f"/etc/kubernetes/{name}" for name in ("own", "mounted", "linked")])
+
+    assert listing.shared == {"/etc/kubernetes/mounted/the key", "/etc/kubernetes/linked/audit.yaml"}
+
+
 def test_scripts_list_and_pack_files_but_not_the_logs_in_a_directory(tmp_path):
     host = ShellHost(tmp_path)
     for path in ("/etc/kubernetes/pki/ca.crt", "/etc/kubernetes/enc/the key.yaml", "/var/log/audit/audit.log"):
