@@ -13,7 +13,7 @@ import shlex
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from orchestrator.text import without_passwords
+from orchestrator.text import without_secrets
 
 ORCHESTRATOR = "orchestrator"
 KUBECTL = "kubectl"
@@ -38,7 +38,7 @@ class Suggestion:
 
     def plain(self) -> str:
         """Return the command without any of the user's flags."""
-        return shlex.join([self.program, *map(without_passwords, self.args)])
+        return shlex.join([self.program, *without_secrets(self.args)])
 
     def __str__(self) -> str:
         return rendering.render(self)

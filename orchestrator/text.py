@@ -6,6 +6,7 @@ import codecs
 import re
 import textwrap
 from collections.abc import Sequence
+from itertools import pairwise
 
 #: Byte-order marks. The UTF-32 mark comes first, because it begins with the UTF-16 one. Source: Unicode 15, 23.8.
 _MARKS = (
@@ -26,11 +27,28 @@ _PASSWORD = re.compile(
     r"[^/@\s]*@"
     r"""(?:[^/\s"',]*@)?"""  # the rest of a password that contains `@`, but not the next item of a list
 )
+#: What is shown instead of a secret.
+MASK = "***"
+#: An option whose value is a user's command, or the same for a step of a playbook: `--var step2.before-node=…`.
+_HOOK_OPTION = r"(?:--|(?:--var=|-e)?\w+\.)(?:(?:before|after)[-_]node|(?:create|destroy)[-_]machine)"
 
 
 def without_passwords(text: str) -> str:
     """Replace the passwords in URLs by `***`."""
     return _PASSWORD.sub(r"\1***@", text)
+
+
+def without_secrets(words: Sequence[str]) -> list[str]:
+    """Return the words of one of our command lines without passwords, and without hooks, which may contain a token."""
+    shown = []
+    for previous, word in pairwise(["", *words]):
+        if re.fullmatch(_HOOK_OPTION, previous):
+            shown.append(MASK)
+        elif option := re.match(f"{_HOOK_OPTION}=", word):
+            shown.append(option[0] + MASK)
+        else:
+            shown.append(without_passwords(word))
+    return shown
 
 
 _CODE_IN_BACKTICKS = r"`[^`]*`"

@@ -18,7 +18,7 @@ from orchestrator import suggest
 from orchestrator.cli.parsed_command import Argument, ParsedCommand, parse_arguments, without_duplicates
 from orchestrator.errors import OrchestratorError
 from orchestrator.features import run_kind
-from orchestrator.text import without_passwords
+from orchestrator.text import without_secrets
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
@@ -174,7 +174,7 @@ class SuggestionRenderer:
         """Return a suggested command with the flags that lead it to the cluster of this command line."""
         if suggestion.program == suggest.KUBECTL:
             return f"{self._kubectl()} {shlex.join(suggestion.args)}"
-        words = [without_passwords(word) for word in suggestion.args]
+        words = without_secrets(suggestion.args)
         click_command, path = find_command(self._line.root, words)
         if not path or "--help" in words:
             return f"{self._line.program} {shlex.join(words)}"
@@ -289,8 +289,8 @@ def _is_already_given(argument: Argument, command: ParsedCommand, words: Sequenc
 
 
 def _words_of(options: Sequence[Argument]) -> list[str]:
-    """Return options as words of a command line, without duplicates or passwords."""
-    return [without_passwords(word) for option in without_duplicates(options) for word in option.args]
+    """Return options as words of a command line, without duplicates or secrets."""
+    return without_secrets([word for option in without_duplicates(options) for word in option.args])
 
 
 def _insert_before_separator(words: Sequence[str], added: Sequence[str]) -> list[str]:

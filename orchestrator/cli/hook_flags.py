@@ -65,6 +65,6 @@ def read_hooks(flags: HookFlags) -> NodeHooks:
             return HookCommand(argv, timeout_s, on_node=flags.hooks_on_node, variables=playbook_variables)
         except ValueError as err:
             remedy = "quote the command as you would in a shell"
-            raise BadUsage(f'invalid {option} "{text}": {err}', remedy=remedy) from err
+            raise BadUsage(f"invalid {option}: {err}", remedy=remedy) from err
 
     return NodeHooks(hook("--before-node", flags.before_node), hook("--after-node", flags.after_node))

@@ -101,4 +101,4 @@ def _argv(option: str, text: str) -> tuple[str, ...]:
     try:
         return command_argv(text)
     except ValueError as err:
-        raise BadUsage(f"{option}={text}: {err}", remedy="quote it as for a shell") from err
+        raise BadUsage(f"invalid {option}: {err}", remedy="quote it as for a shell") from err

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from orchestrator.text import without_passwords
+from orchestrator.text import without_secrets
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +52,7 @@ class ParsedCommand:
         return replace(self, arguments=_merge_options(self.arguments, added))
 
     def text(self, program: str) -> str:
-        """Return a line for a shell, without passwords."""
+        """Return a line for a shell, without passwords and the text of hooks."""
         args: list[str] = []
         after_separator: list[str] = []  # positional arguments that would be mistaken for options
         for argument in self.arguments:
@@ -62,7 +62,7 @@ class ParsedCommand:
                 args += argument.args
         if after_separator:
             args += ["--", *after_separator]
-        quoted = [shlex.quote(without_passwords(arg)) for arg in args]
+        quoted = [shlex.quote(arg) for arg in without_secrets(args)]
         return " ".join([program, *self.path, *quoted])
 
 

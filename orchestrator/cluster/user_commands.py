@@ -17,6 +17,7 @@ from orchestrator.child_process import USER_SCRIPT_ARGV
 from orchestrator.errors import CommandFailed
 from orchestrator.kube import kubeconfig
 from orchestrator.shell import invocation, script
+from orchestrator.text import MASK
 
 #: The variable of the hook `on-end`, which runs once when a run ends. A playbook clears it for its steps.
 ON_END = "ORCHESTRATOR_ON_END"
@@ -97,10 +98,12 @@ def script_argv(text: str) -> tuple[str, ...]:
 
 
 def command_argv(text: str) -> tuple[str, ...]:
-    """Return the command line for a flag's value. Raise ValueError if a quote is not closed.
+    """Return the command line for a flag's value. Raise ValueError if a quote is not closed, or it is masked.
 
     Without shell syntax, no shell is used, so a plan can check that the program exists.
     """
+    if text == MASK:  # pasted from a hint
+        raise ValueError(f"replace {MASK} with your command")
     if not needs_shell(text):
         return tuple(shlex.split(text))
     _check_quotes_are_closed(text)

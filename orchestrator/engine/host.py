@@ -39,6 +39,7 @@ class Completed:
     took_s: float  # how long the command took, including the connection
     log: str = ""  # the file with all output; "" if the command was not recorded
     private: bool = False  # standard output may contain secrets
+    label: str = ""  # as in `RunOptions`
 
     @property
     def text(self) -> str:
@@ -147,6 +148,7 @@ class RunOptions(TypedDict, total=False):
     sudo: bool  # run as root, which is the default, not as the user who logs in
     repeatable: bool  # the command can run twice, so it is repeated if the connection breaks
     private: bool  # the output contains secrets: it is not recorded, and errors do not quote standard output
+    label: str  # replaces the arguments in errors and records, because a user's command may contain a token
     stdout_to: Path | None  # a local file for standard output; it is recreated, readable by this user only
     on_line: Callable[[str], None] | None  # called with each line of both streams
 
@@ -208,8 +210,10 @@ def format_command(argv: Sequence[str], most: int = 120) -> str:
     return text if len(text) <= most else text[: most - 1] + "…"
 
 
-def describe_command(argv: Sequence[str]) -> str:
+def describe_command(argv: Sequence[str], label: str = "") -> str:
     """Name a command in an error. A script is not quoted, because its first lines say little."""
+    if label:
+        return label
     if name := script_name(argv):
         return f"the script {name}"
     has_script = any("\n" in word.strip() for word in argv)
@@ -226,8 +230,9 @@ def check_result(host: Host, done: Completed, *, remedy: str = "") -> Completed:
         remedy = f"run the command on {host.name}, fix the problem, and try again"
         if script_name(done.argv):  # it is not a file on the host
             remedy = f"fix the problem on {host.name}, and try again"
+    command = describe_command(done.argv, done.label)
     raise CommandFailed(
-        f"{host.name}: {describe_command(done.argv)} exited with code {done.rc}: {done.error_text or 'no output'}",
+        f"{host.name}: {command} exited with code {done.rc}: {done.error_text or 'no output'}",
         remedy=remedy,
         rc=done.rc,
     )

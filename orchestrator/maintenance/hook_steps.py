@@ -59,8 +59,13 @@ def _steps(build: PlanBuilder, node: str, when: str, hook: HookCommand | None) -
 
 def hook_names(plan: Plan) -> list[str]:
     """Return the names of a plan's hooks, such as `before-node`. Their commands may contain secrets."""
-    on_node = {_when(step): step.params.on_node for step in plan.steps_of(RunHook.Params)}
-    return [f"{when}-node (on the node)" if is_remote else f"{when}-node" for when, is_remote in on_node.items()]
+    on_node = {hook_name(step): step.params.on_node for step in plan.steps_of(RunHook.Params)}
+    return [f"{name} (on the node)" if is_remote else name for name, is_remote in on_node.items()]
+
+
+def hook_name(step: Step[Any]) -> str:
+    """Return `before-node` or `after-node`."""
+    return f"{_when(step)}-node"
 
 
 def hooks_overlap(plan: Plan) -> bool:
@@ -110,13 +115,15 @@ class RunHook(RunOnce):
         run.guard()
         params = step.params
         env_prefix = ["env", f"ORCHESTRATOR_NODE={step.node}", f"ORCHESTRATOR_RUN={run.run_id}"]
+        label = f"the {hook_name(step)} hook"
         if params.on_node:
             host = writer.host(step.node)
             # The wrapper reads the variables from stdin, which keeps secrets out of the argument list.
             argv = with_variables(params.argv) if params.variables else params.argv
-            result = host.run([*env_prefix, *argv], timeout_s=params.run_timeout_s, stdin=exports(params.variables))
+            stdin = exports(params.variables)
+            result = host.run([*env_prefix, *argv], timeout_s=params.run_timeout_s, stdin=stdin, label=label)
         else:
             with local_environment(writer.chosen_context(), dict(params.variables)) as env:
                 host = writer.this_machine(env)
-                result = host.run([*env_prefix, *params.argv], timeout_s=params.run_timeout_s, sudo=False)
+                result = host.run([*env_prefix, *params.argv], timeout_s=params.run_timeout_s, sudo=False, label=label)
         check_result(host, result, remedy="fix the hook, then resume the run")

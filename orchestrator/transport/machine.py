@@ -123,6 +123,7 @@ class Machine:
         sudo: bool = True,
         repeatable: bool = False,
         private: bool = False,
+        label: str = "",
         stdout_to: Path | None = None,
         on_line: Callable[[str], None] | None = None,
     ) -> Completed:
@@ -151,12 +152,13 @@ class Machine:
             if not output.began:
                 raise self._not_started_error(output.noise, rc, sudo_mode)
             self._identity_confirmed = True
-            return Completed(tuple(argv), rc, output.stdout, output.stderr, self.clock.now() - began, private=private)
+            took_s = self.clock.now() - began
+            return Completed(tuple(argv), rc, output.stdout, output.stderr, took_s, private=private, label=label)
 
         done = retry.call(self._policy, lambda: self._with_identity_check(execute), clock=self.clock)
         if commands.timed_out(done.rc, done.took_s, timeout_s):
             raise CommandTimedOut(
-                f"{self.name}: {describe_command(argv)} timed out after {timeout_s:g}s and was killed",
+                f"{self.name}: {describe_command(argv, label)} timed out after {timeout_s:g}s and was killed",
                 remedy=f"check on {self.name} what the command is waiting for, then try again",
             )
         return done

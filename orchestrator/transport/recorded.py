@@ -67,7 +67,8 @@ class RecordingHost:
             options["on_line"] = on_line
             return self.host.run(argv, **options)
 
-        return self.recording(argv, work, private=options.get("private", False), on_line=options.get("on_line"))
+        shown_argv = options.get("label", "").split() or argv
+        return self.recording(shown_argv, work, private=options.get("private", False), on_line=options.get("on_line"))
 
     def recording(
         self,

@@ -617,7 +617,7 @@ class FakeHost:
 
     def run(
         self, argv, *, timeout_s, stdin=b"", sudo=True, repeatable=False, private=False, stdout_to=None, on_line=None,
-        checksummed=False,
+        checksummed=False, label="",
     ):  # fmt: skip
         argv = unchained(argv)
         with self._reached():
@@ -635,7 +635,7 @@ class FakeHost:
                 if private:
                     self.machine.private.append(what)
                 rc, out, err = self._life.effect(effect, lambda: self.machine.carry_out(argv, stdin))
-        return Completed(tuple(argv), rc, out, err, 0.1, private=private)
+        return Completed(tuple(argv), rc, out, err, 0.1, private=private, label=label)
 
     def _name_of(self, argv):
         """Return the name of a command's effect."""
@@ -699,12 +699,12 @@ class FakeHere:
         self._site = site
         self._life = life
 
-    def run(self, argv, *, timeout_s, sudo=True, stdin=b""):
+    def run(self, argv, *, timeout_s, sudo=True, stdin=b"", label=""):
         if command := self._site.operator_commands.get(argv[-1]):
             output = self._life.effect((argv[-1], self.name), lambda: command(stdin))
             return Completed(tuple(argv), 0, output or b"", b"", 1.0)
         rc, out, err = self._site.hook(argv, self.name, self._life)
-        return Completed(tuple(argv), rc, out, err, 1.0)
+        return Completed(tuple(argv), rc, out, err, 1.0, label=label)
 
 
 class FakeStore:

@@ -1,18 +1,25 @@
-"""A secret in each field of a kubeconfig, and a request that fails: it is shown nowhere."""
+"""A secret in each field of a kubeconfig or in a user's command, and a failure: the secret is shown nowhere."""
 
 import base64
 import json
 import sys
+from types import SimpleNamespace
 
 import pytest
 
 from orchestrator import __main__ as program
 from orchestrator.cli.main import explain
-from orchestrator.errors import OrchestratorError
+from orchestrator.engine.clock import SystemClock
+from orchestrator.engine.plan import PlanBuilder, StepFacts
+from orchestrator.errors import HostConnectionLost, OrchestratorError
 from orchestrator.kube.session import connect
+from orchestrator.maintenance.hook_steps import HookCommand, NodeHooks, RunHook
+from orchestrator.transport.recorded import RecordingHost
 from tests.fakes.certificates import Certificates
 from tests.fakes.front import Front
+from tests.fakes.hosts import HereAsRoot, machine
 from tests.fakes.logins import GIVEN, plugin
+from tests.fakes.simulation import Simulation, kubeadm_cluster
 
 SECRET = "hunter2"
 KEY = base64.b64encode(f"-----BEGIN PRIVATE KEY-----\n{SECRET}\n".encode()).decode()
@@ -107,3 +114,102 @@ def test_kubeconfig_secrets_are_never_shown(said, user, cluster):
     assert "error: " in shown
     assert "unexpected" not in shown
     assert SECRET not in shown
+
+
+HOOK = f"notify --token {SECRET}"
+REPLACE = "os-upgrade node-1 --strategy replace --yes"
+
+
+@pytest.fixture
+def run(tmp_path, monkeypatch):
+    site = kubeadm_cluster()
+    site.hook_rc = 1
+    site.machines["node-1"].system.offered = {"curl": "8.1"}
+    simulation = Simulation(site, tmp_path, monkeypatch)
+    simulation.provide_machines()
+    return simulation
+
+
+def shown_by(run, command):
+    """Return the output of a command whose run fails, and all reports and events of that run."""
+    outputs = [run(command, code=11)]
+    outputs += [run(f"runs show last -v -o {form}") for form in ("text", "json", "markdown", "html", "junit")]
+    events = [path.read_text() for path in run.home.rglob("events*")]
+    assert events
+    return "".join([*(output.out + output.err for output in outputs), *events])
+
+
+@pytest.mark.parametrize(
+    ("command", "name"),
+    [
+        (f"drain node-1 --yes --before-node '{HOOK}'", "the before-node hook"),
+        (f"reboot node-1 --yes -o json --hooks-on-node --after-node '{HOOK}'", "the after-node hook"),
+        (f"{REPLACE} --create-machine '{HOOK}'", "the create-machine command"),
+        (f"{REPLACE} --create-machine create-machine --destroy-machine '{HOOK}'", "the destroy-machine command"),
+    ],
+)
+def test_failed_hook_is_named_with_its_output_but_not_quoted(run, command, name):
+    preview = run(f"{command} --dry-run -v", code=None)
+
+    shown = shown_by(run, command) + preview.out + preview.err
+
+    assert f"{name} exited with code 1: not today" in shown
+    assert SECRET not in shown
+
+
+@pytest.mark.parametrize("step", [{"run": f"false {SECRET}"}, {"drain": {"nodes": "node-1", "before-node": HOOK}}])
+def test_failed_playbook_quotes_neither_scripts_nor_hooks(run, step):
+    (run.home / "p.yaml").write_text(json.dumps({"steps": [step]}))
+
+    assert SECRET not in shown_by(run, "play p.yaml --yes")
+
+
+def test_failed_playbook_does_not_quote_a_hook_from_a_step_option(run):
+    (run.home / "p.yaml").write_text(json.dumps({"steps": [{"drain": "node-1"}]}))
+
+    assert SECRET not in shown_by(run, f"play p.yaml --yes -e 'step1.before-node={HOOK}'")
+
+
+@pytest.mark.parametrize("command", ["drain node-1 --before-node", f"{REPLACE} --create-machine"])
+@pytest.mark.parametrize("text", [f"{HOOK} 'unclosed", "***"])
+def test_invalid_or_masked_hook_is_refused_without_quoting_it(run, command, text):
+    assert SECRET not in run(*command.split(), text, code=2).err
+
+
+def test_hint_that_repeats_the_command_masks_its_hooks(run):
+    run.site.add_applications()
+
+    shown = run("drain", "node-1", "--yes", f"--after-node={HOOK}", code=None).err
+
+    assert "--after-node '***'" in shown
+    assert SECRET not in shown
+
+
+class _LostConnection(HereAsRoot):
+    def execute(self, argv, **how):
+        raise HostConnectionLost("the connection broke", remedy="resume")
+
+
+@pytest.mark.parametrize("on_node", [False, True])
+@pytest.mark.parametrize(
+    ("transport", "code", "timeout_s"),
+    [(HereAsRoot, "exit 1", 60.0), (HereAsRoot, "exec tail -f /dev/null", 0.1), (_LostConnection, ":", 60.0)],
+    ids=["failure", "timeout", "lost connection"],
+)
+def test_records_of_a_host_never_quote_a_hook(tmp_path, on_node, transport, code, timeout_s):
+    records = []
+
+    def record(*_, **fields):
+        records.append(fields)
+
+    host = RecordingHost(machine(transport()), tmp_path, record, SystemClock(), record)
+    writer = SimpleNamespace(host=lambda _: host, this_machine=lambda _: host, chosen_context=lambda: None)
+    hook = HookCommand(("sh", "-c", code, SECRET), timeout_s, on_node=on_node, variables=(("token", SECRET),))
+    (step,) = NodeHooks(before=hook).before_steps(PlanBuilder(), "node-1")
+
+    with pytest.raises(OrchestratorError) as failure:
+        RunHook().apply(writer, step, StepFacts(), SimpleNamespace(guard=lambda: None, run_id="run"))
+
+    (log,) = tmp_path.rglob("*.log")
+    assert "before-node" in log.read_text()
+    assert SECRET not in f"{explain(failure.value)} {records} {log.read_text()}"

@@ -30,7 +30,7 @@ def dry_run_steps(app: App, playbook: Playbook, commands: Mapping[int, PlayComma
     problems = []
     for number, task in enumerate(playbook.tasks, start=1):
         log(f"step {number} of {len(playbook.tasks)}: {task.name}{_WHEN_SUFFIXES[task.when]}")
-        if task.shell and task.name != task.shell.strip():  # the name does not show the script already
+        if task.shell and not app.settings.yes:  # for review; the log of an unattended run must not get its tokens
             log("\n".join(f"  {line}" for line in task.shell.strip().splitlines()))
             continue
         if not task.command or task.when == "failed":

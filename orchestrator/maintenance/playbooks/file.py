@@ -39,8 +39,6 @@ MAX_VARIABLES_BYTES = 400_000
 _REJECTED_VALUE = "..."
 #: Where a mistake is reported if it has no line of its own.
 _FIRST_LINE = 0
-#: A `run` step without a name is labeled with this much of its script.
-_MAX_LABEL_LENGTH = 60
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +54,7 @@ class Task:
     """A step of a playbook."""
 
     line: int  # its first line, counted from 0
-    name: str  # the step's label; by default its command
+    name: str  # the step's label; by default its command, or the line of its script
     command: str = ""  # such as `etcd backup`; "" for a `run` step
     flags: Mapping[str, tuple[Text, ...]] = field(default_factory=dict)  # key or `INLINE_VALUE` -> its values
     shell: str = ""  # the script of a `run` step
@@ -196,8 +194,8 @@ class _Reader:
                     f"`{extra}` cannot be combined with `run`: a step has one command{foreign_keyword_hint(extra)}",
                 )
             shell = self._read_script(keys["run"])
-            first_line = shell.strip().partition("\n")[0]
-            return Task(line, name or first_line[:_MAX_LABEL_LENGTH], shell=shell, when=when)
+            # Errors, events and the cluster's lock show the name, and the script may contain a token.
+            return Task(line, name or f"script at line {line + 1}", shell=shell, when=when)
         if len(commands) != 1:
             self._report_command_count(node, keys, commands)
             return None

@@ -19,6 +19,7 @@ from orchestrator.engine import event_log, journal, runs
 from orchestrator.engine.host import format_command
 from orchestrator.engine.journal import Contents, Record
 from orchestrator.engine.plan import Step
+from orchestrator.maintenance.hook_steps import RunHook, hook_name
 from orchestrator.maintenance.reports.availability import availability, unwatched_s
 from orchestrator.maintenance.reports.sanitize import printable
 from orchestrator.maintenance.reports.schema import (
@@ -31,6 +32,7 @@ from orchestrator.maintenance.reports.schema import (
 )
 from orchestrator.maintenance.reports.version_changes import component_versions, package_versions
 from orchestrator.output.bodies import utc
+from orchestrator.text import without_secrets
 
 #: How much of a command's output a report keeps, from the end.
 OUTPUT_CHARACTERS = 4000
@@ -40,6 +42,8 @@ MIN_WAIT_S = 1.0
 _END_KINDS = ("ended", "failed", "stopped")
 #: If one of these events lists no blockers, the step no longer waits for anything.
 _EVENTS_THAT_END_WAITS = ("drain.progress", "step.finished", "step.failed")
+#: The steps that run `--create-machine` and `--destroy-machine`.
+_MACHINE_ACTIONS = ("replace.create", "replace.destroy")
 
 
 def load(run: str) -> RunDetails:
@@ -235,9 +239,13 @@ class _Steps:
 
 
 def _command_line(step: Step[Any]) -> str:
-    """Return the command that a step runs, or "". Shell scripts are left out: they can contain secrets, as in URLs."""
+    """Return the command that a step runs, or "". Scripts and hooks are left out: they can contain secrets."""
+    if step.action == RunHook.name:
+        return hook_name(step)
+    if step.action in _MACHINE_ACTIONS:
+        return ""
     is_playbook_command = "words" in step.params
-    args = ["orchestrator", *step.params["words"]] if is_playbook_command else step.params.get("argv")
+    args = ["orchestrator", *without_secrets(step.params["words"])] if is_playbook_command else step.params.get("argv")
     if not args:
         return ""
     return format_command([arg for arg in args if arg != "--"], OUTPUT_CHARACTERS)

@@ -38,7 +38,7 @@ class RunStep(Shape):
     id: str  # Unique in the run.
     action: str  # As in [Step](#step).
     state: str  # `pending`, `running`, `stopped`, `failed`, `finished`, or `skipped` if there was nothing to do.
-    what: str  # The command of a playbook's step or of a hook, else empty.
+    what: str  # The command of a playbook's step or of `node run`, or the name of a hook, else empty.
     result: str  # What the step found out, such as `a reboot is needed` or `passed: longhorn`, else empty.
     start_s: float | None  # Seconds from the start of the run to the start of the step. Null if the step did not start.
     took_s: float | None  # Seconds from the start of the step to its end. Null if it has not ended.
@@ -67,7 +67,7 @@ class RunCommand(Shape):
     """A command that ran on a host."""
 
     host: str  # The host.
-    words: list[str]  # The command and its arguments. Long ones are truncated.
+    words: list[str]  # The command and its arguments. Long ones are truncated. For a hook, the words of its name.
     start_s: float  # Seconds from the start of the run.
     took_s: float  # How long the command ran, in seconds.
     exit_code: int | None  # Null if the command did not exit.

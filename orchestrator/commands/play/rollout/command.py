@@ -51,7 +51,7 @@ from orchestrator.operations import WORK_NEEDED
 from orchestrator.output.bodies import build
 from orchestrator.output.console import notice
 from orchestrator.output.text import count
-from orchestrator.text import names, without_passwords
+from orchestrator.text import names, without_passwords, without_secrets
 from orchestrator.yaml_file import near
 
 #: With `--wait`: the time between two rounds, as a share of the time waited so far, and its limits.
@@ -159,8 +159,9 @@ def _read_rollout(request: RolloutRequest, fleet: Fleet, common: Common) -> tupl
 
 def _title(playbook: Path, request: RolloutRequest) -> str:
     title = f"roll out {playbook.stem}"
-    details = ", ".join(filter(None, (request.label, *playbooks.as_assignments(request.variables))))
-    return f"{title} ({without_passwords(details)})" if details else title
+    assignments = without_secrets(playbooks.as_assignments(request.variables))
+    details = ", ".join(filter(None, (without_passwords(request.label), *assignments)))
+    return f"{title} ({details})" if details else title
 
 
 def _continue_command(playbook: str, fleet_file: Path, request: RolloutRequest, common: Common) -> tuple[str, ...]:

@@ -29,7 +29,6 @@ from orchestrator.engine.plan import (
     StepParams,
 )
 from orchestrator.errors import CommandFailed
-from orchestrator.text import without_passwords
 
 
 class MachineAnswer(msgspec.Struct, frozen=True):
@@ -107,7 +106,7 @@ class DestroyMachine(RunOnce):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Blocked while the node is in the cluster."""
-        command_text = without_passwords(" ".join(step.params.argv))[:120]
+        command_text = "your command"  # its text may contain a token
         if facts.node:
             text = f"{step.node} is still a node, so its machine is not destroyed"
             return Blocked(
@@ -137,7 +136,9 @@ def _run_user_command(
     """Run a user command on this machine, with `request` on standard input."""
     run.guard()
     content = json.dumps(request).encode() + b"\n"
+    option = "create-machine" if isinstance(params, CreateMachine.Params) else "destroy-machine"
+    label = f"the {option} command"
     with local_environment(writer.chosen_context(), dict(params.variables)) as env:
         host = writer.this_machine(env)
-        done = host.run(params.argv, timeout_s=params.run_timeout_s, sudo=False, stdin=content)
+        done = host.run(params.argv, timeout_s=params.run_timeout_s, sudo=False, stdin=content, label=label)
     return check_result(host, done, remedy="fix the command, then resume")

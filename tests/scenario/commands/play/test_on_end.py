@@ -55,7 +55,7 @@ def test_a_playbook_is_one_run_whose_error_is_one_line(desk):
 
     first, second = desk.told()
     assert (failed.code, resumed.code) == (11, 0), resumed.err
-    assert first.startswith("failed|11|play Night|stub|test -e ready ")
+    assert first.startswith("failed|11|play Night|stub|script at line 3 ")
     assert second == "ok|0|play Night|stub|"
     assert ids(desk)[0] == ids(desk)[1]
 

@@ -244,7 +244,7 @@ def test_failure_lists_the_undo_of_each_finished_command(desk):
     released = desk.run("undo", "last", "--yes")
 
     assert failed.code == 11
-    assert "step 2 (test -e ready)\n" in failed.err
+    assert "step 2 (script at line " in failed.err
     assert released.code == 0, released.err
     assert "n1: orchestrator undo cordon-" in failed.err
     [back] = re.findall(r"  n1: orchestrator (.+)$", released.out)

@@ -47,4 +47,4 @@ def test_report_shows_that_ctrl_c_stopped_the_run(desk):
     run = json.loads(desk.run("runs", "show", "last", "-o", "json").out)["run"]
 
     assert (run["state"], run["exitCode"]) == ("stopped", code) == ("stopped", 130)
-    assert "cat fifo" in run["error"]
+    assert "script at line 2" in run["error"]

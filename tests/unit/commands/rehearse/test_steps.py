@@ -40,7 +40,7 @@ def test_flag_that_reaches_other_machines_is_left_out_and_reported(flag):
     steps, left_out = steps_of(f"steps:\n- upgrade apply:\n    to: 1.37\n    {flag}\n- run: ./mail.sh\n")
     assert [step["upgrade apply"] for step in steps] == [{"to": ["1.37"]}]
     name = flag.partition(":")[0].replace("_", "-").lower().removeprefix("--")
-    assert [text.split("`")[1] for text in left_out] == [name, "./mail.sh"]
+    assert [text.split("`")[1] for text in left_out] == [name, "script at line 5"]
 
 
 def test_node_name_in_the_path_of_binaries_is_not_replaced():
