@@ -24,6 +24,7 @@ OrchestratorError                1  base class, never raised itself
 │   └── ApiNotFound             12  404
 ├── Refused                     20  a precondition blocks the step; the step changed nothing
 │   ├── Abandoned               20  the run or its rollout was called off, and cannot be resumed
+│   ├── Superseded              20  the cluster or a later run has overtaken a stored run
 │   └── ManagedElsewhere        20  the cluster has to be upgraded with a tool other than kubeadm
 ├── Locked                      21  another run holds the cluster's lock
 ├── LeaseLost                   21  this run lost the cluster's lock, or cannot prove that it still has the lock
@@ -203,6 +204,10 @@ class Refused(OrchestratorError):
 
 class Abandoned(Refused):
     """The operator has called off the run or its rollout, so it cannot be resumed."""
+
+
+class Superseded(Refused):
+    """The cluster or a later run has overtaken a run, which can only be cleaned up."""
 
 
 class ManagedElsewhere(Refused):

@@ -6,7 +6,7 @@ The declarations are imported on every invocation, so they import nothing heavy,
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from enum import Enum, auto
+from enum import Enum, Flag, auto
 from functools import cache
 from importlib import import_module
 from pathlib import Path
@@ -69,11 +69,27 @@ class Holding(Enum):
     WITH_CLUSTER = auto()  # also if it starts while the cluster is on hold
 
 
+class Assumes(Flag):
+    """What must not have changed when a run is resumed or undone. Kubelet versions count if a step names one."""
+
+    NOTHING = 0
+    NODES = auto()  # the names of its nodes still mean the same Node objects
+    CONTROL_PLANE = auto()  # no control plane node has joined; with NODES, none has left either
+    ALL_NODES = auto()  # no node has joined
+    ETCD = auto()  # etcd has the same members, and the API server the same version
+    NO_NEWER_VERSION = auto()  # neither the API server nor a node is newer than what the run installs
+    HOSTS = NODES | CONTROL_PLANE
+
+
 class RunKind(NamedTuple):
     """How one kind of run, such as `drain` or `upgrade`, is confirmed, verified, resumed and undone."""
 
     verification: Verification | None = None  # None unless the run changes hosts
     holding: Holding = Holding.NEVER
+    assumes: Assumes = Assumes.NODES
+    #: Only the same command line repeats such a run. By default, any runs of its kind on its remaining nodes do.
+    repeated_by_command: bool = False
+    superseded_by: tuple[str, ...] = ()  # the kinds of runs after which it can neither be resumed nor undone
     #: The run takes nodes out of service in turn. The availability of workloads is monitored meanwhile.
     takes_nodes_out_of_service: bool = False
     undoes_hosts: bool = False  # an undo also reverts what the run installed on hosts
@@ -89,7 +105,7 @@ class RunKind(NamedTuple):
 
     #: `(app, plan)`: report warnings, and return decisions that can block the run before its first step.
     precheck: FunctionName = ""
-    #: `(plan, server)`: return the journal of the run that this one reverses, or None. For example, `cluster start`
+    #: `(plan, app)`: return the journal of the run that this one reverses, or None. For example, `cluster start`
     #: finds the last `cluster stop`, and has to restore the health from before it.
     find_baseline_run: FunctionName = ""
     #: `(journal, server, wall)`: close the runs that this one has made obsolete, after its last step.
@@ -98,6 +114,10 @@ class RunKind(NamedTuple):
     error_hint: FunctionName = ""
     #: `(plan, history)`: for a run that restores a snapshot, return whether etcd has started on the restored data.
     has_started_etcd: FunctionName = ""
+    #: `(app, run, *, for_undo)`: return a further reason why the run with this journal is superseded, or "".
+    why_superseded: FunctionName = ""
+    #: `(app, run)`: replace an old run by a new one, and return its outcome; or return None to continue the old one.
+    restart: FunctionName = ""
     #: `(app, run, default_resume)`: wrap `default_resume(run)`, and return its outcome.
     resume_wrapper: FunctionName = ""
     #: `(app, outcome, *, shown)`: return the `ResultDetails` of a resumed run.
@@ -106,10 +126,14 @@ class RunKind(NamedTuple):
     #: `(run, plan, history)`: return the plan that undoes the run.
     #: The default undoes a drain. Use "" if the run cannot be undone.
     undo: FunctionName = "maintenance.drain.plan:undo"
+    #: `(run, plan, history)`: return the part of an undo that is safe however the cluster has changed.
+    cleanup: FunctionName = "maintenance.drain.plan:undo"
     #: `(undo_plan)`: return lines about what the undo destroys, for its confirmation.
     undo_consequences: FunctionName = ""
     #: `(app, outcome)`: return the JSON outcome and the text for the result of an undo.
     undo_result: FunctionName = ""
+    #: `(run)`: return whether the journal of a completed run is still needed, and must not be pruned.
+    needs_journal: FunctionName = ""
 
     @property
     def keeps_versions(self) -> bool:

@@ -12,11 +12,12 @@ from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from typing import Any
 
+import msgspec
+
 from orchestrator import suggest
 from orchestrator.child_process import ChildProcess
 from orchestrator.cluster.ca_history import record_new_ca
 from orchestrator.cluster.connection import Connection, DryRun
-from orchestrator.cluster.inventory import is_of_cluster
 from orchestrator.cluster.node_lock import (
     FilteredSink,
     NodeLock,
@@ -41,9 +42,20 @@ from orchestrator.kube.protocols import EvictionAnswer
 from orchestrator.maintenance.holds.gate import HoldGate, announce_undo
 from orchestrator.maintenance.lock_location import LockLocation, explicit_lock_node, lock_location, lock_node
 from orchestrator.maintenance.playbooks.lock import ChildCommandLeaseStore, PlaybookLease
-from orchestrator.maintenance.undo import has_begun_work, plan_abandon, plan_undo, undoes_everything, would_undo
+from orchestrator.maintenance.stored_runs import assumptions, later_runs, old_runs, validity
+from orchestrator.maintenance.stored_runs.leftovers import clean_up_after_other_runs
+from orchestrator.maintenance.undo import (
+    has_begun_work,
+    only_cleans_up,
+    plan_abandon,
+    plan_cleanup,
+    plan_undo,
+    undoes_everything,
+    without_nodes,
+    would_undo,
+)
 from orchestrator.maintenance.undone_files import delete_files_of
-from orchestrator.output.console import stopping_text
+from orchestrator.output.console import notice, stopping_text
 
 #: Exit codes.
 DONE = 0
@@ -68,9 +80,11 @@ class App(Connection):
     """A cluster, and the runs that change it."""
 
     started_journal: Journal | None = None  # this process's first run, even if it later starts an undo run
+    kept_runs = runs.KEPT  # how many completed runs of each kind are kept
     _dead_run: str | None = None  # a run that this process undoes, and whose own process has exited
     _journal_to_undo: Journal | None = None  # open while `undo` reverts its run
     start_process: Callable[..., ChildProcess[Any]] = ChildProcess  # starts the commands of a playbook
+    show: Callable[[str], None] = staticmethod(notice)  # writes the text above a question
     _start_thread = staticmethod(in_thread)  # starts the thread that renews a lock
 
     @cached_property
@@ -144,11 +158,12 @@ class App(Connection):
             runs.PLAYBOOK: runs.playbook_step(),
             runs.ROLLOUT: runs.rollout_member(),
             "window": self.settings.window,
+            assumptions.ASSUMED: msgspec.to_builtins(assumptions.read_at_start(self, plan)),
             **(metadata or {}),
         }
         with self._create_journal(run, plan, meta) as journal:
             self._execute(journal, resumed=False)
-        runs.prune()
+        runs.prune(self.kept_runs, is_needed=_needs_journal)
         return run
 
     def _create_journal(self, run: str, plan: Plan, meta: Mapping[str, Any]) -> Journal:
@@ -167,19 +182,60 @@ class App(Connection):
         )
 
     def resume(self, name: str) -> RunOutcome:
-        """Continue a run where it stopped."""
-        directory = runs.directory(runs.resolve(name))
-        stored = read(directory)
+        """Continue a run where it stopped, unless it is superseded."""
+        stored = read(runs.directory(runs.resolve(name)))
         if stored.last == _UNDONE:
             raise Refused(f"run {stored.run} cannot be resumed: it was undone", remedy="start a new run")
+        if stored.ended:
+            return RunOutcome(DONE, stored.plan, stored.run, previews=())
+        self.settings = replace(self.settings, owner=stored.meta.get("owner") or self.settings.owner)
+        self.use_cluster_of_run(stored)
+        runs.require_idle(stored.run)
+        plan = with_typed_params(stored.plan, self.actions)
+        found = validity.check(self, stored)
+        # Taking the Lease waits for the API server, or reports why it is unavailable. Only then is the answer complete.
+        checks_later = found.needs_api and lock_location(plan) is LockLocation.API
+        if found.reasons and not checks_later:
+            later_runs.mark_superseded(stored, found.why_superseded, self.clock.wall)
+            raise validity.refusal(stored, found, "resumed")
+        self._confirm_old_run(stored, plan)
+        restart = run_kind(plan.kind).restart
+        if restart and stored.is_old(self.clock.wall()) and (new_run := load(restart)(self, stored)):
+            outcome: RunOutcome = new_run
+            return outcome
+
         began = self.clock.now()
-        if not stored.ended:
-            self.settings = replace(self.settings, owner=stored.meta.get("owner") or self.settings.owner)
-            self.use_cluster_of_run(stored)
-            self._refuse_snapshot_with_old_ca(stored)
-            with runs.open_journal(stored.run, self.clock.wall) as journal:
-                self._execute(journal, resumed=True)
+        with runs.open_journal(stored.run, self.clock.wall) as journal:
+            check = partial(self._require_valid, stored, journal) if checks_later else None
+            self._execute(journal, resumed=True, check=check)
         return RunOutcome(DONE, stored.plan, stored.run, previews=(), took_s=self.clock.now() - began)
+
+    def _require_valid(self, run: Contents, journal: Journal) -> None:
+        found = validity.check(self, run)
+        if found.reasons:
+            journal.supersede(found.why_superseded)
+            raise validity.refusal(run, found, "resumed")
+
+    def _confirm_old_run(self, run: Contents, plan: Plan) -> None:
+        """Show what an old run has left to do, and ask. Without a terminal, only a loss of data needs --yes."""
+        now = self.clock.wall()
+        loses_data = bool(old_runs.data_losses(plan, run.done))
+        can_ask = self._confirm is not None and not self.settings.yes
+        is_unchecked = assumptions.ASSUMED not in run.meta  # an earlier release wrote the journal
+        if not run.is_old(now) and not (is_unchecked and loses_data and can_ask):
+            return
+        remaining = old_runs.describe_remaining_work(run, plan, self.actions, now)
+        if can_ask:
+            self.show(f"Cluster {self.cluster_label}\n{remaining}")
+            self._ask_on_terminal(plan)
+        elif loses_data and not self.settings.yes and not run.paused:
+            raise Refused(
+                f"confirmation is required, but there is no terminal to ask on\n{remaining}",
+                remedy=f"to drop the run instead: {suggest.orchestrator('undo', run.run)}",
+                with_flags=["--yes"],
+            )
+        else:
+            self.sink.emit(Event("run.old", {"run": run.run, "why": remaining}, "warning"))
 
     def undo(
         self,
@@ -192,6 +248,7 @@ class App(Connection):
         """Undo a run. An earlier undo that stopped halfway is continued.
 
         If none of the run's changes can be undone, the run stays open so that it can be resumed, unless `abandon`.
+        A superseded run is only cleaned up.
         """
         directory = runs.directory(runs.resolve(name))
         stored = read(directory)
@@ -202,22 +259,48 @@ class App(Connection):
                 f"then undo the runs of its clusters: {suggest.orchestrator('runs show', stored.run)} lists them",
             )
         self.use_cluster_of_run(stored)
-        self._refuse_return_to_old_ca(stored)
-
-        if abandon and not stored.ended:
+        runs.require_idle(stored.run)
+        # An undo that has begun has changed the cluster itself, so its own journal says whether it is still valid.
+        earlier_undo = runs.unfinished_undo(stored)
+        if earlier_undo and not validity.check(self, earlier_undo).reasons:
+            if self.settings.dry_run is DryRun.NONE:
+                return self.resume(earlier_undo.run)
+            found = validity.Validity()
+        else:
+            found = validity.check(self, stored, for_undo=True)
+        if found.reasons:
+            plan = self._plan_cleanup_or_refuse(stored, found, abandon=abandon)
+        elif abandon and not stored.ended:
             plan = plan_abandon(stored.run, stored.plan, stored.history)
         else:
             plan = plan_undo(stored.run, stored.plan, stored.history)
-        if self.settings.dry_run is DryRun.NONE and (unfinished_undo := runs.unfinished(plan)):
-            return self.resume(unfinished_undo)
+        plan = without_nodes(plan, found.lost_nodes)
         with self._open_journal_for_undo(stored.run) as journal:
             outcome = self.perform(plan, on_preview=on_preview, on_ready=lambda: on_ready(plan))
-            if not abandon and _must_stay_open(stored, outcome):
+            if not abandon and not found.reasons and _must_stay_open(stored, outcome):
                 return replace(outcome, kept_open=stored.run)
             if self.settings.dry_run is DryRun.NONE and not outcome.run:  # otherwise, `perform` has done both
                 self._close(journal, plan)
                 announce_undo(self, stored.run)
         return outcome
+
+    def _plan_cleanup_or_refuse(self, run: Contents, found: validity.Validity, *, abandon: bool) -> Plan:
+        """Return the cleanup of a superseded run. Refuse if the operator expects an undo that does more."""
+        was_undone = run.last == _UNDONE
+        if not was_undone and self.settings.dry_run is DryRun.NONE:
+            later_runs.mark_superseded(run, found.why_superseded, self.clock.wall)
+        if was_undone or (abandon and not run.ended) or only_cleans_up(run.run, run.plan, run.history):
+            return plan_cleanup(run.run, run.plan, run.history)
+        raise validity.refusal(run, found, "undone")
+
+    def clean_up(self, name: str, why: str) -> None:
+        """Close a run that a new one is about to replace, and remove what it has left."""
+        run = read(runs.directory(name))
+        later_runs.mark_superseded(run, why, self.clock.wall)
+        plan = plan_cleanup(run.run, run.plan, run.history)
+        with self._open_journal_for_undo(run.run) as journal:
+            if not self.perform(plan, on_preview=lambda _: None).run:
+                self._close(journal, plan)
 
     @contextlib.contextmanager
     def _open_journal_for_undo(self, run: str) -> Iterator[Journal]:
@@ -234,29 +317,13 @@ class App(Connection):
             finally:
                 self._journal_to_undo = None
 
-    def _refuse_snapshot_with_old_ca(self, run: Contents) -> None:
-        """Refuse a restore that has yet to start etcd, if its snapshot was checked against an earlier CA."""
-        has_started_etcd = run_kind(run.plan.kind).has_started_etcd
-        if not has_started_etcd or load(has_started_etcd)(run.plan, run.history):
-            return
-        if not is_of_cluster(run, self.session):
-            raise Refused(
-                f"run {run.run} cannot be resumed: the CA has been replaced since it checked its snapshot",
-                remedy=f"start a new restore; to choose a snapshot: {suggest.orchestrator('etcd list')}",
-            )
-
-    def _refuse_return_to_old_ca(self, run: Contents) -> None:
-        if run_kind(run.plan.kind).undo_restores_data and not is_of_cluster(run, self.session):
-            raise Refused(
-                f"run {run.run} cannot be undone: the CA has been replaced since, and the old data has the old one",
-                remedy=f"to go back anyway, restore an earlier snapshot: {suggest.orchestrator('etcd list')}",
-            )
-
     def _before_end(self, plan: Plan, journal: Journal) -> None:
         """Record what the run means for earlier ones, after its last step."""
         if run_kind(plan.kind).changes_ca:
             record_new_ca(journal, self.session)
+        assumptions.record_at_end(self, plan, journal)
         self._close_undone_run(plan)
+        later_runs.supersede_repeated_runs(journal, self.clock.wall)
         if close := run_kind(plan.kind).close_earlier_runs:
             load(close)(journal, self.session.server, self.clock.wall)
 
@@ -298,7 +365,7 @@ class App(Connection):
         """Return whether a run's process is gone, so that its lock on the cluster can be taken over at once."""
         return run == self._dead_run or runs.owner_process_dead(run)
 
-    def _execute(self, journal: Journal, *, resumed: bool) -> None:
+    def _execute(self, journal: Journal, *, resumed: bool, check: Callable[[], object] | None = None) -> None:
         self.started_journal = self.started_journal or journal
         plan = with_typed_params(journal.plan, self.actions)
         directory = runs.directory(journal.run)
@@ -328,6 +395,7 @@ class App(Connection):
                 why_obsolete=self._obsolete_check(plan, journal),
                 has_process_exited=self._has_process_exited,
                 would_undo=would_undo,
+                after_lock=partial(self._after_lock, plan, journal.run, sink, check),
                 before_end=partial(self._before_end, plan, journal),
                 cluster=self.cluster_label,
                 start_thread=self._start_thread,
@@ -339,6 +407,12 @@ class App(Connection):
             )
             interruption.run = journal.run
             raise interruption
+
+    def _after_lock(self, plan: Plan, run: str, sink: Sink, check: Callable[[], object] | None) -> None:
+        if check:
+            check()
+        if lock_location(plan) is LockLocation.API:  # then no other run is alive
+            clean_up_after_other_runs(self.writer, sink, own_runs=(run, plan.undone_run))
 
     def _record_availability(self, plan: Plan, sink: Sink) -> contextlib.AbstractContextManager[object]:
         """Record which workloads drop below their replica count while nodes are taken out of service.
@@ -435,22 +509,36 @@ class App(Connection):
         must_type_cluster_name = any(step.params.cluster_name for step in plan.steps())
         step_needs_confirmation = any(step.params.NEEDS_CONFIRMATION for step in plan.steps())
         step_asks = self._confirm is not None and any(step.params.ASKS_ON_A_TERMINAL for step in plan.steps())
-        risky = must_type_cluster_name or step_needs_confirmation or step_asks or _ignores_budgets(plan)
+        undoes_old_run = self.origin is not None and self.origin.is_old(self.clock.wall())
+        loses_data = undoes_old_run and bool(old_runs.data_losses(plan))
+        risky = must_type_cluster_name or step_needs_confirmation or step_asks or loses_data or _ignores_budgets(plan)
         return not self.settings.yes and (risky or len(plan.nodes()) > 1)
 
     def _ask(self, plan: Plan) -> None:
         if not self.needs_confirmation(plan):
             return
-        title = display_title(plan.title)
         if self._confirm is None:
             raise Refused(
-                f"{title}: confirmation is required, but there is no terminal to ask on",
+                f"{display_title(plan.title)}: confirmation is required, but there is no terminal to ask on",
                 remedy="pass --yes, or --dry-run to see what would be done",
             )
-        if not self._confirm(plan):
-            name = next((step.params.cluster_name for step in plan.steps() if step.params.cluster_name), "")
-            remedy = f"run the command again and type the cluster's name: {name}" if name else "answer y, or pass --yes"
-            raise Refused(f"{title}: not confirmed; nothing was changed", remedy=remedy)
+        self._ask_on_terminal(plan)
+
+    def _ask_on_terminal(self, plan: Plan) -> None:
+        if self._confirm and self._confirm(plan):
+            return
+        name = next((step.params.cluster_name for step in plan.steps() if step.params.cluster_name), "")
+        remedy = f"run the command again and type the cluster's name: {name}" if name else "answer y, or pass --yes"
+        raise Refused(f"{display_title(plan.title)}: not confirmed; nothing was changed", remedy=remedy)
+
+
+def _needs_journal(run: str) -> bool:
+    """Return whether something still depends on the journal of a completed run."""
+    needs_journal = run_kind(runs.kind_of(run)).needs_journal
+    try:
+        return bool(needs_journal and load(needs_journal)(read(runs.directory(run))))
+    except OrchestratorError:  # it has no plan, or another process has just pruned it
+        return False
 
 
 def _has_work(previews: Iterable[Preview]) -> bool:

@@ -13,6 +13,7 @@ from typing import Any
 
 from orchestrator.cli import command_line
 from orchestrator.cli.options import Common, LogFormat
+from orchestrator.cli.output import say
 from orchestrator.cluster.connection import ConnectionSettings, DryRun
 from orchestrator.engine.events import NullSink, Sink
 from orchestrator.engine.json_lines import JsonLines
@@ -47,6 +48,7 @@ def create_app(common: Common, *, quiet: bool = False, live: bool = True, **over
     make_app = line.make_app if line and line.make_app is not None else App
     typed_args = line.args if line else ()
     app = make_app(settings, progress, confirm_plan, show_notice, prompt_for_secret, command=typed_args)
+    app.show = say
     if line:
         line.app = app
     return app

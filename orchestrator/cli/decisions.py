@@ -24,6 +24,7 @@ from orchestrator.errors import BadUsage, Refused
 from orchestrator.features import Holding, run_kind
 from orchestrator.kube.records import Records
 from orchestrator.maintenance.fleet.marks import is_open, marks_in
+from orchestrator.maintenance.holds.local import save_cluster_hold
 from orchestrator.maintenance.holds.model import (
     CLUSTER,
     HoldState,
@@ -165,7 +166,8 @@ def _store_cluster_decision(app: App, decision: OperatorDecision) -> list[str]:
         earlier = decision_for(current, CLUSTER)
         return with_decision(superseding(decision, earlier), current)
 
-    app.records.update(replace_earlier_decision)
+    stored = decision_for(app.records.update(replace_earlier_decision), CLUSTER)
+    save_cluster_hold(app.session, stored or decision)
     return lines
 
 

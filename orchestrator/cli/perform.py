@@ -170,8 +170,8 @@ def _announce_plan(app: App, plan: Plan, summary: str = "") -> None:
             say(f"Run {stopped} has not finished. A new run leaves its cordons in place.")
             say("\n".join(aligned(next_commands(stopped))))
         say(summary.rstrip("\n"))
-    elif app.needs_confirmation(plan):
-        say("\n".join([describe_plan(plan, app.cluster_label), *_undo_consequences(plan)]))
+    elif (consequences := _undo_consequences(plan)) or app.needs_confirmation(plan):
+        say("\n".join([describe_plan(plan, app.cluster_label), *consequences]))
 
 
 def _undo_consequences(plan: Plan) -> list[str]:

@@ -54,7 +54,7 @@ def _reverses_another_run(plan: Plan) -> bool:
 def _baseline_of_reversed_run(app: App, plan: Plan) -> RunBaseline | None:
     import_path = run_kind(plan.kind).find_baseline_run  # `module:function`
     find_reversed_run = load(import_path)
-    reversed_run = find_reversed_run(plan, app.session.server)
+    reversed_run = find_reversed_run(plan, app)
     return inherited_baseline(reversed_run) if reversed_run else None
 
 
@@ -63,7 +63,7 @@ def _adopt_baseline_of_unfinished_run(app: App, plan: Plan) -> RunBaseline | Non
 
     Refuse an empty plan if that run has not passed its health checks.
     """
-    unfinished = unfinished_run(plan.kind, app.session.server)
+    unfinished = unfinished_run(plan.kind, app)
     if unfinished is None:
         return None
     if not plan.nodes():  # "nothing to do" must not hide that the unfinished run left the cluster unhealthy

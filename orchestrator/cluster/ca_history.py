@@ -27,6 +27,11 @@ def record_new_ca(replacement: Journal, session: Session) -> None:
     replacement.note(_NOTE, NewCa(sha256=session.ca_sha256))
 
 
+def links_cas(replacement: Contents) -> bool:
+    """Return whether a journal is needed to recognize the cluster of earlier runs."""
+    return _NOTE in replacement.history
+
+
 def was_ca_replaced_since(run: Contents, session: Session) -> bool:
     """Return whether the replacements that ran on this machine lead from the run's CA to that of the session."""
     cas = {run.meta.get(runs.CA_SHA256)}

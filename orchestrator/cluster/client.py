@@ -31,6 +31,7 @@ from orchestrator.kube.maintenance import KubeMaintenance
 from orchestrator.kube.model import Answer, Node, WebAnswer
 from orchestrator.kube.objects import ApiObjects
 from orchestrator.kube.probes import ApiProbes
+from orchestrator.kube.records import LeaseRecords
 from orchestrator.kube.view import WatchThresholds
 from orchestrator.shell import command_line, invocation, script
 from orchestrator.transport import detached, web
@@ -326,6 +327,9 @@ class WriteClient(ReadClient, ApiWriter):
 
     def probes(self) -> ApiProbes:
         return ApiProbes(self._session, self._clock, self._sink, retry_timeout_s=self._retry_timeout_s)
+
+    def records(self) -> LeaseRecords:
+        return LeaseRecords(self._session, self._clock, self._sink, retry_timeout_s=self._retry_timeout_s)
 
     def reload_credentials(self) -> None:
         self._session.reload_credentials()

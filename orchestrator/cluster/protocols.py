@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from orchestrator.kube.kubeconfig import Choice
     from orchestrator.kube.objects import ApiObjects
     from orchestrator.kube.openapi import OpenApiDocument
+    from orchestrator.kube.records import RecordStore
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,6 +196,9 @@ class ClusterWriter(ClusterReader, KubeWriter, Protocol):
 
     def probes(self) -> ProbeObjects:
         """Return a client for the temporary pods and Services that test nodes."""
+
+    def records(self) -> RecordStore:
+        """Return the cluster's holds and rollouts."""
 
     def reload_credentials(self) -> None:
         """Read the kubeconfig again, because the run may have changed its certificates."""

@@ -6,7 +6,8 @@ point the journal therefore says which steps may have changed something. The rec
     plan                               the first record: the whole plan, and who started the run on which cluster
     started                            a step is about to change something; has the facts before the change
     command                            a command ran on a host, or a file was copied; for people only
-    noted                              a value that later steps need, such as a baseline; the latest one counts
+    noted                              a value that later steps need, such as a baseline; the latest one counts.
+                                       The note `superseded` counts until the run is resumed
     finished                           a step reached its goal
     failed, stopped, ended, resumed    the state of the run
     released                           a later run has undone this one
@@ -33,7 +34,7 @@ import msgspec
 
 from orchestrator import child_process, suggest
 from orchestrator.engine.plan import History, Plan, StepFacts, StoredFacts
-from orchestrator.errors import BadUsage, FactUnreadable, Locked, OrchestratorError, Refused, describe_error
+from orchestrator.errors import BadUsage, FactUnreadable, Locked, OrchestratorError, Paused, Refused, describe_error
 from orchestrator.paths import fsync_directory, fsync_file
 
 FILE = "journal.jsonl"
@@ -54,6 +55,10 @@ STATES = {
     "released": "released",
 }
 
+#: After this long without progress, a run is old: the cluster has been in use, and its confirmation no longer counts.
+OLD_AFTER_S = 3600.0
+_SUPERSEDED = "superseded"
+
 Record = dict[str, Any]
 
 
@@ -71,6 +76,13 @@ class Contents:
     #: Step id -> seconds from start to end, of steps that changed something without an interruption.
     durations: Mapping[str, float]
     last: str  # kind of the latest record that is in STATES
+    active_at: float = 0.0  # when the run last made progress, stopped or ended
+    paused: bool = False  # it stopped on purpose: at a pause, a hold or the end of a maintenance window
+    superseded: str = ""  # what has overtaken the run, as last seen; "" if nothing is known
+
+    def is_old(self, now: float) -> bool:
+        """Return whether the run was left long ago. If the clock has jumped back, its age is unknown."""
+        return abs(now - self.active_at) > OLD_AFTER_S
 
     @property
     def ended(self) -> bool:
@@ -146,6 +158,8 @@ def _parse(records: list[Record]) -> Contents:
         elif kind != "command":
             raise ValueError(f'unknown record "{kind}"')
     plan = Plan.from_json(head["plan"])
+    history.pop(_SUPERSEDED, None)
+    latest = next(record for record in reversed(records) if record["kind"] != "noted")
     return Contents(
         run=head["run"],
         plan=plan,
@@ -155,7 +169,19 @@ def _parse(records: list[Record]) -> Contents:
         done=frozenset(done),
         durations=durations,
         last=last,
+        active_at=float(latest["at"]),
+        paused=latest.get("exit_code") == Paused.exit_code and latest["kind"] == "stopped",
+        superseded=_why_superseded(records),
     )
+
+
+def _why_superseded(records: list[Record]) -> str:
+    for record in reversed(records):
+        if record["kind"] == "resumed":
+            break
+        if record["kind"] == "noted" and record["name"] == _SUPERSEDED:
+            return str(record["value"]["why"])
+    return ""
 
 
 def _current_meta(records: list[Record]) -> dict[str, Any]:
@@ -310,6 +336,10 @@ class Journal:
         with self._mutex:
             self._history[name] = record["value"]
             self._history_copy = None
+
+    def supersede(self, why: str) -> None:
+        """Record that the cluster or a later run has overtaken this one. Earlier releases ignore the note."""
+        self.mark("noted", name=_SUPERSEDED, value={"why": why})
 
     def finished(self, step: str, outcome: str, **details: str) -> None:
         """Record that a step reached its goal; `outcome` is `changed` or `skipped`.

@@ -10,6 +10,7 @@ import hashlib
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from enum import Enum, auto
 from typing import Any, ClassVar, Generic, TypeVar, cast
 
 import msgspec
@@ -33,6 +34,15 @@ class History(dict[str, StoredFacts]):
         return bool(self)
 
 
+class StepEffect(Enum):
+    """A change of something that runs rely on. A run is not superseded by its own changes."""
+
+    NODE = auto()  # creates or deletes the Node object of the step's node
+    MEMBER_DATA = auto()  # sets the data of that node's etcd member aside. Then the run has to finish
+    MEMBER = auto()  # removes that member
+    DATA = auto()  # replaces the data of that node's member with that of a new etcd cluster
+
+
 class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The parameters of one kind of step, as the journal stores them.
 
@@ -51,6 +61,7 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     PREPARES: ClassVar[bool] = False
     #: The step only checks the outcome of the others. It is dropped if no other step has work to do.
     ONLY_VERIFIES: ClassVar[bool] = False
+    CHANGES: ClassVar[StepEffect | None] = None
 
     # ---- how a kind of step is confirmed and shown ------------------------------------------------------------------
     #: The step can lose data, so the operator confirms the plan even if it changes only one node.
@@ -100,6 +111,10 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Return the nodes that the run leaves down, at the operator's request. They need not become healthy."""
         return ()
 
+    def data_loss(self) -> str:
+        """Return what the step discards, or "". Once its run is old, such a step needs a new confirmation."""
+        return ""
+
     def skipped(self, history: History) -> bool:
         """Return whether the facts that an earlier step recorded make this step unnecessary."""
         # A condition has no effect if it is not set, or its step has not recorded the field.
@@ -110,6 +125,14 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 class StepFacts(msgspec.Struct, frozen=True, kw_only=True):
     """What an action's `probe` reads. The journal stores them, so never rename a field that `recorded` reads."""
+
+
+class RepeatedRuns(StepFacts, frozen=True, kw_only=True):
+    """A note in the journal of a run: the unfinished runs whose work it has done. Its undo removes their cordons."""
+
+    NAME: ClassVar[str] = "repeated"
+
+    runs: tuple[str, ...] = ()
 
 
 F = TypeVar("F", bound=StepFacts)

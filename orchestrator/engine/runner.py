@@ -155,6 +155,7 @@ def execute(  # noqa: PLR0913  the engine knows no cluster, so the caller passes
     why_obsolete: Callable[[Lane], str] = lambda _: "",
     has_process_exited: Callable[[str], bool] = runs.owner_process_dead,
     would_undo: Callable[[str], bool] = lambda _: True,
+    after_lock: Callable[[], None] = lambda: None,
     before_end: Callable[[], None] = lambda: None,
     cluster: str = "",
 ) -> None:
@@ -172,6 +173,7 @@ def execute(  # noqa: PLR0913  the engine knows no cluster, so the caller passes
     - `why_obsolete` returns why the rest of a lane is skipped, or "".
     - `has_process_exited` returns whether a run's process is known to have exited. Its lock is taken over immediately.
     - `would_undo` returns whether undoing a run would change anything.
+    - `after_lock` is called before the first step, with the lock held.
     - `before_end` is called after the last step. If the process is killed there, a resume calls it again.
     - `cluster` is the cluster's name on screen.
 
@@ -194,7 +196,7 @@ def execute(  # noqa: PLR0913  the engine knows no cluster, so the caller passes
         positions=step_positions(plan),
     )
     started_at = clock.now()
-    got_lock = False
+    has_begun = False
     run.emit(
         "run.started",
         title=plan.title,
@@ -220,15 +222,16 @@ def execute(  # noqa: PLR0913  the engine knows no cluster, so the caller passes
             title=display_title(plan.title),
         ) as lease:
             run.lease = lease
-            got_lock = True
+            after_lock()
+            has_begun = True
             if resumed:
                 journal.mark("resumed", machine=runs.machine())
             run.carry_out()
             before_end()
             journal.mark("ended", outcome="finished")
     except Exception as err:
-        # If a resume never got the lock, the journal keeps the reason for the earlier stop.
-        run.record_stop(err, update_journal=got_lock or not resumed)
+        # If a resume never got to its steps, the journal keeps the reason for the earlier stop.
+        run.record_stop(err, update_journal=has_begun or not resumed)
         raise
     run.emit("run.finished", outcome="finished", took_s=round(clock.now() - started_at, 3))
 

@@ -2,7 +2,7 @@
 
 A playbook is a run whose steps are commands, which have runs of their own. A rollout runs a playbook on many clusters.
 Journals call an undo `release`, and a run that was undone `released`.
-A run is *open* while it is running or can be resumed.
+A run is *open* until it has finished or was undone. A *superseded* run stays open until it has been cleaned up.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import platform
 import re
 import secrets
 import shutil
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -20,7 +21,7 @@ from pathlib import Path
 
 from orchestrator import suggest
 from orchestrator.engine import journal
-from orchestrator.engine.journal import Contents, Journal
+from orchestrator.engine.journal import OLD_AFTER_S, Contents, Journal
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage, FactUnreadable, Locked
 from orchestrator.paths import user_directory
@@ -55,7 +56,7 @@ ROLLOUT_KIND = "rollout"
 #: Kind -> the prefix of its run IDs, if they differ. Journals and JSON keep the kind, and so do the IDs of old runs.
 _PREFIXES = {"release": "undo", "confirm": "cleanup"}
 
-#: How many completed runs are kept.
+#: How many completed runs of each kind are kept, in addition to those that are still needed.
 KEPT = 200
 
 
@@ -72,10 +73,13 @@ class RunSummary:
     step: str = ""  # the name of the playbook's plan, and the step's id there
     rollout: str = ""  # the key of the rollout that the run belongs to
     cluster: str = ""  # the cluster's name in that rollout
+    active_at: float = 0.0  # when it last made progress, stopped or ended
+    superseded: str = ""  # what has overtaken it; "" if nothing is known
+    scheduled: bool = False  # it is an `etcd backup --scheduled`: the next one cleans up after it
 
     @property
     def open(self) -> bool:
-        """Whether the run is running, or can be resumed."""
+        """Whether the run is running, or has stopped halfway."""
         return self.state in ("running", "stopped", "failed") and not self.nothing_to_resume
 
 
@@ -174,6 +178,9 @@ def _summary(path: Path) -> RunSummary | None:
         step=step,
         rollout=rollout,
         cluster=cluster,
+        active_at=contents.active_at,
+        superseded=contents.superseded,
+        scheduled=contents.plan.kind == "backup" and "--scheduled" in contents.meta.get("command", ()),
     )
 
 
@@ -224,7 +231,7 @@ def resumable(kind: str, server: str) -> str:
 
 
 def _resumable_runs() -> list[RunSummary]:
-    return [run for run in listing() if run.open and run.state != "running"]
+    return [run for run in listing() if run.open and run.state != "running" and not run.superseded]
 
 
 def plans_with_durations(kind: str) -> Iterator[tuple[Plan, Mapping[str, float]]]:
@@ -258,17 +265,20 @@ def resolve(name: str) -> str:
 
 
 def last(*, include_undos: bool = True) -> RunSummary | None:
-    """Return the default run to resume or undo: the newest open run, else the newest that is not an undo.
+    """Return the default run to resume or undo: the newest open run that is not superseded, else the newest run.
 
     With `include_undos`, the open run can be an undo. A rollout is open for days, so being open gives it no priority.
     """
     runs = _top_level_runs()
+    commands = [run for run in runs if not _is_undo(run)]
     if not include_undos:
-        runs = [run for run in runs if not _is_undo(run)]
+        # Whoever undoes a run means their latest work: neither a timer's backup, nor a run that they had long left.
+        commands = [run for run in commands if not run.scheduled] or commands
+        runs = [run for run in commands if run.state == "running" or commands[0].started - run.active_at <= OLD_AFTER_S]
     for run in runs:
-        if run.open and kind_of(run.id) != ROLLOUT_KIND:
+        if run.open and not run.superseded and kind_of(run.id) != ROLLOUT_KIND:
             return run
-    return next((run for run in runs if not _is_undo(run)), None)
+    return next(iter(commands), None)
 
 
 def _top_level_runs() -> list[RunSummary]:
@@ -282,12 +292,12 @@ def _is_undo(run: RunSummary) -> bool:
     return kind_of(run.id) == "release"
 
 
-def unfinished(plan: Plan) -> str:
-    """Return the id of the newest run that stopped while it carried out an equal plan, or ""."""
-    for run in _resumable_runs():
-        if journal.read(directory(run.id)).plan.digest() == plan.digest():
-            return run.id
-    return ""
+def unfinished_undo(run: Contents) -> Contents | None:
+    """Return the newest undo of a run that has stopped halfway, unless the run has been resumed since."""
+    summaries = filter(None, (_summary(path) for path in _directories() if kind_of(path.name) == "release"))
+    stopped = journals(undo for undo in summaries if undo.open and undo.state != "running")
+    undos = (undo for undo in stopped if undo.plan.undone_run == run.run and undo.active_at >= run.active_at)
+    return max(undos, key=lambda undo: undo.started, default=None)
 
 
 def playbook_step() -> tuple[str, str]:
@@ -327,6 +337,12 @@ def open_journal(run: str, wall: Callable[[], float]) -> Journal:
     return opened
 
 
+def require_idle(run: str) -> None:
+    """Raise Locked if a process works on the run. Its changes must not be mistaken for somebody else's."""
+    if journal.locked(directory(run)):
+        journal.wait_until_free(directory(run))
+
+
 def _wait_for_playbook_commands(run: str) -> None:
     """Wait until the children of a playbook's killed commands have exited. Raise Locked if a command still runs."""
     for command in listing():
@@ -353,18 +369,25 @@ def owner_process_dead(run: str) -> bool:
     return True
 
 
-def prune(kept: int = KEPT) -> None:
-    """Remove completed runs, except the newest `kept`.
+def prune(kept: int = KEPT, *, is_needed: Callable[[str], bool] = lambda _run: False) -> None:
+    """Remove completed runs, except the newest `kept` of each kind, and those for whose ID `is_needed` is true.
 
-    Runs that can be resumed, damaged runs, and the runs of an unfinished playbook or rollout are never removed.
+    Open runs, damaged runs, and the runs of an unfinished playbook or rollout are never removed. The exception is a
+    scheduled backup that a later one has superseded.
     """
+    counts = Counter(kind_of(path.name) for path in _directories())
+    crowded_kinds = [kind for kind, number in counts.items() if number > kept]
+    if not crowded_kinds:
+        return  # without reading any journal
     listed = listing()
     open_rollouts = {run.rollout for run in listed if run.open and kind_of(run.id) == ROLLOUT_KIND}
-    needed_ids = {run.id for run in listed if run.open or run.rollout in open_rollouts}
+    unfinished = {run.id for run in listed if not _is_completed(run) or run.rollout in open_rollouts}
+    completed = [run.id for run in listed if run.id not in unfinished and run.playbook not in unfinished]
+    for kind in crowded_kinds:
+        for run in [run for run in completed if kind_of(run) == kind][kept:]:
+            if not is_needed(run):
+                shutil.rmtree(directory(run), ignore_errors=True)
 
-    def is_still_needed(run: RunSummary) -> bool:
-        return run.id in needed_ids or run.playbook in needed_ids
 
-    removable = [run for run in listed if run.nothing_to_resume and not is_still_needed(run)]
-    for run in removable[kept:]:
-        shutil.rmtree(directory(run.id), ignore_errors=True)
+def _is_completed(run: RunSummary) -> bool:
+    return run.nothing_to_resume or (run.scheduled and bool(run.superseded) and run.state != "running")

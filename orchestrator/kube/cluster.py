@@ -221,6 +221,11 @@ class ApiReader(ApiRequester):
     def pods(self) -> tuple[Pod, ...]:
         return self._read_all(resources.PODS)
 
+    def loose_pods(self) -> tuple[Pod, ...]:
+        query = _label_query("!pod-template-hash,!controller-revision-hash,!job-name")
+        pods, _ = self._list_converted(PodObject.fact, "/api/v1/pods", PodObject, query, "list pods")
+        return tuple(pods)
+
     def budgets(self) -> tuple[Budget, ...]:
         if not self._is_batch_reader and (fresh := self._cache.get_budgets()) is not None:
             return fresh

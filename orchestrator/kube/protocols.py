@@ -102,6 +102,9 @@ class KubeReader(Protocol):
     def pods(self) -> tuple[Pod, ...]:
         """List all pods."""
 
+    def loose_pods(self) -> tuple[Pod, ...]:
+        """List the few pods without the labels of a Deployment, StatefulSet, DaemonSet or Job, in all namespaces."""
+
     def budgets(self) -> tuple[Budget, ...]:
         """List all PDBs."""
 

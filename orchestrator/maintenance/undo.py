@@ -5,7 +5,7 @@ Each kind of run names the function that plans its undo in `RunKind.undo`. A kin
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import replace
 from typing import Any
 
@@ -56,6 +56,29 @@ def plan_abandon(run_id: str, plan: Plan, history: History) -> Plan:
         if not kind.takes_nodes_out_of_service:
             raise
     return _plan_with(_UNCORDON_PLANNER, run_id, plan, history)
+
+
+def plan_cleanup(run_id: str, plan: Plan, history: History) -> Plan:
+    """Return the plan that only removes what a superseded run has left."""
+    return _plan_with(run_kind(plan.kind).cleanup, run_id, plan, history)
+
+
+def without_nodes(plan: Plan, nodes: Collection[str]) -> Plan:
+    """Return a plan that leaves these nodes alone."""
+    if not nodes:
+        return plan
+    waves = (Wave(tuple(lane for lane in wave.lanes if lane.node not in nodes)) for wave in plan.waves)
+    return replace(plan, waves=tuple(wave for wave in waves if wave.lanes))
+
+
+def only_cleans_up(run_id: str, plan: Plan, history: History) -> bool:
+    """Return whether the undo of a run does no more than its cleanup, so that it is safe on any cluster."""
+    try:
+        undo_plan = plan_undo(run_id, plan, history)
+    except Refused:
+        return False
+    cleanup = {(step.node, step.action) for step in plan_cleanup(run_id, plan, history).steps()}
+    return all((step.node, step.action) in cleanup for step in undo_plan.steps())
 
 
 def _plan_with(planner: str, run_id: str, plan: Plan, history: History) -> Plan:

@@ -107,6 +107,8 @@ LINES: Mapping[str, str | Callable[[Mapping[str, Any]], str]] = {
     "step.skipped": _step_skipped,
     "step.warning": "{node}: WARNING: {why}",
     "retry.scheduled": "{why}; retrying",
+    "run.leftover": "{why}",
+    "run.old": "{why}",
     "holds.unavailable": "{why}",
     "backups.unreadable": "{why}",
     "ssh.settings": "{why}",

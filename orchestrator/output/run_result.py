@@ -22,7 +22,7 @@ class StepShape(Shape):
     #: etcd maintenance: `etcd.compact`, `etcd.defragment`, `etcd.disarm`. Restores:
     #: `restore.collect`, `restore.stage`, `restore.stop`, `restore.swap`, `restore.start`, `restore.quorum`,
     #: `restore.kept`, `restore.fetch`, `restore.raise`, `restore.back`, `restore.forget`, `restore.datadir`,
-    #: `restore.version`, `restore.compare`.
+    #: `restore.version`, `restore.compare`, `restore.discard`, `holds.note`, `holds.keep`.
     #: Rebuilds also: `rebuild.bring`, `rebuild.place`, `rebuild.data`, `rebuild.kubelet`, `rebuild.finish`,
     #: `rebuild.nodes`, `rebuild.undo`. Added nodes: `machine.prepare`, `machine.join`, `lost.back`, `lost.follow`,
     #: `lost.out`, `machine.label`, `machine.undo`. Replaced members: `member.stop`, `member.aside`, `member.remove`,

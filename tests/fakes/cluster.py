@@ -183,12 +183,16 @@ class FakeCluster:
         self.clock.pass_to(self.clock.now() + seconds)
         self.catch_up()
 
+    def pass_days(self, days):
+        """Like `pass_time`, for longer than any command may wait."""
+        self.clock.skip(days * 86400.0)
+        self.catch_up()
+
     # ---- what administrators do ---------------------------------------------------------------------------------
 
     def add_node(self, name, **facts):
-        self._put_node(
-            Node(name, f"uid-{name}", "", **{"unschedulable": False, "ready": True, "created": self.wall()} | facts)
-        )
+        known = {"unschedulable": False, "ready": True, "created": self.wall()} | facts
+        self._put_node(Node(name, f"uid-{self._version}-{name}", "", **known))
         return self.nodes[name]
 
     def change_node(self, name, **facts):
@@ -672,6 +676,12 @@ class FakeView:
     def pods(self):
         with self._asked("pods"):
             return tuple(sorted(self._cluster.pods.values(), key=lambda p: p.key))
+
+    def loose_pods(self):
+        with self._asked("loose_pods"):
+            return tuple(
+                pod for pod in self._cluster.pods.values() if not pod.controller or pod.mirror or pod.move_record
+            )
 
     def budgets(self):
         with self._asked("budgets"):

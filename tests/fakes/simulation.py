@@ -24,7 +24,6 @@ from orchestrator.maintenance.playbooks.lock import ChildCommandLeaseStore
 from orchestrator.operations import App
 from tests.fakes.crash import Crash, Life
 from tests.fakes.lease import FakeLeases, unkept
-from tests.fakes.records import FakeRecords
 from tests.fakes.server import RETRY_TIMEOUT_S
 from tests.fakes.site import FakeSite
 from tests.fakes.site_server_info import SiteServerInfo
@@ -54,9 +53,11 @@ class Simulation:
     def __init__(self, site, home, monkeypatch):
         self.site, self.home, self._monkeypatch = site, home, monkeypatch
         self.host_lock, self.object_server = FakeLeases(site.clock), None
-        self._servers, self.records = ExitStack(), FakeRecords()
+        self._servers, self.records = ExitStack(), site.records
         self.stalled_steps = set()  # see `CheckedActions`
         self.confirm = None  # set it to answer confirmations, as on a terminal
+        self.kept_runs = runs.KEPT
+        self.last_screen = ""  # also of a process that was killed
         home.mkdir(exist_ok=True)
         self.kubeconfig = home / "config"
         self.kubeconfig.write_bytes(site.planes()[0].files[ADMIN_CONF])
@@ -96,6 +97,7 @@ class Simulation:
                 main(argv, make_app=self.app(life))
         finally:
             self.site.changes += life.effects
+            self.last_screen = err.getvalue() + out.getvalue()
             if _hidden(self.site.kept).exists():
                 _hidden(self.site.kept).rename(self.site.kept)
         output = Output(end.value.code, out.getvalue(), err.getvalue())
@@ -143,7 +145,7 @@ class SimulatedApp(App):
         super().__init__(*args, **kwargs)
         self._simulation, self._site, self._life = simulation, simulation.site, life
         self.clock, self.records = self._site.clock, simulation.records
-        self._confirm = simulation.confirm or self._confirm
+        self._confirm, self.kept_runs = simulation.confirm or self._confirm, simulation.kept_runs
         self.settings = replace(self.settings, owner=self.settings.owner or self._site.rules.owner)
         self._site.leases.life = simulation.host_lock.life = life
 

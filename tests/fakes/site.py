@@ -40,6 +40,7 @@ from orchestrator.transport.locate import destination_of, parse_destination
 from tests.fakes.apt_scripts import SET_REPOSITORY
 from tests.fakes.cluster import CORDON, FakeCluster, FakeHands, FakeView
 from tests.fakes.crash import Life
+from tests.fakes.records import FakeRecords
 from tests.fakes.scripts import named, unchained
 from tests.fakes.site_answers import answer
 from tests.fakes.site_edits import KUBELET_CONFIGURATION
@@ -93,6 +94,7 @@ class FakeSite(FakeCluster):
         revision: etcd's revision.
         alarms: etcd's alarms, as etcdctl prints them.
         configurations: Revision -> `kubernetes` and `stored` in a snapshot that was taken at that revision.
+        records: The holds and rollouts. `records_at` has those of each snapshot, by revision.
         backs_up_configuration: Snapshots contain kubeadm's ConfigMap, besides `KEYS`.
         configured: kubeadm's configuration is in the cluster.
         external: `--etcd-servers` of API servers whose etcd is on other machines.
@@ -131,6 +133,7 @@ class FakeSite(FakeCluster):
         self.ca_sha256 = hashlib.sha256(b"ca.crt").hexdigest()
         self.revision, self.alarms, self.configured = 1 + len(KEYS), [], True
         self.configurations, self.backs_up_configuration = {}, False
+        self.records, self.records_at = FakeRecords(), {}
         self.external, self.clients = "", ()
         self.full, self.silent = set(), set()
         self.ahead_s, self.lagging_s = 0.0, {}
@@ -305,8 +308,9 @@ class FakeSite(FakeCluster):
     def snapshot(self, machine, data=None):
         """Return a snapshot of the running member on a host, or of a data directory that is not in use."""
         if data is None:
-            data = Data("", self.revision, tuple(each["alarm"] for each in self.alarms), (self.kubernetes, self.stored))
-        self.configurations[data.revision] = data.configuration
+            alarms = tuple(each["alarm"] for each in self.alarms)
+            data = Data("", self.revision, alarms, (self.kubernetes, self.stored), self.records.stored)
+        self.configurations[data.revision], self.records_at[data.revision] = data.configuration, data.records
         configuration = (
             with_version(data.configuration[1], f"v{data.configuration[0]}") if self.backs_up_configuration else ""
         )
@@ -517,6 +521,9 @@ class FakeSiteHands(FakeSiteView, FakeHands):
 
     def probes(self):
         return SiteProbes(self._site, self, self._life)
+
+    def records(self):
+        return self._site.records
 
     def reload_credentials(self):
         pass

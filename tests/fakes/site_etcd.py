@@ -26,6 +26,7 @@ from tests.fakes.site_parts import HostPart, ScriptFailed
 ALARMS = {"NOSPACE": 1, "CORRUPT": 2}
 _RESTORE_DATA = scripts.whole("commands/etcd/restore/restore_data.sh")
 _DEFRAGMENT = scripts.whole("commands/etcd/defragment.sh")
+_NO_COPIES = dict.fromkeys(("staged", "old", "raised", "discarded")) | {"old_directory": "", "_old_is_damaged": False}
 
 
 @dataclass(frozen=True)
@@ -36,6 +37,7 @@ class Data:
     revision: int = 0
     alarms: tuple[int, ...] = ()
     configuration: tuple[str, str] | None = None  # kubeadm's version and the rest of its ConfigMap, if known
+    records: dict[str, str] | None = None  # holds and rollouts, if known
 
 
 class EtcdOnHost(HostPart):
@@ -43,7 +45,7 @@ class EtcdOnHost(HostPart):
 
     Attributes:
         live: What etcd starts on; None for an empty directory. `staged`, `old`, `raised` and `discarded` are the
-            copies of a restore or a replacement, and of its undo.
+            copies of a restore or a replacement, and of its undo. They belong to the plan that last used any.
         member_id: The member whose data the host has.
         damaged: etcd exits when it reads the live data.
         aside: Component -> version, of the manifests that a run has moved. `moved_by_hand`: those in /root.
@@ -63,6 +65,14 @@ class EtcdOnHost(HostPart):
         self.fails_once = ""
         self.compacted, self.defragmented_at = 1, None
         self._old_is_damaged = False
+        self._plan, self._copies_by_plan = "", {}
+
+    def use_copies_of(self, plan):
+        """Switch to another plan's copies. On a real host, their paths contain the plan's name."""
+        if self._plan and plan != self._plan:
+            self._copies_by_plan[self._plan] = {name: getattr(self, name) for name in _NO_COPIES}
+            vars(self).update(self._copies_by_plan.pop(plan, _NO_COPIES))
+        self._plan = plan
 
     @property
     def peer(self):
@@ -111,7 +121,8 @@ class EtcdOnHost(HostPart):
         digests = {name: hashlib.sha256(name.encode()).hexdigest() for name in self.moved_by_hand}
         return "".join(section("absent", name, text=f"{digest}  /root/{name}.yaml") for name, digest in digests.items())
 
-    def _describe(self, _plan, data, target="", _units=""):
+    def _describe(self, plan, data, target="", _units=""):
+        self.use_copies_of(plan)
         machine, in_use = self.machine, self.machine.data_dir == (target or data)
         parts = [
             section("enabled_static_pods", text="\n".join(f"./{name}.yaml" for name in machine.manifests)),
@@ -166,9 +177,12 @@ class EtcdOnHost(HostPart):
         site.rules.etcd_starts(self.machine)
         if self.live.revision and not any("etcd" in other.components for other in site.planes()):
             site.revision = self.live.revision
+            site.members.use_token(self.live.token)
             site.alarms = [{"memberID": 1, "alarm": alarm} for alarm in self.live.alarms]
             if self.live.configuration:
                 site.kubernetes, site.stored = self.live.configuration
+            if self.live.records is not None:
+                site.records.stored = self.live.records
         return True
 
     def lose_disk(self):
@@ -182,7 +196,7 @@ class EtcdOnHost(HostPart):
         site = self.site
         alarms = tuple(alarm["alarm"] for alarm in site.alarms)
         self.live = replace(self.live, revision=site.revision, alarms=alarms)
-        self.live = replace(self.live, configuration=(site.kubernetes, site.stored))
+        self.live = replace(self.live, configuration=(site.kubernetes, site.stored), records=site.records.stored)
 
     def etcdctl(self, arguments, **_):
         if not self.machine.up("etcd"):
@@ -255,7 +269,8 @@ class EtcdOnHost(HostPart):
         """Return what `etcdutl snapshot restore` makes of a file on the host."""
         found = examine(io.BytesIO(self.machine.files[snapshot]))
         alarms = tuple(ALARMS[alarm.split()[0]] for alarm in found.alarms)
-        return Data(token, found.revision + int(bump), alarms, self.site.configurations.get(found.revision))
+        configuration, records = self.site.configurations.get(found.revision), self.site.records_at.get(found.revision)
+        return Data(token, found.revision + int(bump), alarms, configuration, records)
 
     def restore_data(self, purpose, snapshot, token, bump, **_):
         self._fail_if_due("restore")
@@ -272,6 +287,7 @@ class EtcdOnHost(HostPart):
         if not self.staged:
             raise ScriptFailed("nothing was restored")
         self.old, self.live, self.staged = self.live, self.staged, None
+        self._old_is_damaged, self.damaged = self.damaged, False
         if self.stray:
             [self.member_id] = [number for number, member in self.site.members.items() if member.peer == self.peer]
             self.stray = False
@@ -284,6 +300,7 @@ class EtcdOnHost(HostPart):
             self._require_stopped("etcd", "kube-apiserver")
             self.discarded = self.live if served == "yes" else None
             self.live = self.raised if raised == "yes" else self.old
+            self.damaged = raised != "yes" and self._old_is_damaged
             self.machine.data_dir = data
             self._delete_old()
         self.staged = self.raised = None

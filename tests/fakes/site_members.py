@@ -7,6 +7,8 @@ from tests.fakes.site_parts import ScriptFailed
 
 #: How long a new member takes to get the leader's data.
 SYNC_S = 5.0
+#: The IDs that belong to one token are in a block of this size.
+_IDS_PER_TOKEN = 1000
 
 
 @dataclass
@@ -24,12 +26,28 @@ class Members(dict):
         super().__init__()
         self._site = site
         self._last_id = 0
+        self._tokens = ["original"]
 
     def add(self, name, peer, *, learner=False):
         """Return the ID of a new member."""
         self._last_id += 1
         self[self._last_id] = Member(name, peer, learner)
         return self._last_id
+
+    def use_token(self, token):
+        """Renumber the members. Source: etcd, `computeMemberID`: an ID is a hash of the peer URLs and the token."""
+        if token not in self._tokens:
+            self._tokens.append(token)
+
+        def renumbered(number):
+            return number and self._tokens.index(token) * _IDS_PER_TOKEN + number % _IDS_PER_TOKEN
+
+        members = {renumbered(number): member for number, member in self.items()}
+        self.clear()
+        self.update(members)
+        self._last_id = renumbered(self._last_id)
+        for host in self._site.machines.values():
+            host.etcd.member_id = renumbered(host.etcd.member_id)
 
     def names(self):
         return sorted(member.name for member in self.values())

@@ -67,10 +67,10 @@ class Rules:
         self._demand(not others, f"kubeadm on {machine.name} while it runs on {others}")
 
     def etcd_stops(self, machine):
-        """An etcd member may be stopped only if the other members, if any, keep quorum."""
+        """Of three or more members, one may be stopped only if the others keep quorum. With fewer, none could."""
         planes = self._site.planes()
         living = [m.name for m in planes if m is not machine and m.up("etcd")]
-        enough = len(planes) == 1 or len(living) >= quorum(len(planes))
+        enough = len(planes) <= 2 or len(living) >= quorum(len(planes))
         self._demand(enough, f"etcd of {machine.name} stops, and only {living} live")
 
     def etcd_stops_for_a_restore(self, machine):

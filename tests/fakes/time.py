@@ -14,7 +14,7 @@ class FakeClock:
 
     def __init__(self, wall=1_795_000_000.0):
         self._wall = wall
-        self._now = 0.0
+        self._now = self._skipped_s = 0.0
         self._lock = threading.Lock()
         self.slept = []
 
@@ -31,8 +31,13 @@ class FakeClock:
     def pass_to(self, moment):
         with self._lock:
             self._now = max(self._now, moment)
-        if self._now > LONGEST_S:
+        if self._now - self._skipped_s > LONGEST_S:
             raise AssertionError("fake time ran away: this test waits for something that never happens")
+
+    def skip(self, seconds):
+        """Let time pass on purpose, however long."""
+        self._skipped_s += seconds
+        self.pass_to(self._now + seconds)
 
     def step_wall(self, seconds):
         """Change the wall clock, as an administrator or a suspend does."""

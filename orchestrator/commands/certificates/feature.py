@@ -1,6 +1,6 @@
 """`certificates`."""
 
-from orchestrator.features import Command, Feature, Holding, RunKind, Verification
+from orchestrator.features import Assumes, Command, Feature, Holding, RunKind, Verification
 from orchestrator.kube import permissions as need
 
 _RESULT = "commands.certificates.cli:resumed_result"
@@ -31,12 +31,17 @@ FEATURE = Feature(
     permissions={"certificates": (*need.LIST_NODES, *need.LEASE, *_VERIFICATION)},
     runs={
         "certificates-renew": RunKind(
+            assumes=Assumes.HOSTS,
+            repeated_by_command=True,
             verification=Verification.AT_THE_END,
             undo=_NO_UNDO,
             result=_RESULT,
             resume_wrapper="commands.certificates.cli:resume_renewal",
         ),
         "certificates-replace-ca": RunKind(
+            assumes=Assumes.HOSTS | Assumes.ALL_NODES,
+            repeated_by_command=True,
+            needs_journal="cluster.ca_history:links_cas",
             # `orchestrator hold` can pause this run, but an earlier hold on the cluster does not keep it from starting.
             holding=Holding.BY_NAME,
             verification=Verification.AT_THE_END,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Annotated
 
 import typer
@@ -19,7 +18,6 @@ from orchestrator.commands.cluster.api_steps import AwaitApplications, UntaintNo
 from orchestrator.commands.cluster.command import (
     StartOptions,
     StopOptions,
-    check_not_superseded,
     prepare_start,
     prepare_stop,
 )
@@ -213,9 +211,3 @@ def undo_result(app: App, outcome: RunOutcome) -> tuple[str, str]:
     is_preview = outcome.exit_code == WORK_NEEDED
     text = "" if is_preview else start_result(app, outcome).text
     return _UNDONE_IN_JSON, text
-
-
-def resume(app: App, run: str, resume_run: Callable[[str], RunOutcome]) -> RunOutcome:
-    """Resume a stop or a start, unless a later run has superseded it."""
-    check_not_superseded(app, run)
-    return resume_run(run)

@@ -26,7 +26,7 @@ from orchestrator.commands.cluster.order import RunningCluster
 from orchestrator.commands.cluster.plan import TIMEOUT_S, StartRequest, StopRequest
 from orchestrator.commands.cluster.start_blockers import check_certificates, check_quorum
 from orchestrator.commands.cluster.survey import MAX_CLOCK_SKEW_S, PowerSurvey, survey_hosts
-from orchestrator.engine import journal, runs
+from orchestrator.engine import runs
 from orchestrator.engine.journal import Contents
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
@@ -205,37 +205,26 @@ def _read_clocks(app: Connection, survey: PowerSurvey) -> dict[str, float]:
     return run_all(tuple(survey.facts_by_host), lambda name: read_power_facts(app.reader, name).clock)
 
 
-def check_not_superseded(app: Connection, run: str) -> None:
-    """Refuse to resume a stop after a start, or a start after a stop: its finished steps have been undone.
+def why_superseded(app: Connection, run: Contents, *, for_undo: bool) -> str:
+    """Return why a stop cannot continue after a start, or a start after a stop: its finished steps have been undone.
 
     Each run writes its plan's name into the record. So a missing record or a different name means a later run.
     """
-    run_journal = journal.read(runs.directory(run))
-    plan = run_journal.plan
-    finished_writes = [step for step in plan.steps_of(WriteRecord.Params) if step.id in run_journal.done]
-    began_to_remove_record = any(step.id in run_journal.history for step in plan.steps_of(ForgetRecord.Params))
-    expects_own_record = bool(finished_writes) and not began_to_remove_record
-    if run_journal.ended or not expects_own_record:
-        return
+    plan = run.plan
+    finished_writes = [step for step in plan.steps_of(WriteRecord.Params) if step.id in run.done]
+    began_to_remove_record = any(step.id in run.history for step in plan.steps_of(ForgetRecord.Params))
+    if not finished_writes or began_to_remove_record:
+        return ""
     write_step = min(finished_writes, key=lambda step: step.node)
-    app.use_cluster_of_run(run_journal)
     try:
         record = read_power_facts(app.reader, write_step.node).record
     except HostUnreachable:
-        _refuse_if_powered_off(run_journal, write_step.node)
+        if not for_undo:
+            _refuse_if_powered_off(run, write_step.node)
         raise
-    if record and record.plan == write_step.params.plan:
-        return
-    if plan.kind == STOP:
-        verb, repeat_command = "stop", suggest.orchestrator("cluster stop")
-    else:
-        verb, repeat_command = "start", suggest.orchestrator("cluster start")
-    what_happened = "started" if record is None else "stopped or started"
-    raise Refused(
-        f"there is nothing to resume: the cluster was {what_happened} again after run {run}",
-        remedy=f"to check the cluster: {suggest.orchestrator('status')}\n"
-        f"only if you want to {verb} it again: {repeat_command.keeping_options()}",
-    )
+    if record is None:
+        return "the cluster has been started since"
+    return "" if record.plan == write_step.params.plan else "the cluster has been stopped or started again since"
 
 
 def _refuse_if_powered_off(run: Contents, unreachable_host: str) -> None:
@@ -252,7 +241,7 @@ def _refuse_if_powered_off(run: Contents, unreachable_host: str) -> None:
     )
 
 
-def find_matching_stop(start: Plan, server: str) -> Contents | None:
+def find_matching_stop(start: Plan, app: Connection) -> Contents | None:
     """Return the journal of the run that stopped the cluster, if this machine has it, and if all nodes are started.
 
     The start has to restore the health that this journal recorded before the stop.
@@ -266,5 +255,5 @@ def find_matching_stop(start: Plan, server: str) -> Contents | None:
         return {step.params.record.at for step in plan.steps_of(WriteRecord.Params)}
 
     # A stop that is repeated without the API reuses the timestamp too, but only the first one saw the cluster running.
-    oldest_first = reversed(runs.journals_of(STOP, server))
+    oldest_first = reversed(runs.journals_of(STOP, app.session.server))
     return next((stop for stop in oldest_first if stop_times(stop.plan) & stop_times(start)), None)

@@ -1,6 +1,6 @@
 """The names, permissions and kinds of runs of `cluster stop` and `cluster start`."""
 
-from orchestrator.features import Command, Feature, Rule, RunKind, Verification
+from orchestrator.features import Assumes, Command, Feature, Rule, RunKind, Verification
 from orchestrator.kube import permissions as need
 
 
@@ -40,19 +40,22 @@ FEATURE = Feature(
     },
     runs={
         "cluster-stop": RunKind(
+            assumes=Assumes.ALL_NODES,
+            why_superseded="commands.cluster.command:why_superseded",
+            cleanup="maintenance.backups.plan:undo",
             verification=Verification.BY_A_LATER_RUN,  # only records the health that the start has to reach
             undo="commands.cluster.plan:undo",
-            resume_wrapper="commands.cluster.cli:resume",
             result="commands.cluster.cli:stop_result",
             undo_result="commands.cluster.cli:undo_result",
         ),
         "cluster-start": RunKind(
+            assumes=Assumes.NOTHING,
+            why_superseded="commands.cluster.command:why_superseded",
             verification=Verification.AFTER_A_REPAIR,  # checks the cluster at the end, but not beforehand
             starts_api=True,
             # The start has to restore the health that was recorded before this stop.
             find_baseline_run="commands.cluster.command:find_matching_stop",
             undo="",  # cannot be undone
-            resume_wrapper="commands.cluster.cli:resume",
             result="commands.cluster.cli:start_result",
         ),
     },

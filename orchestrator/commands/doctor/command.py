@@ -132,12 +132,14 @@ def _check_state() -> Iterator[Finding]:
 
 
 def _check_unfinished_runs() -> Finding:
-    unfinished = [run for run in runs.listing() if run.state in UNFINISHED]
+    unfinished = [run for run in runs.listing() if run.state in UNFINISHED and not (run.scheduled and run.superseded)]
     if not unfinished:
         return checks.passed("unfinished runs", "none")
     first = unfinished[0]
     if first.state == "damaged":
         remedy = f"inspect {runs.directory(first.id)}, and delete it if you no longer need it"
+    elif first.superseded:
+        remedy = f"it is superseded; to clean up: {suggest.orchestrator('undo', first.id, '--abandon')}"
     else:
         resume = suggest.orchestrator("resume", first.id)
         remedy = f"to continue: {resume}\nto undo: {suggest.orchestrator('undo', first.id)}"

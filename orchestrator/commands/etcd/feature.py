@@ -1,10 +1,13 @@
 """The commands, permissions and kinds of runs of `etcd`."""
 
-from orchestrator.features import Command, Feature, RunKind, Verification
+from orchestrator.features import Assumes, Command, Feature, RunKind, Verification
 from orchestrator.kube import permissions as need
 
 #: Only `etcd restore` needs these, to compare workloads and run probe pods. The role for backups omits them.
 _RESTORE_PERMISSIONS = need.only_with("restore", *need.COMPARISON, *need.PROBE)
+
+#: After one of these runs, the data that an earlier restore has staged or kept no longer fits the cluster.
+_CHANGES_OF_ETCD = ("restore", "rebuild", "replace-member", "upgrade", "rollback")
 
 FEATURE = Feature(
     commands=(
@@ -32,9 +35,18 @@ FEATURE = Feature(
     # AFTER_A_REPAIR: the run checks the cluster at its end, but not beforehand, when it may be broken.
     runs={
         "backup": RunKind(
-            undo="maintenance.backups.plan:undo", resume_wrapper="commands.etcd.backup.monitoring:resume"
+            assumes=Assumes.NOTHING,
+            repeated_by_command=True,
+            undo="maintenance.backups.plan:undo",
+            cleanup="maintenance.backups.plan:undo",
+            resume_wrapper="commands.etcd.backup.monitoring:resume",
         ),
         "restore": RunKind(
+            assumes=Assumes.ETCD | Assumes.CONTROL_PLANE,
+            superseded_by=_CHANGES_OF_ETCD,
+            restart="commands.etcd.recovery.restart:restart_restore",
+            cleanup="commands.etcd.restore.plan:discard",
+            needs_journal="commands.etcd.recovery.cleanup:keeps_old_data",
             verification=Verification.AFTER_A_REPAIR,
             undo="commands.etcd.restore.plan:undo",
             undo_restores_data=True,
@@ -45,13 +57,22 @@ FEATURE = Feature(
             result="commands.etcd.recovery.cli:resumed_restore_result",
         ),
         "rebuild": RunKind(
+            assumes=Assumes.ETCD | Assumes.CONTROL_PLANE,
+            superseded_by=_CHANGES_OF_ETCD,
+            cleanup="commands.etcd.restore.plan:undo_staging",
             verification=Verification.AFTER_A_REPAIR,
             undo="commands.etcd.rebuild.plan:undo",
             undo_consequences="commands.etcd.restore.summary:rebuild_undo_consequences",
         ),
+        "confirm": RunKind(assumes=Assumes.NOTHING, repeated_by_command=True),  # `etcd cleanup`
+        "defrag": RunKind(assumes=Assumes.HOSTS),
+        "disarm": RunKind(assumes=Assumes.HOSTS),
         "replace-member": RunKind(
+            assumes=Assumes.HOSTS,
+            needs_journal="commands.etcd.recovery.cleanup:keeps_old_data",
             verification=Verification.AFTER_A_REPAIR,
             undo="commands.etcd.replace_member.plan:undo",
+            cleanup="commands.etcd.replace_member.plan:restart_components",
             result="commands.etcd.recovery.cli:resumed_replacement_result",
         ),
     },

@@ -1,6 +1,6 @@
 """`node`."""
 
-from orchestrator.features import Command, Feature, Holding, RunKind, Verification
+from orchestrator.features import Assumes, Command, Feature, Holding, RunKind, Verification
 from orchestrator.kube import permissions as need
 
 FEATURE = Feature(
@@ -31,6 +31,8 @@ FEATURE = Feature(
     },
     runs={
         "node-add": RunKind(
+            assumes=Assumes.HOSTS | Assumes.NO_NEWER_VERSION,
+            cleanup="maintenance.node_membership.add.plan:cleanup",
             holding=Holding.BY_NAME,  # `hold` only pauses it if this very run was held
             verification=Verification.EACH_NODE,  # check the whole cluster after each node
             undo="maintenance.node_membership.add.plan:undo",
@@ -45,6 +47,9 @@ FEATURE = Feature(
             precheck="maintenance.forecast.command:precheck",
         ),
         "node-run": RunKind(
+            assumes=Assumes.HOSTS,
+            repeated_by_command=True,
+            cleanup="maintenance.host_updates.plan:undo_command",
             holding=Holding.WITH_CLUSTER,  # a `hold` of the cluster pauses it, even if it starts later
             verification=Verification.EACH_NODE,  # check the whole cluster after each node
             undo="maintenance.host_updates.plan:undo_command",
@@ -53,6 +58,7 @@ FEATURE = Feature(
             precheck="maintenance.forecast.command:precheck",
         ),
         "node-lost": RunKind(
+            cleanup="commands.node.lost.plan:undo",
             undo="commands.node.lost.plan:undo",
             prompt_suffix=", and start its pods on other nodes",
             precheck="maintenance.forecast.command:precheck_node_loss",

@@ -1,6 +1,6 @@
 """`os-upgrade`."""
 
-from orchestrator.features import Command, Feature, Holding, RunKind, Verification
+from orchestrator.features import Assumes, Command, Feature, Holding, RunKind, Verification
 from orchestrator.kube.permissions import MAINTENANCE
 
 FEATURE = Feature(
@@ -10,6 +10,7 @@ FEATURE = Feature(
     permissions={"os-upgrade": MAINTENANCE},
     runs={
         "os-upgrade": RunKind(
+            assumes=Assumes.HOSTS,
             holding=Holding.WITH_CLUSTER,  # a `hold` of the cluster pauses it, even if it starts later
             verification=Verification.EACH_NODE,  # check the whole cluster after each node
             # With `--strategy replace`, the run also adds and removes nodes.

@@ -1,11 +1,14 @@
 """`play`."""
 
-from orchestrator.features import Command, Feature, Holding, RunKind
+from orchestrator.features import Assumes, Command, Feature, Holding, RunKind
 
 FEATURE = Feature(
     commands=(Command("play", "Run several commands from a playbook", "commands.play.cli:play"),),
     runs={
         "play": RunKind(
+            assumes=Assumes.NOTHING,  # each of its commands has a run of its own
+            repeated_by_command=True,
+            cleanup="maintenance.playbooks.plan:undo",
             holding=Holding.BY_NAME,  # `hold` only pauses it if this very run was held
             undo="maintenance.playbooks.plan:undo",
             shows_progress=False,  # its commands show their own
@@ -14,6 +17,7 @@ FEATURE = Feature(
         ),
         # `play --fleet`, which starts a "play" run for each cluster.
         "rollout": RunKind(
+            assumes=Assumes.NOTHING,
             undo="",  # it cannot be undone
             shows_progress=False,
             resume_wrapper="commands.play.resume:resume_rollout",

@@ -1,6 +1,6 @@
 """`reboot`."""
 
-from orchestrator.features import Command, Feature, Holding, RunKind, Verification
+from orchestrator.features import Assumes, Command, Feature, Holding, RunKind, Verification
 from orchestrator.kube.permissions import MAINTENANCE
 
 FEATURE = Feature(
@@ -8,6 +8,7 @@ FEATURE = Feature(
     permissions={"reboot": MAINTENANCE},
     runs={
         "reboot": RunKind(
+            assumes=Assumes.HOSTS,
             holding=Holding.WITH_CLUSTER,  # a `hold` of the cluster pauses it, even if it starts later
             verification=Verification.EACH_NODE,  # check the whole cluster after each node
             takes_nodes_out_of_service=True,

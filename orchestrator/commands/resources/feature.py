@@ -1,6 +1,6 @@
 """`resources`."""
 
-from orchestrator.features import Command, Feature, RunKind
+from orchestrator.features import Assumes, Command, Feature, RunKind
 from orchestrator.kube.permissions import rules
 
 FEATURE = Feature(
@@ -32,6 +32,9 @@ FEATURE = Feature(
     },
     runs={
         "resources-restore": RunKind(
+            assumes=Assumes.NOTHING,
+            repeated_by_command=True,
+            cleanup="commands.resources.restore.plan:undo",
             undo="commands.resources.restore.plan:undo",
             result="commands.resources.restore.cli:run_result",
             undo_result="commands.resources.restore.cli:undo_result",

@@ -42,6 +42,9 @@ def resume(run: RunId, accept: Accept = None, quiet: Quiet = False, yes: Yes = F
 
     The run keeps its options. Finished steps are skipped, and each remaining step gets its full timeout again. An etcd
     restore that fails early is undone automatically.
+
+    A run is refused if the cluster or a later run has overtaken it. If it was left over an hour ago, resume shows what
+    remains, and asks. Without a terminal, only a run that discards data needs --yes.
     """
     # `state` is only known for `last`, and is "" for any other name.
     run_or_prefix, state = resolve_last(run, log=discard if quiet else say)

@@ -52,13 +52,17 @@ def runs(context: typer.Context, output: OutputOption = Output.TABLE) -> None:
     document = {
         "kind": "RunList",
         "runs": [
-            {"id": run.id, "state": run.state, "started": utc(run.started), "title": run.title} for run in summaries
+            {"id": run.id, "state": run.state, "started": utc(run.started), "title": run.title}
+            | ({"superseded": run.superseded} if run.superseded else {})
+            for run in summaries
         ],
     }
     show(output, document, table if summaries else _no_runs())
 
 
 def _state(run: engine_runs.RunSummary) -> str:
+    if run.open and run.superseded:
+        return "superseded"
     state = formatting.state(run.state, run.id)
     pid = process_id(run.id, run.state)
     return f"{state} (PID {pid})" if pid else state

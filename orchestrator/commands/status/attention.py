@@ -67,7 +67,7 @@ def findings(overview: Overview) -> Mapping[FindingKind, tuple[str, ...]]:
             f"{each.application.identity.namespace}/{each.application.identity.name}" for each in overview.missing
         ),
         FindingKind.POD_NOT_READY: tuple(pod.key for pod in overview.unready),
-        # Pods that a drain detached from their ReplicaSets, and then did not evict.
+        # Pods that a killed run has detached from their ReplicaSets, or created as probes.
         FindingKind.POD_LEFT_BEHIND: tuple(pod.key for pod in overview.left_behind),
         FindingKind.NODE_LEFT_EXCLUDED: tuple(
             state.node.name for state in overview.nodes if state.left_out_of_balancers

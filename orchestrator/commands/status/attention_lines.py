@@ -15,7 +15,7 @@ from orchestrator.commands.status.overview import (
     NodeState,
     Overview,
 )
-from orchestrator.kube.model import CLUSTER_STOPPED, Pod
+from orchestrator.kube.model import CLUSTER_STOPPED, PROBE_LABEL, Pod
 from orchestrator.kube.versions import Skew
 from orchestrator.maintenance.drain_rules.moved_pods import reattach_command
 from orchestrator.maintenance.drain_rules.placement import OUT_OF_SERVICE
@@ -43,12 +43,6 @@ def attention_lines(overview: Overview, stopped_runs: Mapping[str, str], at: flo
         f" so {count(len(overlap.pods), 'pod')} cannot be evicted ({names(overlap.pods)})"
         for overlap in overview.overlapping
     ]
-    left_behind = [
-        f"pod {pod.key} on {pod.node} was detached from its ReplicaSet by the unfinished run {pod.move_record.run}."
-        f" To reattach it: {reattach_command(pod)}"
-        for pod in overview.left_behind
-        if pod.move_record
-    ]
     is_etcd_unhealthy = overview.etcd.health in (EtcdHealth.DEGRADED, EtcdHealth.FAILING)
     line_groups = (
         list(_control_plane_problems(overview)),
@@ -59,9 +53,19 @@ def attention_lines(overview: Overview, stopped_runs: Mapping[str, str], at: flo
         overlapping,
         [_missing_line(each) for each in overview.missing],
         [_unready_line(pod, at) for pod in overview.unready],
-        left_behind,
+        [_left_behind_line(pod) for pod in overview.left_behind],
     )
     return [line for group in line_groups for line in limited(group, max_rows)]
+
+
+def _left_behind_line(pod: Pod) -> str:
+    if pod.move_record:
+        return (
+            f"pod {pod.key} on {pod.node} was detached from its ReplicaSet by the unfinished run {pod.move_record.run}."
+            f" To reattach it: {reattach_command(pod)}"
+        )
+    delete = suggest.kubectl("delete pods,services -n", pod.namespace, "-l", f"{PROBE_LABEL}={pod.labels[PROBE_LABEL]}")
+    return f"probe pod {pod.key} was left by an unfinished run. To delete it: {delete}"
 
 
 def _blocking_line(pdb: BlockingBudget) -> str:

@@ -21,7 +21,11 @@ from orchestrator.kube.records import Records
 from orchestrator.kube.server_info import ServerInfo
 from orchestrator.maintenance.custom_checks.ask import validate_and_run
 from orchestrator.maintenance.custom_checks.model import HealthCheck
+from orchestrator.maintenance.probe.cleanup_steps import is_probe_of_a_run
 from orchestrator.text import printable_line
+
+#: Without permission to read the lock: a move or a probe takes minutes, so older ones were left behind.
+_MAX_MOVE_S = 900.0
 
 
 def status(app: Connection, checks: Iterable[HealthCheck] = (), *, with_backup: bool = True) -> StatusReport:
@@ -46,6 +50,7 @@ def status(app: Connection, checks: Iterable[HealthCheck] = (), *, with_backup: 
     cluster_overview = replace(
         cluster_overview,
         detached_api_servers=detached,
+        left_behind=_left_behind(app, pods),
         etcd_looks_empty=control_plane.looks_empty(cluster_overview, api_servers),
         outdated_addons=outdated_addons,
         unready=_with_pod_events(reader, cluster_overview.unready),
@@ -84,6 +89,28 @@ def _read_overview(app: Connection, info: ServerInfo, nodes: Sequence[Node], pod
     )
 
 
+def _left_behind(app: Connection, pods: Sequence[Pod]) -> tuple[Pod, ...]:
+    """Return the detached pods and the probe pods of runs that no longer hold the cluster's lock."""
+    found = {pod.uid: pod for pod in pods if _belongs_to_a_run(pod)}
+    if not found:
+        return ()
+    now = app.clock.wall()
+    try:
+        lease = app.read_lease()
+    except ApiForbidden:
+        since = {uid: pod.move_record.at if pod.move_record else pod.created for uid, pod in found.items()}
+        return tuple(pod for uid, pod in found.items() if now - since[uid] > _MAX_MOVE_S)
+    if lease and lease.is_held(now):
+        return ()  # its run is using them, and cleans up after earlier runs
+    # List them again, because the run may just have ended.
+    return tuple(pod for pod in app.read_client.loose_pods() if pod.uid in found and _belongs_to_a_run(pod))
+
+
+def _belongs_to_a_run(pod: Pod) -> bool:
+    is_detached = pod.move_record is not None and not pod.finished
+    return pod.deleting_since is None and (is_detached or is_probe_of_a_run(pod))
+
+
 def _lock_holder(app: Connection) -> LockHolder | None:
     try:
         lease = app.read_lease()
@@ -114,7 +141,7 @@ def _stopped_runs(run_ids: Collection[str]) -> dict[str, str]:
     if not run_ids:
         return {}
     open_runs = (run for run in runs.listing() if run.id in run_ids and run.open and run.state != "running")
-    return {run.id: run.playbook or run.id for run in open_runs}
+    return {run.id: run.playbook or run.id for run in open_runs if not run.superseded}
 
 
 def _with_workload_events(reader: KubeReader, workloads: Iterable[Workload]) -> tuple[Workload, ...]:

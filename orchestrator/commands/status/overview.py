@@ -30,9 +30,6 @@ from orchestrator.maintenance.forecast.facts import ClusterFacts
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.on_demand import opens_on_demand
 
-#: Moving a pod takes minutes. A pod that was detached from its ReplicaSet longer ago was left behind.
-_MAX_MOVE_S = 900.0
-
 
 class PlacementReason(StrEnum):
     """Why a pod runs on a control plane node. The values appear in JSON, so they never change."""
@@ -151,7 +148,7 @@ class Overview:
     unready: tuple[Pod, ...]  # running or pending pods that are not ready
     etcd: EtcdOverview
     missing: tuple[MissingPods, ...] = ()  # applications with fewer pods than desired
-    left_behind: tuple[Pod, ...] = ()  # pods that a drain detached from their ReplicaSets and did not evict
+    left_behind: tuple[Pod, ...] = ()  # by a killed run: pods that it detached from their ReplicaSets, and probe pods
     checks: tuple[CheckResult, ...] = ()  # the user's health checks, and the built-in ones that apply
     #: Nodes whose API server is ready, but is not an endpoint of the `kubernetes` Service.
     detached_api_servers: tuple[str, ...] = ()
@@ -238,7 +235,6 @@ def overview(
         overlapping=_overlaps(active_pods, pdb_index),
         unready=unready,
         etcd=_etcd(active_pods, sorted_nodes, api_check_passes=etcd_check_passes),
-        left_behind=tuple(p for p in active_pods if p.move_record and now - p.move_record.at > _MAX_MOVE_S),
         missing=missing,
     )
 

@@ -73,7 +73,7 @@ def prepare(
     # This comes before the survey, which would otherwise read hosts that are still changing.
     host_findings = _wait_for_idle_hosts(app, requested.node_names, options, say)
     max_unavailable = len(requested.node_names) if options.strategy == "all-at-once" else options.max_unavailable
-    earlier_run = unfinished_run("upgrade", app.session.server)
+    earlier_run = unfinished_run("upgrade", app)
     safeguards = read_safeguards(
         app.reader, options.settings, nodes, max_unavailable=max_unavailable, unfinished=earlier_run
     )

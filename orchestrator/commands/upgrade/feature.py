@@ -4,7 +4,7 @@ A `RunKind` tells the shared code how to verify, resume and undo a run. An upgra
 baseline from before the run after each node. A rollback does so only at the end, because the cluster may be broken.
 """
 
-from orchestrator.features import Command, Feature, Holding, RunKind, Verification
+from orchestrator.features import Assumes, Command, Feature, Holding, RunKind, Verification
 from orchestrator.kube import permissions as need
 
 FEATURE = Feature(
@@ -27,6 +27,8 @@ FEATURE = Feature(
     },
     runs={
         "upgrade": RunKind(
+            assumes=Assumes.HOSTS | Assumes.NO_NEWER_VERSION,
+            needs_journal="maintenance.backups.earlier_runs:has_open_trial",
             holding=Holding.WITH_CLUSTER,  # `hold` pauses it, even if it starts after the hold
             verification=Verification.EACH_NODE,
             # An undo returns nodes to service, and keeps the installed versions.
@@ -37,6 +39,8 @@ FEATURE = Feature(
             result="commands.upgrade.cli:after_resume",
         ),
         "rollback": RunKind(
+            assumes=Assumes.HOSTS,
+            superseded_by=("upgrade",),
             verification=Verification.AFTER_A_REPAIR,
             # Finds the run whose baseline of health the rollback has to reach again.
             find_baseline_run="maintenance.verification.earlier_runs:unfinished_upgrade",

@@ -36,15 +36,20 @@ class ScheduledBackup:
 def unfinished_runs() -> tuple[str, ...]:
     """Return the runs whose snapshots must be kept: incomplete ones, and those of open upgrade trials."""
     listed = runs.listing()
-    upgrades = runs.journals(run for run in listed if run.id.startswith(("upgrade-", "rollback-")))
-    return (*(run.id for run in listed if not run.nothing_to_resume), *_open_trials(upgrades))
+    return (*(run.id for run in listed if not run.nothing_to_resume), *_open_trials(listed))
 
 
-def _open_trials(upgrades: Iterable[journal.Contents]) -> list[str]:
+def has_open_trial(upgrade: journal.Contents) -> bool:
+    """Return whether a run has started a trial that is still open. Only its journal protects its snapshot."""
+    return _starts_trial(upgrade.plan) and upgrade.run in _open_trials(runs.listing())
+
+
+def _open_trials(listed: Iterable[runs.RunSummary]) -> list[str]:
     """Return the runs that started an upgrade trial, unless a later run on this machine has ended it.
 
     During a trial the control plane still emulates the previous minor version, so the upgrade can be rolled back.
     """
+    upgrades = runs.journals(run for run in listed if run.id.startswith(("upgrade-", "rollback-")))
     run_ids_by_server: dict[str, list[str]] = {}
     for upgrade in sorted(upgrades, key=lambda upgrade: upgrade.started):
         server = str(upgrade.meta.get("server"))

@@ -18,7 +18,13 @@ from orchestrator.maintenance.drain.moves.steps import EndMoves
 from orchestrator.maintenance.drain.request_steps import WithdrawRequests
 from orchestrator.maintenance.drain.steps import Drain
 from orchestrator.maintenance.drain_rules.balancer_steps import LeaveBalancers, RejoinBalancers
-from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, Uncordon, UndoCordon, was_unschedulable
+from orchestrator.maintenance.drain_rules.cordon_steps import (
+    Cordon,
+    Uncordon,
+    UndoCordon,
+    inherited_cordon,
+    was_unschedulable,
+)
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
 
@@ -136,7 +142,10 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     lanes = []
     for step in plan.steps_of(Cordon.Params):
         if step.id in history:
-            params = UndoCordon.Params(found_unschedulable=was_unschedulable(history, step.id))
+            params = UndoCordon.Params(
+                found_unschedulable=was_unschedulable(history, step.id),
+                inherited_from=inherited_cordon(history, step.id),
+            )
             lanes.append([build.step(step.node, params, PATCH_TIMEOUT_S)])
     if lanes:
         build.wave(*lanes)

@@ -19,6 +19,7 @@ from orchestrator.engine.plan import (
     Done,
     History,
     Needed,
+    RepeatedRuns,
     Step,
     StepFacts,
     StepParams,
@@ -51,6 +52,13 @@ def was_unschedulable(history: History, cordon_step_id: str) -> bool:
     """Return whether the node was already cordoned when the run reached this cordon step."""
     before = recorded(history, cordon_step_id, CordonFacts)
     return before is not None and before.unschedulable
+
+
+def inherited_cordon(history: History, cordon_step_id: str) -> str:
+    """Return the run whose cordon this step found, if the step's own run has repeated that run; otherwise ""."""
+    before = recorded(history, cordon_step_id, CordonFacts)
+    repeated = recorded(history, RepeatedRuns.NAME, RepeatedRuns)
+    return before.run if before and before.run and repeated and before.run in repeated.runs else ""
 
 
 def describe_cordon(facts: CordonFacts) -> str:
@@ -153,11 +161,14 @@ class UndoCordon(_UncordonStep):
         """Whether the node was unschedulable before the run that is being undone."""
 
         found_unschedulable: bool
+        inherited_from: str = ""  # the superseded run whose cordon that run found, and took over
 
     def decide(self, facts: CordonFacts, step: Step[Params], history: History) -> Decision:
         """Return Needed only if the run cordoned the node and the record still names the run."""
         if not facts.unschedulable:
             return Done("not cordoned")
+        if facts.run and facts.run == step.params.inherited_from:
+            return Needed(f"cordoned by run {facts.run}, which that run has repeated")
         if step.params.found_unschedulable:
             uncordon = suggest.orchestrator("uncordon", step.node)
             return Done(f"it was already {describe_cordon(facts)} before that run; to uncordon it: {uncordon}")

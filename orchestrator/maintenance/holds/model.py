@@ -69,6 +69,12 @@ def decision_for(records: Records, subject: str) -> OperatorDecision | None:
         return OperatorDecision(subject, HoldState.HELD, by="somebody", at=0.0, reason="the record cannot be read")
 
 
+def decisions_in(records: Records) -> tuple[OperatorDecision, ...]:
+    """Return the decisions about all subjects."""
+    subjects = (name.removeprefix("hold.") for name in records if name.startswith("hold."))
+    return tuple(filter(None, (decision_for(records, subject) for subject in subjects)))
+
+
 def blocking_decision(records: Records, subject: str) -> OperatorDecision | None:
     """Return the decision about a subject if it stops the work."""
     hold = decision_for(records, subject)

@@ -173,7 +173,7 @@ def _with_safeguards(
     If the run stops one of several API servers, also add how clients reach the API.
     """
     at_once = min(worker_count, options.max_unavailable)
-    unfinished = unfinished_run(options.kind, app.session.server)
+    unfinished = unfinished_run(options.kind, app)
     safeguards = read_safeguards(
         app.reader, options.settings, cluster.nodes.values(), max_unavailable=at_once, unfinished=unfinished
     )

@@ -111,6 +111,12 @@ class PlayCommand(_Task):
         asks: bool = False  # it would ask for confirmation
         can_be_quiet: bool = False  # it has `--quiet`
 
+        def data_loss(self) -> str:
+            """Return what the step discards."""
+            return (
+                "everything written to the cluster after the snapshot" if self.args[:2] == ("etcd", "restore") else ""
+            )
+
         def line(self, *flags: str) -> list[str]:
             """Return the command line with more flags, which go before the arguments."""
             end_of_flags = self.args.index("--") if "--" in self.args else len(self.args)
@@ -138,7 +144,7 @@ class PlayCommand(_Task):
         if facts.resumable_run:
             # The run recorded its other flags, such as its owner and window. `resume` accepts none of them.
             cluster_flags = [flag for flag in step.params.connection if flag.startswith(_CLUSTER_FLAGS)]
-            args = ["resume", facts.resumable_run, *cluster_flags]
+            args = ["resume", facts.resumable_run, *cluster_flags, "--yes"]  # the playbook is confirmed as a whole
             if self.tools.quiet:
                 args.append("--quiet")
         # A command with its own --quiet stays visible: it only prints what matters, such as an ignored check.
@@ -224,8 +230,9 @@ def _playbook_link(run: StepContext, step: Step[Any]) -> dict[str, str]:
 
 
 def run_of(plan: str, step: str) -> runs.RunSummary | None:
-    """Return the newest run of a command that is this step of a playbook."""
-    return next((run for run in runs.listing() if run.step == f"{plan} {step}"), None)
+    """Return the newest run of a command that is this step of a playbook. A restore's own undo does not count."""
+    of_step = (run for run in runs.listing() if run.step == f"{plan} {step}")
+    return next((run for run in of_step if runs.kind_of(run.id) != "release" or run.open), None)
 
 
 def playbook_variables(plan: Plan) -> dict[str, str]:

@@ -7,9 +7,12 @@ from typing import TYPE_CHECKING
 
 from orchestrator.engine.actions import RunOnce, StepContext
 from orchestrator.engine.plan import Decision, History, Lane, Needed, Plan, Step, StepFacts, StepParams, Wave, recorded
+from orchestrator.kube.model import PROBE_LABEL, Pod
 
 if TYPE_CHECKING:
     from orchestrator.cluster.protocols import ClusterWriter
+
+_OWNER_PREFIX = "run-"
 
 
 class ProbeMark(StepFacts, frozen=True, kw_only=True):
@@ -21,7 +24,12 @@ class ProbeMark(StepFacts, frozen=True, kw_only=True):
 def probe_owner(run: str, step_id: str) -> str:
     """Return the label value of a step's probe objects. It is also the name of the step's `ProbeMark`."""
     digest = hashlib.sha256(f"{run} {step_id}".encode()).hexdigest()
-    return f"run-{digest[:16]}"
+    return f"{_OWNER_PREFIX}{digest[:16]}"
+
+
+def is_probe_of_a_run(pod: Pod) -> bool:
+    """Return whether a run created this probe pod. Commands that only read create theirs without the cluster's lock."""
+    return pod.labels.get(PROBE_LABEL, "").startswith(_OWNER_PREFIX)
 
 
 def may_have_objects(history: History, owner: str) -> bool:

@@ -13,6 +13,8 @@ class RunShape(Shape):
     state: str
     started: str  # When the run started. For a damaged run: when its directory last changed.
     title: str  # What the run does. Empty for a damaged run.
+    #: Only if the cluster or a later run is known to have [overtaken](../concepts/runs.md#old-runs) the run: how.
+    superseded: str | None = None
 
 
 class RunList(Document):

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from orchestrator import suggest
+from orchestrator.cluster.connection import Connection
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Contents
 from orchestrator.engine.plan import Plan, StepParams
@@ -18,25 +19,34 @@ from orchestrator.maintenance.custom_checks.model import CheckResult, HealthChec
 from orchestrator.maintenance.custom_checks.preflight import BROKEN_SINCE_EARLIER_RUN
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.maintenance.health.steps import HealthGate
+from orchestrator.maintenance.stored_runs import validity
 from orchestrator.maintenance.verification import notes
 from orchestrator.maintenance.verification.notes import RunBaseline
 from orchestrator.maintenance.verification.soak_steps import Soak
 from orchestrator.maintenance.verification.steps import ProbeNode, VerifyCluster
 
 _CHECK_ACTIONS = frozenset({HealthGate.name, ProbeNode.name, VerifyCluster.name, Soak.name})
+_BASELINE_VALID_S = 24 * 3600.0
 
 
-def unfinished_run(kind: str, server: str) -> Contents | None:
-    """Return the cluster's last run of this kind, if it stopped in the middle of a step, or failed."""
+def unfinished_run(kind: str, app: Connection) -> Contents | None:
+    """Return the cluster's last run of this kind, if it stopped in the middle of a step, or failed.
+
+    A superseded run does not count. After a day, only a failed health check does: other things break meanwhile.
+    """
     # The first step records the baseline, so a run that has finished no step has nothing to carry over.
-    last = next(filter(_has_finished_a_step, runs.journals_of(kind, server)), None)
-    if last is None:
-        return None
-    succeeded_or_was_undone = last.ended
-    if succeeded_or_was_undone:
+    last = next(filter(_has_finished_a_step, runs.journals_of(kind, app.session.server)), None)
+    if last is None or last.ended or last.superseded:
         return None
     stopped_within_step = bool(_unfinished_actions(last))
-    return last if stopped_within_step or last.state == "failed" else None
+    is_recent = app.clock.wall() - last.active_at <= _BASELINE_VALID_S
+    if not _has_failed_a_check(last) and not (is_recent and (stopped_within_step or last.state == "failed")):
+        return None
+    return None if validity.check(app, last).reasons else last
+
+
+def _has_failed_a_check(run: Contents) -> bool:
+    return run.state == "failed" and bool(_unfinished_actions(run) & _CHECK_ACTIONS)
 
 
 def _has_finished_a_step(run: Contents) -> bool:
@@ -50,9 +60,9 @@ def _unfinished_actions(run: Contents) -> set[str]:
     return {step.action for step in begun if step.id not in finished_step_ids}
 
 
-def unfinished_upgrade(rollback: Plan, server: str) -> Contents | None:
+def unfinished_upgrade(rollback: Plan, app: Connection) -> Contents | None:
     """Return the unfinished upgrade, if this rollback can be expected to restore the health from before it."""
-    upgrade = unfinished_run("upgrade", server)
+    upgrade = unfinished_run("upgrade", app)
     if upgrade is None:
         return None
     stopped_in_verification = bool(_unfinished_actions(upgrade) & {VerifyCluster.name, Soak.name})
@@ -79,8 +89,7 @@ def inherited_baseline(run: Contents) -> RunBaseline | None:
 def refuse_if_unverified(run: Contents) -> None:
     """Raise Refused if a run has changed nodes and then failed a check. For a command that finds no work left."""
     baseline = inherited_baseline(run)
-    failed_in_check = run.state == "failed" and bool(_unfinished_actions(run) & _CHECK_ACTIONS)
-    if failed_in_check and baseline and baseline.changed_nodes:
+    if _has_failed_a_check(run) and baseline and baseline.changed_nodes:
         raise Refused(
             f"run {run.run} left the cluster unhealthy, and has not been verified since",
             remedy=f"to check again: {suggest.orchestrator('resume', run.run)}\n"

@@ -19,6 +19,11 @@ def back_up(simulation):
     simulation.site.revision = LATER_REVISION
 
 
+def supersede_a_restore(simulation):
+    killed(RESTORE, after="restore_data", first=back_up)(simulation)
+    simulation.site.members.use_token("restored by somebody else")
+
+
 def has_no_snapshot_on_a_host(site):
     return not any(path.endswith("-before.db") for host in site.planes() for path in host.files)
 
@@ -173,6 +178,9 @@ OPERATIONS = {
     "restore after an upgrade": Operation(f"{RESTORE} --from ./backups", is_restored, back_up_and_upgrade, NEW, ONE),
     "undo of a restore": Operation(UNDO, has_its_old_data, restore, site=THREE),
     "undo of a snapshot": Operation(UNDO, has_no_snapshot_on_a_host, killed(RESTORE, after="save", first=back_up)),
+    "cleanup of a superseded restore": Operation(
+        "undo {run} --abandon --yes", lambda site: not site.machines["cp-1"].etcd.staged, supersede_a_restore
+    ),
     "cleanup of a restore": Operation("etcd cleanup {run} --yes", has_one_copy_of_the_data, restore),
     "disarm": Operation("etcd disarm --yes", is_defragmented_without_an_alarm, raise_an_alarm, site=THREE),
     "member replacement": Operation(REPLACE_MEMBER, has_a_new_member, damage_a_member, site=THREE),

@@ -35,6 +35,8 @@ from orchestrator.maintenance.backups.recovery_archive import RecoverySet
 from orchestrator.maintenance.backups.recovery_set import NewMember, provider_id_for
 from orchestrator.maintenance.backups.repository import Repository
 from orchestrator.maintenance.components.static_pod_steps import ControlPlane
+from orchestrator.maintenance.holds.local import local_cluster_hold
+from orchestrator.maintenance.holds.model import OperatorDecision
 from orchestrator.output.text import count
 
 
@@ -67,12 +69,14 @@ def prepare(
         say(f"Checking {count(len(members), 'machine')}")
         check_machines(app, backup.recovery, snapshot, members, plan_name)
 
-        plan = _build_plan(plan_name, backup, control_planes)
+        plan = _build_plan(plan_name, backup, control_planes, local_cluster_hold(app.session))
         summary = rebuild_summary(plan, snapshot.display_name, snapshot.record, accepted=accept, now=app.clock.wall())
         return PreparedPlan(plan_name, plan, warnings, summary)
 
 
-def _build_plan(plan_name: str, backup: RebuildSource, control_planes: Sequence[ControlPlane]) -> Plan:
+def _build_plan(
+    plan_name: str, backup: RebuildSource, control_planes: Sequence[ControlPlane], local_hold: OperatorDecision | None
+) -> Plan:
     snapshot = backup.snapshot
     upload_params = UploadFiles.Params(
         plan=plan_name,
@@ -91,7 +95,12 @@ def _build_plan(plan_name: str, backup: RebuildSource, control_planes: Sequence[
     )
     revision = snapshot.metadata.revision + LARGE_REVISION_BUMP
     return planner.rebuild(
-        control_planes, upload_params, restore_params, snapshot=snapshot.display_name, revision=revision
+        control_planes,
+        upload_params,
+        restore_params,
+        snapshot=snapshot.display_name,
+        revision=revision,
+        local_hold=local_hold,
     )
 
 

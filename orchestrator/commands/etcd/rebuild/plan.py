@@ -13,6 +13,8 @@ from orchestrator.commands.etcd.restore.plan import FILE_S, ControlPlaneBuilder
 from orchestrator.engine.plan import History, Plan, Step
 from orchestrator.maintenance.backups.steps import UnstageFiles
 from orchestrator.maintenance.components.static_pod_steps import ControlPlane, StartStaticPods
+from orchestrator.maintenance.holds.model import OperatorDecision
+from orchestrator.maintenance.holds.steps import KeepHolds
 from orchestrator.maintenance.rolling.steps import TidyHost
 
 KIND = "rebuild"
@@ -32,6 +34,7 @@ def rebuild(
     *,
     snapshot: str,
     revision: int,
+    local_hold: OperatorDecision | None = None,
 ) -> Plan:
     """Prepare each machine independently; then start etcd everywhere, then the API servers, then their clients.
 
@@ -47,6 +50,7 @@ def rebuild(
 
     build.wave(*(prepare(control_plane.name) for control_plane in control_planes))
     build.start_all(revision)
+    build.on_first_member(KeepHolds.Params(local_hold=local_hold), FILE_S)
     build.on_members(steps.FinishRebuild.Params(), KUBELET_S)
     build.on_first_member(steps.WaitForNodes.Params(expected_nodes=build.etcd_nodes), NODES_S)
     build.clean_up()

@@ -27,7 +27,7 @@ from orchestrator.commands.etcd.rebuild.facts import (
 from orchestrator.commands.etcd.restore.steps import RestoredMemberParams
 from orchestrator.engine.actions import StepContext, Tools, Wait
 from orchestrator.engine.host import plan_directory
-from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step, StepFacts
+from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step, StepEffect, StepFacts
 from orchestrator.errors import FactUnreadable
 from orchestrator.maintenance.backup_store.encryption import decrypt_to_memory
 from orchestrator.maintenance.backups import recovery_archive
@@ -196,6 +196,7 @@ class RestoreMemberData(MachineStep):
     script_text = script(__file__, "restore_data.sh")
 
     class Params(RestoredMemberParams, frozen=True):
+        CHANGES = StepEffect.DATA
         LOCK_LOCATION = "host"  # the run's lock is on a host's disk, because the API cannot store it
 
     def decide(self, facts: MachineState, step: Step[Params], history: History) -> Decision:
@@ -246,6 +247,10 @@ class UndoRebuild(MachineStep):
 
     class Params(MachineParams, frozen=True, kw_only=True):
         keep: bool  # etcd ran on the data, so it is moved aside
+
+        def data_loss(self) -> str:
+            """Return what the step discards."""
+            return "the control plane, with everything written since the rebuild" if self.keep else ""
 
     def decide(self, facts: MachineState, step: Step[Params], history: History) -> Decision:
         if not facts.claimed:

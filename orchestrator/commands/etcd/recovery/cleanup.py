@@ -10,12 +10,13 @@ from orchestrator.commands.etcd.replace_member import plan as replacements
 from orchestrator.commands.etcd.restore import plan as restores
 from orchestrator.commands.etcd.restore.steps import DeleteOldData
 from orchestrator.engine import journal, runs
-from orchestrator.engine.plan import Plan
+from orchestrator.engine.plan import Plan, StepFacts
 from orchestrator.errors import BadUsage, Refused
 
 _CLEANUP_PLANNERS = {restores.KIND: restores.cleanup, replacements.KIND: replacements.cleanup}
 #: The kinds of runs that keep old data.
 KINDS = tuple(_CLEANUP_PLANNERS)
+_CLEANED_UP = "cleaned up"
 
 
 def cleanup_plan(app: Connection, name: str, kinds: Collection[str] = KINDS) -> Plan:
@@ -28,18 +29,30 @@ def cleanup_plan(app: Connection, name: str, kinds: Collection[str] = KINDS) -> 
             f"{run_id} is not a run of {commands}", remedy=f"to find the run: {suggest.orchestrator('runs')}"
         )
     was_undone = run_journal.last == "released"  # the last entry of an undone run
-    if was_undone:
+    if was_undone and not run_journal.superseded:  # a superseded run is only closed, and keeps its old data
         raise Refused(
             f"{run_id} was undone, so its old data is in use again",
             remedy=f"to see which directories are left: {suggest.orchestrator('help disaster-recovery')}",
         )
-    if not run_journal.ended:
+    if not run_journal.ended and not run_journal.superseded:
         raise Refused(
             f"{run_id} has not finished, so its old data is still needed",
             remedy=f"finish it first: {suggest.orchestrator('resume', run_id)}",
         )
     app.use_cluster_of_run(run_journal)
     return _CLEANUP_PLANNERS[run_journal.plan.kind](run_id, run_journal.plan)
+
+
+def record_cleanup(app: Connection, run: str) -> None:
+    """Note in a run's journal that its old data is gone."""
+    with runs.open_journal(run, app.clock.wall) as run_journal:
+        run_journal.note(_CLEANED_UP, StepFacts())
+
+
+def keeps_old_data(run: journal.Contents) -> bool:
+    """Return whether `etcd cleanup` still needs the journal of a completed run."""
+    was_undone = run.last == "released" and not run.superseded
+    return run.history.has_started and not was_undone and _CLEANED_UP not in run.history
 
 
 def summary(plan: Plan, cluster: str) -> str:

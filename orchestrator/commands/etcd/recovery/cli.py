@@ -40,6 +40,7 @@ from orchestrator.commands.etcd.restore import output as report
 from orchestrator.commands.etcd.restore import plan as planner
 from orchestrator.commands.etcd.restore import staging, verify
 from orchestrator.commands.etcd.restore.options import DEFAULT_NEW_DATA_DIR, RestoreOptions
+from orchestrator.engine import runs
 from orchestrator.errors import BadUsage, GoalNotReached, Interrupted, Locked, OrchestratorError
 from orchestrator.maintenance.backups.repository import Repository
 from orchestrator.operations import WORK_NEEDED, App, RunOutcome
@@ -266,10 +267,12 @@ def cleanup(run: RunId, *, common: Common) -> None:
 
 def _delete_old_data(app: App, run: str, output: Output, *, kinds: Collection[str]) -> None:
     """Delete the old data of a run of one of these kinds, and show the result."""
+    run = runs.resolve(run)  # once: the cleanup becomes the newest run
     plan = cleanups.cleanup_plan(app, run, kinds)
     outcome = perform.run_plan(app, plan, summary=cleanups.summary(plan, app.cluster_label))
     if app.settings.dry_run is DryRun.NONE:
         verify.delete_comparison(app, plan)  # the local file that lists what the restore changed
+        cleanups.record_cleanup(app, run)
     is_preview = outcome.exit_code == WORK_NEEDED
     text = "" if is_preview else cleanups.result_text(plan, has_run=bool(outcome.run))
     perform.finish(app, outcome, output, json_outcome=_CLEANED_UP_IN_JSON, node_verb="cleaned up", result_text=text)

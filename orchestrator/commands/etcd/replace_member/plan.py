@@ -132,8 +132,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
 
     If the journal does not show it, the first step asks etcd.
     """
-    stopped = [step for step in plan.steps_of(steps.StopComponents.Params) if step.id in history]
-    names = tuple(dict.fromkeys(name for step in stopped for name in step.params.names))
+    names = _stopped_components(plan, history)
     if not names:
         return Plan("release", f"release {run}", waves=())
     node, member = _node_and_member(plan)
@@ -149,6 +148,21 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     build.add(node, steps.ReturnStaticPods.Params(names=names), START_S)
     build.add(next(plan.steps_of(TakeSnapshot.Params)).node, TidyHost.Params(), FILE_S)
     return build.plan("release", f"release {run}")
+
+
+def restart_components(run: str, plan: Plan, history: History) -> Plan:
+    """Clean up after a superseded replacement: start what it has stopped, unless it has set the member's data aside."""
+    node, member = _node_and_member(plan)
+    build = _MemberPlanBuilder(member, undone_run=run)
+    names = _stopped_components(plan, history)
+    if names and not any(step.id in history for step in plan.steps_of(steps.SetDataAside.Params)):
+        build.add(node, steps.ReturnStaticPods.Params(names=names), START_S)
+    return build.plan("release", f"release {run}")
+
+
+def _stopped_components(plan: Plan, history: History) -> tuple[str, ...]:
+    stopped = (step for step in plan.steps_of(steps.StopComponents.Params) if step.id in history)
+    return tuple(dict.fromkeys(name for step in stopped for name in step.params.names))
 
 
 def _has_changed_members(plan: Plan, history: History) -> bool:

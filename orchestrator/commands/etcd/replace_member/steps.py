@@ -21,7 +21,7 @@ from orchestrator.cluster.layouts import ask_privately
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.etcd.restore.steps import WaitForQuorum
 from orchestrator.engine.actions import StepContext
-from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step
+from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step, StepEffect
 from orchestrator.errors import FactUnreadable, Refused
 from orchestrator.maintenance.components import static_pod_steps as static_pods
 from orchestrator.maintenance.components.static_pod_steps import Arguments, StaticPodFacts
@@ -128,6 +128,8 @@ class SetDataAside(MemberHostStep):
     script_text = script(__file__, "set_data_aside.sh")
 
     class Params(MemberParams, frozen=True):
+        CHANGES = StepEffect.MEMBER_DATA
+
         stop_step_id: str = msgspec.field(name="stopped")
 
     def decide(self, facts: MemberHostFacts, step: Step[Params], history: History) -> Decision:
@@ -148,6 +150,8 @@ class RemoveMember(MemberListStep):
     label = "remove the old member"
 
     class Params(MemberParams, frozen=True):
+        CHANGES = StepEffect.MEMBER
+
         stop_step_id: str = msgspec.field(name="stopped")
 
     class Facts(MemberListFacts, frozen=True, kw_only=True):

@@ -49,6 +49,7 @@ from orchestrator.maintenance.etcd.hosts import (
     manifests_to_put_back,
 )
 from orchestrator.maintenance.findings import refuse_unaccepted, worst_first
+from orchestrator.maintenance.holds.local import local_cluster_hold
 from orchestrator.maintenance.snapshot_format.contents import kubeadm_configuration
 
 
@@ -133,12 +134,13 @@ def _build_plan(app: Connection, situation: RestoreSituation, repository: Reposi
         new_data_dir=situation.options.target,
     )
     backup_file = f"{plan_name}-before.db" if situation.backup_source else ""
+    given_args = situation.options.diff_args
     compare_params = CompareStates.Params(
         backup_file=backup_file,
         restored_file=stage_params.file,
         trailer=verified.has_checksum,
         snapshot_name=verified.record.name if verified.record else Path(situation.options.snapshot).name,
-        diff_args=_diff_arguments(verified, repository),
+        diff_args=_diff_arguments(verified, repository) if given_args is None else given_args,
         skipped_nodes=situation.options.skipped_nodes,
         has_other_ca=has_other_ca(situation.hosts, verified),
     )
@@ -151,6 +153,7 @@ def _build_plan(app: Connection, situation: RestoreSituation, repository: Reposi
         recorded_hosts=recorded_hosts(app, situation.hosts),
         moved_manifests={node: manifests_to_put_back(host) for node, host in situation.hosts.items()},
         keep_version_params=keep_version_params,
+        local_hold=local_cluster_hold(app.session),
     )
     return plan, warnings
 

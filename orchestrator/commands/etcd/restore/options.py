@@ -27,6 +27,8 @@ class RestoreOptions:
     skipped_nodes: tuple[str, ...] = ()  # control plane nodes that are permanently gone
     accept: tuple[str, ...] = ()  # the values of --accept; see `ACCEPTABLE`
     target: str = ""  # a new directory for the restored data; "" to replace the old data
+    #: If `snapshot` is a temporary copy: the arguments with which `etcd diff` finds the original.
+    diff_args: tuple[str, ...] | None = None
 
     def validated(self) -> RestoreOptions:
         """Return the options with --accept spelled as in `ACCEPTABLE`. Raise BadUsage for an invalid value."""

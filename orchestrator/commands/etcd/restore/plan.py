@@ -32,6 +32,8 @@ from orchestrator.maintenance.components.static_pod_steps import (
 )
 from orchestrator.maintenance.etcd.hosts import MovedManifest
 from orchestrator.maintenance.health.steps import HealthGate
+from orchestrator.maintenance.holds.model import OperatorDecision
+from orchestrator.maintenance.holds.steps import KeepHolds, NoteHolds
 from orchestrator.maintenance.rolling.steps import TidyHost
 
 KIND = "restore"
@@ -50,7 +52,7 @@ ANY_REVISION = 0
 LARGE_REVISION_BUMP = 1_000_000_000
 
 
-def restore(
+def restore(  # noqa: PLR0913  keyword arguments with defaults
     control_planes: Sequence[ControlPlane],
     stage_params: steps.StageData.Params,
     compare_params: steps.CompareStates.Params,
@@ -60,6 +62,7 @@ def restore(
     recorded_hosts: tuple[RecordedHost, ...] = (),  # for the record of that backup
     moved_manifests: Mapping[str, Sequence[MovedManifest]] | None = None,  # those moved away by hand, by node
     keep_version_params: KeepKubeadmVersion.Params | None = None,  # only if the snapshot has a different version
+    local_hold: OperatorDecision | None = None,
 ) -> Plan:
     """Build the plan of a restore. All control plane nodes finish a step before the next one begins."""
     # Source: etcd's documentation, "Disaster recovery": every member is restored from the same file, and all start as a
@@ -79,12 +82,14 @@ def restore(
     # Before every other change: an undo starts all components, and needs their manifests.
     build.collect_manifests(moved_manifests or {})
     build.on_members(stage_params, STAGE_S)  # next to the live data, while etcd is still up
+    build.on_first_member(NoteHolds.Params(), FILE_S)
     build.stop_all()  # API servers and their clients, then etcd
     build.on_members(
         lambda host: steps.SwapData.Params(stop_step_id=build.latest(host.name, StopStaticPods.Params)),
         SWAP_S,
     )
     build.start_all(revision)  # etcd, API servers, their clients
+    build.on_first_member(KeepHolds.Params(local_hold=local_hold), FILE_S)
     if data_dir := _data_dir_for_kubeadm_config(control_planes, new_dir=stage_params.new_data_dir):
         build.on_first_member(steps.UpdateKubeadmDataDir.Params(path=data_dir), FILE_S)
     if keep_version_params:
@@ -249,7 +254,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     """Put the old data back, and start the control plane on it."""
     has_changed_hosts = any(step.id in history for step in plan.steps() if step.action.startswith("restore."))
     if not has_changed_hosts:
-        return _undo_staging(run, plan)
+        return undo_staging(run, plan, history)
     control_planes, stage_params = _read_restore_plan(plan)
     build = ControlPlaneBuilder(
         stage_params.plan, control_planes, new_data_dir=stage_params.new_data_dir, undone_run=run
@@ -266,6 +271,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
         build.on_members(steps.RequireKeptData.Params(has_backup=had_healthy_member), FILE_S)
         if use_bumped_copy:
             _copy_old_data(build, stage_params, backup_node)  # while the restored cluster is still up
+        build.on_first_member(NoteHolds.Params(), FILE_S)
         build.stop_all(for_undo=True)
     build.on_members(
         lambda host: steps.PutOldDataBack.Params(
@@ -276,6 +282,8 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
         SWAP_S,
     )
     build.start_all(ANY_REVISION)
+    if etcd_was_started:
+        build.on_first_member(KeepHolds.Params(), FILE_S)
     if stage_params.new_data_dir:
         # Make sure that kubeadm-config has the original directory. The step does nothing if it already does.
         original_data_dir = stage_params.link or stage_params.data_dir
@@ -284,12 +292,38 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     return build.plan("release", f"release {run}")
 
 
-def _undo_staging(run: str, plan: Plan) -> Plan:
+def undo_staging(run: str, plan: Plan, _history: History) -> Plan:
     """Only delete the unencrypted copy of the snapshot on this machine."""
     build = PlanBuilder(undone_run=run, without_api=True, lock_node=min(plan.nodes()))
     for step in plan.steps_of(UnstageFiles.Params):
         build.add(step.node, UnstageFiles.Params(plan=step.params.plan), FILE_S)
     return build.plan("release", f"release {run}")
+
+
+def discard(run: str, plan: Plan, history: History) -> Plan:
+    """Clean up after a superseded restore. The data that etcd runs on stays, and so does any old data."""
+    if not any(step.id in history for step in plan.steps_of(steps.StageData.Params)):
+        return undo_staging(run, plan, history)
+    control_planes, stage_params = _read_restore_plan(plan)
+    build = ControlPlaneBuilder(
+        stage_params.plan, control_planes, new_data_dir=stage_params.new_data_dir, undone_run=run
+    )
+    if not has_begun_swap(plan, history):
+        build.on_members(steps.DiscardStagedData.Params(), SWAP_S)
+        for stop in reversed(stop_steps(plan, history)):
+            build.add(stop.node, StartStaticPods.Params(names=stop.params.names), START_S)
+    build.on_first_member(UnstageFiles.Params(), FILE_S)
+    return build.plan("release", f"release {run}")
+
+
+def has_begun_swap(plan: Plan, history: History) -> bool:
+    """Return whether any host may have set its old data aside."""
+    return any(step.id in history for step in plan.steps_of(steps.SwapData.Params))
+
+
+def stop_steps(plan: Plan, history: History) -> list[Step[StopStaticPods.Params]]:
+    """Return the steps that have begun to stop components."""
+    return [step for step in plan.steps_of(StopStaticPods.Params) if step.id in history]
 
 
 def _copy_old_data(build: ControlPlaneBuilder, stage_params: steps.StageData.Params, source: str) -> None:

@@ -32,6 +32,7 @@ from orchestrator.engine.plan import (
     Needed,
     Plan,
     Step,
+    StepEffect,
     StepFacts,
     StepParams,
 )
@@ -50,6 +51,7 @@ from orchestrator.maintenance.etcd.member_changes import ETCDCTL
 from orchestrator.maintenance.etcd.members import NOSPACE, EtcdFacts, find_problems, keys_differ, serves_reads_despite
 from orchestrator.maintenance.etcd.queries import ETCD_HASH
 from orchestrator.maintenance.etcd.quorum import read_members
+from orchestrator.maintenance.rolling.steps import left_on_host
 from orchestrator.maintenance.snapshot_format import diff
 from orchestrator.maintenance.snapshot_format.diff import RestoreDiff
 from orchestrator.shell import invocation, script
@@ -154,7 +156,13 @@ class SwapData(HostStep):
     script_text = script(__file__, "swap_data.sh")
 
     class Params(HostParams, frozen=True):
+        CHANGES = StepEffect.DATA
+
         stop_step_id: str = msgspec.field(name="stopped")  # the step that stopped etcd
+
+        def data_loss(self) -> str:
+            """Return what the step discards."""
+            return "everything written to the cluster after the snapshot"
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         if _is_swapped_in(facts) and facts.manifest_uses_restored_dir:
@@ -178,6 +186,10 @@ class DeleteOldData(HostStep):
 
     class Params(HostParams, frozen=True):
         NEEDS_CONFIRMATION = True  # the operator must confirm the plan, even for a single node
+
+        def data_loss(self) -> str:
+            """Return what the step discards."""
+            return "etcd's data from before the restore"
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         if not facts.old_data_saved and not facts.deletion_started:
@@ -466,11 +478,16 @@ class PutOldDataBack(HostStep):
     script_text = script(__file__, "put_old_data_back.sh")
 
     class Params(HostParams, frozen=True):
+        CHANGES = StepEffect.DATA
         ASKS_ON_A_TERMINAL = True
 
         stop_step_id: str = msgspec.field(name="stopped")  # the step that stopped etcd; "" if there is none
         use_bumped_copy: bool = msgspec.field(name="raised")  # the copy of the old data that has a higher revision
         etcd_was_started: bool = msgspec.field(name="served")  # on the restored data
+
+        def data_loss(self) -> str:
+            """Return what the step discards."""
+            return "everything written to the cluster since the restore" if self.etcd_was_started else ""
 
     def decide(self, facts: StaticPodFacts, step: Step[Params], history: History) -> Decision:
         if not facts.old_data_saved and not facts.has_staging_dir:
@@ -485,3 +502,33 @@ class PutOldDataBack(HostStep):
             "raised": "yes" if step.params.use_bumped_copy else "no",
             "served": "yes" if step.params.etcd_was_started else "no",
         }
+
+
+class DiscardStagedData(HostStep):
+    """Delete the restored data of a superseded run that has not swapped it in. A dead host must not block that."""
+
+    name = "restore.discard"
+    label = "delete the restored copy"
+    script_text = PutOldDataBack.script_text
+
+    class Params(HostParams, frozen=True):
+        LOCK_LOCATION = "api"  # nothing stops, and the host that had the run's lock may be gone
+
+    class Facts(StaticPodFacts, frozen=True, kw_only=True):
+        connection_error: str = ""  # why the host is unreachable
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        try:
+            return self.Facts(**msgspec.structs.asdict(super().probe(reader, step)))
+        except HostError as err:
+            return self.Facts(connection_error=str(err))
+
+    def decide(self, facts: Any, step: Step[Params], history: History) -> Decision:
+        if facts.connection_error:
+            return left_on_host(step, f"a restored copy of {step.params.data_dir}", facts.connection_error)
+        if facts.has_staging_dir and not facts.old_data_saved:
+            return Needed("remove the restored copy")
+        return Done("no restored copy is waiting")
+
+    def arguments(self, step: Step[Params], facts: StaticPodFacts) -> Arguments:
+        return {"raised": "no", "served": "no"}

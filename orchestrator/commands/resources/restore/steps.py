@@ -67,6 +67,10 @@ class ApplyObjects(Converge):
         objects: int  # how many the wave has
         existing: str  # what to do with objects that exist: `skip`, `update` or `recreate`
 
+        def data_loss(self) -> str:
+            """Return what the step discards."""
+            return "changes to the objects that exist" if self.existing != "skip" else ""
+
     class Facts(StepFacts, frozen=True, kw_only=True):
         done: int  # the number of the wave's objects that have a result
         copies: bool  # this machine still has the objects

@@ -119,7 +119,7 @@ def prepare(
 
 def _with_cleanup_and_forecast(app: Connection, prepared: PreparedRollback) -> PreparedRollback:
     plan = prepared.plan
-    if upgrade := unfinished_run("upgrade", app.session.server):
+    if upgrade := unfinished_run("upgrade", app):
         plan = with_upgrade_cleanup(plan, upgrade.plan)
     return replace(prepared, plan=plan, findings=tuple(forecast_findings(read_and_forecast(app, plan))))
 

@@ -95,6 +95,10 @@ class RollBackStaticPods(Converge):
             """Whether older data replaces the etcd member's current data."""
             return bool(self.etcd_data_copy)
 
+        def data_loss(self) -> str:
+            """Return what the step discards."""
+            return "everything written to the cluster since the upgrade" if self.restores_etcd_data else ""
+
         @property
         def downgrades_etcd(self) -> bool:
             """Whether etcd gets its older manifest, too."""

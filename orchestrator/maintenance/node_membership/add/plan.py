@@ -160,6 +160,16 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
     return build.plan("release", f"release {run}")  # journals call an undo "release"
 
 
+def cleanup(run: str, plan: Plan, history: History) -> Plan:
+    """Clean the hosts that have not begun to join. The others may have become ordinary nodes since."""
+    joining = {step.node for step in plan.steps_of(JoinCluster.Params) if step.id in history}
+    build = PlanBuilder(undone_run=run)
+    for step in plan.steps_of(PrepareMachine.Params):
+        if step.id in history and step.node not in joining:
+            build.add(step.node, _undo_params(step.params), UNDO_S)
+    return build.plan("release", f"release {run}")
+
+
 def _undo_params(prepared: PrepareMachine.Params) -> UndoMachine.Params:
     """Copy the parameters of the step that prepared the host, except `undone_run`, which the builder sets."""
     fields = [name for name in UndoMachine.Params.__struct_fields__ if name != "undone_run"]

@@ -32,6 +32,7 @@ from orchestrator.engine.plan import (
     History,
     Needed,
     Step,
+    StepEffect,
     StepFacts,
     StepParams,
     recorded,
@@ -234,6 +235,8 @@ class JoinCluster(Converge):
 
     class Params(AddParams, frozen=True, kw_only=True):
         """What the new node gets."""
+
+        CHANGES = StepEffect.NODE
 
         RESULT_VERB = "added"  # what the run reports for this node
 

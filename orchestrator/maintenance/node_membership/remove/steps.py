@@ -20,7 +20,18 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId
 from orchestrator.engine.actions import Converge, StepContext, Tools
 from orchestrator.engine.host import check_result
 from orchestrator.engine.parallel import attempt_all
-from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step, StepFacts, StepParams, recorded
+from orchestrator.engine.plan import (
+    Blocked,
+    Decision,
+    Done,
+    History,
+    Needed,
+    Step,
+    StepEffect,
+    StepFacts,
+    StepParams,
+    recorded,
+)
 from orchestrator.errors import FactUnreadable
 from orchestrator.maintenance.api_address.steps import start_keepalived
 from orchestrator.maintenance.api_address.survey import read_addresses
@@ -114,6 +125,8 @@ class LeaveEtcd(MemberListStep):
 
     class Params(MemberParams, frozen=True):
         """The node's member. `old_ids` has its ids when the plan was made; `others` is filled in at run time."""
+
+        CHANGES = StepEffect.MEMBER
 
         unreachable: bool = False  # the host is down
 
@@ -215,6 +228,10 @@ class ResetHost(Converge):
 
     class Params(StepParams, frozen=True):
         drain_step_id: str = msgspec.field(name="drained")
+
+        def data_loss(self) -> str:
+            """Return what the step discards."""
+            return "what Kubernetes has stored on the nodes that are reset"
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         left: list[str] = []  # the files and processes of Kubernetes on the host
@@ -324,6 +341,8 @@ class DeleteNode(Converge):
 
     class Params(StepParams, frozen=True):
         """No parameters: the step's node is deleted."""
+
+        CHANGES = StepEffect.NODE
 
         NEEDS_CONFIRMATION = True  # the user must confirm the plan, even for a single node
         RESULT_VERB = "removed"  # what the run reports for this node

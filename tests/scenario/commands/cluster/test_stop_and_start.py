@@ -611,7 +611,7 @@ def test_after_a_start_there_is_nothing_to_resume(run, cluster):
 
     said = run(cluster, *RESUME, code=20)
 
-    assert said.index("nothing to resume") < said.index("orchestrator cluster stop --no-snapshot")
+    assert said.index("has been started since") < said.index("orchestrator cluster stop --no-snapshot")
     assert state(cluster) == before
 
 

@@ -17,6 +17,7 @@ from orchestrator.maintenance.playbooks.steps import PlayCommand
 from orchestrator.maintenance.rolling.steps import TidyHost
 from tests.fakes.pki import SERVER
 from tests.fakes.simulation import Simulation, kubeadm_cluster
+from tests.fakes.time import FakeClock
 
 CORDON = Cordon.Params(owner="ann@laptop", reason="maintenance")
 RETURN = UncordonAfterMaintenance.Params(cordon_step_id="0/node-1/node.cordon", owner="ann@laptop")
@@ -34,7 +35,9 @@ def failed_run(kind, *steps, **meta):
     build.wave([build.step("node-1", params, 60.0) for params in steps])
     plan, err = build.plan(kind, kind), GoalNotReached("late", remedy="fix the cause")
     *finished, last = plan.steps()
-    with Journal.create(runs.directory(run), run, plan, meta={"server": SERVER, **meta}, wall=lambda: 0.0) as journal:
+    with Journal.create(
+        runs.directory(run), run, plan, meta={"server": SERVER, **meta}, wall=FakeClock().wall
+    ) as journal:
         for step in plan.steps():
             journal.started(step.id, {"unschedulable": False})
         for step in finished:

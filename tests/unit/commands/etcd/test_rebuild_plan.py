@@ -65,6 +65,7 @@ def test_machines_are_prepared_independently_and_started_in_lockstep(plan):
         (["cp-1"], ["cluster.gate"]),
         (ALL, ["restore.start kube-controller-manager kube-scheduler"]),
         (["cp-1"], ["cluster.gate"]),
+        (["cp-1"], ["holds.keep"]),
         (ALL, ["rebuild.finish"]),
         (["cp-1"], ["rebuild.nodes"]),
         (ALL, ["host.tidy"]),

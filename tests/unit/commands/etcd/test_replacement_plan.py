@@ -363,3 +363,10 @@ def test_replacement_does_not_label_its_alarms_nospace():
 
     assert any(plan.steps_of(DisarmAlarms.Params))
     assert "NOSPACE" not in DisarmAlarms.label
+
+
+@pytest.mark.parametrize(("number", "actions"), [(1, []), (3, ["member.return"]), (5, [])])
+def test_cleanup_never_starts_a_member_whose_data_was_set_aside(plan, number, actions):
+    cleanup = planner.restart_components("run-1", plan, past_until(plan, number))
+
+    assert [each.action for each in cleanup.steps()] == actions

@@ -92,10 +92,12 @@ def test_all_nodes_finish_a_step_before_the_next_one_starts(plan):
     assert waves(plan) == [
         (["etcd.snapshot"], ["cp-2"]),
         (["restore.stage"], ALL),
+        (["holds.note"], ["cp-1"]),
         (["restore.stop kube-apiserver kube-controller-manager kube-scheduler"], ALL),
         (["restore.stop etcd"], ALL),
         (["restore.swap"], ALL),
         *UP,
+        (["holds.keep"], ["cp-1"]),
         (["restore.compare"], ["cp-1"]),
         *CLEAR,
     ]
@@ -149,7 +151,7 @@ def test_new_path_is_in_every_step_and_written_to_kubeadm_config_once_the_api_is
 def test_undo_writes_the_old_path_to_kubeadm_config():
     made = restore_plan(PLANES, source="cp-2", target="/var/lib/new")
 
-    back = restore.undo("run-1", made, past_until(made, 6))
+    back = restore.undo("run-1", made, past_until(made, 7))
 
     assert waves(back)[-3:] == [(["restore.datadir"], ["cp-1"]), *CLEAR]
     assert step(back, "restore.datadir").params.path == "/var/lib/etcd"
@@ -189,7 +191,7 @@ def test_undo_only_deletes_local_files_before_anything_changed(plan):
     assert [step.action for step in after_snapshot.steps()] == ["etcd.unstage"]
 
 
-@pytest.mark.parametrize("wave", [2, 3, 4, 5])
+@pytest.mark.parametrize("wave", [2, 4, 5, 6])
 def test_undo_before_etcd_started_puts_the_old_data_back_and_starts_everything(plan, wave):
     previous = past_until(plan, wave)
 
@@ -198,23 +200,25 @@ def test_undo_before_etcd_started_puts_the_old_data_back_and_starts_everything(p
 
 
 def test_undo_after_etcd_started_stops_everything_first(plan):
-    previous = past_until(plan, 6)
+    previous = past_until(plan, 7)
 
     assert restore.has_started_etcd(plan, previous)
     assert waves(restore.undo("run-1", plan, previous)) == [
         (["restore.kept"], ALL),
         (["restore.fetch"], ["cp-2"]),
         (["restore.raise"], ALL),
+        (["holds.note"], ["cp-1"]),
         (["restore.stop kube-apiserver kube-controller-manager kube-scheduler"], ALL),
         (["restore.stop etcd"], ALL),
         (["restore.back"], ALL),
         *UP,
+        (["holds.keep"], ["cp-1"]),
         *CLEAR,
     ]
 
 
 def test_undo_uses_one_database_for_all_members_with_a_raised_revision(plan):
-    back = restore.undo("run-1", plan, past_until(plan, 6))
+    back = restore.undo("run-1", plan, past_until(plan, 7))
 
     raises = [s.params for s in back.steps() if s.action == "restore.raise"]
     assert {(p.file, p.bump, p.trailer) for p in raises} == {("staging/restore-1.old.db", 1_000_000_000, False)}
@@ -227,17 +231,17 @@ def test_undo_uses_one_database_for_all_members_with_a_raised_revision(plan):
 def test_undo_doubles_the_bump_if_the_last_revision_was_unknown():
     """One member did not respond before the restore, so the restored data started far above the snapshot."""
     made = restore_plan(PLANES, source="cp-2", bump=restore.LARGE_REVISION_BUMP)
-    back = restore.undo("run-1", made, past_until(made, 6))
+    back = restore.undo("run-1", made, past_until(made, 7))
 
     assert {s.params.bump for s in back.steps() if s.action == "restore.raise"} == {2 * restore.LARGE_REVISION_BUMP}
 
 
 def test_old_data_that_was_unresponsive_is_put_back_unchanged():
     made = restore_plan(PLANES)
-    back = restore.undo("run-1", made, past_until(made, 5))
+    back = restore.undo("run-1", made, past_until(made, 6))
 
-    assert [each for each, _ in waves(back)][:2] == [
-        ["restore.kept"], ["restore.stop kube-apiserver kube-controller-manager kube-scheduler"],
+    assert [each for each, _ in waves(back)][:3] == [
+        ["restore.kept"], ["holds.note"], ["restore.stop kube-apiserver kube-controller-manager kube-scheduler"],
     ]  # fmt: skip
     assert not any(s.params.use_bumped_copy for s in back.steps() if s.action == "restore.back")
 
@@ -252,7 +256,7 @@ def test_old_data_that_was_unresponsive_is_put_back_unchanged():
     ],
 )
 def test_the_old_database_is_fetched_and_raised_once(plan, now, fetch, raised):
-    back = restore.undo("run-1", plan, past_until(plan, 6))
+    back = restore.undo("run-1", plan, past_until(plan, 7))
 
     assert isinstance(decision_of(FetchOldData(), now, step(back, "restore.fetch"), BEGUN), fetch)
     assert isinstance(decision_of(RaiseRevision(), now, step(back, "restore.raise"), BEGUN), raised)
@@ -268,7 +272,7 @@ def test_the_old_database_is_fetched_and_raised_once(plan, now, fetch, raised):
     ],
 )
 def test_undo_needs_the_old_data(plan, now, kind):
-    kept = step(restore.undo("run-1", plan, past_until(plan, 6)), "restore.kept")
+    kept = step(restore.undo("run-1", plan, past_until(plan, 7)), "restore.kept")
 
     assert isinstance(decision_of(RequireKeptData(), now, kept, {}), kind)
 
@@ -276,7 +280,7 @@ def test_undo_needs_the_old_data(plan, now, kind):
 @pytest.mark.parametrize(("source", "remedy"), [("cp-2", "pre-restore"), ("", "another")])
 def test_undo_without_old_data_suggests_another_restore(plan, source, remedy):
     made = restore_plan(PLANES, source=source)
-    kept = step(restore.undo("run-1", made, past_until(made, 6)), "restore.kept")
+    kept = step(restore.undo("run-1", made, past_until(made, 7)), "restore.kept")
 
     decision = decision_of(RequireKeptData(), facts(), kept, {})
 
@@ -286,7 +290,7 @@ def test_undo_without_old_data_suggests_another_restore(plan, source, remedy):
 
 
 def test_nothing_is_stopped_where_the_old_data_is_already_back(plan):
-    back = restore.undo("run-1", plan, past_until(plan, 6))
+    back = restore.undo("run-1", plan, past_until(plan, 7))
     for names in ("kube-apiserver kube-controller-manager kube-scheduler", "etcd"):
         stop = step(back, "restore.stop", names)
 
@@ -295,7 +299,7 @@ def test_nothing_is_stopped_where_the_old_data_is_already_back(plan):
 
 
 def test_undo_knows_its_run_and_the_host_addresses(plan):
-    back = restore.undo("run-1", plan, past_until(plan, 6))
+    back = restore.undo("run-1", plan, past_until(plan, 7))
 
     assert back.undone_run == "run-1"
     hosts = {(s.node, s.params.address, s.params.provider) for s in back.steps() if s.action.startswith("restore.b")}
@@ -378,7 +382,7 @@ def test_preview_shows_the_start_as_needed(plan):
     ],
 )
 def test_old_data_is_put_back_only_while_etcd_is_stopped(plan, now, kind):
-    back = step(restore.undo("run-1", plan, past_until(plan, 6)), "restore.back")
+    back = step(restore.undo("run-1", plan, past_until(plan, 7)), "restore.back")
 
     assert isinstance(decision_of(PutOldDataBack(), now, back, BEGUN), kind)
 
@@ -546,7 +550,7 @@ def test_running_version_is_written_after_everything_has_started():
 
 
 def test_fetch_without_old_data_reports_no_download(plan):
-    fetch = step(restore.undo("run-1", plan, past_until(plan, 6)), "restore.fetch")
+    fetch = step(restore.undo("run-1", plan, past_until(plan, 7)), "restore.fetch")
 
     assert decision_of(FetchOldData(), facts(), fetch, BEGUN) == Done("no old database to download")
 
@@ -582,3 +586,25 @@ def test_new_ca_is_suggested_for_an_unhealthy_cluster_with_old_data(has_other_ca
     hint = restore.old_ca_hint(plan, history, error("failed", remedy="look"))
 
     assert hint.endswith("orchestrator certificates replace-ca") == has_hint
+
+
+@pytest.mark.parametrize(
+    ("wave", "expected"),
+    [
+        (1, []),
+        (2, ["restore.discard"]),
+        (
+            5,
+            [
+                "restore.discard",
+                "restore.start etcd",
+                "restore.start kube-apiserver kube-controller-manager kube-scheduler",
+            ],
+        ),
+        (6, []),
+    ],
+)
+def test_cleanup_of_a_superseded_restore_never_changes_the_data_in_use(plan, wave, expected):
+    cleanup = restore.discard("run-1", plan, past_until(plan, wave))
+
+    assert list(dict.fromkeys(map(words, cleanup.steps()))) == [*expected, "etcd.unstage"]

@@ -44,8 +44,8 @@ def test_an_application_whose_pods_cannot_be_created_is_listed_with_the_api_serv
 
 def test_a_pod_that_a_drain_left_detached_has_the_command_to_reattach_it():
     record = MoveRecord("web-5d9c", {"pod-template-hash": "5d9c", "app": "web"}, 1, "drain-7", NOW - 3600)
-    moving = replace(record, at=NOW - 60)
-    cluster = status([node()], [pod(move_record=record), pod("web-2", move_record=moving)])
+    cluster = status([node()], [pod(move_record=record)])
+    cluster = replace(cluster, overview=replace(cluster.overview, left_behind=(pod(move_record=record),)))
 
     assert found(cluster) == {FindingKind.POD_LEFT_BEHIND: ("shop/web-1",)}
     assert "drain-7" in attention(cluster)

@@ -132,7 +132,7 @@ def test_restore_stops_and_starts_each_hosts_services_without_kubeadm():
     plan = restore_plan(APART, source="a")
 
     assert waves(plan) == [
-        "a: etcd.snapshot", "a b: restore.stage", *STOP, "a b: restore.swap", *START,
+        "a: etcd.snapshot", "a b: restore.stage", "a: holds.note", *STOP, "a b: restore.swap", *START, "a: holds.keep",
         "a: restore.compare", "a b: host.tidy", "a: etcd.unstage",
     ]  # fmt: skip
     snapshot, stage, *_ = plan.steps()
@@ -145,7 +145,14 @@ def test_undo_also_stops_api_servers_on_hosts_without_old_data():
 
     undo = restores.undo("run-1", plan, {step.id: {} for step in plan.steps()})
 
-    assert waves(undo)[:-2] == ["a b: restore.kept", *STOP, "a b: restore.back", *START]
+    assert waves(undo)[:-2] == [
+        "a b: restore.kept",
+        "a: holds.note",
+        *STOP,
+        "a b: restore.back",
+        *START,
+        "a: holds.keep",
+    ]
     stops = [
         (s.node, s.params.only_if_old_data_saved, s.params.units) for s in undo.steps() if s.action == "restore.stop"
     ]

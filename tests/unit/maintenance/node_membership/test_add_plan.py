@@ -10,6 +10,7 @@ from orchestrator.maintenance.node_membership.add.plan import (
     AddRequest,
     NewMachine,
     add_nodes,
+    cleanup,
     prepare_and_join_steps,
     undo,
 )
@@ -93,3 +94,11 @@ def test_undo_of_a_finished_run_points_to_node_remove():
         undo("run-7", plan, {"0/w-1/machine.prepare": {}, "0/w-1/host.tidy": {}})
 
     assert refused.value.remedy == "orchestrator node remove w-1"
+
+
+@pytest.mark.parametrize(("steps", "cleaned"), [(0, []), (1, ["w-1"]), (2, [])])
+def test_cleanup_leaves_a_host_that_may_have_joined(steps, cleaned):
+    plan = add_nodes("p", [machine("w-1")], REQUEST)
+    history = {step.id: {} for step in list(plan.steps())[:steps]}
+
+    assert list(cleanup("run-7", plan, history).nodes()) == cleaned

@@ -62,7 +62,7 @@ class Desk:
             reader=self.world,
             read_client=self.world,
             machines=self.world,
-            session=SimpleNamespace(ca_sha256=CA_SHA256),
+            session=SimpleNamespace(server="https://cp-1:6443", ca_sha256=CA_SHA256),
         )
         self.store()
 

@@ -1,0 +1,67 @@
+"""What a killed run has left in the cluster is reported once its lock has expired, and removed by the next run."""
+
+import pytest
+
+from tests.fakes.site_outcome import leftovers
+from tests.fakes.stored_runs import DRAIN
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def run(simulate):
+    """A drain was killed in the middle of a move, and its journal is on another machine."""
+    simulation = simulate(workers=2)
+    simulation.site.add_deployment("shop", "cart", 1, on=("node-1",))
+    simulation.kill(DRAIN, after="relabel")
+    simulation.use_machine("elsewhere")
+    return simulation
+
+
+def detached(site):
+    return [pod.key for pod in site.pods.values() if pod.move_record]
+
+
+def test_status_reports_a_detached_pod_as_soon_as_the_lock_has_expired(run):
+    [pod] = detached(run.site)
+    assert "was detached" not in run("status").out
+
+    run.site.pass_time(16)
+
+    assert f"pod {pod} on node-1 was detached" in run("status --check", code=None).out
+
+
+@pytest.mark.parametrize("line", ["cordon cp-1", "etcd backup"])
+def test_next_run_returns_a_detached_pod_on_any_node(run, line):
+    [pod] = detached(run.site)
+    run.site.pass_time(16)
+
+    assert pod in run(line).err
+    assert detached(run.site) == []
+
+
+def test_dry_run_leaves_a_detached_pod(run):
+    run.site.pass_time(16)
+
+    run("cordon cp-1 --dry-run", code=3)
+
+    assert detached(run.site)
+
+
+def test_run_that_may_not_change_the_pod_prints_the_command_for_it(run):
+    run.site.fixed_labels.add("shop")
+    run.site.pass_time(16)
+
+    assert "label --overwrite pod -n shop" in run("cordon cp-1").err
+
+
+def test_probe_pod_is_reported_and_deleted(simulate):
+    run = simulate(workers=2)
+    run.kill("reboot node-1 --yes", after="probe")
+    run.use_machine("elsewhere")
+    run.site.pass_time(16)
+
+    assert "probe pod kube-system/orchestrator-probe" in run("status").out
+    run("cordon cp-1")
+
+    assert leftovers(run.site) == []
