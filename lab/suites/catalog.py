@@ -92,6 +92,7 @@ SUITES = (
     _journey("ubuntu"),
     _journey("machines"),
     _journey("restores"),
+    _journey("stored-runs"),
     _journey("members"),
     _journey("rebuilds"),
     _journey("rebuilds-ha"),
@@ -109,7 +110,8 @@ SUITES = (
     _on_fakes("matrices-commands", "tests/scenario/commands"),
     _on_fakes("matrices-maintenance", "tests/scenario/maintenance"),
     _on_fakes("operations", "tests/scenario/operations"),
-    _on_fakes("random-simulated", "tests/scenario/random_journey"),
+    _on_fakes("random-simulated", *_modules("scenario/random_journey", "random_journey found_faults")),
+    _on_fakes("simulated-years", *_modules("scenario/random_journey", "year")),
     Suite("install", ("tests/install",), needs_root=False),
     Suite("hosts", ("tests/hosts", "tests/contract")),
     _on_api(
