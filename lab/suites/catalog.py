@@ -116,8 +116,8 @@ SUITES = (
     Suite("hosts", ("tests/hosts", "tests/contract")),
     _on_api(
         "api-drain",
-        "drain drain_applications drain_order kill leadership written eviction_requests moves_admission moves_field "
-        "moves_real replacements",
+        "drain drain_applications drain_order kill stored_runs leadership written eviction_requests moves_admission "
+        "moves_field moves_real replacements",
     ),
     _on_api("api-differential", "drain_differential"),
     _on_api("api-forecast", "forecast forecast_scheduler scale"),

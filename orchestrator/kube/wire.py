@@ -155,6 +155,7 @@ class NodeObject(Wire):
         meta, spec, status = self.metadata, self.spec, self.status
         ready = next((c for c in status.conditions or () if c.type == "Ready"), None)
         labels = meta.labels or {}
+        is_cordoned_again = spec.unschedulable and _has_stale_record(meta.managed_fields or [])
         return Node(
             name=meta.name,
             uid=meta.uid,
@@ -163,7 +164,7 @@ class NodeObject(Wire):
             ready=ready is not None and ready.status == "True",
             ready_reason=(ready.reason or ready.status) if ready else "no Ready condition",
             ready_since=epoch(ready.last_transition_time) if ready else None,
-            cordon=read_cordon((meta.annotations or {}).get(CORDON_ANNOTATION)),
+            cordon=None if is_cordoned_again else read_cordon((meta.annotations or {}).get(CORDON_ANNOTATION)),
             cordoned_by=_cordoned_by(meta.managed_fields or []) if spec.unschedulable else None,
             taints=tuple(Taint(t.key, t.value, t.effect, epoch(t.time_added)) for t in spec.taints or ()),
             roles=tuple(sorted(k.removeprefix(ROLE_PREFIX) for k in labels if k.startswith(ROLE_PREFIX))),
@@ -803,6 +804,15 @@ def is_shared(access_modes: list[str] | None) -> bool:
 def epoch(at: datetime | None) -> float | None:
     """Convert a time to seconds since the epoch."""
     return at.timestamp() if at else None
+
+
+def _has_stale_record(fields: list[Managed]) -> bool:
+    """Return whether another tool has cordoned the node again: `kubectl uncordon` leaves our annotation behind."""
+    # A cordon sets both fields in one patch. Source: a field manager is named after the user agent by default.
+    ours = (entry.fields_v1.get("f:metadata", {}) for entry in fields if entry.manager == "orchestrator")
+    has_our_record = any(f"f:{CORDON_ANNOTATION}" in metadata.get("f:annotations", {}) for metadata in ours)
+    manager = _cordoned_by(fields)
+    return has_our_record and manager is not None and manager.name != "orchestrator"
 
 
 def _cordoned_by(fields: list[Managed]) -> FieldManager | None:

@@ -531,3 +531,18 @@ def test_move_record_is_void_once_the_pod_has_its_labels_again():
 
     assert pod(metadata=noted).move_record == record
     assert pod(metadata={**noted, "labels": {"pod-template-hash": "5d9c"}}).move_record is None
+
+
+@pytest.mark.parametrize(("cordoned_by", "run"), [("orchestrator", "drain-1"), ("kubectl-cordon", None)])
+def test_record_of_an_earlier_cordon_does_not_claim_that_of_another_tool(cordoned_by, run):
+    """See NVIDIA/k8s-driver-manager#240."""
+    name = "kube-orchestrator.io/cordon"
+    record = {"owner": "ann", "reason": "", "run": "drain-1", "at": 1.0}
+    fields = [
+        {"manager": "orchestrator", "fieldsV1": {"f:metadata": {"f:annotations": {f"f:{name}": {}}}}},
+        {"manager": cordoned_by, "fieldsV1": {"f:spec": {"f:unschedulable": {}}}},
+    ]
+
+    found = node({"unschedulable": True}, managedFields=fields, annotations={name: json.dumps(record)})
+
+    assert (found.cordon and found.cordon.run) == run
