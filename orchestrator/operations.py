@@ -36,11 +36,17 @@ from orchestrator.engine.plan import Blocked, Decision, Done, Lane, Plan, displa
 from orchestrator.engine.runner import Preview, execute, preview, with_typed_params
 from orchestrator.engine.stopping import stopping
 from orchestrator.errors import Interrupted, OrchestratorError, Refused
-from orchestrator.features import load, run_kind
+from orchestrator.features import Assumes, load, run_kind
 from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.protocols import EvictionAnswer
 from orchestrator.maintenance.holds.gate import HoldGate, announce_undo
-from orchestrator.maintenance.lock_location import LockLocation, explicit_lock_node, lock_location, lock_node
+from orchestrator.maintenance.lock_location import (
+    LockLocation,
+    explicit_lock_node,
+    lock_location,
+    lock_node,
+    without_api,
+)
 from orchestrator.maintenance.playbooks.lock import ChildCommandLeaseStore, PlaybookLease
 from orchestrator.maintenance.stored_runs import assumptions, later_runs, old_runs, validity
 from orchestrator.maintenance.stored_runs.leftovers import clean_up_after_other_runs
@@ -231,8 +237,8 @@ class App(Connection):
         elif loses_data and not self.settings.yes and not run.paused:
             raise Refused(
                 f"confirmation is required, but there is no terminal to ask on\n{remaining}",
-                remedy=f"to drop the run instead: {suggest.orchestrator('undo', run.run)}",
-                with_flags=["--yes"],
+                remedy=f"to continue: {suggest.orchestrator('resume', run.run, '--yes')}\n"
+                f"to give up: {suggest.orchestrator('undo', run.run, '--abandon')}",
             )
         else:
             self.sink.emit(Event("run.old", {"run": run.run, "why": remaining}, "warning"))
@@ -275,13 +281,26 @@ class App(Connection):
         else:
             plan = plan_undo(stored.run, stored.plan, stored.history)
         plan = without_nodes(plan, found.lost_nodes)
-        with self._open_journal_for_undo(stored.run) as journal:
+        cannot_be_resumed = abandon or bool(found.reasons) or _has_lost_all_nodes(stored, found)
+        return self._revert(stored, plan, on_preview, on_ready, closes=cannot_be_resumed)
+
+    def _revert(
+        self,
+        run: Contents,
+        plan: Plan,
+        on_preview: Callable[[tuple[Preview, ...]], None] = lambda _: None,
+        on_ready: Callable[[Plan], None] = lambda _: None,
+        *,
+        closes: bool,
+    ) -> RunOutcome:
+        """Carry out the undo of a run. With `closes`, the run is closed even if nothing could be reverted."""
+        with self._open_journal_for_undo(run.run) as journal:
             outcome = self.perform(plan, on_preview=on_preview, on_ready=lambda: on_ready(plan))
-            if not abandon and not found.reasons and _must_stay_open(stored, outcome):
-                return replace(outcome, kept_open=stored.run)
+            if not closes and _must_stay_open(run, outcome):
+                return replace(outcome, kept_open=run.run)
             if self.settings.dry_run is DryRun.NONE and not outcome.run:  # otherwise, `perform` has done both
                 self._close(journal, plan)
-                announce_undo(self, stored.run)
+                announce_undo(self, run.run)
         return outcome
 
     def _plan_cleanup_or_refuse(self, run: Contents, found: validity.Validity, *, abandon: bool) -> Plan:
@@ -290,17 +309,17 @@ class App(Connection):
         if not was_undone and self.settings.dry_run is DryRun.NONE:
             later_runs.mark_superseded(run, found.why_superseded, self.clock.wall)
         if was_undone or (abandon and not run.ended) or only_cleans_up(run.run, run.plan, run.history):
-            return plan_cleanup(run.run, run.plan, run.history)
+            return self._plan_cleanup(run)
         raise validity.refusal(run, found, "undone")
 
-    def clean_up(self, name: str, why: str) -> None:
+    def clean_up(self, run: Contents) -> None:
         """Close a run that a new one is about to replace, and remove what it has left."""
-        run = read(runs.directory(name))
-        later_runs.mark_superseded(run, why, self.clock.wall)
+        self._revert(run, self._plan_cleanup(run), closes=True)
+
+    def _plan_cleanup(self, run: Contents) -> Plan:
         plan = plan_cleanup(run.run, run.plan, run.history)
-        with self._open_journal_for_undo(run.run) as journal:
-            if not self.perform(plan, on_preview=lambda _: None).run:
-                self._close(journal, plan)
+        repairs_etcd = Assumes.ETCD in run_kind(run.plan.kind).assumes
+        return without_api(plan) if repairs_etcd and not assumptions.api_responds(self, run.plan) else plan
 
     @contextlib.contextmanager
     def _open_journal_for_undo(self, run: str) -> Iterator[Journal]:
@@ -543,6 +562,10 @@ def _needs_journal(run: str) -> bool:
 
 def _has_work(previews: Iterable[Preview]) -> bool:
     return any(not isinstance(each.decision, Done) for each in previews)
+
+
+def _has_lost_all_nodes(run: Contents, found: validity.Validity) -> bool:
+    return bool(found.lost_nodes) and found.lost_nodes.issuperset(run.plan.nodes())
 
 
 def _must_stay_open(original: Contents, undo: RunOutcome) -> bool:

@@ -93,6 +93,8 @@ def undo_result_text(outcome: RunOutcome, dry_run_suffix: str, *, abandoned_run:
     run = f"run {original.run} ({display_title(original.plan.title)})"
     if dry_run_found_work(outcome):
         lines.append(f"Would undo {run}{dry_run_suffix}")
+    elif outcome.run and original.superseded:
+        lines.append(f"Cleaned up after {run}. It is closed; any other changes that it made stay.")
     elif outcome.run:
         lines.append(f"Undid {run} in {elapsed(outcome.took_s)}.")
     else:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from enum import StrEnum
 
-from orchestrator.engine.plan import Plan
+import msgspec
+
+from orchestrator.engine.plan import Lane, Plan, Wave
 
 
 class LockLocation(StrEnum):
@@ -37,3 +40,13 @@ def lock_node(plan: Plan) -> str:
 def explicit_lock_node(plan: Plan) -> str:
     """Return the node that a step has chosen for the run's lock, or ""."""
     return next((step.params.lock_node for step in plan.steps() if step.params.lock_node), "")
+
+
+def without_api(plan: Plan) -> Plan:
+    """Return the plan for a cluster whose API is down, so that its lock is on a node's disk."""
+
+    def changed(lane: Lane) -> Lane:
+        steps = (replace(step, params=msgspec.structs.replace(step.params, without_api=True)) for step in lane.steps)
+        return Lane(lane.node, tuple(steps))
+
+    return replace(plan, waves=tuple(Wave(tuple(map(changed, wave.lanes))) for wave in plan.waves))

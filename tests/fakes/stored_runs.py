@@ -2,7 +2,10 @@
 
 import json
 
+import pytest
+
 from orchestrator.engine import journal, runs
+from tests.fakes.crash import Crash, Life
 
 RESTORE = "etcd restore last --yes"
 DRAIN = "drain node-1 --ignore-daemonsets --yes"
@@ -10,6 +13,17 @@ DRAIN = "drain node-1 --ignore-daemonsets --yes"
 
 def newest():
     return runs.resolve("last")
+
+
+def kill_once(run, line, condition):
+    """Run a command line, and kill it after the first effect that makes the condition true."""
+
+    def check():
+        life.dead = bool(condition())
+
+    life = Life(each=check)
+    with pytest.raises(Crash):
+        run.run(line, life=life)
 
 
 def restore(run, *, killed_after=""):

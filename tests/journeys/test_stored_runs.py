@@ -5,7 +5,7 @@ import json
 import pytest
 
 from lab.state import Shape
-from tests.journeys import journals, stages
+from tests.journeys import journals, outcome, stages
 from tests.journeys.interruptions import in_step, kill
 from tests.journeys.journey import Setup
 
@@ -51,34 +51,23 @@ def resume_an_old_restore_during_a_hold(journey):
     assert any(group["fate"] == "lost" and "written-meanwhile" in group["names"] for group in report["groups"])
 
 
-def kill_a_restore_and_add_a_member(journey):
+def refuse_both_restores_after_a_member_has_joined(journey):
     journey.run(BACKUP)
-    journey.state.next_commands["killed"] = _kill_before_anything_stops(journey).directory.name
+    killed = _kill_before_anything_stops(journey).directory.name
     journey.site.real.kubectl("create", "configmap", "must-survive")
     journey.add_machine(SPARE)
-
     journey.run(f"orchestrator node add {SPARE} --role control-plane {stages.CGROUP_V1}")
     journey.state.control_plane_nodes.append(SPARE)
+    before = outcome.fingerprint(journey)
 
-
-def refuse_to_resume_or_undo_either_restore(journey):
-    killed = journey.state.next_commands["killed"]
-    lines = [
-        "orchestrator resume last",
-        f"orchestrator undo {killed}",
-        journey.state.next_commands["To undo the restore:"],
-    ]
-
-    screens = [journey.refused(line) for line in lines]
-    journey.remember(screens[0], "to clean up what it left:")
-
-    assert all("etcd has 2 members now, not 1" in screen.unwrapped for screen in screens)
-
-
-def clean_up_after_both(journey):
-    journey.follow("to clean up what it left:")
+    screens = [journey.run(f"orchestrator {line}", codes=(20,)) for line in ("resume last", f"undo {killed}")]
+    screens.append(journey.follow("To undo the restore:", codes=(20,)))
+    after = outcome.fingerprint(journey)
+    journey.run(screens[0].command_after("to clean up what it left:"))
     journey.follow("To delete the old data:")
 
+    assert after == before
+    assert all("etcd has 2 members now, not 1" in screen.unwrapped for screen in screens)
     assert stages.old_etcd_data(journey) == set()
     assert journey.site.real.read("configmap", "must-survive")
 
@@ -95,9 +84,7 @@ def remove_the_new_node(journey):
 
 STAGES = (
     resume_an_old_restore_during_a_hold,
-    kill_a_restore_and_add_a_member,
-    refuse_to_resume_or_undo_either_restore,
-    clean_up_after_both,
+    refuse_both_restores_after_a_member_has_joined,
     remove_the_new_node,
 )
 

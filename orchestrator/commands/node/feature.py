@@ -42,6 +42,7 @@ FEATURE = Feature(
             holding=Holding.WITH_CLUSTER,  # a `hold` of the cluster pauses it, even if it starts later
             verification=Verification.EACH_NODE,  # check the whole cluster after each node
             undo="maintenance.node_membership.remove.plan:undo",
+            cleanup="maintenance.node_membership.replace.plan:cleanup",
             prompt_suffix=" permanently",
             result="commands.node.remove.cli:resumed_result",
             precheck="maintenance.forecast.command:precheck",

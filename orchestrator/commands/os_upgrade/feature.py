@@ -15,6 +15,7 @@ FEATURE = Feature(
             verification=Verification.EACH_NODE,  # check the whole cluster after each node
             # With `--strategy replace`, the run also adds and removes nodes.
             undo="maintenance.node_membership.replace.plan:undo",
+            cleanup="maintenance.node_membership.replace.plan:cleanup",
             takes_nodes_out_of_service=True,
             result="cli.host_maintenance:resumed_result",
             precheck="maintenance.forecast.command:precheck",

@@ -36,7 +36,7 @@ def resume_rollout(app: App, run: str, _resume_run: object) -> NoReturn:
 
 def continue_earlier_run(earlier: runs.RunSummary, common: Common, *, quiet: bool) -> None:
     """Keep the playbook from running twice when a rollout starts `play` again for the same cluster."""
-    app = create_app(common, quiet=quiet, live=False)
+    app = create_app(common, quiet=quiet, live=False, yes=True)  # the rollout is confirmed as a whole
     if earlier.state == "finished":
         say(f"Run {earlier.id} had already finished.")
         _require_readable_journal(earlier.id)

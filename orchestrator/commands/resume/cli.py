@@ -84,7 +84,8 @@ def _show_result(app: App, outcome: RunOutcome, common: Common, result_fields: d
     if had_work_left:
         verification_fields, verification_text = verification_result(outcome)
         document |= verification_fields
-        headline = f"Finished the rest of run {name} in {elapsed(outcome.took_s)}."
+        what = "run" if app.origin and app.origin.run != outcome.run else "the rest of run"  # it may have started again
+        headline = f"Finished {what} {name} in {elapsed(outcome.took_s)}."
     else:
         headline, verification_text = f"Run {name} had already finished.", ""
     show(common.output, document, paragraphs([headline, details], [verification_text]))

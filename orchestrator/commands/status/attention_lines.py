@@ -92,6 +92,16 @@ def _control_plane_problems(overview: Overview) -> Iterator[str]:
         yield f"{overview.outdated_addons}. To upgrade them: {overview.outdated_addons.remedy}"
 
 
+def _advice_on_run(run: str, stopped_runs: Mapping[str, str]) -> str:
+    """Return what to do about the run that has cordoned a node; "" unless it is an unfinished one of this machine."""
+    if run not in stopped_runs:
+        return ""
+    if resumed := stopped_runs[run]:
+        resume, undo = suggest.orchestrator("resume", resumed), suggest.orchestrator("undo", resumed)
+        return f"; its run has not finished: `{resume}` or `{undo}`"
+    return f"; its run is superseded: `{suggest.orchestrator('undo', run, '--abandon')}`"
+
+
 def _node_problems(nodes: Iterable[NodeState], stopped_runs: Mapping[str, str], at: float) -> Iterator[str]:
     for state in nodes:
         name = state.node.name
@@ -99,10 +109,7 @@ def _node_problems(nodes: Iterable[NodeState], stopped_runs: Mapping[str, str], 
             yield f"node {name} {_is_or_has_been('NotReady', state.node.ready_since, at)} ({state.node.ready_reason})"
         if state.cordon:
             text = f"node {name} {_is_or_has_been(str(state.cordon), state.cordon.since, at)}"
-            if run := stopped_runs.get(state.cordon.run):
-                resume, undo = suggest.orchestrator("resume", run), suggest.orchestrator("undo", run)
-                text += f"; its run has not finished: `{resume}` or `{undo}`"
-            yield text
+            yield text + _advice_on_run(state.cordon.run, stopped_runs)
         if state.left_out_of_balancers:
             yield f"node {name} was left out of load balancers. To return it: {suggest.orchestrator('uncordon', name)}"
         if any(taint.key == CLUSTER_STOPPED for taint in state.node.taints):

@@ -137,11 +137,11 @@ def _is_api_server(pod: Pod) -> bool:
 
 
 def _stopped_runs(run_ids: Collection[str]) -> dict[str, str]:
-    """Map each of these runs that has not finished to the run that resumes it: itself, or its playbook."""
+    """Map each of these runs that has not finished to the run that resumes it: itself, its playbook, or none ("")."""
     if not run_ids:
         return {}
     open_runs = (run for run in runs.listing() if run.id in run_ids and run.open and run.state != "running")
-    return {run.id: run.playbook or run.id for run in open_runs if not run.superseded}
+    return {run.id: "" if run.superseded else run.playbook or run.id for run in open_runs}
 
 
 def _with_workload_events(reader: KubeReader, workloads: Iterable[Workload]) -> tuple[Workload, ...]:

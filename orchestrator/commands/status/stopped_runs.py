@@ -12,7 +12,7 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.inventory import is_of_cluster
 from orchestrator.commands.status.overview import StatusReport
 from orchestrator.engine import runs
-from orchestrator.maintenance.stored_runs.later_runs import is_repeated
+from orchestrator.maintenance.stored_runs.later_runs import why_repeated
 
 
 def stopped_since(app: Connection) -> dict[str, float]:
@@ -22,11 +22,12 @@ def stopped_since(app: Connection) -> dict[str, float]:
     """
     summaries = {run.id: run for run in runs.listing() if not run.playbook and run.state != "running"}
     journals = [contents for contents in runs.journals(summaries.values()) if is_of_cluster(contents, app.session)]
-    return {
-        run.run: run.active_at
-        for run in journals
-        if summaries[run.run].open and not run.superseded and not is_repeated(run, journals)
-    }
+    stopped = {}
+    for run in journals:
+        same_kind = (other for other in journals if other.plan.kind == run.plan.kind)
+        if summaries[run.run].open and not run.superseded and not why_repeated(run, same_kind):
+            stopped[run.run] = run.active_at
+    return stopped
 
 
 def without_leftover_lock(status: StatusReport) -> StatusReport:

@@ -33,6 +33,7 @@ FEATURE = Feature(
             verification=Verification.EACH_NODE,
             # An undo returns nodes to service, and keeps the installed versions.
             undo="maintenance.node_membership.replace.plan:undo",
+            cleanup="maintenance.node_membership.replace.plan:cleanup",
             takes_nodes_out_of_service=True,
             records_all_hosts=True,  # so that later commands can look up the hosts
             error_hint="commands.upgrade.rollback.plan:rollback_hint",

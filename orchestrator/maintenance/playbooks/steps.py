@@ -16,7 +16,7 @@ from orchestrator import suggest
 from orchestrator.child_process import own_command
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.cluster.user_commands import ON_END, local_environment, script_argv
-from orchestrator.engine import runs
+from orchestrator.engine import journal, runs
 from orchestrator.engine.actions import Converge, RunOnce, StepContext, Tools
 from orchestrator.engine.plan import (
     Blocked,
@@ -32,10 +32,13 @@ from orchestrator.engine.plan import (
 from orchestrator.errors import CommandFailed, Interrupted, Paused
 from orchestrator.maintenance.playbooks.held_output import program_output
 from orchestrator.maintenance.reports.saved import save
+from orchestrator.maintenance.stored_runs.later_runs import why_repeated
 from orchestrator.maintenance.undo import has_only_irreversible_changes
 
 #: Seconds between two checks on a running command.
 _POLL_S = 0.2
+#: The commands that discard data. Their runs get `--yes`, so an old playbook has to be confirmed for them.
+_DISCARDING_COMMANDS = ("etcd restore", "etcd cleanup", "node remove", "upgrade rollback", "resources restore")
 _CLUSTER_FLAGS = ("--kubeconfig=", "--context=")
 
 
@@ -113,9 +116,8 @@ class PlayCommand(_Task):
 
         def data_loss(self) -> str:
             """Return what the step discards."""
-            return (
-                "everything written to the cluster after the snapshot" if self.args[:2] == ("etcd", "restore") else ""
-            )
+            command = " ".join(self.args[:2])
+            return f"whatever `{command}` replaces or deletes" if command in _DISCARDING_COMMANDS else ""
 
         def line(self, *flags: str) -> list[str]:
             """Return the command line with more flags, which go before the arguments."""
@@ -136,6 +138,8 @@ class PlayCommand(_Task):
         child = run_of(step.params.plan, step.id)
         if child is None:
             return self.Facts()
+        if child.open and child.state != "running" and why_repeated(journal.read(runs.directory(child.id))):
+            return self.Facts(finished=True)  # the operator has run the command by hand
         return self.Facts(finished=child.state == "finished", resumable_run=child.id if child.open else "")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: _Task.Facts, run: StepContext) -> None:

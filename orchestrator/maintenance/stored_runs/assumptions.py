@@ -26,8 +26,8 @@ def kind_of_work(plan: Plan) -> RunKind:
     return run_kind(runs.kind_of(plan.undone_run) if plan.undone_run else plan.kind)
 
 
-def stored_run(run: Contents, typed_plan: Plan) -> StoredRun:
-    """Return what a journal says about the validity of its run."""
+def stored_run(run: Contents, typed_plan: Plan, *, for_undo: bool) -> StoredRun:
+    """Return what a journal says about the validity of its run. No undo depends on the nodes that joined later."""
     kind = kind_of_work(typed_plan)
     at_end = recorded(run.history, ASSUMED, ClusterIdentity)
     return StoredRun(
@@ -35,7 +35,7 @@ def stored_run(run: Contents, typed_plan: Plan) -> StoredRun:
         history=run.history,
         done=run.done,
         started=run.started,
-        assumes=kind.assumes,
+        assumes=kind.assumes & ~Assumes.ALL_NODES if for_undo else kind.assumes,
         skips_deleted_workers=kind.takes_nodes_out_of_service,
         assumed=at_end or read_facts(run.meta.get(ASSUMED, {}), ClusterIdentity),
         includes_own_changes=at_end is not None,
@@ -54,7 +54,7 @@ def record_at_end(app: Connection, plan: Plan, journal: Journal) -> None:
     """Record what the undo of a restore relies on, if it can be read: the run has replaced all of etcd's members."""
     if Assumes.ETCD in run_kind(plan.kind).assumes:
         state = read_state(app, plan, with_api=api_responds(app, plan), with_members=True)
-        if state.members is not None and state.version:
+        if state.members is not None and state.server_versions:
             journal.note(ASSUMED, state)
 
 
@@ -72,14 +72,28 @@ def api_responds(app: Connection, plan: Plan) -> bool:
 def read_state(app: Connection, plan: Plan, *, with_api: bool, with_members: bool) -> ClusterIdentity:
     """Read what the plan relies on. Whatever cannot be read is left out: the run's own steps report the cause."""
     assumes = kind_of_work(plan).assumes
-    nodes, version = None, ""
+    nodes = None
+    versions: tuple[str, ...] = ()
     if with_api and assumes:
         with suppress(ApiError):
             nodes = _read_nodes(app, plan, assumes)
-            if assumes & (Assumes.ETCD | Assumes.NO_NEWER_VERSION):
-                version = app.server_info().version()
+            if Assumes.NO_NEWER_VERSION in assumes:
+                versions = (app.server_info().version(),)
+    if Assumes.ETCD in assumes:
+        versions = _read_server_versions(app, plan)
     members = _read_members(app, plan, assumes, with_api=with_api) if with_members else None
-    return ClusterIdentity(nodes=nodes, version=version, members=members)
+    return ClusterIdentity(nodes=nodes, server_versions=versions, members=members)
+
+
+def _read_server_versions(app: Connection, plan: Plan) -> tuple[str, ...]:
+    """Ask the hosts, which also know the version of an API server that is down."""
+    from orchestrator.maintenance.etcd.status import read_hosts  # noqa: PLC0415  slow to import
+
+    try:
+        hosts, _unreached = read_hosts(app.reader, plan.nodes(), all_may_be_off=True)
+    except (ApiError, FactUnreadable):
+        return ()
+    return tuple(sorted({str(host.api_server_version) for host in hosts.values() if host.api_server_version}))
 
 
 def _read_nodes(app: Connection, plan: Plan, assumes: Assumes) -> dict[str, NodeIdentity]:

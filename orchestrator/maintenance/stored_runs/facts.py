@@ -30,10 +30,10 @@ class NodeIdentity(msgspec.Struct, frozen=True):
 
 
 class ClusterIdentity(StepFacts, frozen=True, kw_only=True):
-    """The part of a cluster that a run relies on. Whatever is None or "" was not read."""
+    """The part of a cluster that a run relies on. Whatever is None or empty was not read."""
 
     nodes: dict[str, NodeIdentity] | None = None
-    version: str = ""  # of the API server
+    server_versions: tuple[str, ...] = ()  # of the API servers; they differ during an upgrade
     members: dict[str, tuple[str, ...]] | None = None  # the hex ID of each etcd member -> its peer URLs
 
 
@@ -66,7 +66,7 @@ class StoredRun:
 def differences(run: StoredRun, now: ClusterIdentity) -> list[str]:
     """Return how the cluster has moved on; nothing if the run is still valid."""
     found = [*_of_nodes(run, now.nodes)] if now.nodes is not None else []
-    found += _of_api_version(run, now.version)
+    found += _of_server_versions(run, now.server_versions)
     if now.members is not None:
         found += _of_all_members(run, now.members) if Assumes.ETCD in run.assumes else _of_own_members(run, now.members)
     return found
@@ -142,15 +142,16 @@ def planned_versions(plan: Plan) -> set[Version]:
     return set(filter(None, map(parse, texts)))
 
 
-def _of_api_version(run: StoredRun, current: str) -> Iterator[str]:
-    """During an upgrade, API servers have different versions, and any of them may have answered then or now."""
+def _of_server_versions(run: StoredRun, current: tuple[str, ...]) -> Iterator[str]:
+    """A cluster in the middle of an upgrade has not moved on just because another of its API servers answers."""
+    known = run.assumed.server_versions
+    if not current or set(current) & set(known):
+        return
     targets = planned_versions(run.plan)
-    version = parse(current)
-    if Assumes.ETCD in run.assumes:
-        kubelets = filter(None, (parse(node.version) for node in (run.assumed.nodes or {}).values()))
-        yield from _unexpected_version(run, "the API server", current, run.assumed.version, targets.union(kubelets))
-    elif Assumes.NO_NEWER_VERSION in run.assumes and version and targets and version > max(targets):
-        yield from _unexpected_version(run, "the API server", current, run.assumed.version, targets)
+    version = parse(current[0])
+    is_newer = bool(version and targets and version > max(targets))
+    if Assumes.ETCD in run.assumes or is_newer:
+        yield from _unexpected_version(run, "the API server", current[0], next(iter(known), ""), targets)
 
 
 def _of_kubelet_versions(run: StoredRun, nodes: Mapping[str, NodeIdentity]) -> Iterator[str]:
@@ -188,6 +189,8 @@ def _of_all_members(run: StoredRun, members: Mapping[str, tuple[str, ...]]) -> I
     """Source: etcd, `computeMemberID`: a restore gives all members new IDs, and so does a replacement to one."""
     steps = list(run.plan.steps())
     has_replaced_data = run.has_begun(StepEffect.DATA)
+    if has_replaced_data and run.plan.undone_run:  # the old data has its own member list, with any skipped nodes
+        return
     if run.assumed.members is not None and not has_replaced_data:
         if members.keys() == run.assumed.members.keys():
             return

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from dataclasses import replace
 
 from orchestrator.engine import runs
-from orchestrator.engine.journal import Contents, Journal, read
+from orchestrator.engine.journal import Contents, Journal
 from orchestrator.engine.plan import RepeatedRuns, StepParams
 from orchestrator.errors import Locked
 from orchestrator.features import run_kind
+from orchestrator.maintenance.stored_runs.assumptions import kind_of_work
 from orchestrator.text import names
 
 #: These flags do not change what a command does.
@@ -18,32 +21,31 @@ _COSMETIC_FLAGS = frozenset({"--yes", "-y", "--quiet", "-q", "--verbose", "-v", 
 
 def why_overtaken(run: Contents) -> str:
     """Return which later run has made this one obsolete; "" if none has."""
-    server = str(run.meta.get("server"))
-    for kind in run_kind(run.plan.kind).superseded_by:
-        if later := _finished_after(run, runs.journals_of(kind, server)):
+    for kind in kind_of_work(run.plan).superseded_by:
+        if later := _finished_after(run, runs.journals_of(kind, run.meta.get("server", ""))):
             return f"run {later[0].run} has finished since"
-    return "" if run.ended else why_repeated(run, _finished_after(run, runs.journals_of(run.plan.kind, server)))
+    return "" if run.ended else why_repeated(run)
+
+
+def why_repeated(run: Contents, same_kind: Iterable[Contents] | None = None) -> str:
+    """Return which later runs have done all the work that this one has left; "" if they have not.
+
+    `same_kind` are the cluster's runs of that kind, if the caller has read them already.
+    """
+    if same_kind is None:
+        same_kind = runs.journals_of(run.plan.kind, run.meta.get("server", ""))
+    remaining = _work(run, only_remaining=True) or _work(run)
+    repeats = []
+    for later in _finished_after(run, same_kind):
+        if repeated := remaining & _work(later):
+            remaining -= repeated
+            repeats.append(later.run)
+    return f"its work was done by {names(repeats)}" if repeats and not remaining else ""
 
 
 def _finished_after(run: Contents, others: Iterable[Contents]) -> list[Contents]:
     finished = (other for other in others if other.state == "finished" and other.run != run.run)
     return [other for other in finished if other.active_at >= run.active_at]
-
-
-def is_repeated(run: Contents, others: Iterable[Contents]) -> bool:
-    """Return whether some of these runs of the same cluster have finished the work of this one."""
-    return bool(why_repeated(run, _finished_after(run, others)))
-
-
-def why_repeated(run: Contents, later_runs: Iterable[Contents]) -> str:
-    """Return which of the later runs have done all the work that this one has left; "" if they have not."""
-    remaining = _work(run, only_remaining=True) or _work(run)
-    repeats = []
-    for later in later_runs:
-        if later.plan.kind == run.plan.kind and (repeated := remaining & _work(later)):
-            remaining -= repeated
-            repeats.append(later.run)
-    return f"its work was done by {names(repeats)}" if repeats and not remaining else ""
 
 
 def _work(run: Contents, *, only_remaining: bool = False) -> set[str]:
@@ -67,10 +69,11 @@ def supersede_repeated_runs(finishing: Journal, wall: Callable[[], float]) -> No
     """After a run's last step, mark the unfinished runs whose work it has completed."""
     same_kind = runs.journals_of(finishing.plan.kind, finishing.meta.get("server", ""))
     unfinished = [run for run in same_kind if not run.ended and not run.superseded and run.run != finishing.run]
-    if not unfinished:
-        return
-    own = read(runs.directory(finishing.run))
-    reasons = {run.run: why_repeated(run, [own, *_finished_after(run, same_kind)]) for run in unfinished}
+    # The finishing run counts as finished already, and as the latest, whatever the clock says.
+    with_own = [
+        replace(run, last="ended", active_at=math.inf) if run.run == finishing.run else run for run in same_kind
+    ]
+    reasons = {run.run: why_repeated(run, with_own) for run in unfinished}
     repeated = [run for run in unfinished if reasons[run.run]]
     if repeated:
         finishing.note(RepeatedRuns.NAME, RepeatedRuns(runs=tuple(run.run for run in repeated)))

@@ -17,6 +17,7 @@ from orchestrator.engine.plan import StepEffect, display_title
 from orchestrator.engine.runner import with_typed_params
 from orchestrator.errors import FactUnreadable, Superseded
 from orchestrator.features import Assumes, load, run_kind
+from orchestrator.maintenance.lock_location import LockLocation, lock_location
 from orchestrator.maintenance.stored_runs import assumptions, facts
 from orchestrator.maintenance.stored_runs.later_runs import why_overtaken
 
@@ -39,6 +40,7 @@ class Validity:
 
 def check(app: Connection, run: Contents, *, for_undo: bool = False) -> Validity:
     """Compare a run with the cluster and with later runs."""
+    for_undo = for_undo or bool(run.plan.undone_run)
     if run.state == "released" and run.superseded:  # it was only cleaned up, and must never be undone after all
         known_reasons = [run.superseded]
     else:
@@ -47,10 +49,13 @@ def check(app: Connection, run: Contents, *, for_undo: bool = False) -> Validity
         plan = with_typed_params(run.plan, Actions(Tools()))
     except FactUnreadable:  # the steps of a newer version. They cannot be resumed, but their cordons can be removed
         return Validity(tuple(filter(None, known_reasons)))
-    stored = assumptions.stored_run(run, plan)
-    with_api = assumptions.api_responds(app, plan)
+    stored = assumptions.stored_run(run, plan, for_undo=for_undo)
+    # An undo has no later chance to compare, so it waits for an API server that it will need anyway.
+    with_api = (for_undo and lock_location(plan) is LockLocation.API) or assumptions.api_responds(app, plan)
     now = assumptions.read_state(app, plan, with_api=with_api, with_members=True)
     reasons = [*facts.differences(stored, now), *known_reasons]
+    if Assumes.ETCD in stored.assumes and (now.nodes is None or now.members is None) and not any(reasons):
+        reasons.append(run.superseded)  # what was seen earlier still counts if it cannot be read now
     if why_superseded := run_kind(plan.kind).why_superseded:
         reasons.append(load(why_superseded)(app, run, for_undo=for_undo))
     return Validity(
@@ -62,7 +67,7 @@ def check(app: Connection, run: Contents, *, for_undo: bool = False) -> Validity
 
 def _of_ca(app: Connection, run: Contents, *, for_undo: bool) -> Iterator[str]:
     """Data from before a CA replacement must not come back, whether it is a snapshot or what a restore has kept."""
-    has_started_etcd = run_kind(run.plan.kind).has_started_etcd
+    has_started_etcd = assumptions.kind_of_work(run.plan).has_started_etcd
     if not has_started_etcd or is_of_cluster(run, app.session):
         return
     if for_undo or not load(has_started_etcd)(run.plan, run.history):

@@ -10,6 +10,7 @@ from dataclasses import replace
 import pytest
 
 from tests.fakes.crash import Crash, Life
+from tests.fakes.pki import DAY_S
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.scenario.random_journey import year_events
 from tests.scenario.random_journey.faults import KILL, Fault, FaultyLife
@@ -22,6 +23,7 @@ OPERATORS = ("ann@laptop", "bob@desk", "ci@runner")
 KEPT_RUNS = 3
 #: How long the cluster gets to settle after a command.
 SETTLE_S = 120.0
+YEAR_DAYS = 365
 
 
 @contextmanager
@@ -63,11 +65,13 @@ class Year:
         self.act_as(OPERATORS[0])
 
     def travel(self, events):
-        """Let this many events happen, over about 365 days."""
+        """Let this many events happen, within a year."""
+        end = self.site.wall() + YEAR_DAYS * DAY_S
         for self.stages in range(1, events + 1):
             self.act_as(self.rng.choices(OPERATORS, (7, 2, 1))[0])
             self.rng.choices(list(year_events.WEIGHTS), year_events.WEIGHTS.values())[0](self)
-            self.pass_days(self.rng.choice((0.01, 0.5, 3 * 365 / events - 0.51)))
+            days_per_event = max(0.0, end - self.site.wall()) / DAY_S / (events + 1 - self.stages)
+            self.pass_days(self.rng.choice((0.01, 0.5, min(3, events + 1 - self.stages) * days_per_event)))
 
     def act_as(self, operator):
         self.operator = self.site.rules.owner = operator

@@ -7,7 +7,6 @@ its checks are out of date. So a new run restores the same snapshot, with the sa
 from __future__ import annotations
 
 import shutil
-from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -43,12 +42,12 @@ def restart_restore(app: App, run: Contents) -> RunOutcome | None:
     app.settings = replace(app.settings, yes=True)  # the resume was just confirmed
     with temp_directory() as directory:
         snapshot = Path(shutil.copy(staged, directory / params.snapshot_name))  # the cleanup deletes the staged file
-        app.clean_up(run.run, "a new run restores its snapshot")
+        app.clean_up(run)
         app.started_journal = None  # the hook and the metrics report the new restore, not the cleanup
         options = RestoreOptions(
             snapshot=str(snapshot),
             skipped_nodes=params.skipped_nodes,
-            accept=_accepted(run.meta.get("command") or ()),
+            accept=params.accepted,
             target=params.new_data_dir,
             diff_args=params.diff_args,
         )
@@ -70,9 +69,3 @@ def restart_restore(app: App, run: Contents) -> RunOutcome | None:
         on_not_started=partial(staging.clear, prepared.name),
         on_failure=lambda _err: None,  # `resume_restore` undoes a run that fails early
     )
-
-
-def _accepted(command: Sequence[str]) -> tuple[str, ...]:
-    """Return the values of --accept in a stored command line."""
-    words = [part for word in command for part in (word.split("=", 1) if word.startswith("--accept=") else [word])]
-    return tuple(words[index + 1] for index, word in enumerate(words[:-1]) if word == "--accept")

@@ -143,6 +143,7 @@ def _build_plan(app: Connection, situation: RestoreSituation, repository: Reposi
         diff_args=_diff_arguments(verified, repository) if given_args is None else given_args,
         skipped_nodes=situation.options.skipped_nodes,
         has_other_ca=has_other_ca(situation.hosts, verified),
+        accepted=situation.options.accept,
     )
     plan = planner.restore(
         control_planes,

@@ -9,6 +9,7 @@ Journals store an undo as the kind `release`, and a cleanup as `confirm`.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 import msgspec
@@ -312,6 +313,10 @@ def discard(run: str, plan: Plan, history: History) -> Plan:
         build.on_members(steps.DiscardStagedData.Params(), SWAP_S)
         for stop in reversed(stop_steps(plan, history)):
             build.add(stop.node, StartStaticPods.Params(names=stop.params.names), START_S)
+    elif has_started_etcd(plan, history):  # on the restored data, so the other components can follow
+        reached = max(number for number, wave in enumerate(plan.waves) if any(s.id in history for s in wave.steps()))
+        for start in replace(plan, waves=plan.waves[reached:]).steps_of(StartStaticPods.Params):
+            build.add(start.node, StartStaticPods.Params(names=start.params.names), START_S)
     build.on_first_member(UnstageFiles.Params(), FILE_S)
     return build.plan("release", f"release {run}")
 

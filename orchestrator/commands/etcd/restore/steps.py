@@ -308,6 +308,7 @@ class CompareStates(Converge):
         diff_args: tuple[str, ...] = msgspec.field(name="shown")  # the arguments that identify it for `etcd diff`
         skipped_nodes: tuple[str, ...] = msgspec.field(name="dead")  # control plane nodes that are permanently gone
         has_other_ca: bool = False  # the snapshot has a different CA than the hosts
+        accepted: tuple[str, ...] = ()  # the values of --accept, in case the restore has to start again
 
         def nodes_declared_down(self) -> tuple[str, ...]:
             """Return the nodes that are not restored."""

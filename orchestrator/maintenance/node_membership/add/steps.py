@@ -433,6 +433,12 @@ class UndoMachine(Converge):
     class Params(AddParams, frozen=True):
         """The host."""
 
+        CHANGES = StepEffect.NODE
+
+        def data_loss(self) -> str:
+            """Return what the step discards."""
+            return "what Kubernetes has stored on the host, if it has joined"
+
     class Facts(StepFacts, frozen=True, kw_only=True):
         claimed: bool = msgspec.field(name="own", default=False)  # the plan has claimed the host
         joining: bool = False  # kubeadm has been started there

@@ -12,7 +12,7 @@ from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.node_membership.add import plan as add
 from orchestrator.maintenance.node_membership.add.steps import PrepareMachine
 from orchestrator.maintenance.node_membership.remove import plan as remove
-from orchestrator.maintenance.node_membership.remove.steps import DeleteNode
+from orchestrator.maintenance.node_membership.remove.steps import DeleteNode, LeaveEtcd, ResetHost
 from orchestrator.maintenance.node_membership.replace.steps import CreateMachine, DestroyMachine
 from orchestrator.maintenance.rolling.plan import MaintenanceSteps
 from orchestrator.maintenance.rolling.provisioning import Machines
@@ -139,6 +139,14 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
         add.undo(run, _lanes_of(plan, new_workers - joined), history),
     )
     # Journals call an undo `release`.
+    return Plan("release", f"release {run}", tuple(wave for part in parts for wave in part.waves))
+
+
+def cleanup(run: str, plan: Plan, history: History) -> Plan:
+    """Clean up after a superseded run that may add or remove nodes. A node whose removal has begun stays cordoned."""
+    removals = (step for step in plan.steps() if step.action in (LeaveEtcd.Params.ACTION, ResetHost.Params.ACTION))
+    intact = set(plan.nodes()) - {step.node for step in removals if step.id in history}
+    parts = (cordons.undo(run, _lanes_of(plan, intact), history), add.cleanup(run, plan, history))
     return Plan("release", f"release {run}", tuple(wave for part in parts for wave in part.waves))
 
 

@@ -58,7 +58,7 @@ def test_old_run_that_discards_data_needs_yes_without_a_terminal(simulate, verb)
 
     refusal = run(verb, name, code=REFUSED)
 
-    assert "--yes" in refusal.err
+    assert ("--yes" if verb == "undo" else f"to continue: orchestrator resume {name} --yes") in refusal.err
     assert "Data loss" in refusal.err
     assert (tokens(run.site), run.site.revision) == (data, 9_000_000)
 

@@ -602,6 +602,8 @@ def test_new_ca_is_suggested_for_an_unhealthy_cluster_with_old_data(has_other_ca
             ],
         ),
         (6, []),
+        (10, ["restore.start kube-controller-manager kube-scheduler"]),
+        (13, []),
     ],
 )
 def test_cleanup_of_a_superseded_restore_never_changes_the_data_in_use(plan, wave, expected):

@@ -10,7 +10,7 @@ from orchestrator.kube.model import Node, Taint
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.maintenance.node_membership.add.plan import WORKER, NewMachine
 from orchestrator.maintenance.node_membership.replace.labels import labels_of, taints_of
-from orchestrator.maintenance.node_membership.replace.plan import Replacement, undo
+from orchestrator.maintenance.node_membership.replace.plan import Replacement, cleanup, undo
 from orchestrator.maintenance.rolling.provisioning import Machines, check, new_names, parse_hosts, version_suffix
 from tests.fakes.steps import KINDS
 from tests.fakes.upgrade_plans import upgrade
@@ -123,6 +123,23 @@ def test_undo_keeps_joined_workers_and_uncordons_the_old_one():
     found = undo("run-1", made, started(made, "x") | started(made, "a", but="remove.reset"))
 
     assert [(s.node, s.action) for s in found.steps()] == [("a", "remove.return")]
+
+
+@pytest.mark.parametrize(
+    ("node", "next_step", "expected"),
+    [
+        ("x", "machine.join", [("x", "machine.undo")]),
+        ("x", "machine.label", []),
+        ("a", "remove.reset", [("a", "node.restore_scheduling")]),
+        ("a", "host.tidy", []),
+    ],
+)
+def test_cleanup_leaves_nodes_alone_that_have_begun_to_join_or_to_leave(node, next_step, expected):
+    made = plan()
+
+    found = cleanup("run-1", made, started(made, node, but=next_step))
+
+    assert [(s.node, s.action) for s in found.steps()] == expected
 
 
 # ---- machines -------------------------------------------------------------------------------------------------------

@@ -16,7 +16,9 @@ STARTED, LATER = 1000.0, 9000.0
 PLANE = NodeIdentity("uid-cp", "v1.36.3", control_plane=True, created=0.0)
 WORKER = NodeIdentity("uid-w", "v1.36.3", control_plane=False, created=0.0)
 NEW_WORKER, NEW_PLANE = replace(WORKER, uid="new", created=LATER), replace(PLANE, uid="new", created=LATER)
-BEFORE = ClusterIdentity(nodes={"cp": PLANE, "w": WORKER}, version="v1.36.3", members={"a": ("https://cp:2380",)})
+BEFORE = ClusterIdentity(
+    nodes={"cp": PLANE, "w": WORKER}, server_versions=("v1.36.3",), members={"a": ("https://cp:2380",)}
+)
 UNRECORDED = ClusterIdentity()
 
 CORDON = ("w", Cordon.Params(owner="ann", reason=""))
@@ -66,17 +68,21 @@ VALID = {
     "the run would delete the node itself": (stored(("w", DeleteNode.Params())), nodes(w=None)),
     "the run has deleted the node": (stored(("w", DeleteNode.Params()), begun=1), nodes(w=NEW_WORKER)),
     "a drain ignores the control plane": (stored(CORDON, assumes=Assumes.NODES), nodes(cp=None, other=NEW_PLANE)),
-    "a drain ignores versions": (stored(CORDON), replace(nodes(w=at("v1.38.1")), version="v1.38.1")),
+    "a drain ignores versions": (stored(CORDON), replace(nodes(w=at("v1.38.1")), server_versions=("v1.38.1",))),
     "the host is not a node": (stored(("etcd-1", CORDON[1])), BEFORE),
     "somebody upgraded a node to the target": (stored(*UPGRADE), nodes(w=at("v1.37.2+k3s1"))),
     "an API server that is not upgraded yet answers": (
-        stored(*UPGRADE, assumes=NEWER_ONLY, assumed=replace(BEFORE, version="v1.37.2")),
+        stored(*UPGRADE, assumes=NEWER_ONLY, assumed=replace(BEFORE, server_versions=("v1.37.2",))),
         BEFORE,
     ),
     "an old journal, and old nodes": (stored(*UPGRADE, assumed=UNRECORDED), BEFORE),
     "the restore has changed the members' IDs": (stored(SWAP, begun=1, assumes=ETCD), members("b")),
     "the snapshot has an old node": (stored(SWAP, begun=1, assumes=ETCD), nodes(ghost=PLANE)),
     "the restore has the same members": (stored(SWAP, assumes=ETCD), BEFORE),
+    "an undo has brought back a skipped member": (
+        stored(("cp", replace(SWAP[1], undone_run="restore-1")), begun=1, assumes=ETCD),
+        members("a", "c"),
+    ),
     "a skipped member is listed": (stored(SWAP, WITHOUT_A_NODE, assumes=ETCD, assumed=UNRECORDED), members("a", "c")),
     "the member to replace is there": (stored(REMOVE_MEMBER), members("a", "c")),
     "the run has replaced the member": (stored(REMOVE_MEMBER, begun=1), members("b")),
@@ -91,10 +97,13 @@ SUPERSEDED = {
     "1 node joined since: new": (stored(CORDON, assumes=Assumes.ALL_NODES), nodes(new=NEW_WORKER)),
     "node w has gone from v1.36.3 to v1.38.1": (stored(*UPGRADE), nodes(w=at("v1.38.1"))),
     "node cp has gone from v1.37.2 to v1.36.3": (stored(*UPGRADE, done=1), nodes()),
-    "the API server has gone from v1.36.3 to v1.37.2": (stored(SWAP, assumes=ETCD), ClusterIdentity(version="v1.37.2")),
+    "the API server has gone from v1.36.3 to v1.37.2": (
+        stored(SWAP, assumes=ETCD),
+        ClusterIdentity(server_versions=("v1.37.2",)),
+    ),
     "the API server runs v1.38.1, which is newer than v1.37.2": (
         stored(*UPGRADE, assumes=NEWER_ONLY, assumed=UNRECORDED),
-        ClusterIdentity(version="v1.38.1"),
+        ClusterIdentity(server_versions=("v1.38.1",)),
     ),
     "etcd has 2 members now, not 1": (stored(SWAP, begun=1, assumes=ETCD), members("b", "c")),
     "etcd has 3 members now, not 1": (stored(SWAP, assumes=ETCD, assumed=UNRECORDED), members("a", "c", "d")),
