@@ -284,7 +284,8 @@ class JoinCluster(Converge):
         try:
             if not facts.joined:
                 if facts.job_state != "running":  # a running job already has its files
-                    self._prepare_join(writer, step, facts)
+                    self._prepare_join(writer, step, facts, run)
+                    run.guard()
                 done = _rerun_or_await_job(writer, step, invocation(JOIN, plan=step.params.plan), run)
                 raise_if_join_failed(writer, step.node, done)
         except BaseException:
@@ -293,15 +294,16 @@ class JoinCluster(Converge):
             raise
         _delete_token(writer, step)
 
-    def _prepare_join(self, writer: ClusterWriter, step: Step[Params], facts: Facts) -> None:
+    def _prepare_join(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         """Create the token, and write kubeadm's configuration to the host's tmpfs."""
         params = step.params
         is_retry = facts.joining
         _claim(writer, step)
         if is_retry:  # kubeadm starts over, and the member's data is gone
-            _remove_etcd_members(writer, step)
+            _remove_etcd_members(writer, step, run)
         drop_cached_facts(writer, params.source_node)
         cluster = _read_cluster(writer, step)
+        run.guard()
         token = _create_token(writer, step, delete_leftover_node=is_retry)
 
         flags = read_kubelet_flags(writer, step.node, params.source_node, cluster)
@@ -482,13 +484,15 @@ class UndoMachine(Converge):
         run.guard()
         _delete_token(writer, step)
         if owns_node:  # otherwise, a member with this name belongs to another machine
-            _remove_etcd_members(writer, step)
+            _remove_etcd_members(writer, step, run)
         timeout_s = step.timeout_s or 0.0  # never None in practice: the undo plan sets one
         argv = invocation(UNDO, plan=step.params.plan)
         remedy = f"fix that on {step.node}, then try again"
+        run.guard()
         run_command(writer, step.node, argv, timeout_s=timeout_s, remedy=remedy)
         if owns_node:
             # The Node object goes last, when no kubelet is left that could register it again.
+            run.guard()
             _delete_token_and_node(writer, step)
 
 
@@ -526,7 +530,7 @@ def _read_etcd_membership(reader: ClusterReader, step: Step[Any]) -> _EtcdMember
     return _EtcdMembership(member_ids, obstacles_to_new_member(facts, ignored_ids))
 
 
-def _remove_etcd_members(writer: ClusterWriter, step: Step[Any]) -> None:
+def _remove_etcd_members(writer: ClusterWriter, step: Step[Any], run: StepContext) -> None:
     """Remove what an attempt to join left in the list of etcd's members."""
     if not step.params.control_plane:
         return
@@ -535,6 +539,7 @@ def _remove_etcd_members(writer: ClusterWriter, step: Step[Any]) -> None:
     if membership.is_unknown:  # the host is cleaned next, which can cost the quorum if its member still votes
         raise Refused(f"cannot list the etcd members, and {step.node} may be one of them", remedy=remedy)
     for member in membership.member_ids:
+        run.guard()
         argv = invocation(ETCDCTL, timeout="20s", arguments=["member", "remove", f"{member:x}"])
         run_command(writer, step.params.source_node, argv, timeout_s=SHORT_S, remedy=remedy, repeatable=False)
 

@@ -13,7 +13,7 @@ from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.protocols import JobStatus
 from orchestrator.engine.actions import Actions, StepContext, Tools
 from orchestrator.engine.plan import Blocked, Done, History
-from orchestrator.errors import BadUsage, CommandFailed, Refused
+from orchestrator.errors import BadUsage, CommandFailed, LeaseLost, Refused
 from orchestrator.kube.model import NodeAddress, OwnerRef, Pod
 from orchestrator.maintenance.node_membership.add.command import AddOptions, prepare
 from orchestrator.maintenance.node_membership.add.plan import AddRequest, undo
@@ -44,8 +44,8 @@ def prepared(world, *hosts, role="worker", **options):
 class Run:
     """A plan that is carried out step by step, without health checks and cleanup, which other tests cover."""
 
-    def __init__(self, world, plan):
-        self.world, self.plan, self.history = world, plan, {}
+    def __init__(self, world, plan, guard=lambda: None):
+        self.world, self.plan, self.history, self.guard = world, plan, {}, guard
         self.actions = Actions(Tools(FakeClock()))
 
     def __call__(self):
@@ -59,7 +59,7 @@ class Run:
         now = action.probe(self.world, step)
         self.history.setdefault(step.id, stored(now))
         context = StepContext(
-            "run-1", step, None, FakeClock(), lambda *_, **__: None, lambda: None, before=self.history[step.id]
+            "run-1", step, None, FakeClock(), lambda *_, **__: None, self.guard, before=self.history[step.id]
         )
         for _ in range(3):
             decision = action.decide(now, step, History(self.history))
@@ -512,6 +512,68 @@ def test_undo_keeps_the_host_while_etcd_members_cannot_be_listed(world):
         Run(world, undo("run-1", run.plan, run.history))()
 
     assert "undo" not in [what for _, what, *_ in world.ran]
+
+
+def add_learner(world):
+    """List a member for node-4 that has never started."""
+    learner = {"ID": 4, "peerURLs": ["https://10.0.0.4:2380"], "isLearner": True}
+    world.etcd = world.etcd.replace('"members":[', f'"members":[{json.dumps(learner)},')
+
+
+@pytest.mark.parametrize(("marks", "removes"), [([], False), (["joining"], True)], ids=["first", "second"])
+def test_only_a_second_attempt_to_join_removes_the_member_and_the_node_of_its_name(world, marks, removes):
+    run = Run(world, prepared(world, role=PLANE).plan)
+    world.marks["node-4"] = ["own", "prepared", *marks]
+    add_learner(world)
+
+    run()
+
+    arguments = {what: words for _, what, *words in world.ran}
+    assert ("etcdctl" in arguments, "node-4" in arguments["open"]) == (removes, removes)
+
+
+def test_undo_for_a_worker_does_not_depend_on_etcd(world):
+    run = Run(world, prepared(world).plan)()
+    world.etcd = "@@stacked\n"
+
+    Run(world, undo("run-1", run.plan, run.history))()
+
+    assert "node-4" not in world.nodes_there
+
+
+def losing_the_lock(world, *, after):
+    """Return a `guard` that raises once this script has run."""
+
+    def guard():
+        if after in [what for _, what, *_ in world.ran]:
+            raise LeaseLost("another run has the lock", remedy="wait for it")
+
+    return guard
+
+
+@pytest.mark.parametrize("last", ["close", "etcdctl", "undo"])
+def test_undo_removes_nothing_more_once_it_has_lost_the_lock(world, last):
+    run = Run(world, prepared(world, role=PLANE).plan)()
+    world.etcd = world.etcd.replace("dev-control-plane", "node-4")
+    world.ran.clear()
+
+    with pytest.raises(LeaseLost):
+        Run(world, undo("run-1", run.plan, run.history), losing_the_lock(world, after=last))()
+
+    assert (world.ran[-1][1], "node-4" in world.nodes_there) == (last, True)
+
+
+@pytest.mark.parametrize("last", ["claim", "etcdctl", "open"])
+def test_second_attempt_to_join_only_deletes_its_token_once_it_has_lost_the_lock(world, last):
+    run = Run(world, prepared(world, role=PLANE).plan, losing_the_lock(world, after=last))
+    world.marks["node-4"] = ["own", "prepared", "joining"]
+    add_learner(world)
+
+    with pytest.raises(LeaseLost):
+        run()
+
+    changes = [what for _, what, *_ in world.ran if what != "certificates"]
+    assert changes[-2:] == [last, "close"]
 
 
 def test_undo_does_not_stop_workloads(world):
