@@ -18,6 +18,7 @@ from tests.fakes.application import SiteApps
 from tests.fakes.crash import Crash, Death, Life
 from tests.fakes.matrix import sample
 from tests.fakes.site_world import At, SiteWorld
+from tests.fakes.stage import Stage
 from tests.fakes.terminal import on_terminal
 from tests.fakes.world import FLAGS
 
@@ -207,6 +208,31 @@ def test_a_member_that_the_others_need_stays(world):
 
     with pytest.raises(Refused, match=r"cp-1.*etcd.*cp-2"):
         prepare(world, "cp-1")
+
+
+def lose_a_member(world):
+    world.machine("cp-2").power_off()
+
+
+def lose_the_other_api_servers(world):
+    for name in ("cp-2", "cp-3"):
+        world.machine(name).gone(("kube-apiserver",), 0.0, 1e6)
+
+
+def become_the_leader(world):
+    world.site.leader = "cp-1"
+
+
+@pytest.mark.parametrize("change", [lose_a_member, lose_the_other_api_servers, become_the_leader])
+def test_member_stays_if_its_removal_became_unsafe_after_the_probe(world, change):
+    world.site.leader = "cp-3"
+    leaving = Stage(world, "remove.member", "cp-1", plan=prepare(world, "cp-1").plan)
+    facts = leaving.doing.probe(leaving.writer, leaving.step)
+    change(world)
+
+    leaving.doing.apply(leaving.writer, leaving.step, facts, SimpleNamespace(guard=lambda: None))
+
+    assert (leaving.life.effects, world.site.members.names()) == ([], ["cp-1", "cp-2", "cp-3"])
 
 
 def test_a_control_plane_stays_while_no_other_api_server_works(world):
