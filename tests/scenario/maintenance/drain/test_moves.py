@@ -488,6 +488,18 @@ def test_undo_finishes_a_move_with_the_grace_period_of_the_drain(world, cluster)
     assert cluster.pods["shop/web-5d9c-1"].deletion_grace_s == 120
 
 
+def test_undo_that_is_stopped_during_the_pause_before_an_eviction_does_not_evict(world, cluster):
+    web(cluster, ready_after_s=5.0)
+    kill_during_moves(world, 1)
+    stop = Stop()
+    life = Life(then={1: lambda: (stop.request(), stop.request())})  # the pod has left its Service
+
+    with pytest.raises(Interrupted):
+        world.undo(life=life, stop=stop)
+
+    assert "evict" not in verbs(world)
+
+
 def test_recovered_move_is_finished_with_the_grace_period_of_the_drain(world, cluster):
     web(cluster, ready_after_s=70, waiting_reason="CrashLoopBackOff")
     cluster.add_controller("ReplicaSet", "shop", "slow", 2, on=["node-1", "node-2"], stops_after_s=90)

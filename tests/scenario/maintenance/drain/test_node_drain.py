@@ -1,10 +1,11 @@
 """Drains on a cluster in memory: PDBs, refusals, time, and what others do in the meantime."""
 
 from itertools import pairwise
+from types import SimpleNamespace
 
 import pytest
 
-from orchestrator.engine.actions import Tools
+from orchestrator.engine.actions import StepContext, Tools
 from orchestrator.engine.lease import LeaseRecord
 from orchestrator.engine.plan import Blocked, Needed
 from orchestrator.engine.stopping import Stop
@@ -22,6 +23,7 @@ from orchestrator.kube.protocols import BudgetExhausted, Denied, Gone, TryLater
 from orchestrator.maintenance.drain import plan as planners
 from orchestrator.maintenance.drain.steps import Drain
 from orchestrator.maintenance.drain_rules.budgets import ONE_BUDGET
+from tests.fakes.cluster import FakeHands
 from tests.fakes.crash import Life
 from tests.fakes.world import cordon, drain
 
@@ -759,6 +761,21 @@ def test_the_second_request_to_stop_evicts_no_further_pod(world, cluster):
     assert world.read().state == "stopped"
 
 
+def test_the_second_request_to_stop_also_holds_back_evictions_that_are_already_due(world, cluster):
+    web(cluster, 4)
+    stop = Stop()
+
+    def stop_at_the_first_eviction(event):
+        if event.name == "pod.evicting":
+            stop.request()
+            stop.request()
+
+    with pytest.raises(Interrupted):
+        world.start(drain("node-1"), stop=stop, sink=SimpleNamespace(emit=stop_at_the_first_eviction))
+
+    assert len(asked(world)) <= 1
+
+
 def test_the_second_request_to_stop_leaves_the_wait_for_pods_that_are_going(world, cluster):
     web(cluster, 2, grace_s=300.0, stops_after_s=None)
     stop = Stop()
@@ -994,6 +1011,30 @@ def test_the_next_node_waits_for_the_replacements_of_the_one_before(world, clust
     world.start(spared("node-1", "node-2"))
 
     assert least_ready(cluster, "web") == 1
+
+
+def test_concurrent_drains_do_not_evict_both_of_the_last_two_pods(world, cluster):
+    cluster.add_controller("ReplicaSet", "default", "web", 2, on=("node-1", "node-2"), ready_after_s=20.0)
+    world.start(cordon("node-1", "node-2"))
+    action = world.actions[Drain.name]
+    first, second = (step for step in spared("node-1", "node-2").steps() if step.action == Drain.name)
+
+    def apply(step, writer):
+        run = StepContext("run-2", step, None, world.clock, emit=lambda *_, **__: None, guard=lambda: None)
+        action.apply(writer, step, action.probe(writer, step), run)
+
+    class SlowWriter(FakeHands):
+        """Its eviction takes effect after five seconds, and the other drain starts in the meantime."""
+
+        def evict(self, pod, **how):
+            cluster.after(5, lambda: cluster.writer().evict(pod, **how))
+            apply(second, cluster.writer())
+            return Gone()
+
+    apply(first, SlowWriter(cluster, Life()))
+    cluster.pass_time(5)
+
+    assert (on(cluster, "node-1"), on(cluster, "node-2"), least_ready(cluster, "web")) == ([], [], 1)
 
 
 def test_replacements_that_never_become_ready_hold_a_drain_for_a_while_only_and_are_reported(world, cluster):
