@@ -69,3 +69,20 @@ def test_member_with_a_config_file_joins_with_an_edited_copy(tmp_path, write):
     assert host.path(f"{JOIN}.yaml").stat().st_mode & 0o777 == 0o640
     host.invoke("commands/etcd/replace_member/remove_join_files.sh", **PLACES)
     assert host.tree() == before
+
+
+@pytest.mark.parametrize(
+    ("flags", "unit"),
+    [(URL, "other.service"), ("--config-file=/etc/etcd.yaml", "etcd.service")],
+    ids=["another unit runs etcd", "empty configuration"],
+)
+def test_service_gets_no_drop_in_that_would_not_make_it_join(tmp_path, flags, unit):
+    host = ShellHost(tmp_path, "sync")
+    host.program("systemctl", SYSTEMCTL.replace("COMMAND", f"/usr/bin/etcd {flags}"))
+    host.write("/etc/etcd.yaml", "advertise-client-urls: https://a:2379\n")
+    drop_ins = host.write(f"/etc/systemd/system/{unit}.d/orchestrator-hold-replace-1.conf").parent
+    places = PLACES | {"units": f"etcd={unit}"}
+
+    done = host.invoke("commands/etcd/replace_member/join_by_unit.sh", cluster=CLUSTER, **places)
+
+    assert (done.returncode, list(drop_ins.glob("*-join.conf"))) == (8, [])
