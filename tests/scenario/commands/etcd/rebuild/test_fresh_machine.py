@@ -5,6 +5,7 @@ import pytest
 from tests.fakes import scripts
 from tests.fakes.shellhost import ShellHost
 
+OCCUPIED = scripts.using("maintenance/components/occupied.sh", "set -eu; occupied /var/lib/etcd")
 HEAD = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n"
 
 
@@ -23,4 +24,20 @@ def test_listening_control_plane_port_marks_the_machine_as_in_use(tmp_path, tabl
     host = ShellHost(tmp_path)
     host.write(f"/proc/net/{table}", f"{HEAD}{line}\n")
 
-    assert host.do(scripts.using("maintenance/components/occupied.sh", "set -eu; occupied /var/lib/etcd")) == said
+    assert host.do(OCCUPIED) == said
+
+
+@pytest.mark.parametrize(
+    "file",
+    [
+        "/etc/kubernetes/manifests/etcd.yaml",
+        "/etc/kubernetes/kubelet.conf",
+        "/etc/kubernetes/pki/ca.key",
+        "/var/lib/kubelet/pki/kubelet-client-current.pem",
+    ],
+)
+def test_file_of_a_node_marks_the_machine_as_in_use(tmp_path, file):
+    host = ShellHost(tmp_path)
+    host.write(file)
+
+    assert host.do(OCCUPIED) == f"{file}\n"

@@ -8,9 +8,13 @@ from tests.fakes.shellhost import ShellHost
 
 PLAN = "rebuild-1"
 OWN = f"/var/lib/orchestrator/{PLAN}"
+MARK = f"/var/lib/orchestrator/rebuilt-{PLAN}"
+ASIDE = f"/etc/kubernetes/orchestrator-{PLAN}"
 KUBELET = "/var/lib/kubelet/config.yaml"
 SETTINGS = "apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n"
 MEMBER = {"name": "cp-1", "peer": "https://a:2380", "cluster": "cp-1=https://a:2380", "token": "t", "bump": "1000"}
+RESTORE = MEMBER | {"trailer": "yes"}
+RESTORE_TOOL = f'[ "$3" != --help ] || {{ echo " --data-dir --bump-revision"; exit; }}{ETCDUTL}'
 
 
 @pytest.fixture
@@ -20,6 +24,14 @@ def host(tmp_path):
     made.program("systemctl", "case $1 in is-enabled) echo disabled ;; is-active) echo inactive ;; esac")
     made.write(KUBELET, "of the machine")
     return made
+
+
+@pytest.fixture
+def claimed(host):
+    for name in ("own", "files", "directories", "enabled", "active"):
+        host.write(f"{MARK}/{name}")
+    host.path(OWN).mkdir()
+    return host
 
 
 def run(host, name, /, **values):
@@ -32,9 +44,7 @@ def upload(host, tmp_path):
     files.write(f"/set/host{KUBELET}", SETTINGS)
     files.write("/set/host/etc/kubernetes/pki/ca.key", "key", 0o600)
     files.write(f"/set/host/etc/kubernetes/orchestrator-{PLAN}/etcd.yaml", MANIFEST.format(data=DATA, pki="/pki"))
-    files.program(
-        "/set/tools/etcdutl", f'[ "$3" != --help ] || {{ echo " --data-dir --bump-revision"; exit; }}{ETCDUTL}'
-    )
+    files.program("/set/tools/etcdutl", RESTORE_TOOL)
     host.pack(f"{OWN}/set.tar", {".": files.path("/set")})
     host.write(f"{OWN}/snapshot.db", "restored")
 
@@ -47,7 +57,7 @@ def rebuilt(host, tmp_path):
 def rebuild(host, tmp_path):
     assert run(host, "claim_machine").returncode == 0
     upload(host, tmp_path)
-    steps = {"install_files": {}, "restore_data": MEMBER | {"trailer": "yes"}, "start_kubelet": {}, "finish": {}}
+    steps = {"install_files": {}, "restore_data": RESTORE, "start_kubelet": {}, "finish": {}}
     for name, values in steps.items():
         done = run(host, name, **values)
         assert done.returncode == 0, done.stderr
@@ -81,6 +91,82 @@ def test_machine_with_etcd_data_is_not_claimed_and_no_other_script_touches_it(ho
     codes = [run(host, "claim_machine").returncode, run(host, "undo", keep="no").returncode]
 
     assert (codes, host.read(f"{DATA}/member/snap/db")) == ([6, 7], "theirs")
+
+
+@pytest.mark.parametrize(("name", "values"), [("install_files", {}), ("restore_data", RESTORE)])
+def test_machine_that_the_plan_has_not_claimed_gets_no_files_and_no_data(host, name, values):
+    host.write("/etc/kubernetes/admin.conf", "theirs")
+    before = host.tree()
+
+    done = run(host, name, **values)
+
+    assert (done.returncode, host.tree(), host.calls("systemctl")) == (7, before, [])
+
+
+def test_machine_that_runs_a_component_is_not_claimed(host):
+    host.start_static_pod("kube-scheduler")
+
+    assert (run(host, "claim_machine").returncode, host.path(MARK).exists()) == (6, False)
+
+
+def test_repeated_claim_accepts_what_the_plan_has_installed(claimed):
+    claimed.write(f"{DATA}/member/snap/db", "restored")
+    before = claimed.tree()
+
+    assert (run(claimed, "claim_machine").returncode, claimed.tree()) == (0, before)
+
+
+@pytest.mark.parametrize(
+    ("file", "running", "code"),
+    [("member/snap/db", "", 0), ("ca.key", "", 7), (".notes", "", 1), ("lost+found", "etcd", 6)],
+    ids=["a member", "other files", "hidden files", "etcd runs"],
+)
+def test_restore_never_replaces_what_is_in_the_data_directory(claimed, file, running, code):
+    claimed.write(f"{ASIDE}/etcd.yaml", MANIFEST.format(data=DATA, pki="/pki"))
+    claimed.program(f"{OWN}/files/tools/etcdutl", RESTORE_TOOL)
+    claimed.write(f"{OWN}/snapshot.db", "restored")
+    kept = claimed.write(f"{DATA}/{file}", "theirs")
+    if running:
+        claimed.start_static_pod(running)
+
+    done = run(claimed, "restore_data", **RESTORE)
+
+    assert (done.returncode, kept.read_text()) == (code, "theirs"), done.stderr
+
+
+def test_repeated_installation_keeps_the_machines_original_file(claimed, tmp_path):
+    upload(claimed, tmp_path)
+    claimed.write(f"{MARK}/files", f"{KUBELET}\n")
+    original = claimed.write(f"{MARK}/before{KUBELET}", "of the machine")
+    claimed.write(KUBELET, SETTINGS)
+
+    assert (run(claimed, "install_files").returncode, original.read_text()) == (0, "of the machine")
+
+
+def test_repeated_undo_keeps_the_data_that_it_saved_first(claimed):
+    kept = claimed.write(f"{DATA}.rebuilt-{PLAN}/member/snap/db", "restored")
+    claimed.write(f"{DATA}/member/snap/db", "empty")
+
+    assert run(claimed, "undo", keep="yes").returncode == 0
+
+    assert [claimed.path(name) for name in claimed.tree() if name.endswith("/db")] == [kept]
+    assert kept.read_text() == "restored"
+
+
+def test_undo_keeps_the_directory_behind_a_symlink(claimed):
+    claimed.write("/var/ssd/etcd/member/snap/db")
+    claimed.path(DATA).symlink_to("../ssd/etcd")
+
+    assert run(claimed, "undo", keep="no").returncode == 0
+
+    assert list(claimed.path(DATA).iterdir()) == []
+
+
+def test_undo_does_not_let_kubeadm_remove_an_etcd_member(claimed):
+    assert run(claimed, "undo", keep="no").returncode == 0
+
+    [reset] = claimed.calls("kubeadm")
+    assert "remove-etcd-member" in reset.partition("--skip-phases=")[2]
 
 
 @pytest.mark.lab_full
