@@ -6,7 +6,12 @@ import pytest
 
 from orchestrator.cluster.client import FRESH_S
 from orchestrator.cluster.protocols import JobStatus
-from orchestrator.commands.upgrade.rollback.steps import DowngradePackages, RestoreKubeadmSettings, RollBackStaticPods
+from orchestrator.commands.upgrade.rollback.steps import (
+    DowngradePackages,
+    ReinstateStaticPods,
+    RestoreKubeadmSettings,
+    RollBackStaticPods,
+)
 from orchestrator.engine.actions import StepContext
 from orchestrator.engine.host import Completed
 from orchestrator.engine.plan import Blocked, Done, History, Needed
@@ -211,6 +216,7 @@ def lost(tmp_path):
     ("doing", "action", "params"),
     [
         (RollBackStaticPods(), "kubeadm.rollback", {**BACK, "control_planes": PLANES, "etcd": "v3.6.8"}),
+        (ReinstateStaticPods(), "kubeadm.reinstate", {"control_planes": PLANES, "before": {"etcd": "v3.7.1"}}),
         (DowngradePackages(), "packages.downgrade", KUBELET),
     ],
 )

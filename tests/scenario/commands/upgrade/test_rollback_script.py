@@ -249,3 +249,59 @@ def test_manifest_without_a_data_directory_stops_the_script_early(tmp_path):
     assert "etcd.yaml" in done.stderr
     assert host.db() == "old"
     assert "3.7.0" in (host.manifests / "etcd.yaml").read_text()
+
+
+@pytest.mark.parametrize("mount", [False, True])
+def test_data_is_not_swapped_again_after_a_kill_right_after_the_swap(tmp_path, mount):
+    host = Host(tmp_path, mount=mount)
+    host.write(f"{host.before()}/member/snap/db", "old")
+    host.write(f"{DATA}/member/snap/db", "copy")
+    host.write(f"{rollback_directory(PLAN)}/data-restored")
+
+    assert host.back().returncode == 0
+
+    assert databases(host) == {f"{host.before()}/member/snap/db": "old", f"{DATA[1:]}/member/snap/db": "copy"}
+
+
+def test_data_is_not_swapped_again_after_the_replaced_data_was_deleted(tmp_path):
+    host = Host(tmp_path)
+    host.write(f"{DATA}/member/snap/db", "written since")
+    for mark in ("data-restored", "data-replaced"):
+        host.write(f"{rollback_directory(PLAN)}/{mark}")
+
+    assert host.back().returncode == 0
+
+    assert databases(host) == {f"{DATA[1:]}/member/snap/db": "written since"}
+
+
+@pytest.mark.slow
+def test_data_is_swapped_only_after_etcd_has_exited(tmp_path):
+    host = Host(tmp_path)
+    host.stubborn("etcd")
+    host.fail("mv", "*etcd.before-*")
+
+    assert host.back().returncode != 0
+
+    assert "kill -KILL etcd" in host.calls("kill")
+
+
+def test_copy_that_an_earlier_release_restored_next_to_a_symlink_is_restored_again(tmp_path):
+    host = Host(tmp_path)
+    host.path("/var/ssd").mkdir()
+    host.data.rename(host.path("/var/ssd/etcd"))
+    host.data.symlink_to("../ssd/etcd")
+    host.write(f"{DATA}.new-{PLAN}/member/snap/db", "copy")
+    host.write(f"{rollback_directory(PLAN)}/data-restored")
+
+    assert (host.back().returncode, host.db()) == (0, "copy")
+
+
+def test_repeated_run_keeps_the_manifest_that_it_replaced_first(tmp_path):
+    host = Host(tmp_path)
+    replaced = host.write(f"{rollback_directory(PLAN)}/kube-apiserver.yaml", "first")
+
+    assert (host.back(data="").returncode, replaced.read_text()) == (0, "first")
+
+
+def databases(host):
+    return {name: text for name, text in host.tree().items() if name.startswith("var/") and name.endswith("/db")}
