@@ -53,8 +53,19 @@ def test_secret_of_the_token_is_in_no_argument_list(host):
 def test_token_is_deleted_with_the_node_of_a_failed_attempt(host, node, deleted):
     host.invoke(f"{ADD}/delete_token.sh", token_id="abc123", delete_node=node)
 
-    objects = [call.partition(" delete ")[2].removesuffix(" --ignore-not-found") for call in host.calls("kubectl")]
-    assert objects == ["secret bootstrap-token-abc123", *deleted]
+    assert deleted_objects(host) == ["secret bootstrap-token-abc123", *deleted]
+
+
+@pytest.mark.parametrize(("node", "deleted"), [("", []), ("node-4", ["node node-4"])])
+def test_new_token_replaces_the_old_one_and_the_node_of_a_failed_attempt(host, node, deleted):
+    host.invoke(f"{ADD}/create_token.sh", token_id="abc123", delete_node=node, stdin="0123456789abcdef\n")
+
+    assert deleted_objects(host) == [*deleted, "secret bootstrap-token-abc123"]
+
+
+def deleted_objects(host):
+    calls = (call for call in host.calls("kubectl") if " delete " in call)
+    return [call.partition(" delete ")[2].removesuffix(" --ignore-not-found") for call in calls]
 
 
 def test_label_with_spaces_reaches_kubectl_as_one_argument(host):
