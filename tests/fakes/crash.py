@@ -4,6 +4,7 @@ import json
 import os
 import threading
 from collections import Counter
+from contextlib import contextmanager
 from typing import NamedTuple
 
 from tests.fakes.matrix import WHOLE, sample
@@ -52,13 +53,27 @@ class Life:
         self.counts = Counter()
         self.dead = False
         self._names = {}
+        self._thread = threading.local()
 
     def check(self):
         """Raise Crash in any code that still runs after the process has died."""
         if self.dead:
             raise Crash
 
+    @contextmanager
+    def checking_effects(self, check):
+        """Call `check` with each effect of this thread, before it takes place."""
+        outer = getattr(self._thread, "check", None)
+        self._thread.check = check
+        try:
+            yield
+        finally:
+            self._thread.check = outer
+
     def effect(self, what, change):
+        if check := getattr(self._thread, "check", None):
+            check(what)
+
         def noted():
             self.effects.append(what)
             return change()

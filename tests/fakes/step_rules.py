@@ -1,16 +1,21 @@
 """The rules that every kind of step keeps. A `Simulation` checks them while its commands run."""
 
 from collections.abc import Mapping
+from dataclasses import replace
 
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, Wait
 from orchestrator.engine.plan import History, Needed
 
 _WRITING = set(dir(ClusterWriter)) - set(dir(ClusterReader))
+#: These are single requests that can be reversed, so the runner's check of the lock before `apply` is enough.
+_NEED_NO_GUARD = {"cordon", "uncordon"}
+#: The effects that take etcd's members or data away, by how they begin. Each needs its own call of `guard`.
+_NEED_OWN_GUARD = {("etcdctl", "member"), ("stop_api_server",), ("restore_data",), ("swap",)}
 
 
 class CheckedActions(Mapping):
-    """Actions whose probes and `Wait` steps can only read.
+    """Actions whose probes and `Wait` steps can only read, and whose other steps call `run.guard` before changes.
 
     `stalled` gets the name of each kind of step that changed nothing when it was applied, and then waited without
     asking to be applied again. Such a step only succeeds if its first probe came at the right moment.
@@ -41,7 +46,11 @@ class CheckedActions(Mapping):
             def apply(self, writer, step, facts, run):
                 effects = len(life.effects)
                 idle_steps.discard(step.id)
-                super().apply(_ReadOnly(writer, self.name) if isinstance(self, Wait) else writer, step, facts, run)
+                if isinstance(self, Wait):
+                    writer = _ReadOnly(writer, self.name)
+                guards = _Guards(self.name)
+                with life.checking_effects(guards.check):
+                    super().apply(writer, step, facts, guards.recording(run))
                 if isinstance(self, Converge) and len(life.effects) == effects:
                     idle_steps.add(step.id)
 
@@ -52,6 +61,37 @@ class CheckedActions(Mapping):
                 return decision
 
         return Checked(action.tools)
+
+
+class _Guards:
+    """Checks that one `apply` would stop before its changes if the run had lost its lock.
+
+    It does not see the changes that `apply` makes in other threads.
+    """
+
+    def __init__(self, user):
+        self._user = user
+        self._changes_since_guard = None  # None before the first call
+
+    def recording(self, run):
+        """Return the step's context, with guards that report to this object."""
+
+        def recorded(guard):
+            def call():
+                guard()
+                self._changes_since_guard = 0
+
+            return call
+
+        return replace(run, guard=recorded(run.guard), raise_if_stopping=recorded(run.raise_if_stopping))
+
+    def check(self, effect):
+        if effect[0] in _NEED_NO_GUARD:
+            return
+        assert self._changes_since_guard is not None, f"{self._user} must call `run.guard` before {effect}"
+        if _NEED_OWN_GUARD & {effect[:1], effect[:2]}:
+            assert self._changes_since_guard == 0, f"{self._user} must call `run.guard` again before {effect}"
+        self._changes_since_guard += 1
 
 
 class _ReadOnly:
