@@ -4,13 +4,23 @@ import hashlib
 import json
 import tarfile
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pyrage
 import pytest
 from msgspec import structs
 
+from orchestrator.engine.actions import StepContext
 from orchestrator.engine.plan import Done, History, Needed
-from orchestrator.errors import BackupError, CommandFailed, FactUnreadable, HostUnreachable, SnapshotInvalid, StoreError
+from orchestrator.errors import (
+    BackupError,
+    CommandFailed,
+    FactUnreadable,
+    HostUnreachable,
+    LeaseLost,
+    SnapshotInvalid,
+    StoreError,
+)
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.backup_store import catalogue
 from orchestrator.maintenance.backup_store.destinations.directory import DirectoryStore
@@ -794,3 +804,35 @@ def test_cleanup_is_needed_in_a_preview(world):
     assert isinstance(stage.decide(), Needed)
 
     assert isinstance(replace(stage, history={"0/cp-1/etcd.snapshot": {}}).decide(), Done)
+
+
+# ---- interrupted runs -------------------------------------------------------------------------------------------
+
+
+def lose_the_lock():
+    raise LeaseLost("another run has the lock", remedy="wait for it")
+
+
+@pytest.mark.parametrize("action", ["etcd.snapshot", "etcd.unstage"])
+def test_local_snapshot_is_neither_encrypted_nor_deleted_after_the_lock_is_lost(world, recipients, action):
+    taken(world)
+    stage = stage_of(world, action)
+    facts = stage.facts()
+    if action == "etcd.snapshot":
+        facts = structs.replace(facts, pending_recipients=list(recipients))
+
+    with pytest.raises(LeaseLost):
+        stage.doing.apply(stage.writer, stage.step, facts, SimpleNamespace(guard=lose_the_lock))
+
+    assert staged(world).exists()
+
+
+def test_intact_snapshot_is_encrypted_without_being_taken_again(world, recipients):
+    taken(world)
+    stage = stage_of(world, "etcd.snapshot")
+    facts = structs.replace(stage.facts(), pending_recipients=list(recipients))
+    run = StepContext("run-1", stage.step, None, world.clock, lambda *_, **__: None, lambda: None)
+
+    stage.doing.apply(stage.writer, stage.step, facts, run)
+
+    assert (stage.life.effects, read_record(staged(world)).recipients) == ([], recipients)

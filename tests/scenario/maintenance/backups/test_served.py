@@ -563,17 +563,18 @@ def test_terminated_shell_cleans_up(stand):
 def test_next_drill_deletes_abandoned_directories_only(run, stand):
     staging = stand.place / "state" / "orchestrator" / "snapshots" / "staging"
     old, held, new = (staging / f"served-{name}" for name in ("old", "held", "new"))
-    for each in (old, held, new):
+    unrelated = staging / "notes"
+    for each in (old, held, new, unrelated):
         each.mkdir(parents=True)
         (each / "snapshot.db").touch()
-    for each in (old, held):
+    for each in (old, held, unrelated):
         os.utime(each, (1, 1))
     with subprocess.Popen(["flock", str(held), "cat"], stdin=subprocess.PIPE) as holder:
         until(lambda: subprocess.run(["flock", "-n", str(held), "true"], check=False).returncode)
         run("drill")
         holder.stdin.close()
 
-    assert (old.exists(), held.exists(), new.exists()) == (False, True, True)
+    assert (old.exists(), held.exists(), new.exists(), unrelated.exists()) == (False, True, True, True)
 
 
 @pytest.mark.lab_full
