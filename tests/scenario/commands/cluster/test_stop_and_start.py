@@ -6,12 +6,15 @@ import shlex
 import socket
 from dataclasses import replace
 from functools import cache, partial
+from types import SimpleNamespace
 
 import pyrage
 import pytest
 
+from orchestrator.commands.cluster.api_steps import UntaintNodes
 from orchestrator.commands.cluster.facts import RECORD_FILE
 from orchestrator.commands.cluster.order import SKIPPED_HOST_TAINT
+from orchestrator.engine.lease import LeaseRecord
 from orchestrator.kube.model import CordonRecord, PersistentVolume, PodStorage, StorageKind
 from orchestrator.kube.protocols import Denied
 from tests.fakes.crash import Crash
@@ -19,6 +22,7 @@ from tests.fakes.pki import DAY_S
 from tests.fakes.screens import stable
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.fakes.site_world import At
+from tests.fakes.steps import step
 from tests.fakes.terminal import ROWS, on_terminal
 
 STOP, START = ("cluster", "stop", "--yes", "--no-snapshot"), ("cluster", "start", "--yes")
@@ -155,6 +159,16 @@ def test_hint_to_skip_the_recovery_set_keeps_the_destinations_and_recipients(run
 
     assert is_stopped(cluster)
     assert [len(list(each.glob("*.db.zst.age"))) for each in destinations] == [1, 1]
+
+
+@pytest.mark.parametrize(("holder", "stays"), [("cluster-stop-1", False), ("upgrade-1", True)])
+def test_start_deletes_only_the_lock_of_a_stop(cluster, holder, stays):
+    cluster.leases.put(LeaseRecord("ann@laptop", holder, acquired=0.0, renewed=0.0, duration_s=60))
+    facts, context = UntaintNodes.Facts(tainted=[]), SimpleNamespace(guard=lambda: None)
+
+    UntaintNodes().apply(cluster.writer(), step(UntaintNodes.name), facts, context)
+
+    assert (cluster.leases.record is not None) is stays
 
 
 # ---- screens --------------------------------------------------------------------------------------------------------
