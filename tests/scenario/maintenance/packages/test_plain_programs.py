@@ -142,3 +142,11 @@ def test_images_are_imported_once_and_get_the_names_that_kubeadm_asks_for(host):
 
     assert [type(host.stage(images=(archive,))[0]) for _ in range(2)] == [Needed, Done]
     assert (host.root / "images").read_text().split() == [name, "registry.k8s.io/kube-proxy:v1.37.2"]
+
+
+def test_switch_to_a_version_that_was_not_staged_keeps_the_stored_binaries(host):
+    stored = host.write(f"/opt/.orchestrator/{OLD}/kubelet", "stored")
+
+    done = host.run(scripts.using("maintenance/packages/files/switch.sh", f"switch_program /opt/kubelet {NEW}"))
+
+    assert (done.returncode, stored.read_text(), host.version) == (1, "stored", OLD)
