@@ -87,10 +87,12 @@ def _shares_an_address(snapshot: Snapshot, hosts: Mapping[str, EtcdHost]) -> boo
     return any(urls & set(member.peer_urls) for member in snapshot.members)
 
 
-def origin_warnings(hosts: Mapping[str, EtcdHost], verified: VerifiedSnapshot, accept: Collection[str]) -> list[str]:
-    """Return warnings about the origin of a snapshot that was not refused."""
+def origin_warnings(
+    hosts: Mapping[str, EtcdHost], verified: VerifiedSnapshot, accept: Collection[str], *, is_copy: bool
+) -> list[str]:
+    """Return warnings about the origin of a snapshot that was not refused. An earlier run's copy has no record."""
     warnings = []
-    if verified.record is None:
+    if verified.record is None and not is_copy:
         warnings.append(f"the file has no record (.json) next to it: {_evidence(verified.snapshot, hosts, accept)}")
     if has_other_ca(hosts, verified):
         warnings.append(

@@ -26,7 +26,8 @@ def restore_warnings(situation: RestoreSituation) -> Iterator[str]:
         yield f"{node} is skipped: it must never come back with its old etcd data"
     for alarm in verified.snapshot.alarms:
         yield f"the snapshot contains an alarm, which the restore clears: {alarm}"
-    yield from origin_warnings(situation.hosts, verified, situation.options.accept)
+    options = situation.options
+    yield from origin_warnings(situation.hosts, verified, options.accept, is_copy=options.diff_args is not None)
 
 
 def _manifest_warnings(host: EtcdHost) -> Iterator[str]:

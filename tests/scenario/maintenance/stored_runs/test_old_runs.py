@@ -84,8 +84,9 @@ def test_old_restore_backs_up_the_present_state_and_raises_the_revision_above_it
     use_for_a_month(run.site)
     assert run.site.serves()
 
-    run("resume last --yes")
+    output = run("resume last --yes")
 
+    assert "has no record" not in output.err
     assert "lastMonth" not in run.site.stored
     assert "lastMonth" in run.site.configurations[9_000_000][1]
     assert run.site.revision > 9_000_000
