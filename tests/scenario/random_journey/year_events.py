@@ -75,11 +75,11 @@ def start_or_end_trial(year):
             model.trial_snapshots = list(set(site.kept.glob("*.db")) - earlier)
 
 
-def add_or_remove_node(year):
+def add_or_remove_node(year, roles=("control-plane", "worker")):
     """A name is reused whenever its machine is free."""
     site = year.site
     free = [name for name, host in site.spares.items() if host.joining.clean and not host.joining.progress]
-    role = year.rng.choice(("control-plane", "worker"))
+    role = year.rng.choice(roles)
     names = [name for name, host in site.machines.items() if host.plane == (role != "worker") and name != "cp-1"]
     if len(names) > 1 and not free:
         year.start(f"node remove {year.rng.choice(names)} --yes")
@@ -161,6 +161,8 @@ def come_back_to_open_run(year):
 def come_back_to_old_data(year):
     if names := [name for name in _own_runs(year, "finished") if name.startswith(("restore", "replace-member"))]:
         name = year.rng.choice(names)
+        if year.rng.random() < 0.5:  # otherwise, the members rarely change between a restore and its undo
+            add_or_remove_node(year, roles=("control-plane",))
         if year.rng.random() < 0.6:
             _resume_or_undo(year, f"undo {name}")
         else:
