@@ -41,6 +41,7 @@ class KnownRun:
     left_at: float
     shape: tuple  # of the cluster, when the run was left
     state: str  # open, paused, repeated, finished or closed
+    accepted_losses: frozenset = frozenset()  # the writes that existed when its loss of data was confirmed
 
 
 @dataclass
@@ -96,6 +97,8 @@ class Model:
             found += _of_machines(run, before, after)
         found += self._of_promises(call, run)
         self._remember(call, run, after)
+        if call.started and "Data loss" in call.screen:
+            self.runs[call.started].accepted_losses = frozenset(before.writes)
         return found + self._site.rules.broken
 
     def _of_data(self, call, run, before, after):
@@ -104,7 +107,7 @@ class Model:
             yield "etcd is split"
         if after.revision < before.revision and site.serves():
             yield f"etcd's revision fell from {before.revision} to {after.revision}"
-        lost = before.writes - after.writes
+        lost = before.writes - after.writes - (run.accepted_losses if run else frozenset())
         if not lost or call.line.startswith("etcd restore"):
             return
         is_recent = run is not None and before.at - run.left_at < HOUR_S  # its own confirmation still counts
