@@ -49,8 +49,7 @@ def rebuild(
         yield build.step(node, steps.StartKubelet.Params(), KUBELET_S)
 
     build.wave(*(prepare(control_plane.name) for control_plane in control_planes))
-    build.start_all(revision)
-    build.on_first_member(KeepHolds.Params(local_hold=local_hold), FILE_S)
+    build.start_all(revision, KeepHolds.Params(local_hold=local_hold))
     build.on_members(steps.FinishRebuild.Params(), KUBELET_S)
     build.on_first_member(steps.WaitForNodes.Params(expected_nodes=build.etcd_nodes), NODES_S)
     build.clean_up()

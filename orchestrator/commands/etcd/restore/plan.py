@@ -89,8 +89,7 @@ def restore(  # noqa: PLR0913  keyword arguments with defaults
         lambda host: steps.SwapData.Params(stop_step_id=build.latest(host.name, StopStaticPods.Params)),
         SWAP_S,
     )
-    build.start_all(revision)  # etcd, API servers, their clients
-    build.on_first_member(KeepHolds.Params(local_hold=local_hold), FILE_S)
+    build.start_all(revision, KeepHolds.Params(local_hold=local_hold))  # etcd, API servers, their clients
     if data_dir := _data_dir_for_kubeadm_config(control_planes, new_dir=stage_params.new_data_dir):
         build.on_first_member(steps.UpdateKubeadmDataDir.Params(path=data_dir), FILE_S)
     if keep_version_params:
@@ -158,12 +157,14 @@ class ControlPlaneBuilder(PlanBuilder):
             self.wave(*lanes)
         self.on_members(StopStaticPods.Params(names=("etcd",), only_if_old_data_saved=for_undo), STOP_S)
 
-    def start_all(self, revision: int) -> None:
+    def start_all(self, revision: int, holds: KeepHolds.Params | None) -> None:
         """Start etcd, then the API servers, then their clients. Each of them needs the one before."""
         self.on_members(StartStaticPods.Params(names=("etcd",)), START_S)
         self.on_first_member(steps.WaitForQuorum.Params(members=self.etcd_nodes, revision=revision), QUORUM_S)
         self._start([API_SERVER])
         self.add(self.api_server_nodes[0], gate(self.api_server_nodes, "api"), GATE_S)
+        if holds:  # before the cluster looks healthy, so that no maintenance starts if this run is killed
+            self.on_first_member(holds, FILE_S)
         self._start([CONTROLLER_MANAGER, SCHEDULER])
         for params in last_gates(self.api_server_nodes, self.etcd_nodes):
             self.add(params.control_planes[0], params, GATE_S)
@@ -282,9 +283,7 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
         ),
         SWAP_S,
     )
-    build.start_all(ANY_REVISION)
-    if etcd_was_started:
-        build.on_first_member(KeepHolds.Params(), FILE_S)
+    build.start_all(ANY_REVISION, KeepHolds.Params() if etcd_was_started else None)
     if stage_params.new_data_dir:
         # Make sure that kubeadm-config has the original directory. The step does nothing if it already does.
         original_data_dir = stage_params.link or stage_params.data_dir

@@ -6,7 +6,7 @@ import pytest
 
 from orchestrator.engine import runs
 from orchestrator.errors import ApiForbidden, Paused
-from tests.fakes.stored_runs import DRAIN, RESTORE, newest, restore
+from tests.fakes.stored_runs import DRAIN, RESTORE, kill_once, newest, restore
 
 pytestmark = pytest.mark.slow
 
@@ -96,6 +96,18 @@ def test_restore_keeps_a_hold(run):
     run(RESTORE)
 
     assert "incident" in run(DRAIN, code=Paused.exit_code).err
+
+
+def test_hold_is_back_as_soon_as_the_control_plane_runs(run):
+    run("etcd backup")
+    hold_elsewhere(run, "hold")
+    etcd = run.site.machines["cp-1"].etcd
+    old_token = etcd.live.token
+
+    kill_once(run, RESTORE, lambda: etcd.live and etcd.live.token != old_token and not etcd.aside)
+
+    run.site.pass_time(120)
+    run(DRAIN, code=Paused.exit_code)
 
 
 def test_restore_does_not_bring_back_a_hold_that_was_lifted(run):

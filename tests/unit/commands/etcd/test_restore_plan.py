@@ -96,8 +96,9 @@ def test_all_nodes_finish_a_step_before_the_next_one_starts(plan):
         (["restore.stop kube-apiserver kube-controller-manager kube-scheduler"], ALL),
         (["restore.stop etcd"], ALL),
         (["restore.swap"], ALL),
-        *UP,
+        *UP[:-2],
         (["holds.keep"], ["cp-1"]),
+        *UP[-2:],
         (["restore.compare"], ["cp-1"]),
         *CLEAR,
     ]
@@ -211,8 +212,9 @@ def test_undo_after_etcd_started_stops_everything_first(plan):
         (["restore.stop kube-apiserver kube-controller-manager kube-scheduler"], ALL),
         (["restore.stop etcd"], ALL),
         (["restore.back"], ALL),
-        *UP,
+        *UP[:-2],
         (["holds.keep"], ["cp-1"]),
+        *UP[-2:],
         *CLEAR,
     ]
 

@@ -111,6 +111,7 @@ START = [
     "a: restore.quorum",
     "cp api: restore.start kube-apiserver",
     "cp: cluster.gate api",
+    "a: holds.keep",
     "cp: restore.start kube-controller-manager kube-scheduler",
     "cp: cluster.gate api",
     "a: cluster.gate etcd",
@@ -132,7 +133,7 @@ def test_restore_stops_and_starts_each_hosts_services_without_kubeadm():
     plan = restore_plan(APART, source="a")
 
     assert waves(plan) == [
-        "a: etcd.snapshot", "a b: restore.stage", "a: holds.note", *STOP, "a b: restore.swap", *START, "a: holds.keep",
+        "a: etcd.snapshot", "a b: restore.stage", "a: holds.note", *STOP, "a b: restore.swap", *START,
         "a: restore.compare", "a b: host.tidy", "a: etcd.unstage",
     ]  # fmt: skip
     snapshot, stage, *_ = plan.steps()
@@ -151,7 +152,6 @@ def test_undo_also_stops_api_servers_on_hosts_without_old_data():
         *STOP,
         "a b: restore.back",
         *START,
-        "a: holds.keep",
     ]
     stops = [
         (s.node, s.params.only_if_old_data_saved, s.params.units) for s in undo.steps() if s.action == "restore.stop"
