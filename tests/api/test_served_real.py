@@ -141,6 +141,13 @@ def test_a_drill_reads_every_object_though_webhooks_are_down(command, snapshot, 
     assert left(command) == []
 
 
+def test_drill_ignores_etcd_settings_in_the_environment(command, snapshot):
+    command.extra |= {"ETCDCTL_API": "2", "ETCDCTL_ENDPOINTS": "https://127.0.0.1:1", "ETCDCTL_CACERT": "/missing.crt"}
+    command.extra |= {"ETCD_NAME": "cp-1", "ETCD_DATA_DIR": "/missing"}
+
+    assert command.json("etcd", "drill", str(snapshot), *here("1.34.3"))["ok"]
+
+
 @pytest.mark.parametrize(
     ("kind", "version"),
     [

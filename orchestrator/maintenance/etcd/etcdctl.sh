@@ -3,13 +3,14 @@
 # It runs in a subshell, because the calling scripts have their own variables.
 # From member.sh: `pid`, `root` and `service` are etcd's process, its root directory and its systemd unit, or empty.
 # `flag NAME` prints a flag of etcd, `server NAME` one of the API server, and `tool NAME` the path of a binary.
+. ./maintenance/etcd/clean_environment.sh
 . ./maintenance/etcd/member.sh
 started_by='' remote='' endpoint=''
-# Source: etcdctl exits if a flag is also set in the environment, for example by /etc/environment. With `--cluster` it
-# needs certificates for the other members, even if this one serves plain HTTP on loopback. A server-only certificate
-# (RFC 5280, extended key usage) is rejected as a client certificate; the peer certificate is valid for both uses.
+# Source: with `--cluster`, etcdctl needs certificates for the other members, even if this one serves plain HTTP on
+# loopback. A server-only certificate (RFC 5280, extended key usage) is rejected as a client certificate; the peer
+# certificate is valid for both uses.
 etcdctl() (
-  unset ETCDCTL_API ETCDCTL_ENDPOINTS ETCDCTL_CACERT ETCDCTL_CERT ETCDCTL_KEY ETCDCTL_WRITE_OUT ETCDCTL_COMMAND_TIMEOUT
+  clear_etcd_variables
   urls=$(flag listen-client-urls | tr , '\n')
   url=$(echo "$urls" | grep -E '//(127\.0\.0\.1|localhost|\[::1\])[:/]' | sed 1q)
   [ -n "$url" ] || url=$(flag advertise-client-urls | cut -d, -f1)

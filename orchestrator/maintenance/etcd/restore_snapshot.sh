@@ -4,8 +4,9 @@
 # A new token creates new IDs, so a forgotten old member cannot join. Source: etcd's documentation, "Disaster recovery":
 # if the revision is bumped and marked compacted, clients list again instead of waiting for revisions they have already
 # seen. The restored copy needs twice the size of the snapshot, plus a new WAL of two 64 MB files.
+. ./maintenance/etcd/clean_environment.sh
 restore_snapshot() {
-  unset ETCDCTL_API
+  clear_etcd_variables
   parent_dir=$(dirname -- "$2") needed=$(($(stat -c %s "$3") * 2 + 134217728)) skip=
   free=$(df -P -B1 "$parent_dir" | tail -n 1 | awk '{ print $4 }')
   [ "$free" -ge "$needed" ] || { echo "$parent_dir has $free bytes free; a restored copy needs $needed" >&2; exit 5; }

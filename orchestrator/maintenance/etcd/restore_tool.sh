@@ -29,8 +29,9 @@ host_restore_tool() (
     echo "$candidate"; exit
   done
 )
+. ./maintenance/etcd/clean_environment.sh
 find_restore_tool() {
-  unset ETCDCTL_API  # with version 2, etcdctl has no `snapshot`
+  clear_etcd_variables  # with ETCDCTL_API=2, etcdctl has no `snapshot`
   etcd_image=${1%@*}; shift
   etcd_minor=$(echo "$etcd_image" | sed -n 's/.*:v\{0,1\}\([0-9]*\.[0-9]*\)\.[^/]*$/\1/p')
   restore_tool=$(bundled_restore_tool "$@")

@@ -16,11 +16,12 @@
 . ./at_exit.sh
 . ./cluster/facts/frame.sh
 . ./cluster/facts/layout.sh
+. ./maintenance/etcd/clean_environment.sh
 . ./maintenance/etcd/member_tools.sh
 . ./maintenance/backups/drill/copy.sh
 set -u
 umask 077
-unset ETCDCTL_API
+clear_etcd_variables
 etcd=
 at_exit 'kill_server "$etcd"; cd /; unmount_images; rm -rf -- "$dir"'
 cd "$dir" || exit
@@ -65,9 +66,13 @@ $(limited "$memory") ./etcd --name drill --data-dir data --listen-client-urls un
   --quota-backend-bytes "$memory" --heartbeat-interval 20 --election-timeout 100 --log-level error > log 2>&1 &
 etcd=$!
 n=0
-until ask_copy --command-timeout=1s endpoint health > /dev/null 2>&1; do
+until ask_copy --command-timeout=1s endpoint health > health.log 2>&1; do
   n=$((n + 1))
-  if [ "$n" -ge 240 ] || ! kill -0 "$etcd" 2> /dev/null; then heading failed start; tail -n 99 log | body; exit 0; fi
+  if [ "$n" -ge 240 ] || ! kill -0 "$etcd" 2> /dev/null; then
+    heading failed start
+    if [ -s log ]; then tail -n 99 log; else tail -n 99 health.log; fi | body
+    exit 0
+  fi
   sleep 0.25
 done
 heading started; clock | body
