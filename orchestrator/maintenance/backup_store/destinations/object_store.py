@@ -39,7 +39,8 @@ PARALLEL_UPLOADS = 4
 CONNECT_S = 5
 METADATA_S = 12
 TRANSFER_S = 120
-RETRIES = 2
+#: Few until the server has responded, so that a wrong address fails quickly. Then enough for a burst of 503s.
+FIRST_RETRIES, RETRIES = 2, 8
 #: No retry starts later than this.
 RETRY_S = 20
 
@@ -78,6 +79,9 @@ _METADATA_SERVICE_ERRORS = (
     "Account must be specified",
 )
 _GENERIC_HINT = "fix the problem that the object store reports, and try again"
+_REJECTED = " rejected the request: "
+#: The error codes and messages of stores without `x-amz-checksum-*`. Source: Alos-no/Cloudflare.NET#43, for R2.
+_CHECKSUM_REJECTED = re.compile(r"^NotImplemented|^\w+: .*x-amz-(sdk-)?checksum", re.IGNORECASE)
 #: Text in the error of a broken connection -> what it means. The first match counts.
 _CONNECTION_ERRORS = {
     "dns error": "unknown host name",
@@ -110,7 +114,10 @@ class ObjectStore(StoreBase):
             _check_endpoint(url, self._endpoint, self._settings)
         self._unencrypted = urlsplit(self._endpoint).scheme == "http"
         self._certificates = _read_ca_file(self._settings)
-        self._buckets: dict[int, Bucket] = {}  # a client for each timeout
+        self._buckets: dict[tuple[int, int, bool], Bucket] = {}  # by timeout, retries and use of checksums
+        self._has_responded = False
+        # A bucket with Object Lock refuses uploads without a checksum. Source: Amazon S3 API, PutObject.
+        self._sends_checksums = self._cloud == "s3"
 
     def get(self, name: str, target: Path, *, limit_bytes: int | None = None) -> None:
         save(self._pieces(name, limit_bytes), target)
@@ -130,10 +137,26 @@ class ObjectStore(StoreBase):
     def _files(self) -> Iterable[StoreEntry]:
         with self._as_store_error("cannot list files"):
             objects = obstore.list_with_delimiter(self._bucket(METADATA_S))["objects"]
+        self._has_responded = True
         return [StoreEntry(o["path"], o["size"], o["last_modified"].timestamp()) for o in objects]
 
     def _put(self, source: Path | bytes, size_bytes: int, name: str, sha256: str) -> None:
         """Upload a file, and download it again. If it differs, it is deleted."""
+        try:
+            self._upload(source, name)
+        except StoreError as err:
+            if not self._sends_checksums or not _CHECKSUM_REJECTED.search(str(err).rpartition(_REJECTED)[2]):
+                raise
+            self._sends_checksums = False
+            self._upload(source, name)
+        digest = hashlib.sha256()
+        for piece in self._pieces(name, limit_bytes=None):
+            digest.update(piece)
+        if digest.hexdigest() != sha256:
+            self.remove(name)
+        self._verify_checksum(name, digest.hexdigest(), sha256)  # raises on a mismatch
+
+    def _upload(self, source: Path | bytes, name: str) -> None:
         # Source: Amazon S3 User Guide, "Uploading and copying objects using multipart upload": the object appears when
         # the upload is completed. obstore aborts the upload when the iterator of its parts fails.
         if isinstance(source, bytes):  # small content, so one request with the short timeout
@@ -147,12 +170,6 @@ class ObjectStore(StoreBase):
                 obstore.put(
                     self._bucket(TRANSFER_S), name, parts, chunk_size=PART_BYTES, max_concurrency=PARALLEL_UPLOADS
                 )
-        digest = hashlib.sha256()
-        for piece in self._pieces(name, limit_bytes=None):
-            digest.update(piece)
-        if digest.hexdigest() != sha256:
-            self.remove(name)
-        self._verify_checksum(name, digest.hexdigest(), sha256)  # raises on a mismatch
 
     def _remove(self, names: Sequence[str]) -> None:
         for name in names:
@@ -160,9 +177,11 @@ class ObjectStore(StoreBase):
                 obstore.delete(self._bucket(METADATA_S), name)
 
     def _head(self, name: str) -> ObjectMeta | None:
+        meta = None
         with self._as_store_error(f"cannot look up {name}"), contextlib.suppress(FileNotFoundError):
-            return obstore.head(self._bucket(METADATA_S), name)
-        return None
+            meta = obstore.head(self._bucket(METADATA_S), name)
+        self._has_responded = True
+        return meta
 
     def _pieces(self, name: str, limit_bytes: int | None) -> Generator[bytes, None, None]:
         """Download an object in parts, one request each, so that the timeout does not depend on the file size."""
@@ -182,12 +201,14 @@ class ObjectStore(StoreBase):
             yield piece
 
     def _bucket(self, timeout_s: int) -> Bucket:
-        if timeout_s not in self._buckets:
+        retries = RETRIES if self._has_responded else FIRST_RETRIES
+        key = (timeout_s, retries, self._sends_checksums)
+        if key not in self._buckets:
             with self._as_store_error("cannot open the store"):
-                self._buckets[timeout_s] = self._open(timeout_s)
-        return self._buckets[timeout_s]
+                self._buckets[key] = self._open(timeout_s, retries)
+        return self._buckets[key]
 
-    def _open(self, timeout_s: int) -> Bucket:
+    def _open(self, timeout_s: int, retries: int) -> Bucket:
         client: ClientConfig = {
             "connect_timeout": timedelta(seconds=CONNECT_S),
             "timeout": timedelta(seconds=timeout_s),
@@ -196,12 +217,13 @@ class ObjectStore(StoreBase):
         if self._certificates:
             client["root_certificate"] = self._certificates
         backoff = {"init_backoff": timedelta(milliseconds=200), "max_backoff": timedelta(seconds=2), "base": 2}
-        retry: Any = {"max_retries": RETRIES, "retry_timeout": timedelta(seconds=RETRY_S), "backoff": backoff}
+        retry: Any = {"max_retries": retries, "retry_timeout": timedelta(seconds=RETRY_S), "backoff": backoff}
         config: Any = {"region": self._settings["region"]} if "region" in self._settings else {}
         if self._endpoint:
             config[_ENDPOINT_SETTING[self._cloud]] = self._endpoint
         if self._cloud == "s3":
-            # A bucket with Object Lock refuses uploads without a checksum. Source: Amazon S3 API, PutObject.
+            config["disable_bulk_delete"] = True  # some stores lack it, and files are deleted one by one anyway
+        if self._sends_checksums:
             config["checksum_algorithm"] = "sha256"
         with _unset(_OVERRIDING_VARIABLE):  # so that `?endpoint=` takes precedence
             return from_url(self._prefix, config=config, client_options=client, retry_config=retry)
@@ -247,10 +269,10 @@ def explain(text: str, cloud: str) -> tuple[str, str]:
         return "no credentials found in the environment or the instance metadata", CREDENTIALS[cloud]
     if code:
         remedy = CREDENTIALS[cloud] if re.search(r"AccessKey|Signature|Token|Denied|Auth|User", code) else _GENERIC_HINT
-        return f"{server} rejected the request: {code}: {' '.join(message.split())[:200]}", remedy
+        return f"{server}{_REJECTED}{code}: {' '.join(message.split())[:200]}", remedy
     if status := re.search(r"\b(401 Unauthorized|403 Forbidden)\b", summary):
         return (
-            f"{server} rejected the request: {status[1]}",
+            f"{server}{_REJECTED}{status[1]}",
             f"check the credentials and their permissions: {CREDENTIALS[cloud]}",
         )
     if why := _connection_problem(summary, details):

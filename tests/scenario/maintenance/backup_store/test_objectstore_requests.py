@@ -18,6 +18,7 @@ class Listener(http.server.ThreadingHTTPServer):
     def __init__(self):
         super().__init__(("127.0.0.1", 0), Handler)
         self.asked = []
+        self.refuse = lambda _request: None  # returns the status, code and message of an error
         self.thread = threading.Thread(target=self.serve_forever, args=(0.01,), daemon=True)
         self.thread.start()
 
@@ -38,13 +39,17 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.rfile.read(int(self.headers.get("Content-Length") or 0))
         self.server.asked.append((self.command, self.path.partition("?")[0], dict(self.headers)))
         body = b"" if self.command == "HEAD" else NOTHING
-        self.send_response(404 if self.command == "HEAD" else 200)
+        status = 404 if self.command == "HEAD" else 200
+        if refusal := self.server.refuse(self):
+            status, code, message = refusal
+            body = f"<Error><Code>{code}</Code><Message>{message}</Message></Error>".encode()
+        self.send_response(status)
         self.send_header("ETag", '"1"')
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
 
-    do_HEAD = do_PUT = do_GET  # noqa: N815  http.server names them
+    do_HEAD = do_PUT = do_DELETE = do_GET  # noqa: N815  http.server names them
 
     def log_message(self, *args):
         pass
@@ -105,3 +110,41 @@ def test_uploads_have_a_checksum_for_object_lock(servers, environment):
 
     sent = next(headers for method, _, headers in servers[0].asked if method == "PUT")
     assert sent["x-amz-checksum-sha256"] == "ungWv48Bz+pBQUDeXa4iI7ADYaOWF3qctBD/YfIAFa0="
+
+
+def uploads(server):
+    """Upload a file after a listing. Return for each attempt whether it had a checksum."""
+    store = open_store(f"s3://b/prod?endpoint={server.url}", resolve_host=None)
+    store.list_files()
+    with pytest.raises(StoreError):  # this server has not kept it
+        store.put_bytes(b"abc", "a.json")
+    return ["x-amz-checksum-sha256" in headers for method, _, headers in server.asked if method == "PUT"]
+
+
+@pytest.mark.parametrize(
+    ("error", "expected"),
+    [
+        ((400, "NotImplemented", "a header is not implemented"), [True, False]),
+        ((400, "InvalidArgument", "header x-amz-checksum-sha256 is not supported"), [True, False]),
+        ((403, "AccessDenied", "denied by the bucket policy"), [True]),
+    ],
+)
+def test_upload_is_repeated_without_a_checksum_that_the_store_rejects(servers, environment, error, expected):
+    servers[0].refuse = lambda request: (
+        "x-amz-checksum-sha256" in request.headers and request.command == "PUT" and error
+    )
+
+    assert uploads(servers[0]) == expected
+
+
+def test_upload_outlasts_a_burst_of_errors(servers, environment):
+    errors = [(503, "SlowDown", "reduce the request rate")] * 3
+    servers[0].refuse = lambda request: request.command == "PUT" and errors and errors.pop()
+
+    assert len(uploads(servers[0])) == 4
+
+
+def test_deletion_needs_no_bulk_request(servers, environment):
+    open_store(f"s3://b/prod?endpoint={servers[0].url}", resolve_host=None).remove("a.json")
+
+    assert ("DELETE", "/b/prod/a.json") in [(method, path) for method, path, _ in servers[0].asked]
