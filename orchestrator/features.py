@@ -116,6 +116,8 @@ class RunKind(NamedTuple):
     has_started_etcd: FunctionName = ""
     #: `(app, run, *, for_undo)`: return a further reason why the run with this journal is superseded, or "".
     why_superseded: FunctionName = ""
+    #: `(run)`: return whether the run has failed in a way that no resume fixes. A playbook then starts a new one.
+    must_start_over: FunctionName = ""
     #: `(app, run)`: replace an old run by a new one, and return its outcome; or return None to continue the old one.
     restart: FunctionName = ""
     #: `(app, run, default_resume)`: wrap `default_resume(run)`, and return its outcome.

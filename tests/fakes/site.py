@@ -7,6 +7,7 @@ import hashlib
 import json
 import re
 from contextlib import contextmanager, nullcontext
+from fnmatch import fnmatch
 from pathlib import Path
 
 import yaml
@@ -136,6 +137,7 @@ class FakeSite(FakeCluster):
         self.records, self.records_at = FakeRecords(), {}
         self.external, self.clients = "", ()
         self.full, self.silent = set(), set()
+        self.unreadable_files, self.locked_files = [], []  # patterns, for archived and locked objects at destinations
         self.ahead_s, self.lagging_s = 0.0, {}
         self.breaks = {"here": 0, "endpoint": 0}
 
@@ -740,7 +742,7 @@ class FakeStore:
         self._real.get(name, target, limit_bytes=limit_bytes)
 
     def get_bytes(self, name, limit_bytes=1 << 20):
-        self._reach()
+        self._reach(name, self._site.unreadable_files)
         return self._real.get_bytes(name, limit_bytes)
 
     def put(self, source, name, sha256):
@@ -750,7 +752,7 @@ class FakeStore:
         self._put(name, content, lambda: self._real.put_bytes(content, name))
 
     def remove(self, name):
-        self._reach()
+        self._reach(name, self._site.locked_files)
         self._life.effect(("remove", self.url, name), lambda: self._real.remove(name))
 
     def free_bytes(self):
@@ -772,7 +774,9 @@ class FakeStore:
             self._life._reach("effect", lambda: half.write_bytes(content[: len(content) // 2]))
         self._life.effect(("store", self.url, name), lambda: (half.is_file() and half.unlink(), put()))
 
-    def _reach(self):
+    def _reach(self, name="", refused=()):
         self._life.check()
+        if any(fnmatch(name, pattern) for pattern in refused):
+            raise StoreError(f"{self.url}: {name} is refused", remedy="ask the store's owner")
         if self._machine:
             self._site.wait_for_host(self._machine, self._site.clock.wall() + HOST_RETRY_TIMEOUT_S)

@@ -19,7 +19,7 @@ import msgspec
 from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.stores import ReadOnlyStore, Store
-from orchestrator.errors import BadUsage, OrchestratorError, Refused, SnapshotInvalid
+from orchestrator.errors import BadUsage, OrchestratorError, Refused, SnapshotInvalid, StoreError
 from orchestrator.kube.objects import ApiObjects
 from orchestrator.maintenance.backup_store import encryption, retention
 from orchestrator.maintenance.backup_store.catalogue import MAX_PARALLEL_READS
@@ -129,7 +129,7 @@ def _read_store(store: ReadOnlyStore) -> ExportCatalogue:
                 raise SnapshotInvalid(
                     f"{where} refers to files that do not belong to it", remedy="find out what wrote that file"
                 )
-        except SnapshotInvalid as err:
+        except (SnapshotInvalid, StoreError) as err:
             return ReadFailure(where, err)
         size_bytes = sizes.get(record.data.file)
         problem = None if size_bytes == record.data.size_bytes else f"{record.data.file} is missing or truncated"
@@ -247,9 +247,7 @@ def prune(store: Store, new: ExportRecord, policy: retention.RetentionPolicy, no
         if (export.record.cluster_id, export.record.retention_group) == (new.cluster_id, new.retention_group)
     ]
     good = {export.record.name for export in exports if export.record.complete and not export.problem}
-    decisions = retention.evaluate(
-        [_as_snapshot(export.record) for export in exports], policy, now, complete_names=good
-    )
+    decisions = retention.evaluate([_as_snapshot(export.record) for export in exports], policy, now, good_names=good)
     expired = {result.record.name for result in decisions if not result.keep}
     for record in (export.record for export in exports if export.record.name in expired):
         store.remove(record.data.file)

@@ -22,16 +22,31 @@ MAX_PARALLEL_READS = 8
 
 @dataclass(frozen=True, slots=True)
 class StoredSnapshot:
-    """The copy of a snapshot at one destination."""
+    """The copy of a snapshot at one destination. Whatever judges a copy uses these properties."""
 
     record: Record
     url: str
     record_file: str
-    problem: str = ""  # a file is missing or has the wrong size, or the snapshot has no Kubernetes keys
+    listed_problem: str = ""  # a file is missing or has the wrong size, or the snapshot has no Kubernetes keys
 
     @property
-    def is_complete(self) -> bool:
+    def problem(self) -> str:
+        """Why the copy is damaged, according to the listing or to its last download; "" if it is not."""
+        return self.listed_problem or self.record.damage
+
+    @property
+    def is_intact(self) -> bool:
         return not self.problem
+
+    @property
+    def is_good(self) -> bool:
+        """Whether it counts as a backup: it is intact, and did not fail its last drill."""
+        return self.is_intact and (self.record.drill is None or self.record.drill.ok)
+
+    @property
+    def is_plain_file(self) -> bool:
+        """Whether the user chose its file name, with `--to FILE.db`."""
+        return self.record_file != self.record.name + records.RECORD_SUFFIX
 
     def is_copy_of(self, record: Record) -> bool:
         return self.record.name == record.name and self.record.sha256 == record.sha256
@@ -48,7 +63,7 @@ class Catalogue:
 
     url: str
     snapshots: tuple[StoredSnapshot, ...]  # those with a record, newest first
-    invalid_records: tuple[tuple[str, str], ...] = ()  # file -> why it is not a valid record
+    invalid_records: tuple[tuple[str, str], ...] = ()  # file -> why it is unreadable, or not a valid record
     #: `.db` and `.recovery.tar` files without a record. Some, such as `etcd.db`, are also in `foreign_snapshots`.
     files_without_record: tuple[str, ...] = ()
     #: Snapshots from other tools, newest first. Commands accept their file names.
@@ -62,22 +77,32 @@ def all_copies(catalogues: Iterable[Catalogue]) -> Iterator[StoredSnapshot]:
 
 
 def read(store: ReadOnlyStore) -> Catalogue:
-    """Read all records of a destination, and compare them with its files."""
+    """Read all records of a destination, and compare them with its files.
+
+    An unreadable record, such as an archived one, does not hide the others. If none is readable, raise the first error.
+    """
     files = store.list_files()
     sizes = {file.name: file.size_bytes for file in files}
     record_files = [file.name for file in files if _may_be_record(file)]
     with ThreadPoolExecutor(MAX_PARALLEL_READS, "catalogue") as pool:
         results = list(pool.map(lambda name: _read_record(store, name), record_files))
+    by_file = dict(zip(record_files, results, strict=True))
+    unreadable = {name: result for name, result in by_file.items() if isinstance(result, StoreError)}
+    if unreadable:  # another run may have pruned them since they were listed
+        unreadable = {file.name: unreadable[file.name] for file in store.list_files() if file.name in unreadable}
     snapshots = []
     invalid_records = []
-    for name, result in zip(record_files, results, strict=True):
+    for name, result in by_file.items():
         if isinstance(result, Record):
             snapshots.append(StoredSnapshot(result, store.url, name, _problem(result, sizes)))
-        elif isinstance(result, SnapshotInvalid):
+        elif isinstance(result, SnapshotInvalid) or name in unreadable:
             invalid_records.append((name, str(result)))
+    if unreadable and not snapshots:
+        raise next(iter(unreadable.values()))
 
     recorded = {part.file for snapshot in snapshots for part in snapshot.record.files}
-    unrecorded = [file for file in files if file.name not in recorded]
+    unreadable_stems = tuple(f"{name.removesuffix(records.RECORD_SUFFIX)}." for name in unreadable)
+    unrecorded = [file for file in files if file.name not in recorded and not file.name.startswith(unreadable_stems)]
     files_without_record = [file.name for file in unrecorded if _has_backup_suffix(file.name)]
     foreign = [file for file in unrecorded if _is_foreign_snapshot(file.name)]
     return Catalogue(
@@ -104,17 +129,13 @@ def _is_foreign_snapshot(name: str) -> bool:
     return not is_named_by_orchestrator and looks_like_snapshot(name)
 
 
-def _read_record(store: ReadOnlyStore, name: str) -> Record | SnapshotInvalid | None:
-    """Return a record, or the error if it is not valid; None for a JSON file from another tool, or a deleted one."""
+def _read_record(store: ReadOnlyStore, name: str) -> Record | SnapshotInvalid | StoreError | None:
+    """Return a record, or the error if it is invalid or unreadable; None for a JSON file from another tool."""
     try:
         content = store.get_bytes(name)
         return records.decode(content, name, store.url) if records.is_record(content) else None
-    except SnapshotInvalid as err:
+    except (SnapshotInvalid, StoreError) as err:
         return err
-    except StoreError:
-        if any(file.name == name for file in store.list_files()):
-            raise
-        return None  # another run has pruned it since it was listed
 
 
 def _problem(record: Record, sizes: dict[str, int]) -> str:

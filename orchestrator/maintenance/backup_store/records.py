@@ -101,6 +101,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     #: For a restore while the API is down. Empty for kubeadm's etcd, whose members are named after their nodes.
     hosts: tuple[RecordedHost, ...] = ()
     reverified_at: float = msgspec.field(name="verified", default=0.0)  # of this copy; 0.0 if never
+    damage: str = ""  # what was wrong with this copy's snapshot file when it was last read; "" if nothing
 
     @property
     def encrypted(self) -> bool:

@@ -2,8 +2,6 @@
 
 Counting rules (`last`, `daily`, …) select snapshots to keep. Limits (`max-age`, `max-size`) then delete the oldest of
 those, down to the minimum. Protected snapshots, such as pinned ones, are exempt from both.
-
-A snapshot is good if its files are all present and its last drill (test restore) did not fail.
 """
 
 from __future__ import annotations
@@ -80,11 +78,11 @@ class _ClusterSnapshots:
     """The snapshots of one cluster, newest first."""
 
     records: Sequence[Record]
-    complete_names: Collection[str]
+    good_names: Collection[str]
     now: float
 
     def is_good(self, record: Record) -> bool:
-        return record.name in self.complete_names and (record.drill is None or record.drill.ok)
+        return record.name in self.good_names
 
     @property
     def past(self) -> list[Record]:
@@ -110,7 +108,7 @@ def evaluate(
     now: float,
     *,
     unfinished: Collection[str] = (),
-    complete_names: Collection[str],
+    good_names: Collection[str],
 ) -> tuple[RetentionResult, ...]:
     """Decide which snapshots to keep. The order of `records` does not matter; the result is newest first.
 
@@ -127,7 +125,7 @@ def evaluate(
         policy: What to keep.
         now: Seconds since the epoch.
         unfinished: Runs that have not completed. The snapshots taken before their changes are kept.
-        complete_names: The names of the snapshots whose files are all present.
+        good_names: The names of the snapshots that are not damaged, and did not fail their last drill.
     """
     newest_first = sorted(records, key=_chronological_key, reverse=True)
     groups: dict[tuple[str, str], list[Record]] = {}
@@ -135,7 +133,7 @@ def evaluate(
         groups.setdefault(_cluster_key(record), []).append(record)
     results = {}
     for cluster, group in groups.items():
-        results[cluster] = _evaluate_cluster(_ClusterSnapshots(group, complete_names, now), policy, unfinished)
+        results[cluster] = _evaluate_cluster(_ClusterSnapshots(group, good_names, now), policy, unfinished)
     return tuple(results[_cluster_key(record)][record.name] for record in newest_first)
 
 

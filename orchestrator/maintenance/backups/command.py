@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.protocols import ClusterReader
-from orchestrator.cluster.stores import Store
 from orchestrator.engine import runs
 from orchestrator.engine.plan import Plan
-from orchestrator.errors import BackupError, HostUnreachable, Refused
-from orchestrator.maintenance.backup_store import catalogue, keys, retention
+from orchestrator.errors import BackupError, HostUnreachable, OrchestratorError, Refused
+from orchestrator.maintenance.backup_store import catalogue, keys, pruning, retention
 from orchestrator.maintenance.backup_store.catalogue import Catalogue, StoredSnapshot
 from orchestrator.maintenance.backup_store.destinations.url import validate_destination
 from orchestrator.maintenance.backup_store.records import Record
@@ -27,7 +26,7 @@ from orchestrator.maintenance.backups.backup_warnings import (
 from orchestrator.maintenance.backups.consistency import check_hashes, corrupt_nodes, refuse_lone_member
 from orchestrator.maintenance.backups.locking import check_no_other_run, choose_lock_node
 from orchestrator.maintenance.backups.plan import BackupRequest
-from orchestrator.maintenance.backups.repository import Repository, default_directory
+from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS, Repository, default_directory
 from orchestrator.maintenance.backups.snapshot_steps import recorded_hosts
 from orchestrator.maintenance.backups.survey import survey_etcd
 from orchestrator.maintenance.etcd.hosts import Etcd
@@ -204,7 +203,7 @@ def result_of_run(app: Connection, urls: Sequence[str], run: str, node: str = ""
         copies = tuple(copy for copy in destination.snapshots if copy.record.run == run)
         if copies:
             with_snapshot.append(Catalogue(destination.url, copies))
-    complete = [copy for copy in catalogue.all_copies(with_snapshot) if copy.is_complete]
+    complete = [copy for copy in catalogue.all_copies(with_snapshot) if copy.is_intact]
     if not complete:
         text = f"the snapshot from run {run} was not found in {', '.join(repository.urls)}"
         raise BackupError(text, remedy="find out what deleted it, then run the backup again")
@@ -231,38 +230,34 @@ def prune(
 ) -> tuple[PruneResult, ...]:
     """Delete what the policy does not keep, at one destination after another. A dry run deletes nothing.
 
+    An error is raised only after everything else was pruned.
     With `include_pre_change`, also prune the snapshots taken before changes, which are in this user's directory.
     """
     results = []
-    for url in repository.urls:
-        store = repository.store(url)
-        results.append(_prune_destination(store, catalogue.read(store).snapshots, policy, now, dry_run=dry_run))
-
-    local_url = str(default_directory())
-    already_pruned = local_url in repository.urls
-    if include_pre_change and not already_pruned and default_directory().is_dir():
-        store = repository.store(local_url)
-        pre_change = [copy for copy in catalogue.read(store).snapshots if copy.record.reason.startswith("pre-")]
-        if pre_change:
-            results.append(_prune_destination(store, pre_change, policy, now, dry_run=dry_run))
+    errors: list[OrchestratorError] = []
+    for url, only_pre_change in _destinations_to_prune(repository, include_pre_change=include_pre_change):
+        try:
+            store = repository.store(url)
+            copies = catalogue.read(store).snapshots
+            if only_pre_change and not (copies := tuple(c for c in copies if c.record.reason.startswith("pre-"))):
+                continue
+            decisions = pruning.evaluate(copies, policy, now, earlier_runs.unfinished_runs())
+            if not dry_run:
+                store.tidy(_LEFTOVER_S, now)
+                errors += pruning.delete(store, copies, {each.record.name for each in decisions if not each.keep})
+            results.append(PruneResult(store.url, decisions))
+        except DESTINATION_ERRORS as err:
+            errors.append(err)
+    if errors:
+        raise pruning.combined(errors)
     return tuple(results)
 
 
-def _prune_destination(
-    store: Store, copies: Sequence[StoredSnapshot], policy: retention.RetentionPolicy, now: float, *, dry_run: bool
-) -> PruneResult:
-    records = [copy.record for copy in copies]
-    complete = {copy.record.name for copy in copies if copy.is_complete}
-    unfinished = earlier_runs.unfinished_runs()
-    decisions = retention.evaluate(records, policy, now, unfinished=unfinished, complete_names=complete)
-    if not dry_run:
-        store.tidy(_LEFTOVER_S, now)
-        expired = {result.record.name for result in decisions if not result.keep}
-        for copy in copies:
-            if copy.record.name in expired:
-                for file in copy.files:
-                    store.remove(file)
-    return PruneResult(store.url, decisions)
+def _destinations_to_prune(repository: Repository, *, include_pre_change: bool) -> Iterator[tuple[str, bool]]:
+    """Yield each URL, and whether only its snapshots from before changes are pruned."""
+    yield from ((url, False) for url in repository.urls)
+    if include_pre_change and str(default_directory()) not in repository.urls and default_directory().is_dir():
+        yield str(default_directory()), True
 
 
 def pin(repository: Repository, name: str, reason: str) -> tuple[str, tuple[str, ...]]:

@@ -15,6 +15,7 @@ from orchestrator.engine.plan import History, Plan, PlanBuilder, Step
 from orchestrator.maintenance.backup_store.records import RecordedHost
 from orchestrator.maintenance.backups import steps
 from orchestrator.maintenance.backups.drill.steps import DrillSnapshot
+from orchestrator.maintenance.backups.retention_steps import ApplyRetention
 from orchestrator.maintenance.backups.snapshot_steps import STAGING, TakeSnapshot
 from orchestrator.maintenance.rolling.steps import TidyHost
 
@@ -101,13 +102,15 @@ def _backup_steps(build: PlanBuilder, request: BackupRequest) -> Iterator[Step[A
         level=request.compression_level,
         pin=request.pin,
         vanished_directories=request.vanished_directories,
+        keep=request.keep,
+        unfinished=request.unfinished_runs if request.keep else (),
         file=staged_snapshot,
         recovery=staged_recovery_set,
         destinations=request.destinations,
     )
     yield on_snapshot_node(store, STORE_S)
     if request.keep:
-        retention = steps.ApplyRetention.Params(
+        retention = ApplyRetention.Params(
             keep=request.keep,
             unfinished=request.unfinished_runs,
             file=staged_snapshot,

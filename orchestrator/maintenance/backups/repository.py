@@ -18,7 +18,7 @@ import msgspec
 
 from orchestrator import suggest
 from orchestrator.cluster import topology
-from orchestrator.cluster.connection import Connection
+from orchestrator.cluster.connection import Connection, DryRun
 from orchestrator.cluster.stores import RECORD_BYTES, Store
 from orchestrator.directory_lock import is_unused, locked
 from orchestrator.engine import runs
@@ -29,10 +29,8 @@ from orchestrator.errors import (
     ApiNotFound,
     BackupError,
     BadUsage,
-    FactUnreadable,
     HostError,
     OrchestratorError,
-    Refused,
     SnapshotInvalid,
     StoreError,
 )
@@ -46,10 +44,8 @@ from orchestrator.maintenance.backup_store.destinations.url import (
     split_file,
 )
 from orchestrator.maintenance.backup_store.records import Part, Record
-from orchestrator.maintenance.backups import recovery_archive
 from orchestrator.maintenance.backups.snapshot_steps import STAGING, read_record, record_name
 from orchestrator.maintenance.snapshot_format.snapshot import Snapshot, examine
-from orchestrator.output.schema import Shape
 from orchestrator.spelling import closest
 
 #: The name prefix of temporary directories.
@@ -126,23 +122,29 @@ class Repository:
         return tuple(catalogues), tuple(unreadable)
 
     def find(self, name: str) -> StoredSnapshot:
-        """Find a snapshot by its name, a prefix of its name, or `last` for the newest complete one."""
-        return self._choose(name, *self.catalogues())
+        """Find a snapshot by its name, a prefix of its name, or `last` for the newest intact one."""
+        return self._choose(name, *self.catalogues(), for_check=False)
 
-    def copies(self, name: str) -> FoundCopies:
-        """Find all copies of a snapshot, the destinations without one, and those that could not be read."""
+    def copies(self, name: str, *, for_check: bool = False) -> FoundCopies:
+        """Find all copies of a snapshot, the destinations without one, and those that could not be read.
+
+        With `for_check`, `last` includes snapshots that an earlier check found damaged, so that a retry fails too.
+        """
         catalogues, unreadable = self.catalogues()
-        copies = _copies_of(catalogues, self._choose(name, catalogues, unreadable).record)
+        copies = _copies_of(catalogues, self._choose(name, catalogues, unreadable, for_check=for_check).record)
         urls_with_copy = {s.url for s in copies}
         return FoundCopies(copies, tuple(c.url for c in catalogues if c.url not in urls_with_copy), unreadable)
 
     def _choose(
-        self, name: str, catalogues: Sequence[Catalogue], unreadable: Sequence[DestinationFailure]
+        self, name: str, catalogues: Sequence[Catalogue], unreadable: Sequence[DestinationFailure], *, for_check: bool
     ) -> StoredSnapshot:
         if not name:
             raise BadUsage("the snapshot name is empty", remedy=suggest.orchestrator("etcd list"))
         newest_first = sorted(catalogue.all_copies(catalogues), key=lambda copy: -copy.record.at)
-        copies = _newest_usable(newest_first, self.now()) if name == "last" else _matching_name(newest_first, name)
+        if name == "last":
+            copies = _newest_usable(newest_first, self.now(), skips_damaged=not for_check)
+        else:
+            copies = _matching_name(newest_first, name)
         names = sorted({copy.record.name for copy in copies})
         if not names:
             raise self._not_found(name, catalogues, unreadable)
@@ -151,14 +153,19 @@ class Repository:
         if name == "last":
             read_errors = [f"cannot read {url}: {err}" for url, err in unreadable]
             read_errors += [why for listing in catalogues for _, why in listing.invalid_records]
+            newer = (copy for copy in newest_first if copy.record.at > copies[0].record.at)
+            read_errors += [f"{copy.url}: {copy.problem}" for copy in newer if copy.problem]
             self.warn_if_newer_may_exist(names[0], read_errors)
-        return next((copy for copy in copies if copy.is_complete), copies[0])
+        return next((copy for copy in copies if copy.is_intact), copies[0])
 
     def warn_if_newer_may_exist(self, chosen: str, read_errors: Sequence[str]) -> None:
         """Warn if `last` was chosen from a partial list. It is not refused: a restore must survive a lost disk."""
         if read_errors:
-            why = f"`last` is {chosen}, which may not be the newest: {'; '.join(read_errors)}"
-            self._app.sink.emit(Event("backups.unreadable", {"why": why}, "warning"))
+            self.warn(f"`last` is {chosen}, which may not be the newest: {'; '.join(read_errors)}")
+
+    def warn(self, why: str) -> None:
+        """Warn about a copy or a destination that the command can do without."""
+        self._app.sink.emit(Event("backups.unreadable", {"why": why}, "warning"))
 
     def _not_found(
         self, name: str, catalogues: Sequence[Catalogue], unreadable: Sequence[DestinationFailure]
@@ -212,6 +219,27 @@ class Repository:
     def now(self) -> float:
         return self._app.clock.wall()
 
+    def fetch_snapshot(self, copy: StoredSnapshot, target: Path) -> None:
+        """Download the snapshot's file, and note in the copy's record whether it is damaged."""
+        if copy.listed_problem:
+            raise SnapshotInvalid(
+                f"{copy.url}: {copy.problem}", remedy=f"use another snapshot: {suggest.orchestrator('etcd list')}"
+            )
+        try:
+            self.fetch(copy.url, copy.record.data, target)
+        except SnapshotInvalid:
+            self._record_damage(copy, f"{copy.record.data.file} does not match its checksum")
+            raise
+        self._record_damage(copy, "")
+
+    def _record_damage(self, copy: StoredSnapshot, damage: str) -> None:
+        if damage == copy.record.damage or self._app.settings.dry_run is not DryRun.NONE:
+            return
+        try:
+            self.rewrite_copy(copy, damage=damage)
+        except DESTINATION_ERRORS as err:
+            self.warn(f"cannot mark {copy.record.name} as {'damaged' if damage else 'intact'}: {err}")
+
     def fetch(self, url: str, part: Part, target: Path) -> None:
         """Download one file of a snapshot, and compare its checksum with the record's."""
         self.store(url).get(part.file, target, limit_bytes=part.size_bytes)
@@ -227,9 +255,11 @@ def _matching_name(copies: Sequence[StoredSnapshot], name: str) -> list[StoredSn
     return exact or [copy for copy in copies if copy.record.name.startswith(name)]
 
 
-def _newest_usable(newest_first: Sequence[StoredSnapshot], now: float) -> list[StoredSnapshot]:
+def _newest_usable(newest_first: Sequence[StoredSnapshot], now: float, *, skips_damaged: bool) -> list[StoredSnapshot]:
     # A time in the future comes from a wrong clock. A pre-restore snapshot holds the state that was discarded.
-    usable = [copy for copy in newest_first if copy.is_complete and copy.record.at <= now]
+    usable = [copy for copy in newest_first if not copy.listed_problem and copy.record.at <= now]
+    if skips_damaged:
+        usable = [copy for copy in usable if copy.is_intact] or usable
     preferred = [copy for copy in usable if copy.record.reason != "pre-restore"]
     return preferred[:1] or usable[:1]
 
@@ -268,10 +298,10 @@ class VerifiedSnapshot:
 
 
 @contextlib.contextmanager
-def open_verified(repository: Repository, name: str) -> Iterator[VerifiedSnapshot]:
+def open_verified(repository: Repository, name: str, *, for_check: bool = False) -> Iterator[VerifiedSnapshot]:
     """Verify a snapshot, and yield its decrypted file, which is valid inside the context.
 
-    `name` is a local file, a file at a destination (`cp-1:/opt/backup/etcd.db`), or a name, as for `Repository.find`.
+    `name` is a local file, a file at a destination (`cp-1:/opt/backup/etcd.db`), or a name, as in `Repository.copies`.
     """
     opened: contextlib.AbstractContextManager[VerifiedSnapshot]
     if Path(name).is_file():
@@ -285,7 +315,7 @@ def open_verified(repository: Repository, name: str) -> Iterator[VerifiedSnapsho
             remedy=f"check the path, or list the snapshots: {suggest.orchestrator('etcd list')}",
         )
     else:
-        opened = _open_by_name(repository, name)
+        opened = _open_by_name(repository, name, for_check=for_check)
     with opened as verified:
         yield verified
 
@@ -293,19 +323,37 @@ def open_verified(repository: Repository, name: str) -> Iterator[VerifiedSnapsho
 def reopen(repository: Repository, verified: VerifiedSnapshot) -> contextlib.AbstractContextManager[VerifiedSnapshot]:
     """Open the same copy again after its context has ended. Its name alone could select another, damaged copy."""
     if verified.stored:
-        return _open_recorded(repository, verified.stored)
+        return open_recorded(repository, verified.stored)
     return open_verified(repository, verified.location)
 
 
-def _open_by_name(repository: Repository, name: str) -> contextlib.AbstractContextManager[VerifiedSnapshot]:
+def _open_by_name(
+    repository: Repository, name: str, *, for_check: bool
+) -> contextlib.AbstractContextManager[VerifiedSnapshot]:
     try:
-        copy = repository.find(name)
+        copies = repository.copies(name, for_check=for_check).copies
     except BadUsage:  # no single record has this name, but a file from another tool may
         url = repository.find_file(name) if name else ""
         if not url:
             raise
         return _open_stored_file(repository, url, name)
-    return _open_recorded(repository, copy)
+    return _open_first_intact(repository, copies)
+
+
+@contextlib.contextmanager
+def _open_first_intact(repository: Repository, copies: Sequence[StoredSnapshot]) -> Iterator[VerifiedSnapshot]:
+    """Try the copies of one snapshot, those that are known to be damaged last."""
+    *preferred, last_resort = sorted(copies, key=lambda copy: not copy.is_intact)
+    with contextlib.ExitStack() as stack:
+        for copy in preferred:
+            try:
+                verified = stack.enter_context(open_recorded(repository, copy))
+                break
+            except DESTINATION_ERRORS as err:
+                repository.warn(f"{err}; trying another copy")
+        else:
+            verified = stack.enter_context(open_recorded(repository, last_resort))
+        yield verified
 
 
 @contextlib.contextmanager
@@ -361,11 +409,8 @@ def _verify_file(
 
 
 @contextlib.contextmanager
-def _open_recorded(repository: Repository, copy: StoredSnapshot) -> Iterator[VerifiedSnapshot]:
-    if copy.problem:
-        raise SnapshotInvalid(
-            f"{copy.url}: {copy.problem}", remedy=f"use another snapshot: {suggest.orchestrator('etcd list')}"
-        )
+def open_recorded(repository: Repository, copy: StoredSnapshot) -> Iterator[VerifiedSnapshot]:
+    """Like `open_verified`, for one copy."""
     with temp_directory() as directory:
         path = _fetch_plain(repository, copy, directory)
         yield VerifiedSnapshot(path, f"{copy.record.name} at {copy.url}", examine(path), copy.record, copy)
@@ -379,7 +424,7 @@ def _fetch_plain(repository: Repository, copy: StoredSnapshot, directory: Path) 
         raise BadUsage(f"{record.name} is encrypted", remedy="pass the private key with --identity FILE")
     stored = directory / record.data.file
     plain = directory / f"{record.name}.plain.db"
-    repository.fetch(copy.url, record.data, stored)
+    repository.fetch_snapshot(copy, stored)
     _, ending = records.split_name(record.data.file)
     compressed = ".zst" in ending
     if not record.encrypted and not compressed:
@@ -389,93 +434,6 @@ def _fetch_plain(repository: Repository, copy: StoredSnapshot, directory: Path) 
     if part.sha256 != record.sha256:
         raise SnapshotInvalid(f"{copy.url}: {record.name} does not match its record", remedy="use another snapshot")
     return plain
-
-
-# ---- verify all copies ------------------------------------------------------------------------------------------
-
-
-class Copy(Shape):
-    """The copy of a snapshot at one destination."""
-
-    url: str  # The destination.
-    exists: bool = msgspec.field(default=True, name="there")  # Whether the destination has a copy.
-    #: Why the copy is damaged. Empty if it is intact, or does not exist.
-    problem: str = msgspec.field(default="", name="wrong")
-    #: Why no machine can be rebuilt from the recovery set. Empty if one can, null without a set.
-    recovery_problem: str | None = msgspec.field(default=None, name="recoverySet")
-
-
-@dataclass(frozen=True, slots=True)
-class VerifiedCopies:
-    first_intact: VerifiedSnapshot  # the first intact copy. Its file is deleted
-    copies: tuple[Copy, ...] = ()  # the result for each destination that could be read; none for a file
-    failures: tuple[OrchestratorError, ...] = ()  # why copies are damaged, and why destinations could not be read
-    failed_updates: tuple[DestinationFailure, ...] = ()  # where the time of the verification could not be written
-
-
-def verify(repository: Repository, name: str) -> VerifiedCopies:
-    """Verify a file, or each copy of a snapshot and its recovery set. Write the time to the records of intact copies.
-
-    If no copy is intact, raise the first copy's error, with the other errors as notes.
-    """
-    if found := _recorded_copies(repository, name):
-        return _verify_copies(repository, found)
-    with open_verified(repository, name) as verified:
-        return VerifiedCopies(verified)
-
-
-def _recorded_copies(repository: Repository, name: str) -> FoundCopies | None:
-    """Return the copies of a snapshot; None unless `name` identifies one in the catalogues."""
-    if "/" in name or Path(name).is_file():
-        return None
-    try:
-        return repository.copies(name)
-    except BadUsage:  # it may be a file from another tool. If not, `open_verified` raises this error again
-        return None
-
-
-def _verify_copies(repository: Repository, found: FoundCopies) -> VerifiedCopies:
-    intact: list[VerifiedSnapshot] = []
-    verifications: list[Copy] = []
-    failures: list[OrchestratorError] = []
-    failed_updates: list[DestinationFailure] = []
-    for stored in found.copies:
-        try:
-            with _open_recorded(repository, stored) as verified:
-                recovery_problem = _recovery_problem(repository, stored)
-        except DESTINATION_ERRORS as err:
-            verifications.append(Copy(stored.url, problem=str(err)))
-            failures.append(err)
-            continue
-        intact.append(verified)
-        verifications.append(Copy(stored.url, recovery_problem=recovery_problem))
-        try:
-            repository.rewrite_copy(stored, reverified_at=repository.now())
-        except DESTINATION_ERRORS as err:
-            failed_updates.append(DestinationFailure(stored.url, err))
-    failures += [failure.error for failure in found.unreadable]
-    if not intact:
-        for other in failures[1:]:
-            failures[0].add_note(str(other))
-        raise failures[0]
-    verifications += [Copy(url, exists=False) for url in found.urls_without_copy]
-    return VerifiedCopies(intact[0], tuple(verifications), tuple(failures), tuple(failed_updates))
-
-
-def _recovery_problem(repository: Repository, copy: StoredSnapshot) -> str | None:
-    """Return why no machine can be rebuilt from the recovery set; "" if one can, None without a set."""
-    part = copy.record.recovery
-    if part is None:
-        return None
-    with temp_directory() as directory:
-        stored = directory / part.file
-        repository.fetch(copy.url, part, stored)
-        try:
-            with encryption.decrypt_to_memory(stored, repository.identities, recovery_archive.LIMIT_BYTES) as memory:
-                recovery_archive.read(memory, part.file)
-        except (Refused, FactUnreadable) as err:
-            return str(err)
-    return ""
 
 
 # ---- temporary files --------------------------------------------------------------------------------------------

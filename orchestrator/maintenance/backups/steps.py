@@ -1,4 +1,4 @@
-"""The steps of a backup after the snapshot: recovery set, destinations, retention, temporary files.
+"""The steps of a backup after the snapshot: recovery set, destinations, temporary files.
 
 The recovery set has the files for rebuilding a control plane node. A record is the JSON file that describes a snapshot.
 Files are "staged" on this machine until they are stored. A drill restores the snapshot into a temporary etcd.
@@ -9,7 +9,7 @@ from __future__ import annotations
 import io
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +20,7 @@ from orchestrator.cluster.commands import drop_cached_facts, run_command
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.cluster.stores import Store
 from orchestrator.engine.actions import Converge, StepContext, Tools
+from orchestrator.engine.journal import Contents
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams, read_facts, recorded
 from orchestrator.errors import (
     ApiError,
@@ -31,7 +32,7 @@ from orchestrator.errors import (
     OrchestratorError,
     Refused,
 )
-from orchestrator.maintenance.backup_store import catalogue, records, retention
+from orchestrator.maintenance.backup_store import catalogue, pruning, records
 from orchestrator.maintenance.backup_store.destinations.url import open_store, parse_destination
 from orchestrator.maintenance.backup_store.encryption import memory_file, pack
 from orchestrator.maintenance.backup_store.records import Part, Record
@@ -39,6 +40,7 @@ from orchestrator.maintenance.backups import recovery_archive as recovery
 from orchestrator.maintenance.backups.recovery_set import kubelet_files, referenced_files
 from orchestrator.maintenance.backups.snapshot_steps import STAGING, read_record, staged_snapshot
 from orchestrator.maintenance.backups.uploads import (
+    delete_expired,
     has_complete_copy,
     pack_snapshot,
     refuse_if_still_missing,
@@ -216,6 +218,11 @@ def known_problem(step: Step[Any], history: History) -> str:
     return facts.why if facts else ""
 
 
+def has_reported_problem(backup: Contents) -> bool:
+    """Return whether a backup has failed its drill, or lacks part of its recovery set. A resume fixes neither."""
+    return any(known_problem(step, backup.history) for step in backup.plan.steps_of(ReportDeferredFailure.Params))
+
+
 def save_problem(staged: Path, why: str, remedy: str, *, failed_on_host: bool = False) -> None:
     """Keep what is wrong with a staged file until everything is stored: see `ReportDeferredFailure`."""
     problem = ReportDeferredFailure.Facts(why=why, remedy=remedy, failed_on_host=failed_on_host)
@@ -265,6 +272,9 @@ class StoreSnapshot(Converge):
         pin: str  # why the snapshot is pinned; "" if it is not
         #: Directories that received an earlier backup, but no longer exist.
         vanished_directories: tuple[str, ...] = msgspec.field(default=(), name="used")
+        #: As in `ApplyRetention`, which the run does not reach while one destination fails.
+        keep: str = ""
+        unfinished: tuple[str, ...] = ()
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         stored: dict[str, bool | str]  # destination -> True (has the snapshot), False (lacks it), or an error message
@@ -306,11 +316,32 @@ class StoreSnapshot(Converge):
             run.guard()
             try:
                 self._put(writer, step, path, record, url, run)
+                if isinstance(facts.stored.get(url), str):  # raise the probe's error now, instead of waiting it out
+                    catalogue.read(writer.store(parse_destination(url).url, step.node, open_store))
                 done.append(url)
             except OrchestratorError as err:
                 failed.append((url, err))
         if failed:
-            raise _combine_upload_errors(failed, stored_at=done)
+            error = _combine_upload_errors(failed, stored_at=done)
+            for url in done:
+                for retention_error in self._make_room(writer, step, record, url, run):
+                    error.add_note(str(retention_error))
+            raise error
+
+    def _make_room(
+        self, writer: ClusterWriter, step: Step[Params], record: Record, url: str, run: StepContext
+    ) -> Sequence[OrchestratorError]:
+        """Apply retention at a destination that has the snapshot, so that it does not fill up. Return the errors."""
+        params = step.params
+        lacks_recovery_set = bool(params.recovery) and has_problem(writer.local_path(params.recovery))
+        if not params.keep or lacks_recovery_set or parse_destination(url).file:
+            return []
+        try:
+            store = writer.store(url, step.node, open_store)
+            reasons = pruning.expired(store, record, params.keep, self.clock.wall(), params.unfinished)
+            return delete_expired(store, reasons, run)
+        except (BackupError, HostError) as err:
+            return [err]
 
     def _put(
         self, writer: ClusterWriter, step: Step[Params], path: Path, record: Record, url: str, run: StepContext
@@ -365,75 +396,6 @@ def _combine_upload_errors(failed: list[tuple[str, OrchestratorError]], stored_a
     nowhere = "no destination has it; the snapshot is still on this machine"
     first_error.add_note(f"stored at {', '.join(stored_at)}" if stored_at else nowhere)
     return first_error
-
-
-# ---- retention --------------------------------------------------------------------------------------------------
-
-
-class ApplyRetention(Converge):
-    """Delete the snapshots of this cluster that the policy does not keep."""
-
-    name = "etcd.retain"
-    label = "delete old snapshots"
-
-    class Params(StepParams, frozen=True):
-        file: str
-        destinations: tuple[str, ...]
-        keep: str  # the policy, as `--keep` takes it
-        unfinished: tuple[str, ...]  # runs that have not completed. Their snapshots are kept
-        recovery: str  # the staged recovery set; "" without one
-
-    class Facts(StepFacts, frozen=True, kw_only=True):
-        #: Destination -> snapshot -> why it is deleted. None until the new snapshot exists.
-        to_delete: dict[str, dict[str, str]] | None = msgspec.field(name="going")
-        why: str = ""  # why nothing is deleted
-
-    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        """Return for each destination the snapshots to delete, with the reasons."""
-        # Nothing is deleted before there is a new snapshot, or for one whose recovery set lacks something: older sets
-        # may be complete.
-        record = read_record(reader.local_file(step.params.file))
-        if record is None:
-            return self.Facts(to_delete=None)
-        recovery_set = step.params.recovery
-        if recovery_set and has_problem(reader.local_path(recovery_set)):
-            return self.Facts(to_delete={}, why="the new recovery set is missing or incomplete")
-        directories = (url for url in step.params.destinations if not parse_destination(url).file)  # not `FILE.db`
-        return self.Facts(to_delete={url: self._expired(reader, step, url, record) for url in directories})
-
-    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        if facts.to_delete is None:
-            return Needed(f"apply the retention policy {step.params.keep}")
-        names = [name for expired in facts.to_delete.values() for name in expired]
-        if not names:
-            return Done(facts.why or "nothing to delete")
-        return Needed(f"{len(names)} to delete: {', '.join(names[:3])}", again=True)  # more may have expired
-
-    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        """Delete the files of each snapshot, the record last, so that a partly deleted snapshot is deleted later."""
-        for url, expired in (facts.to_delete or {}).items():
-            store = writer.store(url, step.node, open_store)
-            for stored in catalogue.read(store).snapshots:
-                if stored.record.name in expired:
-                    run.guard()
-                    for file in stored.files:  # ends with the record
-                        store.remove(file)
-                    why = expired[stored.record.name]
-                    run.emit("etcd.removed", destination=store.url, snapshot=stored.record.name, why=why)
-
-    def _expired(self, reader: ClusterReader, step: Step[Params], url: str, new: Record) -> dict[str, str]:
-        stored = catalogue.read(reader.read_store(url, step.node, open_store)).snapshots
-        of_this_cluster = [
-            copy for copy in stored if (copy.record.cluster, copy.record.ca_sha256) == (new.cluster, new.ca_sha256)
-        ]
-        results = retention.evaluate(
-            [copy.record for copy in of_this_cluster],
-            retention.parse(step.params.keep),
-            self.clock.wall(),
-            unfinished=step.params.unfinished,
-            complete_names={copy.record.name for copy in of_this_cluster if copy.is_complete},
-        )
-        return {result.record.name: result.reasons[0] for result in results if not result.keep}
 
 
 # ---- temporary files --------------------------------------------------------------------------------------------

@@ -10,8 +10,9 @@ import msgspec
 
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.stores import Store
+from orchestrator.engine.actions import StepContext
 from orchestrator.errors import StoreError
-from orchestrator.maintenance.backup_store import catalogue, records
+from orchestrator.maintenance.backup_store import catalogue, pruning, records
 from orchestrator.maintenance.backup_store.destinations.url import missing_directory
 from orchestrator.maintenance.backup_store.encryption import measure, pack
 from orchestrator.maintenance.backup_store.records import Part, Record
@@ -56,7 +57,16 @@ def upload_recovery_set(reader: ClusterReader, store: Store, staged_file: str, s
 
 def has_complete_copy(snapshots: Iterable[catalogue.StoredSnapshot], record: Record, file_name: str) -> bool:
     """Return whether one of the snapshots is a complete copy. With an empty `file_name`, its file may have any name."""
-    copies = [copy for copy in snapshots if copy.is_copy_of(record) and copy.is_complete]
+    copies = [copy for copy in snapshots if copy.is_copy_of(record) and copy.is_intact]
     if file_name:
         return any(copy.record.data.file == file_name for copy in copies)
     return bool(copies)
+
+
+def delete_expired(store: Store, reasons: dict[str, str], run: StepContext) -> list[StoreError]:
+    """Delete the snapshots in `reasons`, report each one, and return the errors."""
+
+    def report(name: str) -> None:
+        run.emit("etcd.removed", destination=store.url, snapshot=name, why=reasons[name])
+
+    return pruning.delete(store, catalogue.read(store).snapshots, reasons, guard=run.guard, on_deleted=report)

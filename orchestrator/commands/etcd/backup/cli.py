@@ -39,7 +39,7 @@ from orchestrator.maintenance.backup_store import retention
 from orchestrator.maintenance.backups import command as backups
 from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.backups.repository import Repository, reopen
-from orchestrator.maintenance.backups.repository import verify as verify_copies
+from orchestrator.maintenance.backups.verify import verify as verify_copies
 from orchestrator.maintenance.snapshot_format import contents
 from orchestrator.operations import WORK_NEEDED, App, RunOutcome
 from orchestrator.text import bare_node_name, elapsed
@@ -198,13 +198,13 @@ def _run_backup(
     "orchestrator etcd list --from cp-1:/opt -o wide",
     "orchestrator etcd list --from s3://backups/prod --max-age 26h",
     ssh=True,
-    exits={_FAILED: "A destination is unreadable, or no snapshot is newer than --max-age"},
+    exits={_FAILED: "A destination is unreadable, or has no good snapshot within --max-age"},
 )
 def listing(
     source: From = None,
     max_age: Annotated[
         str,
-        typer.Option("--max-age", metavar="DURATION", help="Exit with 40 if no complete snapshot is newer than this."),
+        typer.Option("--max-age", metavar="DURATION", help="Exit with 40 if a destination has no newer good snapshot."),
     ] = "",
     cluster: Annotated[
         str, typer.Option("--cluster", metavar="NAME", help="List only the snapshots of this cluster.")

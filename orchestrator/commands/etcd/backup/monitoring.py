@@ -7,6 +7,7 @@ stored next to each copy.
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -25,7 +26,7 @@ from orchestrator.maintenance.backup_store.retention import format_age
 from orchestrator.maintenance.backups import command as backups
 from orchestrator.maintenance.backups.plan import KIND as BACKUP_KIND
 from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS
-from orchestrator.maintenance.backups.steps import ReportDeferredFailure, StoreSnapshot, known_problem
+from orchestrator.maintenance.backups.steps import StoreSnapshot, has_reported_problem
 from orchestrator.text import elapsed
 
 T = TypeVar("T")
@@ -70,9 +71,7 @@ def resume(app: Connection, name: str, resume_run: Callable[[str], T]) -> T:
         if was_resumed:
             write_failure(app, attempt, err)
         raise
-    # Resuming the run does not fix an incomplete recovery set or a failed drill.
-    incomplete = any(known_problem(step, journalled.history) for step in plan.steps_of(ReportDeferredFailure.Params))
-    write_metrics(app, attempt, journalled.run, failed=incomplete)
+    write_metrics(app, attempt, journalled.run, failed=has_reported_problem(journalled))
     return outcome
 
 
@@ -146,12 +145,28 @@ def _placeholder(app: Connection) -> str:
 
 
 def age_problem(catalogues: Sequence[Catalogue], max_age_s: float, now: float) -> str:
-    """Return "" if a complete snapshot is newer than `max_age_s`, or else the problem."""
+    """Return "" if each destination has a good snapshot that is newer than `max_age_s`, or else the problems."""
+    groups: dict[str, list[Catalogue]] = {}
+    for catalogue in catalogues:
+        groups.setdefault(_destination_of_backup(catalogue.url), []).append(catalogue)
+    if len(groups) < 2:
+        return _age_problem(catalogues, max_age_s, now)
+    problems = {destination: _age_problem(group, max_age_s, now) for destination, group in groups.items()}
+    return "\n".join(f"{destination}: {problem}" for destination, problem in problems.items() if problem)
+
+
+def _destination_of_backup(url: str) -> str:
+    """Treat the same directory on several nodes as one: `--to node:/DIR` stores each snapshot on only one of them."""
+    return re.sub(r"^[^/:]+:(?=/[^/])", "node:", url)
+
+
+def _age_problem(catalogues: Sequence[Catalogue], max_age_s: float, now: float) -> str:
     # A time in the future comes from a wrong clock, and says nothing about the age.
-    times = (copy.record.at for copy in all_copies(catalogues) if copy.is_complete)
-    newest = max((at for at in times if at <= now), default=None)
+    copies = [copy for copy in all_copies(catalogues) if copy.record.at <= now]
+    newest = max((copy.record.at for copy in copies if copy.is_good), default=None)
     if newest is None:
-        return "no complete snapshot found"
+        return "all snapshots are damaged, or failed their drill" if copies else "no complete snapshot found"
     if now - newest <= max_age_s:
         return ""
-    return f"the newest snapshot is {elapsed(now - newest)} old, but --max-age is {format_age(max_age_s)}"
+    what = "good snapshot" if any(copy.record.at > newest for copy in copies) else "snapshot"
+    return f"the newest {what} is {elapsed(now - newest)} old, but --max-age is {format_age(max_age_s)}"

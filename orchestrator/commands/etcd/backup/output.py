@@ -17,7 +17,8 @@ from orchestrator.maintenance.backup_store.destinations.url import join_url
 from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backup_store.retention import RetentionResult
 from orchestrator.maintenance.backup_store.schema import UnreadableShape
-from orchestrator.maintenance.backups.repository import Copy, default_directory
+from orchestrator.maintenance.backups.repository import default_directory
+from orchestrator.maintenance.backups.verify import Copy
 from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 from orchestrator.output.bodies import build, iso
 from orchestrator.output.schema import Document, Shape
@@ -204,7 +205,7 @@ def _list_problems(snapshots: Sequence[_ListedSnapshot], catalogues: Sequence[Ca
     """Describe damaged copies, failed drills, invalid records and files without a record, in that order."""
     problems = []
     for _, copies in snapshots:
-        problems += [f"{copy.url}: {copy.problem}" for copy in copies.values() if not copy.is_complete]
+        problems += [f"{copy.url}: {copy.problem}" for copy in copies.values() if not copy.is_intact]
     for record, _ in snapshots:
         if record.drill and not record.drill.ok:
             problems.append(f"{record.name} failed its last drill: {record.drill.text}")

@@ -54,7 +54,7 @@ def drill(
     say("reading the snapshot")
     with ExitStack() as stack:
         try:
-            verified = stack.enter_context(open_verified(repository, name))
+            verified = stack.enter_context(open_verified(repository, name, for_check=True))
         except SnapshotInvalid:
             if metrics_file:
                 _write_metrics(metrics_file, _find_record(repository, name), repository.now(), ok=False)

@@ -101,14 +101,10 @@ def _read_snapshot(repository: Repository, wanted: str, plan_name: str, identiti
 
 
 def _download_snapshot(repository: Repository, copy: StoredSnapshot, plan_name: str) -> _SourceFile:
-    if copy.problem:
-        raise SnapshotInvalid(
-            f"{copy.url}: {copy.problem}", remedy=f"use another snapshot: {suggest.orchestrator('etcd list')}"
-        )
     _, packing_suffix = records.split_name(copy.record.data.file)  # such as .zst.age
     file = _SourceFile.in_staging(f"{plan_name}{records.DATA_SUFFIX}{packing_suffix}")
     file.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    repository.fetch(copy.url, copy.record.data, file.path)
+    repository.fetch_snapshot(copy, file.path)
     return file
 
 

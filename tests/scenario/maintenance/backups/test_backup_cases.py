@@ -41,7 +41,7 @@ from orchestrator.maintenance.backups import repository as library
 from orchestrator.maintenance.backups.consistency import check_hashes
 from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.backups.recovery_set import DEFAULT_PKI
-from orchestrator.maintenance.backups.repository import Copy
+from orchestrator.maintenance.backups.verify import Copy, verify
 from orchestrator.maintenance.etcd import status as etcds
 from orchestrator.maintenance.etcd.queries import RESTORE_TOOL
 from tests.fakes.lease import FakeLeases
@@ -842,7 +842,7 @@ def test_future_snapshot_does_not_count_as_the_newest(desk):
 def test_a_file_is_verified_whoever_made_it(desk, tmp_path):
     (tmp_path / "x.db").write_bytes(snapshot_of("cp-1", 9))
 
-    found = library.verify(desk.library(), str(tmp_path / "x.db")).first_intact
+    found = verify(desk.library(), str(tmp_path / "x.db")).first_intact
 
     assert (found.where, found.record, found.snapshot.revision) == (str(tmp_path / "x.db"), None, 9)
 
@@ -851,29 +851,26 @@ def test_a_copy_of_a_database_has_no_checksum(desk, tmp_path):
     (tmp_path / "x.db").write_bytes(snapshot_of("cp-1", 9)[:-32])
 
     assert (
-        library.verify(
-            desk.library(expects_checksum_trailer=False), str(tmp_path / "x.db")
-        ).first_intact.snapshot.revision
-        == 9
+        verify(desk.library(expects_checksum_trailer=False), str(tmp_path / "x.db")).first_intact.snapshot.revision == 9
     )
     with pytest.raises(SnapshotInvalid, match="member/snap/db"):
-        library.verify(desk.library(), str(tmp_path / "x.db"))
+        verify(desk.library(), str(tmp_path / "x.db"))
 
 
 def test_file_that_differs_from_its_record_is_refused(desk):
     record = hold(desk, DAY_S)
     file = desk.world.destination("a") / record.data.file
-    assert library.verify(desk.library(), str(file)).first_intact.record.name == record.name
+    assert verify(desk.library(), str(file)).first_intact.record.name == record.name
 
     file.write_bytes(snapshot_of("cp-2", 9))
 
     with pytest.raises(SnapshotInvalid, match=r"record"):
-        library.verify(desk.library(), str(file))
+        verify(desk.library(), str(file))
 
 
 def test_missing_file_is_not_treated_as_a_name(desk):
     with pytest.raises(BadUsage, match=r"\./nothing"):
-        library.verify(desk.library(), "./nothing")
+        verify(desk.library(), "./nothing")
 
 
 @dataclass
@@ -897,7 +894,7 @@ def test_stored_snapshot_is_verified_without_leftovers(desk, tmp_path, compress,
     key = keys(tmp_path)
     desk.take(compress=compress, recipients=(key.recipient,) if encrypt else (), with_recovery_set=encrypt)
 
-    verified = library.verify(desk.library(identities=(key.path,)), "last")
+    verified = verify(desk.library(identities=(key.path,)), "last")
 
     found = verified.first_intact
     assert verified.copies == (Copy(desk.url("a"), recovery_problem="" if encrypt else None),)
@@ -925,7 +922,7 @@ def test_modified_copy_is_reported_with_its_destination(desk, tmp_path, spoil, e
         file.unlink()
 
     with pytest.raises(error, match=text) as caught:
-        library.verify(desk.library(identities=(key.path,)), name)
+        verify(desk.library(identities=(key.path,)), name)
 
     assert str(caught.value).startswith(desk.url("a"))
 
@@ -937,7 +934,7 @@ def test_every_copy_is_verified(desk):
     spoilt = desk.world.destination("b") / record.data.file
     spoilt.write_bytes(spoilt.read_bytes()[:-1] + b"?")
 
-    found = library.verify(desk.library("a", "b", "c"), record.name)
+    found = verify(desk.library("a", "b", "c"), record.name)
 
     one, two, three = found.copies
     assert (one, three) == (Copy(desk.url("a")), Copy(desk.url("c")))
@@ -951,7 +948,7 @@ def test_missing_copy_is_reported_and_an_unreadable_destination_fails(desk):
     hold(desk, 2 * DAY_S, "b")
     desk.world.take_away("c")
 
-    found = library.verify(desk.library("a", "b", "c"), record.name)
+    found = verify(desk.library("a", "b", "c"), record.name)
 
     assert found.copies == (Copy(desk.url("a")), Copy(desk.url("b"), exists=False))
     assert [type(err) for err in found.failures] == [StoreError]
@@ -964,7 +961,7 @@ def test_all_errors_are_reported_if_no_copy_is_intact(desk):
         (desk.world.destination(name) / record.data.file).write_bytes(b"")
 
     with pytest.raises(SnapshotInvalid, match="has 0 bytes") as caught:
-        library.verify(desk.library("a", "b"), record.name)
+        verify(desk.library("a", "b"), record.name)
 
     assert caught.value.__notes__[0].startswith(desk.url("b"))
 
@@ -972,7 +969,7 @@ def test_all_errors_are_reported_if_no_copy_is_intact(desk):
 def test_verification_is_recorded_only_for_intact_copies(desk):
     record = hold(desk, DAY_S)
     hold(desk, DAY_S, "b")
-    library.verify(desk.library("a"), "last")
+    verify(desk.library("a"), "last")
 
     (one, two), _, _ = desk.library("a", "b").copies(record.name)
 
@@ -987,7 +984,7 @@ def test_a_record_that_cannot_be_written_does_not_spoil_a_verification_and_is_re
 
     record = hold(desk, DAY_S)
 
-    found = library.verify(Kept(desk.app, [desk.url("a")]), "last")
+    found = verify(Kept(desk.app, [desk.url("a")]), "last")
 
     assert found.copies == (Copy(desk.url("a")),)
     assert [(url, str(err)) for url, err in found.failed_updates] == [(desk.url("a"), f"{record.name}.json: read-only")]
@@ -999,7 +996,7 @@ def test_incomplete_recovery_set_is_reported(desk, tmp_path):
     desk.site.machines["cp-1"].faults["collect"] = f"{DEFAULT_PKI}/ca.key"
     desk.take(recipients=(key.recipient,), with_recovery_set=True)
 
-    found = library.verify(desk.library(identities=(key.path,)), "last")
+    found = verify(desk.library(identities=(key.path,)), "last")
 
     assert found.copies == (Copy(desk.url("a"), recovery_problem=f"the recovery set lacks {DEFAULT_PKI}/ca.key"),)
     assert found.failures == ()
@@ -1020,7 +1017,7 @@ def test_snapshot_is_stored_if_the_host_cannot_pack_a_recovery_set(desk, tmp_pat
     assert "--no-recovery-set" in caught.value.remedy
     assert len(list(directory.glob("*.db.age"))) == 2
     assert list(directory.glob("*.recovery.*")) == [earlier_set]
-    assert library.verify(desk.library(identities=(key.path,)), "last").failures == ()
+    assert verify(desk.library(identities=(key.path,)), "last").failures == ()
     assert list((desk.site.kept / "staging").iterdir()) == []
 
 
@@ -1045,7 +1042,7 @@ def test_modified_recovery_set_makes_the_copy_damaged(desk, tmp_path):
     file.write_bytes(file.read_bytes()[:-1] + b"?")
 
     with pytest.raises(SnapshotInvalid, match=f"{file.name} has SHA-256"):
-        library.verify(desk.library(identities=(key.path,)), "last")
+        verify(desk.library(identities=(key.path,)), "last")
 
 
 def test_an_identity_is_needed_and_has_to_be_the_right_one(desk, tmp_path):
@@ -1053,9 +1050,9 @@ def test_an_identity_is_needed_and_has_to_be_the_right_one(desk, tmp_path):
     desk.take(recipients=(key.recipient,))
 
     with pytest.raises(BadUsage, match="is encrypted"):
-        library.verify(desk.library(), "last")
+        verify(desk.library(), "last")
     with pytest.raises(SnapshotInvalid, match="no identity matches"):
-        library.verify(desk.library(identities=(other.path,)), "last")
+        verify(desk.library(identities=(other.path,)), "last")
 
 
 # ---- prune and pin -----------------------------------------------------------------------------

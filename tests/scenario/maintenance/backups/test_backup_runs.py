@@ -321,7 +321,7 @@ def test_a_run_whose_destination_is_down_stops_with_its_name_and_continues_when_
     world.take_away("b")
     with pytest.raises(StoreError, match=str(world.destination("b"))):
         world.start(backups.plan, life=Life())
-    assert len(good(world.destination("a"))) == 4  # nothing was removed: the run has not finished
+    assert len(good(world.destination("a"))) == 3  # retention still applies there
     world.bring_back("b")
     world.site.revision += 1
 

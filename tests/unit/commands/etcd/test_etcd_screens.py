@@ -105,7 +105,7 @@ def test_list_keeps_the_ca_column_if_there_are_two_clusters():
 
 def test_prune_dry_run(screen):
     results = retention.evaluate(
-        SNAPSHOTS, retention.parse("last=2"), NOW, complete_names={each.name for each in SNAPSHOTS}
+        SNAPSHOTS, retention.parse("last=2"), NOW, good_names={each.name for each in SNAPSHOTS}
     )
 
     assert on_screen(lambda: backups.format_pruned("s3://backups/prod", results, NOW, dry_run=True)) == screen

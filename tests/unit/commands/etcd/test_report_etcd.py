@@ -19,7 +19,7 @@ from orchestrator.maintenance.backup_store.catalogue import Catalogue, StoredSna
 from orchestrator.maintenance.backup_store.records import Drill, Part, Record
 from orchestrator.maintenance.backup_store.retention import RetentionResult
 from orchestrator.maintenance.backups.drill.schema import ApiServerShape, DrillResult
-from orchestrator.maintenance.backups.repository import Copy
+from orchestrator.maintenance.backups.verify import Copy
 from orchestrator.maintenance.etcd.hosts import Etcd, parse_host
 from orchestrator.maintenance.etcd.members import EtcdFacts, parse_etcd
 from orchestrator.maintenance.snapshot_format.snapshot import Peer, Snapshot

@@ -5,7 +5,8 @@ from datetime import UTC, datetime
 import pytest
 
 from orchestrator.errors import BadUsage
-from orchestrator.maintenance.backup_store import retention
+from orchestrator.maintenance.backup_store import pruning, retention
+from orchestrator.maintenance.backup_store.catalogue import StoredSnapshot
 from orchestrator.maintenance.backup_store.records import Drill, Part, Record, snapshot_name
 from orchestrator.maintenance.backup_store.retention import RetentionPolicy, format_age
 
@@ -46,7 +47,7 @@ def taken(when, revision=None, size_bytes=1000, **changes):
 
 def judged(records, policy, now=NOW, good=None, unfinished=()):
     good = {record.name for record in records} if good is None else good
-    return retention.evaluate(records, policy, now, complete_names=good, unfinished=unfinished)
+    return retention.evaluate(records, policy, now, good_names=good, unfinished=unfinished)
 
 
 def kept(records, policy, **how):
@@ -309,8 +310,9 @@ def test_failed_drill_makes_a_snapshot_bad():
     failed = Drill(at=NOW, ok=False, where="cp-1", text="etcd did not start")
     passed = Drill(at=NOW, ok=True, where="cp-1", text="10 keys")
     records = [taken(NOW, drill=failed), taken(NOW - HOUR, drill=passed), taken(NOW - 2 * HOUR)]
+    copies = [StoredSnapshot(record, "/backups", f"{record.name}.json") for record in records]
 
-    said = rules(records, RetentionPolicy(last=1))
+    said = [result.reasons for result in pruning.evaluate(copies, RetentionPolicy(last=1), NOW, ())]
 
     assert said == [("last 1 of 1",), ("last good snapshot", "last 1 of 1"), ("no rule keeps it",)]
 

@@ -84,7 +84,7 @@ UNFINISHED = {"r1"}
 
 
 def verdicts(subjects, policy, good, now=NOW):
-    return evaluate(subjects, policy, now, unfinished=UNFINISHED, complete_names=good)
+    return evaluate(subjects, policy, now, unfinished=UNFINISHED, good_names={r.name for r in sound(subjects, good)})
 
 
 def kept(subjects, policy, good, now=NOW):
@@ -259,7 +259,7 @@ class Month:
     def prune(self):
         good = {r.name for r in self.there} - self.bad
         before = self.there
-        self.there = [e.record for e in evaluate(before, self.policy, self.clock, complete_names=good) if e.keep]
+        self.there = [e.record for e in evaluate(before, self.policy, self.clock, good_names=good) if e.keep]
         return before
 
 

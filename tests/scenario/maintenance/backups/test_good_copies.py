@@ -1,0 +1,212 @@
+"""Retention, `last`, `etcd list` and `--max-age` agree about which copies are good."""
+
+from dataclasses import replace
+
+import pytest
+
+from orchestrator.commands.etcd.backup.monitoring import age_problem
+from orchestrator.maintenance.backup_store import catalogue
+from tests.fakes.crash import Life
+from tests.fakes.simulation import Simulation, kubeadm_cluster
+
+pytestmark = pytest.mark.slow
+FAILED, WOULD_CHANGE = 40, 3
+
+
+@pytest.fixture
+def cluster(tmp_path, monkeypatch):
+    return Simulation(kubeadm_cluster(), tmp_path, monkeypatch)
+
+
+def back_up(cluster, flags, *, code=0, days=1):
+    cluster.site.revision += 1
+    cluster.site.pass_days(days)
+    return cluster.run(f"etcd backup {flags}", code=code)
+
+
+def snapshots(cluster, directory="a"):
+    return sorted((cluster.home / directory).glob("kubernetes-*.db*"))
+
+
+def name_of(file):
+    return file.name.partition(".")[0]
+
+
+def flip_a_bit(file):
+    content = bytearray(file.read_bytes())
+    content[len(content) // 2] ^= 1
+    file.write_bytes(content)
+
+
+def damage_the_newer_of_two(cluster):
+    """Return both files."""
+    for _ in range(2):
+        back_up(cluster, "--to ./a")
+    intact, damaged = snapshots(cluster)
+    flip_a_bit(damaged)
+    return intact, damaged
+
+
+@pytest.mark.parametrize("check", ["verify last", "drill last", "restore last --yes"])
+def test_copy_that_failed_a_check_does_not_count(cluster, check):
+    intact, _damaged = damage_the_newer_of_two(cluster)
+
+    cluster.run(f"etcd {check} --from ./a", code=FAILED)
+
+    listing = cluster.run("etcd list --from ./a --max-age 12h", code=FAILED)
+    cluster.run("etcd prune --from ./a --keep last=1")
+    assert "DAMAGED" in listing.out
+    assert "the newest good snapshot is" in listing.err
+    assert intact.exists()
+
+
+@pytest.mark.parametrize("check", ["verify", "drill"])
+def test_repeated_check_fails_until_the_copy_is_repaired(cluster, check):
+    _intact, damaged = damage_the_newer_of_two(cluster)
+    for _ in range(2):
+        cluster.run(f"etcd {check} last --from ./a", code=FAILED)
+
+    flip_a_bit(damaged)
+
+    cluster.run(f"etcd {check} last --from ./a")
+    cluster.run("etcd list --from ./a --max-age 12h")
+
+
+def test_last_skips_a_damaged_snapshot_with_a_warning(cluster):
+    intact, damaged = damage_the_newer_of_two(cluster)
+    cluster.run("etcd verify last --from ./a", code=FAILED)
+
+    said = " ".join(cluster.run("etcd restore last --from ./a --dry-run", code=WOULD_CHANGE).err.split())
+
+    assert f"`last` is {name_of(intact)}" in said
+    assert f"{damaged.name} does not match its checksum" in said
+
+
+def test_dry_run_marks_nothing(cluster):
+    damage_the_newer_of_two(cluster)
+
+    cluster.run("etcd restore last --from ./a --dry-run", code=FAILED)
+
+    assert "DAMAGED" not in cluster.run("etcd list --from ./a").out
+
+
+def test_restore_falls_back_to_an_intact_copy(cluster):
+    back_up(cluster, "--to ./a --to ./b")
+    flip_a_bit(*snapshots(cluster))
+
+    assert "trying another copy" in cluster.run("etcd restore last --from ./a --from ./b --yes").err
+
+    cluster.run("etcd list --from ./a --max-age 12h", code=FAILED)
+    cluster.run("etcd list --from ./b --max-age 12h")
+
+
+def test_snapshot_that_failed_its_drill_does_not_satisfy_max_age(cluster):
+    cluster.site.machines["cp-1"].faults["drill"] = "loses"
+    back_up(cluster, "--to ./a --drill", code=FAILED)
+
+    assert "failed their drill" in cluster.run("etcd list --from ./a --max-age 12h", code=FAILED).err
+
+
+def test_max_age_applies_to_each_destination(cluster):
+    back_up(cluster, "--to ./a --to ./offsite")
+    back_up(cluster, "--to ./a", days=30)
+
+    assert "offsite: the newest" in cluster.run("etcd list --from ./a --from ./offsite --max-age 26h", code=FAILED).err
+
+
+@pytest.mark.parametrize(
+    ("urls", "passes"),
+    [
+        (("cp-1:/backups", "cp-2:/backups"), True),
+        (("cp-1:/backups", "cp-1:/mnt/nfs"), False),
+        (("s3://backups", "gs://backups"), False),
+    ],
+)
+def test_max_age_accepts_snapshots_that_move_between_nodes(cluster, urls, passes):
+    back_up(cluster, "--to ./old")
+    back_up(cluster, "--to ./new", days=30)
+    stores = (cluster.site.destination(directory, "", Life()) for directory in ("./old", "./new"))
+    listings = [replace(catalogue.read(store), url=url) for store, url in zip(stores, urls, strict=True)]
+
+    assert (age_problem(listings, 3600, cluster.site.wall()) == "") is passes
+
+
+@pytest.mark.parametrize("pruning", ["backup --to ./a", "prune --from ./a"])
+def test_retention_neither_deletes_nor_counts_a_plain_file(cluster, pruning):
+    back_up(cluster, "--to ./a/older.db")
+    back_up(cluster, "--to ./a")
+    back_up(cluster, "--to ./a/newer.db")
+    cluster.site.pass_days(1)
+
+    cluster.run(f"etcd {pruning} --keep last=1")
+
+    assert sorted(file.name for file in (cluster.home / "a").glob("*.db")) == ["newer.db", "older.db"]
+    assert len(snapshots(cluster)) == 1
+
+
+def test_locked_snapshot_does_not_keep_the_others(cluster):
+    for _ in range(4):
+        back_up(cluster, "--to ./a")
+    locked = snapshots(cluster)[1]
+    cluster.site.locked_files.append(locked.name)
+
+    assert "is refused" in back_up(cluster, "--to ./a --keep last=1", code=FAILED).err
+
+    assert snapshots(cluster)[:-1] == [locked]
+
+
+def test_prune_continues_after_a_destination_has_failed(cluster):
+    for _ in range(2):
+        back_up(cluster, "--to ./a")
+    (cluster.home / "broken").write_text("not a directory")
+
+    cluster.run("etcd prune --from ./broken --from ./a --keep last=1", code=FAILED)
+
+    assert len(snapshots(cluster)) == 1
+
+
+def test_archived_record_does_not_hide_the_others_or_stall_a_backup(cluster):
+    back_up(cluster, "--to ./a")
+    [archived] = snapshots(cluster)
+    cluster.site.unreadable_files.append(f"{name_of(archived)}.*")
+
+    for _ in range(2):
+        back_up(cluster, "--to ./a --keep last=1")
+
+    listing = catalogue.read(cluster.site.destination("./a", "", Life()))
+    assert snapshots(cluster)[:-1] == [archived]
+    assert (len(listing.snapshots), len(listing.invalid_records), listing.files_without_record) == (1, 1, ())
+
+
+def test_backup_shows_why_it_cannot_read_a_destination(cluster):
+    back_up(cluster, "--to ./a")
+    cluster.site.unreadable_files.append("*")
+
+    assert "is refused" in back_up(cluster, "--to ./a", code=FAILED).err
+
+
+def test_failing_destination_does_not_stop_retention_at_the_others(cluster):
+    (cluster.home / "offsite").write_text("not a directory")
+
+    for _ in range(4):
+        back_up(cluster, "-q --scheduled --to ./a --to ./offsite --keep last=2", code=FAILED)
+
+    assert len(snapshots(cluster)) == 2
+
+
+@pytest.mark.parametrize("is_resumed_by_hand", [False, True])
+def test_playbook_does_not_continue_past_a_failed_drill(cluster, is_resumed_by_hand):
+    (cluster.home / "p.yaml").write_text("steps:\n  - etcd backup: {drill: true}\n  - cordon: node-1\n")
+    faults = cluster.site.machines["cp-1"].faults
+    faults["drill"] = "loses"
+    failed = cluster.run("play p.yaml --yes", code=None).code
+    if is_resumed_by_hand:
+        cluster.run("resume backup")
+
+    cluster.run("resume play", code=failed)
+    assert not cluster.site.nodes["node-1"].unschedulable
+
+    del faults["drill"]
+    cluster.site.pass_days(1)
+    cluster.run("resume play")
+    assert cluster.site.nodes["node-1"].unschedulable
