@@ -68,6 +68,8 @@ class Catalogue:
     files_without_record: tuple[str, ...] = ()
     #: Snapshots from other tools, newest first. Commands accept their file names.
     foreign_snapshots: tuple[StoreEntry, ...] = ()
+    #: Those of `invalid_records` that may well be valid, with the store's error.
+    unreadable_records: tuple[tuple[str, StoreError], ...] = ()
 
 
 def all_copies(catalogues: Iterable[Catalogue]) -> Iterator[StoredSnapshot]:
@@ -111,6 +113,7 @@ def read(store: ReadOnlyStore) -> Catalogue:
         invalid_records=tuple(invalid_records),
         files_without_record=tuple(sorted(files_without_record)),
         foreign_snapshots=tuple(sorted(foreign, key=lambda file: (-file.modified, file.name))),
+        unreadable_records=tuple(unreadable.items()),
     )
 
 

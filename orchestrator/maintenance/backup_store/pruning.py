@@ -62,5 +62,4 @@ def combined(errors: Sequence[OrchestratorError]) -> OrchestratorError:
         first.add_note(str(other))
     if more := len(others[_MAX_NOTES:]):
         first.add_note(f"and {more} more")
-    first.add_note("retention was still applied to any other snapshots")
     return first

@@ -92,7 +92,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     prefixes: dict[str, int] = {}  # `/registry/pods` -> live keys under it
     alarms: tuple[str, ...] = ()  # as text. They survive a restore
     recovery: Part | None = None  # the stored recovery set; None without one
-    recovery_is_incomplete: bool = False  # the set failed the backup's check. Not recorded before 0.3.0
+    recovery_is_incomplete: bool = False  # the set failed a check. Not recorded before 0.3.0
     recipients: tuple[str, ...] = ()  # age public keys; none if the files are not encrypted
     tool: str = ""  # the version of orchestrator that wrote it
     pin: str = ""  # why it is pinned, which exempts it from pruning; "" if it is not
@@ -147,6 +147,12 @@ def split_name(file: str) -> tuple[str, str]:
 def is_snapshot_name(file: str) -> bool:
     """Check whether a file name starts with a name that `snapshot_name` generates."""
     return bool(_NAME.match(file))
+
+
+def is_later_name(file: str, name: str) -> bool:
+    """Check whether a file belongs to a snapshot that was taken after the one with this name."""
+    found = _NAME.match(file)
+    return found is not None and found[0].split("-")[-2] > name.split("-")[-2]
 
 
 def is_record(content: bytes) -> bool:

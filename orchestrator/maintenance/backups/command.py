@@ -34,6 +34,7 @@ from orchestrator.maintenance.etcd.members import serves_reads_despite
 
 #: Partial files older than this were left by killed runs.
 _LEFTOVER_S = 86400.0
+_REFUSED = "could not be deleted"
 
 
 # ---- take a snapshot --------------------------------------------------------------------------------------------
@@ -227,10 +228,11 @@ def prune(
     *,
     dry_run: bool,
     include_pre_change: bool = False,
+    on_partial_result: Callable[[tuple[PruneResult, ...]], None] = lambda _results: None,
 ) -> tuple[PruneResult, ...]:
     """Delete what the policy does not keep, at one destination after another. A dry run deletes nothing.
 
-    An error is raised only after everything else was pruned.
+    An error is raised only after everything else was pruned, and passed to `on_partial_result`.
     With `include_pre_change`, also prune the snapshots taken before changes, which are in this user's directory.
     """
     results = []
@@ -244,11 +246,19 @@ def prune(
             decisions = pruning.evaluate(copies, policy, now, earlier_runs.unfinished_runs())
             if not dry_run:
                 store.tidy(_LEFTOVER_S, now)
-                errors += pruning.delete(store, copies, {each.record.name for each in decisions if not each.keep})
+                deleted: list[str] = []
+                expired = {each.record.name for each in decisions if not each.keep}
+                errors += pruning.delete(store, copies, expired, on_deleted=deleted.append)
+                decisions = tuple(
+                    each if each.keep or each.record.name in deleted else replace(each, keep=True, reasons=(_REFUSED,))
+                    for each in decisions
+                )
             results.append(PruneResult(store.url, decisions))
         except DESTINATION_ERRORS as err:
             errors.append(err)
     if errors:
+        if results:
+            on_partial_result(tuple(results))
         raise pruning.combined(errors)
     return tuple(results)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import shutil
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NamedTuple
@@ -131,9 +131,11 @@ class Repository:
         With `for_check`, `last` includes snapshots that an earlier check found damaged, so that a retry fails too.
         """
         catalogues, unreadable = self.catalogues()
-        copies = _copies_of(catalogues, self._choose(name, catalogues, unreadable, for_check=for_check).record)
-        urls_with_copy = {s.url for s in copies}
-        return FoundCopies(copies, tuple(c.url for c in catalogues if c.url not in urls_with_copy), unreadable)
+        record = self._choose(name, catalogues, unreadable, for_check=for_check).record
+        copies = _copies_of(catalogues, record)
+        unreadable += _unreadable_records(catalogues, lambda file: file.startswith(f"{record.name}."))
+        possible_urls = {copy.url for copy in copies} | {failure.url for failure in unreadable}
+        return FoundCopies(copies, tuple(c.url for c in catalogues if c.url not in possible_urls), unreadable)
 
     def _choose(
         self, name: str, catalogues: Sequence[Catalogue], unreadable: Sequence[DestinationFailure], *, for_check: bool
@@ -147,10 +149,15 @@ class Repository:
             copies = _matching_name(newest_first, name)
         names = sorted({copy.record.name for copy in copies})
         if not names:
+            if hidden := _unreadable_records(catalogues, lambda file: file.startswith(name)):
+                raise hidden[0].error
             raise self._not_found(name, catalogues, unreadable)
         if len(names) > 1:
             raise BadUsage(f"several snapshots begin with {name!r}", remedy=f"use one of: {', '.join(names[:5])}")
         if name == "last":
+            later = _unreadable_records(catalogues, lambda file: records.is_later_name(file, names[0]))
+            if later and for_check:
+                raise later[0].error
             read_errors = [f"cannot read {url}: {err}" for url, err in unreadable]
             read_errors += [why for listing in catalogues for _, why in listing.invalid_records]
             newer = (copy for copy in newest_first if copy.record.at > copies[0].record.at)
@@ -199,7 +206,7 @@ class Repository:
         """Change the record of a snapshot everywhere. Return where it is changed, and where that failed."""
         catalogues, unreadable = self.catalogues()
         updated = []
-        failed = list(unreadable)
+        failed = [*unreadable, *_unreadable_records(catalogues, lambda file: file.startswith(f"{record.name}."))]
         for copy in _copies_of(catalogues, record):
             try:
                 self.rewrite_copy(copy, **changes)
@@ -228,17 +235,26 @@ class Repository:
         try:
             self.fetch(copy.url, copy.record.data, target)
         except SnapshotInvalid:
-            self._record_damage(copy, f"{copy.record.data.file} does not match its checksum")
+            self._save_result(copy, damage=f"{copy.record.data.file} does not match its checksum")
             raise
-        self._record_damage(copy, "")
+        self._save_result(copy, damage="")
 
-    def _record_damage(self, copy: StoredSnapshot, damage: str) -> None:
-        if damage == copy.record.damage or self._app.settings.dry_run is not DryRun.NONE:
+    def fetch_recovery_set(self, copy: StoredSnapshot, part: Part, target: Path) -> None:
+        """Download the copy's recovery set. A damaged one is marked, so that retention keeps an older set."""
+        try:
+            self.fetch(copy.url, part, target)
+        except SnapshotInvalid:
+            self._save_result(copy, recovery_is_incomplete=True)
+            raise
+
+    def _save_result(self, copy: StoredSnapshot, **result: object) -> None:
+        is_known = msgspec.structs.replace(copy.record, **result) == copy.record
+        if is_known or self._app.settings.dry_run is not DryRun.NONE:
             return
         try:
-            self.rewrite_copy(copy, damage=damage)
+            self.rewrite_copy(copy, **result)
         except DESTINATION_ERRORS as err:
-            self.warn(f"cannot mark {copy.record.name} as {'damaged' if damage else 'intact'}: {err}")
+            self.warn(f"cannot save the result in the record of {copy.record.name}: {err}")
 
     def fetch(self, url: str, part: Part, target: Path) -> None:
         """Download one file of a snapshot, and compare its checksum with the record's."""
@@ -275,6 +291,17 @@ def ensure_destination_known(app: Connection, node: str) -> None:
         if is_unknown_everywhere:
             raise
         offline_topology.connect()  # by the node's saved address, or else by its name
+
+
+def _unreadable_records(
+    catalogues: Sequence[Catalogue], is_wanted: Callable[[str], bool]
+) -> tuple[DestinationFailure, ...]:
+    return tuple(
+        DestinationFailure(listing.url, err)
+        for listing in catalogues
+        for file, err in listing.unreadable_records
+        if is_wanted(file)
+    )
 
 
 def _copies_of(catalogues: Sequence[Catalogue], record: Record) -> tuple[StoredSnapshot, ...]:
@@ -420,7 +447,7 @@ def _fetch_plain(repository: Repository, copy: StoredSnapshot, directory: Path) 
     """Download a snapshot into `directory`, decrypt and decompress it, and return the resulting file."""
     record = copy.record
     identities = repository.identities
-    if record.encrypted and not identities:
+    if record.encrypted and not identities and not copy.listed_problem:
         raise BadUsage(f"{record.name} is encrypted", remedy="pass the private key with --identity FILE")
     stored = directory / record.data.file
     plain = directory / f"{record.name}.plain.db"

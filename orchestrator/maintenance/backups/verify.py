@@ -104,7 +104,7 @@ def _recovery_problem(repository: Repository, copy: StoredSnapshot) -> str | Non
         return None
     with temp_directory() as directory:
         stored = directory / part.file
-        repository.fetch(copy.url, part, stored)
+        repository.fetch_recovery_set(copy, part, stored)
         try:
             with encryption.decrypt_to_memory(stored, repository.identities, recovery_archive.LIMIT_BYTES) as memory:
                 recovery_archive.read(memory, part.file)

@@ -30,10 +30,9 @@ from orchestrator.engine.plan import (
     StepParams,
 )
 from orchestrator.errors import CommandFailed, Interrupted, Paused
-from orchestrator.features import load, run_kind
 from orchestrator.maintenance.playbooks.held_output import program_output
 from orchestrator.maintenance.reports.saved import save
-from orchestrator.maintenance.stored_runs.later_runs import why_repeated
+from orchestrator.maintenance.stored_runs.later_runs import must_start_over, why_repeated
 from orchestrator.maintenance.undo import has_only_irreversible_changes
 
 #: Seconds between two checks on a running command.
@@ -141,8 +140,7 @@ class PlayCommand(_Task):
             return self.Facts()
         if child.open and child.state != "running" and why_repeated(journal.read(runs.directory(child.id))):
             return self.Facts(finished=True)  # the operator has run the command by hand
-        must_start_over = run_kind(runs.kind_of(child.id)).must_start_over
-        if must_start_over and load(must_start_over)(journal.read(runs.directory(child.id))):
+        if child.state in ("failed", "finished") and must_start_over(journal.read(runs.directory(child.id))):
             return self.Facts()
         return self.Facts(finished=child.state == "finished", resumable_run=child.id if child.open else "")
 

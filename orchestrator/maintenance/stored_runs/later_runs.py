@@ -11,7 +11,7 @@ from orchestrator.engine import runs
 from orchestrator.engine.journal import Contents, Journal
 from orchestrator.engine.plan import RepeatedRuns, StepParams
 from orchestrator.errors import Locked
-from orchestrator.features import run_kind
+from orchestrator.features import load, run_kind
 from orchestrator.maintenance.stored_runs.assumptions import kind_of_work
 from orchestrator.text import names
 
@@ -45,7 +45,13 @@ def why_repeated(run: Contents, same_kind: Iterable[Contents] | None = None) -> 
 
 def _finished_after(run: Contents, others: Iterable[Contents]) -> list[Contents]:
     finished = (other for other in others if other.state == "finished" and other.run != run.run)
-    return [other for other in finished if other.active_at >= run.active_at]
+    return [other for other in finished if other.active_at >= run.active_at and not must_start_over(other)]
+
+
+def must_start_over(run: Contents) -> bool:
+    """Return whether a run has failed in a way that no resume fixes, even one that finishes it."""
+    function = run_kind(run.plan.kind).must_start_over
+    return bool(function and load(function)(run))
 
 
 def _work(run: Contents, *, only_remaining: bool = False) -> set[str]:

@@ -308,11 +308,20 @@ def prune(
     now = repository.now()
     is_dry_run = dry_run is not DryRunChoice.NONE
     include_automatic = not _is_on_command_line("--from")  # the snapshots from before upgrades and restores
-    results = backups.prune(repository, policy, now, dry_run=is_dry_run, include_pre_change=include_automatic)
-    text = "\n\n".join(
-        report.format_pruned(url, decisions, now, dry_run=is_dry_run, wide=common.wide) for url, decisions in results
+
+    def show_all(results: tuple[backups.PruneResult, ...]) -> None:
+        tables = (report.format_pruned(url, each, now, dry_run=is_dry_run, wide=common.wide) for url, each in results)
+        show(common.output, report.pruned_document(results, dry_run=is_dry_run), "\n\n".join(tables))
+
+    results = backups.prune(
+        repository,
+        policy,
+        now,
+        dry_run=is_dry_run,
+        include_pre_change=include_automatic,
+        on_partial_result=show_all,
     )
-    show(common.output, report.pruned_document(results, dry_run=is_dry_run), text)
+    show_all(results)
 
 
 def _is_on_command_line(flag: str) -> bool:

@@ -81,7 +81,7 @@ def _find_record(repository: Repository, name: str) -> Record | None:
     try:
         if Path(name).is_file():
             return read_record(Path(name))
-        return repository.find(name).record
+        return repository.copies(name, for_check=True).copies[0].record
     except OrchestratorError:
         return None
 

@@ -144,7 +144,9 @@ def _locate_recovery_set(
     if not snapshot.file.downloaded:
         return _SourceFile(snapshot.file.path.with_name(record.recovery.file), downloaded=False)
     file = _SourceFile.in_staging(f"{plan_name}{records.RECOVERY_SUFFIX}.zst.age")
-    repository.fetch(repository.find(record.name).url, record.recovery, file.path)
+    copies = (copy for copy in repository.copies(record.name).copies if copy.record.recovery == record.recovery)
+    best = min(copies, key=lambda copy: (bool(copy.listed_problem), copy.record.recovery_is_incomplete))
+    repository.fetch_recovery_set(best, record.recovery, file.path)
     return file
 
 

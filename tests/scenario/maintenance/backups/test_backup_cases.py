@@ -44,6 +44,7 @@ from orchestrator.maintenance.backups.recovery_set import DEFAULT_PKI
 from orchestrator.maintenance.backups.verify import Copy, verify
 from orchestrator.maintenance.etcd import status as etcds
 from orchestrator.maintenance.etcd.queries import RESTORE_TOOL
+from tests.fakes.crash import Life
 from tests.fakes.lease import FakeLeases
 from tests.fakes.metrics_file import read_backups
 from tests.fakes.site import FakeSiteView
@@ -1043,6 +1044,29 @@ def test_modified_recovery_set_makes_the_copy_damaged(desk, tmp_path):
 
     with pytest.raises(SnapshotInvalid, match=f"{file.name} has SHA-256"):
         verify(desk.library(identities=(key.path,)), "last")
+
+    assert desk.library().find("last").record.recovery_is_incomplete  # so that retention keeps an older set
+
+
+def test_unreadable_record_fails_a_pin_and_a_check(desk):
+    class OnSite(library.Repository):
+        def store(self, url):
+            return desk.site.destination(url, "", Life()) if url == desk.url("b") else super().store(url)
+
+    hold(desk, 2 * DAY_S, "b")
+    name = hold(desk, DAY_S).name
+    hold(desk, DAY_S, "b")
+    desk.site.unreadable_files.append(f"{name}.json")
+    both, only_b = OnSite(desk.app, [desk.url("a"), desk.url("b")]), OnSite(desk.app, [desk.url("b")])
+
+    assert "is refused" in str(*verify(both, name).failures)
+    for command in (
+        lambda: backups.pin(both, name, "audit"),
+        lambda: verify(only_b, name),
+        lambda: verify(only_b, "last"),
+    ):
+        with pytest.raises(StoreError, match="is refused"):
+            command()
 
 
 def test_an_identity_is_needed_and_has_to_be_the_right_one(desk, tmp_path):

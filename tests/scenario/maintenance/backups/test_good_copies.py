@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from orchestrator.commands.etcd.backup.monitoring import age_problem
+from orchestrator.engine import runs
 from orchestrator.maintenance.backup_store import catalogue
 from tests.fakes.crash import Life
 from tests.fakes.simulation import Simulation, kubeadm_cluster
@@ -160,7 +161,7 @@ def test_prune_continues_after_a_destination_has_failed(cluster):
         back_up(cluster, "--to ./a")
     (cluster.home / "broken").write_text("not a directory")
 
-    cluster.run("etcd prune --from ./broken --from ./a --keep last=1", code=FAILED)
+    assert "Deleted 1 of 2" in cluster.run("etcd prune --from ./broken --from ./a --keep last=1", code=FAILED).out
 
     assert len(snapshots(cluster)) == 1
 
@@ -194,16 +195,15 @@ def test_failing_destination_does_not_stop_retention_at_the_others(cluster):
     assert len(snapshots(cluster)) == 2
 
 
-@pytest.mark.parametrize("is_resumed_by_hand", [False, True])
-def test_playbook_does_not_continue_past_a_failed_drill(cluster, is_resumed_by_hand):
+def test_playbook_does_not_continue_past_a_failed_drill(cluster):
     (cluster.home / "p.yaml").write_text("steps:\n  - etcd backup: {drill: true}\n  - cordon: node-1\n")
     faults = cluster.site.machines["cp-1"].faults
     faults["drill"] = "loses"
     failed = cluster.run("play p.yaml --yes", code=None).code
-    if is_resumed_by_hand:
-        cluster.run("resume backup")
-
-    cluster.run("resume play", code=failed)
+    [first] = (run.id for run in runs.listing() if run.id.startswith("backup"))
+    for line, code in (("resume play", failed), (f"resume {first}", 0), ("resume play", failed)):
+        cluster.site.pass_time(60)
+        cluster.run(line, code=code)
     assert not cluster.site.nodes["node-1"].unschedulable
 
     del faults["drill"]

@@ -266,3 +266,11 @@ def test_record_is_found_if_the_name_contains_db(tmp_path, ending):
     (tmp_path / "prod.db1.json").write_bytes(records.encode(stored))
 
     assert read_record(tmp_path / file) == stored
+
+
+@pytest.mark.parametrize(
+    ("file", "is_later"),
+    [("a-prod-20270102T000000Z-r1.json", True), ("z-20261231T000000Z-r99.json", False), ("notes.json", False)],
+)
+def test_names_are_compared_by_their_time(file, is_later):
+    assert records.is_later_name(file, "prod-20270101T000000Z-r5") is is_later
