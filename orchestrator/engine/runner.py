@@ -424,9 +424,10 @@ class _Run:
         self, lane: Lane, step: Step[Any], blocked: Blocked, *, may_restart: bool
     ) -> list[Step[Any]]:
         """Return the earlier step that unblocks `step`, if any, followed by the whole lane. Or raise Refused."""
-        unblocking_step = self._finished_step_outside(lane, blocked.unblocked_by)
-        has_earlier_steps_to_repeat = unblocking_step is not None or step is not lane.steps[0]
-        if not may_restart or not has_earlier_steps_to_repeat:
+        if not may_restart:
+            raise _refusal(blocked)
+        unblocking_step = self._unblocking_step_outside(lane, blocked)
+        if unblocking_step is None and step is lane.steps[0]:  # there is no earlier step to repeat
             raise _refusal(blocked)
 
         steps = list(lane.steps)
@@ -439,11 +440,16 @@ class _Run:
             raise _refusal(blocked)
         return steps
 
-    def _finished_step_outside(self, lane: Lane, step_id: str) -> Step[Any] | None:
-        """Return the step with this ID, if it is finished and belongs to another lane."""
-        if step_id not in self.journal.done:
+    def _unblocking_step_outside(self, lane: Lane, blocked: Blocked) -> Step[Any] | None:
+        """Return the finished step of another lane that lifts a block, even if only by way of this lane's steps."""
+        if blocked.unblocked_by not in self.journal.done:
             return None
-        return next((step for step in self.plan.steps() if step.id == step_id and step not in lane.steps), None)
+        step = next(step for step in self.plan.steps() if step.id == blocked.unblocked_by)
+        if step not in lane.steps:
+            return step
+        action = self.actions[step.action]
+        decision = action.decide(action.probe(self.writer, step), step, self.journal.history)
+        return self._unblocking_step_outside(lane, decision) if isinstance(decision, Blocked) else None
 
     def _check_hold_and_window(self, lane: Lane) -> None:
         """Raise if an operator has put the run on hold, or the maintenance window is closed."""

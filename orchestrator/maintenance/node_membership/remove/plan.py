@@ -130,6 +130,7 @@ def _leave_etcd_and_reset(
             peers=target.peers,
             old_ids=target.member_ids,
             unreachable=not target.reachable,
+            drain_step_id=drain_id,
             takes_node_out_of_service=True,
         )
         yield build.step(name, leave, MEMBER_S)

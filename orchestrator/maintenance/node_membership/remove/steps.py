@@ -129,8 +129,10 @@ class LeaveEtcd(MemberListStep):
         CHANGES = StepEffect.MEMBER
 
         unreachable: bool = False  # the host is down
+        drain_step_id: str = ""  # "" if the node is not drained, and in the journals of 0.3.0 and earlier
 
     class Facts(MemberListFacts, frozen=True, kw_only=True):
+        is_in_service: bool = False  # the node should be drained, but is schedulable
         quorum_problem: str = msgspec.field(default="", name="risk")  # why the others would have no quorum
         api_problem: str = msgspec.field(default="", name="last_api")  # why no API server would be left
         is_leader: bool = msgspec.field(default=False, name="leads")  # the node's member is the leader
@@ -140,8 +142,10 @@ class LeaveEtcd(MemberListStep):
         step = _with_current_control_planes(reader, step)
         ids_to_remove = step.params.old_ids
         _, etcd = first_responding_member_list(reader, step.params.others)
+        drained_node = find_node(reader, step.node) if step.params.drain_step_id else None
         return self.Facts(
             **msgspec.structs.asdict(read_member_list(reader, step)),
+            is_in_service=drained_node is not None and not drained_node.unschedulable,
             quorum_problem=why_removal_loses_quorum(etcd, ids_to_remove) if etcd.members else "",
             api_problem=check_api_servers(reader, step.params.others).problem,
             is_leader=any(f"{status.leader:x}" in ids_to_remove for status in etcd.statuses),
@@ -166,7 +170,8 @@ class LeaveEtcd(MemberListStep):
         if facts.api_problem:
             return Blocked(facts.api_problem, repair_api_hint())
         lead = "transfer leadership, then " if facts.is_leader else ""
-        return Needed(f"{lead}remove member {', '.join(still_listed_ids)}", again=True)
+        description = f"{lead}remove member {', '.join(still_listed_ids)}"
+        return _not_cordoned(step, description) if facts.is_in_service else Needed(description, again=True)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         step = _with_current_control_planes(writer, step)
@@ -198,6 +203,16 @@ def _transfer_leadership(writer: ClusterWriter, leader_node: str, next_leader_id
     argv = invocation(ETCDCTL, timeout="20s", arguments=["move-leader", next_leader_id])
     remedy = f"check `{suggest.orchestrator('etcd status')}`, then resume"
     run_command(writer, leader_node, argv, timeout_s=60.0, remedy=remedy, repeatable=False)
+
+
+def _not_cordoned(step: Step[Any], description: str) -> Blocked:
+    """Block a step until the node is drained. A preview shows `description` if the drain is still to come."""
+    return Blocked(
+        f"{step.node} is not cordoned",
+        "resume the run, which drains it",
+        unblocked_by=step.params.drain_step_id,
+        preview_reason=description,
+    )
 
 
 def _next_leader(etcd: EtcdFacts, ids_to_remove: Sequence[str]) -> str:
@@ -267,13 +282,7 @@ class ResetHost(Converge):
             return Done("the host is clean")
         description = "also removes network rules and CNI configuration"  # follows the label
         if not facts.unschedulable:
-            # A preview shows the step as needed, with the text `preview_reason`, if the drain is still to come.
-            return Blocked(
-                f"{step.node} is not cordoned",
-                "resume the run, which drains it",
-                unblocked_by=step.params.drain_step_id,
-                preview_reason=description,
-            )
+            return _not_cordoned(step, description)
         if facts.api_problem:
             return Blocked(facts.api_problem, repair_api_hint())
         if history.has_started and facts.left:

@@ -1,9 +1,12 @@
 """The check never strands an operator, and a cleanup never leaves the cluster worse than it says."""
 
+import json
+
 import pytest
 
 from orchestrator.engine import runs
 from orchestrator.errors import Refused
+from tests.fakes.crash import Crash, Life
 from tests.fakes.stored_runs import RESTORE, boots, kill_once, newest, restore, tokens
 from tests.scenario.operations.upgrades import REPLACE, UPGRADE
 
@@ -171,3 +174,23 @@ def test_old_playbook_needs_yes_to_remove_a_node(simulate):
     run("resume last", code=REFUSED)
 
     assert "node-1" in run.site.nodes
+
+
+class KilledWaitingForVolumes(Life):
+    def write(self, fd, line):
+        super().write(fd, line)
+        self.dead = self.dead or json.loads(line).get("step", "").endswith("remove.detach")
+
+
+def test_removal_drains_a_node_again_that_was_uncordoned_meanwhile(simulate):
+    run = simulate(planes=3)
+    with pytest.raises(Crash):
+        run.run("node remove cp-2 --yes", life=KilledWaitingForVolumes())
+    run.site.change_node("cp-2", unschedulable=False, cordon=None)
+
+    assert "cp-2 is not cordoned" in run("resume last", code=REFUSED).err
+    assert len(run.site.members) == 3
+
+    run("resume last")
+
+    assert "cp-2" not in run.site.nodes
