@@ -46,7 +46,8 @@ class StoredSnapshot:
     @property
     def is_plain_file(self) -> bool:
         """Whether the user chose its file name, with `--to FILE.db`."""
-        return self.record_file != self.record.name + records.RECORD_SUFFIX
+        is_named_after_its_run = self.record.reason in ("pre-upgrade", "pre-restore", "pre-replace")
+        return not is_named_after_its_run and self.record_file != self.record.name + records.RECORD_SUFFIX
 
     def is_copy_of(self, record: Record) -> bool:
         return self.record.name == record.name and self.record.sha256 == record.sha256

@@ -11,6 +11,7 @@ import msgspec
 import pyrage
 import pytest
 
+from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.etcd.rebuild import command as rebuilds
 from orchestrator.commands.etcd.rebuild import plan as planner
 from orchestrator.commands.etcd.rebuild.steps import (
@@ -63,6 +64,7 @@ class Desk:
             read_client=self.world,
             machines=self.world,
             session=SimpleNamespace(server="https://cp-1:6443", ca_sha256=CA_SHA256),
+            settings=SimpleNamespace(dry_run=DryRun.NONE),
         )
         self.store()
 
