@@ -59,7 +59,7 @@ from orchestrator.kube.model import (
     Webhook,
     Workload,
 )
-from orchestrator.kube.policy_engines import CILIUM, CILIUM_SOCKET_LB, ISTIO, identity_engine, is_unevaluated_policy
+from orchestrator.kube.policy_engines import CILIUM, CILIUM_SOCKET_LB, MESHES, identity_engine, is_unevaluated_policy
 from orchestrator.kube.protocols import Denied, EvictionAnswer, TryLater
 from orchestrator.kube.read_cache import ReadCache
 from orchestrator.kube.recent import RecentReads
@@ -90,7 +90,7 @@ CHECK_TIMEOUT_S = 3.0
 
 _ALL_NAMESPACES = ""
 #: Service meshes and network plugins with which relabeling is safe for some pods. Any other rules it out for all pods.
-_ENGINES_THAT_ALLOW_RELABELING = frozenset({ISTIO, CILIUM_SOCKET_LB})
+_ENGINES_THAT_ALLOW_RELABELING = MESHES | {CILIUM_SOCKET_LB}
 
 _NODE = decoder(wire.NodeObject)
 _POD = decoder(PodObject)

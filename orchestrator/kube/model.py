@@ -163,7 +163,7 @@ class Pod:
     readiness_probe: bool = False  # a container has a readiness probe
     crashed: bool = False  # the previous run of one of its containers ended by itself within minutes
     empty_dir_mounts: tuple[EmptyDirMount, ...] = ()
-    in_istio: bool = False  # it has Istio's sidecar, is in its ambient mesh, or is one of its components
+    meshes: tuple[str, ...] = ()  # the service meshes whose marks it has, as named in `policy_engines`
     manual_step: str = ""  # what a person has to do after it restarts
     trait_overrides: tuple[tuple[str, bool], ...] = ()  # traits, such as `keeps-name`, that annotations set or clear
 

@@ -19,21 +19,52 @@ from orchestrator.kube.model import Pod, Service
 from orchestrator.text import names
 
 ISTIO = "Istio"
+_LINKERD = "Linkerd"
+_KUMA = "Kuma"
+_CONSUL = "Consul"
+_APP_MESH = "App Mesh"
+_SMI_MESH = "a service mesh"  # one of those that implement the Service Mesh Interface
 CILIUM = "Cilium"
 CILIUM_SOCKET_LB = "Cilium with socket load balancing"
 #: Cilium resources, besides network policies, that select pods or override settings. They matter only if in use.
 CILIUM_OVERRIDES = ("ciliumegressgatewaypolicies", "ciliumlocalredirectpolicies", "ciliumnodeconfigs")
-#: API groups of software that derives the identity of every pod from its labels, with or without a policy.
+#: API groups of software that derives the identity of its pods from their labels, with or without a policy.
 #: Source: Cilium, `pkg/labelsfilter`; Istio, `PodCache.labelFilter`; the CRDs of the other meshes.
 _IDENTITY_GROUPS = {
     "cilium.io": CILIUM,
     "istio.io": ISTIO,
-    "linkerd.io": "Linkerd",
-    "kuma.io": "Kuma",
-    "consul.hashicorp.com": "Consul",
-    "appmesh.k8s.aws": "App Mesh",
-    "smi-spec.io": "a service mesh",
+    "linkerd.io": _LINKERD,
+    "kuma.io": _KUMA,
+    "consul.hashicorp.com": _CONSUL,
+    "appmesh.k8s.aws": _APP_MESH,
+    "smi-spec.io": _SMI_MESH,
 }
+#: The keys of labels and annotations that show that a pod has a mesh's proxy, or is one of its gateways.
+_MESH_BY_KEY = {
+    # Source: Istio, "Resource Annotations": the injector sets the first. The others are labels of gateways, which are
+    # not always injected.
+    "sidecar.istio.io/status": ISTIO,
+    "istio": ISTIO,
+    "service.istio.io/canonical-name": ISTIO,
+    # Source: linkerd2, `pkg/k8s/labels.go`: `IsMeshed` reads the first, and the injector sets both.
+    "linkerd.io/control-plane-ns": _LINKERD,
+    "linkerd.io/proxy-version": _LINKERD,
+    # Source: Kuma, `pkg/plugins/runtime/k8s/metadata/annotations.go`.
+    "kuma.io/sidecar-injected": _KUMA,
+    "kuma.io/gateway": _KUMA,
+    # Source: consul-k8s, `connect-inject/constants`: the injector sets one of the first two. Gateways are not injected.
+    "consul.hashicorp.com/connect-inject-status": _CONSUL,
+    "consul.hashicorp.com/mesh-inject-status": _CONSUL,
+    "consul.hashicorp.com/gateway-kind": _CONSUL,
+    # Source: Open Service Mesh and its fork, Flomesh: `pkg/constants`.
+    "osm-proxy-uuid": _SMI_MESH,
+    "fsm-proxy-uuid": _SMI_MESH,
+}
+#: The sidecars of meshes that can only be recognized by them.
+#: Source: aws-app-mesh-controller-for-k8s, `pkg/inject`; NGINX Service Mesh, "Sidecar Proxy Injection".
+_MESH_BY_CONTAINER = {"envoy": _APP_MESH, "nginx-mesh-sidecar": _SMI_MESH}
+#: The engines that only handle the pods that `meshes_of` recognizes.
+MESHES = frozenset({*_MESH_BY_KEY.values(), *_MESH_BY_CONTAINER.values()})
 #: Kinds of policies that select pods: those of Calico, Antrea, OVN, Multus and the cloud providers, and the
 #: AdminNetworkPolicies of Kubernetes. They matter only if there is an object of the kind.
 _POLICY_RESOURCES = re.compile(r"network-?policies$|securitygrouppolicies$|^egress(es|ips|firewalls)$")
@@ -56,13 +87,8 @@ def why_unsafe_to_relabel(engines: Collection[str], pod: Pod, services: Iterable
     if _cilium_may_break_connections(engines, services):
         return "Cilium may break its connections if its labels change"
     other_engines = [name for name in engines if name not in (CILIUM, CILIUM_SOCKET_LB)]
-    applicable = [name for name in other_engines if _applies_to(name, pod)]
+    applicable = [name for name in other_engines if name not in MESHES or name in pod.meshes]
     return f"{names(applicable, max_names=2)} may depend on its labels" if applicable else ""
-
-
-def _applies_to(engine: str, pod: Pod) -> bool:
-    """Return whether an engine may handle the pod. Only Istio's pods can be recognized."""
-    return pod.in_istio if engine == ISTIO else True
 
 
 def _cilium_may_break_connections(engines: Collection[str], services: Iterable[Service]) -> bool:
@@ -73,11 +99,11 @@ def _cilium_may_break_connections(engines: Collection[str], services: Iterable[S
     return CILIUM_SOCKET_LB in engines and not all(service.internal_tcp for service in services)
 
 
-def is_in_istio(labels: Mapping[str, str], annotations: Mapping[str, str]) -> bool:
-    """Return whether a pod has a proxy that Istio configures by the pod's labels."""
-    # Source: Istio, "Resource Annotations": the injector sets the first, and the CNI plugin the second. The labels are
-    # those of gateways, which are not always injected.
-    is_proxied = (
-        "sidecar.istio.io/status" in annotations or annotations.get("ambient.istio.io/redirection") == "enabled"
-    )
-    return is_proxied or "istio" in labels or "service.istio.io/canonical-name" in labels
+def meshes_of(labels: Mapping[str, str], annotations: Mapping[str, str], containers: Iterable[str]) -> tuple[str, ...]:
+    """Return the meshes whose marks a pod has. A mark only counts in a cluster that has the mesh."""
+    meshes = {mesh for key, mesh in _MESH_BY_KEY.items() if key in labels or key in annotations}
+    meshes.update(_MESH_BY_CONTAINER[name] for name in containers if name in _MESH_BY_CONTAINER)
+    # Source: Istio, "Resource Annotations": the CNI plugin sets it in ambient mode.
+    if annotations.get("ambient.istio.io/redirection") == "enabled":
+        meshes.add(ISTIO)
+    return tuple(sorted(meshes))

@@ -20,7 +20,7 @@ from orchestrator.kube.model import (
     PodStorage,
     Toleration,
 )
-from orchestrator.kube.policy_engines import is_in_istio
+from orchestrator.kube.policy_engines import meshes_of
 from orchestrator.kube.products import manual_step, read_trait_overrides
 from orchestrator.kube.scheduling import HostPort, Scheduling
 from orchestrator.kube.wire import Condition, ObjectMeta, Wire, epoch, quantity, read_move
@@ -307,7 +307,7 @@ class PodObject(Wire):
             mirror="kubernetes.io/config.mirror" in annotations,
             empty_dir=any(v.empty_dir is not None for v in self.spec.volumes or ()),
             empty_dir_mounts=self._empty_dir_mounts(),
-            in_istio=is_in_istio(labels, annotations),
+            meshes=meshes_of(labels, annotations, (container.name for container in self.spec.all_containers)),
             manual_step=manual_step(labels, annotations, self.spec.container_and_variable_names()),
             trait_overrides=read_trait_overrides(annotations) if annotations else (),
             waiting_reason=reason,

@@ -328,7 +328,7 @@ def test_pods_leave_their_services_as_far_as_max_surge_allows_and_share_the_paus
 
 @pytest.mark.parametrize("depends", ["hook", "mesh", "unread"])
 def test_only_the_hash_changes_where_something_may_depend_on_the_labels(world, cluster, depends):
-    web(cluster, pre_stop=depends == "hook", in_istio=True)
+    web(cluster, pre_stop=depends == "hook", meshes=("Istio",))
     cluster.policy_engines += ["Istio"] if depends == "mesh" else []
     cluster.forbidden |= {"policies"} if depends == "unread" else set()
 

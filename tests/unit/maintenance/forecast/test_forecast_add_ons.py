@@ -9,6 +9,7 @@ from orchestrator.commands.status.overview import overview
 from orchestrator.kube import longhorn
 from orchestrator.kube.empty_dirs import DATA_ANNOTATION
 from orchestrator.kube.model import Webhook
+from orchestrator.kube.policy_engines import identity_engine
 from orchestrator.kube.wire import ObjectMeta
 from orchestrator.maintenance.drain.order import webhooks_first
 from orchestrator.maintenance.drain_rules.budgets import describe_wait, reword_for_opening_on_demand
@@ -73,16 +74,31 @@ def test_replica_that_waits_for_its_node_is_only_downtime_if_it_is_the_last(on, 
     assert (found.label, found.worst_impact.verdict) == (impact, "down meanwhile")
 
 
-@pytest.mark.parametrize(
-    ("annotations", "drops"),
-    [({}, False), ({"sidecar.istio.io/status": "{}"}, True), ({"ambient.istio.io/redirection": "enabled"}, True)],
-)
-def test_istio_only_matters_for_pods_in_its_mesh(annotations, drops):
-    cluster = facts(NODES, m.deployment("web", "n1", annotations=annotations), m.service("web", app="web"))
+MESH_MARKS = [
+    ("networking.istio.io", {"annotations": {"sidecar.istio.io/status": "{}"}}),
+    ("networking.istio.io", {"annotations": {"ambient.istio.io/redirection": "enabled"}}),
+    ("policy.linkerd.io", {"labels": {"linkerd.io/control-plane-ns": "linkerd"}}),
+    ("linkerd.io", {"annotations": {"linkerd.io/proxy-version": "edge-26.1.1"}}),
+    ("kuma.io", {"annotations": {"kuma.io/sidecar-injected": "true"}}),
+    ("consul.hashicorp.com", {"annotations": {"consul.hashicorp.com/connect-inject-status": "injected"}}),
+    ("consul.hashicorp.com", {"annotations": {"consul.hashicorp.com/gateway-kind": "mesh-gateway"}}),
+    ("appmesh.k8s.aws", {"containers": [{"name": "web"}, {"name": "envoy"}]}),
+    ("split.smi-spec.io", {"labels": {"osm-proxy-uuid": "1"}}),
+]
 
-    found = drains.forecast(replace(cluster, policy_engines=("Istio",)), plan.drain_stages([["n1"]]), DEFAULTS)
 
-    assert by_name(found)["web"].worst_impact.drops_requests is drops
+@pytest.mark.parametrize(("group", "marks"), MESH_MARKS)
+def test_a_mesh_only_matters_for_its_own_pods(group, marks):
+    workloads = (m.deployment("web", "n1", **marks), m.deployment("plain", "n1"))
+    cluster = facts(NODES, *workloads, m.service("web", app="web"), m.service("plain", app="plain"))
+    other_meshes = {identity_engine(other) for other, _ in MESH_MARKS} - {identity_engine(group)}
+
+    def dropping(*engines):
+        found = drains.forecast(replace(cluster, policy_engines=engines), plan.drain_stages([["n1"]]), DEFAULTS)
+        return [name for name, workload in by_name(found).items() if workload.worst_impact.drops_requests]
+
+    assert dropping(identity_engine(group)) == ["web"]
+    assert dropping(*other_meshes) == []
 
 
 @pytest.mark.parametrize(
