@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 #: Options that lead to the cluster, its hosts and backups. They are added to each command that has them.
 CONNECTION_OPTIONS = ("--kubeconfig", "--context", "--ssh", "--config", "--inventory", "--owner", "--from")
 #: Options that only affect what a command prints.
-DISPLAY_OPTIONS = frozenset({"--output", "--verbose", "--log-format"})
+DISPLAY_OPTIONS = frozenset({"--output", "--verbose", "--quiet", "--log-format"})
 #: Options that select nodes. They are dropped if a suggestion lists its own nodes.
 _SELECTION_OPTIONS = frozenset({"--selector", "--allow-empty", "--all", "--skip-node"})
 _KUBECTL_OPTIONS = ("--kubeconfig", "--context")

@@ -13,7 +13,7 @@ from typing import Any
 
 from orchestrator.cli import command_line
 from orchestrator.cli.options import Common, LogFormat
-from orchestrator.cli.output import say
+from orchestrator.cli.output import is_holding_output, release_output, say
 from orchestrator.cluster.connection import ConnectionSettings, DryRun
 from orchestrator.engine.events import NullSink, Sink
 from orchestrator.engine.json_lines import JsonLines
@@ -96,7 +96,9 @@ def ask_secret(prompt: str) -> str:
 
 
 def progress_sink(log_format: LogFormat, *, live: bool = True, verbose: bool = False) -> Sink:
-    """Return the sink for progress: JSON lines, a live table on a terminal, or plain lines."""
+    """Return the sink for progress: JSON lines, a live table on a terminal, or plain lines. `--quiet` has none."""
+    if is_holding_output():
+        return NullSink()
     if log_format is LogFormat.JSON:
         return JsonLines(sys.stderr)
     if live and sys.stderr.isatty():
@@ -129,6 +131,7 @@ def ask(question: str, expected: str = "") -> bool:
 
     Any other answer is recorded in `CommandLine.declined`, so that the exit is not reported as a failure.
     """
+    release_output()  # what the question is about
     sys.stderr.write(question)
     sys.stderr.flush()
     answer = sys.stdin.readline().strip()

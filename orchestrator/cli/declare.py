@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import inspect
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields, is_dataclass
 from pathlib import Path
 from typing import Annotated, Any, get_type_hints
@@ -14,6 +15,8 @@ import typer
 from orchestrator.cli import command_line
 from orchestrator.cli.exit_codes import exit_codes
 from orchestrator.cli.help_layout import COMMON, HelpExtras, LaidOutCommand
+from orchestrator.cli.options import Common
+from orchestrator.cli.output import holding_output, release_output
 from orchestrator.paths import user_directory
 
 #: Key of click's `context.meta`: the settings file that the user chose, if any.
@@ -49,6 +52,9 @@ def command(
     with `makes_changes`, also `--owner`, `--dry-run` and `--yes`. Commands with `--window` take long, so they also have
     `--detach`. With `reads_settings`, the settings file supplies defaults.
 
+    With `--quiet`, a command's output is held, and only shown if it fails or asks. A command that has to print some
+    things even on success declares its own `quiet` parameter, and decides for itself.
+
     `exits` adds to the exit codes that follow from these flags; None removes one. An option's `rich_help_panel` is its
     heading in the help, and its long names after the first are hidden aliases.
     """
@@ -66,6 +72,7 @@ def command(
         signature = inspect.signature(function, eval_str=True)
         parameters, groups = _flatten_parameters(signature, has_option)
         settings_options = _SETTINGS_OPTIONS if reads_settings else ()
+        handles_quiet = _declares_quiet(signature)
 
         def wrapper(**values: Any) -> None:
             if values.get("detach"):
@@ -73,7 +80,9 @@ def command(
 
                 run_detached()  # returns only in the background process
             values |= {name: group.build(values) for name, group in groups.items()}
-            function(**{name: values[name] for name in signature.parameters})
+            holds_output = values.get("quiet") and not handles_quiet
+            with _output_only_on_failure() if holds_output else contextlib.nullcontext():
+                function(**{name: values[name] for name in signature.parameters})
 
         wrapper.__name__ = function.__name__
         wrapper.__doc__ = function.__doc__
@@ -83,12 +92,38 @@ def command(
 
         class DeclaredCommand(LaidOutCommand):
             extras = HelpExtras(examples, codes)
+            has_own_quiet = handles_quiet
 
         # Click looks up a subcommand's default map by its name, so `help` would inherit the group's `help: False`.
         app.command(cls=DeclaredCommand, context_settings={"default_map": {}})(wrapper)
         return app
 
     return declare
+
+
+def has_own_quiet(args: Sequence[str]) -> bool:
+    """Return whether the command that the first words name decides for itself what `--quiet` prints."""
+    found, _ = command_line.find_command(command_line.root_command(), args)
+    return getattr(found, "has_own_quiet", False)
+
+
+def _declares_quiet(signature: inspect.Signature) -> bool:
+    """Return whether a command has a `quiet` option besides that of `Common`."""
+    own = [parameter for parameter in signature.parameters.values() if parameter.annotation is not Common]
+    parameters, _ = _flatten_parameters(inspect.Signature(own), has_option={})
+    return "quiet" in parameters
+
+
+@contextlib.contextmanager
+def _output_only_on_failure() -> Iterator[None]:
+    with holding_output():
+        try:
+            yield
+        except BaseException as err:
+            succeeded = isinstance(err, typer.Exit) and err.exit_code == 0
+            if not succeeded:
+                release_output()
+            raise
 
 
 def _flatten_parameters(

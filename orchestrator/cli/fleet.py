@@ -42,7 +42,7 @@ PANEL = "Several clusters"
 PROCESSES = 8
 #: The options that a child does not inherit.
 _NOT_INHERITED = frozenset(
-    {"--fleet", "--contexts", "--output", "--kubeconfig", "--config", "--inventory", "--log-format"}
+    {"--fleet", "--contexts", "--output", "--kubeconfig", "--config", "--inventory", "--log-format", "--quiet"}
 )
 
 FleetFile = Annotated[

@@ -252,6 +252,7 @@ class Common:
     detach: Detach = False
     output: OutputOption = Output.TABLE
     verbose: Verbose = False
+    quiet: Quiet = False
     log_format: LogFormatOption = LogFormat.TEXT
     kubeconfig: Kubeconfig = None
     context: Context = None

@@ -7,6 +7,7 @@ import io
 import os
 import re
 import sys
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -26,6 +27,49 @@ class OutputClosed(Exception):
 
 class OutputFailed(Exception):
     """The result could not be written, as to a full disk."""
+
+
+class _Held:
+    """The messages and results that `--quiet` keeps back, each with the function that writes it."""
+
+    texts: list[tuple[Callable[[str], None], str]] | None = None  # None unless output is being held
+
+
+_held = _Held()
+
+
+@contextlib.contextmanager
+def holding_output() -> Iterator[None]:
+    """Keep back messages and results for people, and drop what `release_output` has not written by the end.
+
+    Documents, such as those of `-o json`, and whatever a command passes to `write` are not held.
+    """
+    outer = _held.texts  # a command may run another one
+    _held.texts = []
+    try:
+        yield
+    finally:
+        _held.texts = outer
+
+
+def is_holding_output() -> bool:
+    """Return whether `holding_output` is in effect."""
+    return _held.texts is not None
+
+
+def release_output() -> None:
+    """Write what has been held so far, because the command has failed or is about to ask a question."""
+    while _held.texts:
+        writer, text = _held.texts.pop(0)
+        with contextlib.suppress(OutputClosed, OutputFailed):  # they must not replace the command's own error
+            writer(text)
+
+
+def _write_or_hold(writer: Callable[[str], None], text: str) -> None:
+    if _held.texts is None:
+        writer(text)
+    else:
+        _held.texts.append((writer, text))
 
 
 def prepare_streams() -> None:
@@ -69,6 +113,10 @@ def say(text: str) -> None:
 
 def write_stderr(text: str) -> None:
     """Write text to stderr, wrapped for a terminal. A closed stderr is not an error."""
+    _write_or_hold(_write_stderr_now, text)
+
+
+def _write_stderr_now(text: str) -> None:
     with contextlib.suppress(OSError, ValueError):
         shown = wrap_long_lines(text, terminal_width(sys.stderr))
         sys.stderr.write(
@@ -91,7 +139,7 @@ def show(output: Output, document: Shape | dict[str, Any], table: str, *, verbat
     if output.for_people:
         if table and not table.endswith("\n"):
             table += "\n"
-        write(table if verbatim or output == "wide" else wrap_long_lines(table, terminal_width()))
+        _write_or_hold(write, table if verbatim or output == "wide" else wrap_long_lines(table, terminal_width()))
         return
     import json  # noqa: PLC0415  help texts need none of these
 

@@ -13,7 +13,7 @@ from orchestrator.cli.context import ask_secret, create_app, has_terminal
 from orchestrator.cli.declare import command
 from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import HOSTS_UNREACHABLE, Common
-from orchestrator.cli.output import say, show
+from orchestrator.cli.output import release_output, say, show
 from orchestrator.commands.hosts import output as report
 from orchestrator.engine.host import HostKeyStatus
 from orchestrator.errors import Refused
@@ -155,6 +155,7 @@ def _confirm(description: str) -> None:
             remedy="verify the fingerprints above, then pass --yes",
             with_flags=("--yes",),
         )
+    release_output()  # with --quiet, the fingerprints have not been shown yet
     sys.stderr.write(f"Do the fingerprints match? Trust {description}? [y/N] ")
     sys.stderr.flush()
     if sys.stdin.readline().strip().lower() not in ("y", "yes"):

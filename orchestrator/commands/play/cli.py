@@ -17,7 +17,7 @@ import typer
 from orchestrator.cli import command_line, perform, playbooks, run_metrics
 from orchestrator.cli.command_line import options_of, root_command
 from orchestrator.cli.context import create_app
-from orchestrator.cli.declare import command
+from orchestrator.cli.declare import command, has_own_quiet
 from orchestrator.cli.fleet import PANEL, FleetFile
 from orchestrator.cli.lock_wait import when_unlocked
 from orchestrator.cli.metrics_file import MetricsFile
@@ -267,6 +267,6 @@ def _command_params(app: App, playbook: Playbook, task: Task, args: tuple[str, .
         args=args,
         connection=tuple(inherited_flags),
         asks="--yes" in supported_flags,
-        can_be_quiet="--quiet" in supported_flags,
+        can_be_quiet=has_own_quiet(args),
         reverts_etcd=args[:2] == ("etcd", "restore"),  # this also reverts the run lock, which is stored in etcd
     )

@@ -31,7 +31,8 @@ def resume_rollout(app: App, run: str, _resume_run: object) -> NoReturn:
     `orchestrator resume` calls this with the arguments of a `RunKind.resume_wrapper`; see feature.py.
     """
     args = journal.read(runs.directory(run)).meta["command"]
-    run_command_and_exit([*args, "--yes"] if app.settings.yes else args)
+    switches = {"--yes": app.settings.yes, "--quiet": app.settings.quiet}
+    run_command_and_exit([*args, *(flag for flag, given in switches.items() if given)])
 
 
 def continue_earlier_run(earlier: runs.RunSummary, common: Common, *, quiet: bool) -> None:

@@ -112,7 +112,7 @@ class PlayCommand(_Task):
         args: tuple[str, ...] = msgspec.field(name="words")
         connection: tuple[str, ...] = ()  # the flags that lead any command to the same cluster
         asks: bool = False  # it would ask for confirmation
-        can_be_quiet: bool = False  # it has `--quiet`
+        can_be_quiet: bool = False  # it decides for itself what `--quiet` prints
 
         def data_loss(self) -> str:
             """Return what the step discards."""

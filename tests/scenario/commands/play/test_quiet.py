@@ -78,6 +78,15 @@ def test_what_a_step_would_refuse_is_shown(desk):
     assert "n1: cordon" not in refused.err
 
 
+@pytest.mark.lab_full
+def test_a_step_prints_no_document_either(desk):
+    (desk.path / "night.yaml").write_text("steps:\n  - cordon: {node: n1, output: json}\n")
+
+    done = desk.run("play", "night.yaml", "--yes", "-q")
+
+    assert (done.code, done.out, done.err) == (0, "", "")
+
+
 def test_why_a_run_pauses_is_printed(desk):
     paused = desk.run("drain", "n1", "--window", hours(3), "-q")
     again = desk.run("resume", "last", "-q")
