@@ -80,21 +80,6 @@ class Window:
         """Return a time in seconds since the epoch in the window's time zone."""
         return datetime.fromtimestamp(at, self.zone) if self.zone else datetime.fromtimestamp(at).astimezone()
 
-    def time_after_next_dst_gap(self, now: float) -> datetime | None:
-        """Return the next opening within a year that daylight saving time skips.
-
-        The result is when the window opens instead: 03:30 for 02:30, if clocks jump from 02:00 to 03:00.
-        """
-        today = self.to_datetime(now).date()
-        for offset_days in range(366):
-            day = today + timedelta(days=offset_days)
-            if day.weekday() in self.days:
-                # A time that does not exist comes back changed from the round trip through a timestamp.
-                opening = self.to_datetime(self._timestamp(day, self.opens))
-                if opening.time() != self.opens:
-                    return opening
-        return None
-
     def _occurrences(self, now: float) -> Iterator[tuple[float, float]]:
         """Yield the windows from yesterday's on, for over two weeks, each with its beginning and end."""
         # Source: Python's documentation, `datetime.timestamp`: a time that daylight saving time skips is read with the
@@ -227,7 +212,7 @@ def _parse_day(text: str, name: str, *, strict: bool) -> int:
 
 def _parse_zone(text: str, name: str) -> tzinfo | None:
     if not name or name.lower() == "local":
-        return _local_zone()
+        return local_zone()
     if name.lower() in ("utc", "z", "gmt"):
         return ZoneInfo("UTC")
     zones_by_lowercase_name = {zone.lower(): zone for zone in available_timezones()}
@@ -271,7 +256,7 @@ def _fixed_offset_zone(offset: re.Match[str]) -> str:
     return f"etc/gmt{-hours_east:+}"
 
 
-def _local_zone() -> tzinfo | None:
+def local_zone() -> tzinfo | None:
     """Return the zone that the variable `TZ` names. The C library knows its other forms, and the machine's own zone."""
     # Source: POSIX, "Other Environment Variables". In a slim container, only the tzdata package has the zones.
     try:

@@ -1,6 +1,13 @@
 """Playbooks against a real API server."""
 
+import contextlib
+
 import pytest
+import yaml
+
+from orchestrator.commands.schedule.manifest import cron_job_schedule
+from orchestrator.errors import BadUsage
+from tests.fakes.cron_expressions import random_expressions
 
 pytestmark = pytest.mark.api
 
@@ -71,3 +78,20 @@ def test_steps_in_one_line_are_different_commands(world, orchestrator, tmp_path)
 
     assert world.cordoned("n1")
     assert world.cordoned("n2")
+
+
+@pytest.mark.essential
+def test_the_api_server_accepts_the_schedule_of_every_cron_job(load, orchestrator):
+    words = ("schedule", "manifest", "nightly-etcd-backup", "--image", "x", "-n", "default", "--at", "hourly")
+    *_, cron_job = yaml.safe_load_all(orchestrator(*words).stdout)
+    schedules = {cron_job["spec"]["schedule"], "0 3 * * 7"}
+    for at in [*random_expressions(60), "5/15 * ? * 5-7", "03:00, 15:00"]:
+        with contextlib.suppress(BadUsage):
+            schedules.add(str(cron_job_schedule(at)))
+
+    def is_accepted(schedule):
+        body = {**cron_job, "spec": {**cron_job["spec"], "schedule": schedule}}
+        return load.attempt("POST", "/apis/batch/v1/namespaces/default/cronjobs?dryRun=All", body)[0] == 201
+
+    assert len(schedules) > 40
+    assert [schedule for schedule in schedules if not is_accepted(schedule)] == ["0 3 * * 7"]

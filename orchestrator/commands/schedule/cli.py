@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 import sys
 import time
-from collections.abc import Sequence
-from dataclasses import replace
+from collections.abc import Iterable, Sequence
+from datetime import datetime, tzinfo
 from enum import StrEnum
 from pathlib import Path
 from typing import Annotated
@@ -21,13 +21,16 @@ from orchestrator.cli.metrics_file import MetricsFile, check_output_file
 from orchestrator.cli.options import Context, DryRunChoice, Kubeconfig
 from orchestrator.cli.output import say, write
 from orchestrator.cli.pod_settings import LocalSettings
+from orchestrator.commands.schedule.calendar_event import calendar_of
 from orchestrator.commands.schedule.cron import Cron
+from orchestrator.commands.schedule.expression import Expression
 from orchestrator.commands.schedule.invocation import job_environment, play_argv
-from orchestrator.commands.schedule.job import EXAMPLE, Job, parse_weekly
-from orchestrator.commands.schedule.manifest import SSH_SECRET, PodJob, manifests
+from orchestrator.commands.schedule.job import Job
+from orchestrator.commands.schedule.manifest import SSH_SECRET, PodJob, cron_job_schedule, manifests
 from orchestrator.commands.schedule.pod_access import uses_ssh, with_drain_settings
 from orchestrator.commands.schedule.systemd import Systemd
-from orchestrator.engine.window import Window
+from orchestrator.commands.schedule.times import EXAMPLE
+from orchestrator.engine.window import local_zone
 from orchestrator.errors import BadUsage, OrchestratorError, Refused
 from orchestrator.kube import kubeconfig as kubeconfigs
 from orchestrator.operations import WORK_NEEDED
@@ -53,6 +56,14 @@ Playbook = Annotated[
         autocompletion=playbooks.complete_playbooks,
     ),
 ]
+At = Annotated[
+    str,
+    typer.Option(
+        "--at",
+        metavar="TIMES",
+        help=f"A cron expression such as '17 */6 * * *', or days and times such as '{EXAMPLE}'.",
+    ),
+]
 Variables = Annotated[
     list[str] | None, typer.Option("--var", "-e", metavar="NAME=VALUE", help="Set a variable. Can be repeated.")
 ]
@@ -60,18 +71,17 @@ Variables = Annotated[
 
 @command(
     f"orchestrator schedule install nightly-etcd-backup --at '{EXAMPLE}'",
+    "orchestrator schedule install ./export.yaml --at '17 */6 * * *'",
     "orchestrator schedule install ./night.yaml --at 'sat,sun 22:30' --dry-run",
     exits={3: "--dry-run printed the files", 11: "systemctl or crontab failed", 20: "Refused by a safety check"},
 )
 def install(
     ctx: typer.Context,
     playbook: Playbook,
-    at: Annotated[
-        str,
-        typer.Option("--at", metavar="TIMES", help=f"When to run: '{EXAMPLE}', 'sat,sun 22:30', or OnCalendar syntax."),
-    ],
+    at: At,
     variables: Variables = None,
     metrics_file: MetricsFile = None,
+    cron: Annotated[bool, typer.Option("--cron", help="Use your crontab, even if systemd is running.")] = False,
     dry_run: Annotated[
         DryRunChoice,
         typer.Option("--dry-run", metavar="[=client]", show_default=False, help="Only print what would be written."),
@@ -82,7 +92,8 @@ def install(
     """Run a playbook on a schedule, without confirmation.
 
     This installs a systemd timer: a system timer for root, otherwise a user timer. Without systemd, it adds a line to
-    your crontab. An existing schedule for the same playbook is replaced.
+    your crontab. An existing schedule for the same playbook is replaced. With systemd, --at also accepts OnCalendar
+    syntax.
     """
     path = playbooks.playbook_path(playbook)
     parsed, _ = playbooks.read_playbook(path, playbooks.given_variables(variables or ()))
@@ -92,47 +103,59 @@ def install(
         check_output_file(metrics_file)
     is_built_in = path == playbooks.built_in_playbooks().get(playbook)
     name_or_path = playbook if is_built_in else os.path.abspath(path)  # noqa: PTH100  it also removes `..`
-    argv = play_argv(name_or_path, choice.context, variables or (), metrics_file)
-    environment = job_environment(choice.files, explicit_settings_path(ctx))
     refuse_cache(Path(sys.prefix))
+    scheduler, others = _choose_scheduler(only_cron=cron)
+    argv = play_argv(name_or_path, choice.context, variables or (), metrics_file, scheduler.lock_wait_s(at))
+    environment = job_environment(choice.files, explicit_settings_path(ctx))
     job = Job(playbook=name_or_path, at=at, argv=argv, directory=str(Path.cwd()), environment=environment)
-    _install_job(job, dry_run)
+    _install_job(job, scheduler, others, dry_run)
 
 
-def _install_job(job: Job, dry_run: DryRunChoice) -> None:
-    """Install a job with the first scheduler that is available, and show the result."""
-    schedulers = _schedulers()
-    scheduler = next((scheduler for scheduler in schedulers if scheduler.available()), None)
-    if scheduler is None:
-        raise Refused(
-            "neither systemd nor cron is available to this user", remedy="install cron, or log in without su or sudo"
-        )
+def _choose_scheduler(*, only_cron: bool) -> tuple[Scheduler, Sequence[Scheduler]]:
+    """Return the first scheduler that is available, and the others."""
+    systemd, cron = _schedulers()
+    if not only_cron and systemd.available():
+        return systemd, [cron]
+    if cron.available():
+        return cron, [systemd]
+    if only_cron:
+        raise Refused("cron is not available to this user", remedy="install cron; to check it, run `crontab -l`")
+    raise Refused(
+        "neither systemd nor cron is available to this user", remedy="install cron, or log in without su or sudo"
+    )
+
+
+def _install_job(job: Job, scheduler: Scheduler, others: Sequence[Scheduler], dry_run: DryRunChoice) -> None:
+    """Install a job, and show the result."""
     files = scheduler.files(job)
+    if isinstance(scheduler, Systemd):
+        calendar = calendar_of(job.at)
+        if calendar.warning:
+            say(f"warning: {calendar.warning}")
+        # Unlike systemd, cron catches up on a time that daylight saving time skips.
+        _warn_if_skipped(calendar.expressions, local_zone())
     text = "\n".join(f"# {location}\n{content}" for location, content in files.items())
     if dry_run is not DryRunChoice.NONE:
         write(text)
         raise typer.Exit(WORK_NEEDED)
-    replace_schedule(job, scheduler, [other for other in schedulers if other is not scheduler])
+    replace_schedule(job, scheduler, others)
     write("".join(f"wrote {location}\n" for location in files))
     for schedule in scheduler.scheduled():
-        if schedule.playbook == job.playbook:
+        if schedule.playbook == job.playbook and schedule.next:
             write(f"next: {schedule.next}\n")
     if hint := scheduler.hint():
         say(hint)
-    # Unlike systemd, cron catches up on a time that daylight saving time skips.
-    if isinstance(scheduler, Systemd) and (times := parse_weekly(job.at)):
-        _warn_if_skipped(times)
 
 
 @command(
     f"orchestrator schedule manifest night.yaml --at '{EXAMPLE}' --image IMAGE",
-    "orchestrator schedule manifest etcd.yaml --at 03:00 --image IMAGE --secret s3",
+    "orchestrator schedule manifest etcd.yaml --at hourly --image IMAGE --secret s3",
     exits={12: "The kubeconfig cannot be read", 20: "The playbook could evict its own pod, or is for another cluster"},
 )
 def manifest(
     ctx: typer.Context,
     playbook: Playbook,
-    at: Annotated[str, typer.Option("--at", metavar="TIMES", help=f"When to run: '{EXAMPLE}' or 'sat,sun 22:30'.")],
+    at: At,
     image: Annotated[str, typer.Option("--image", metavar="IMAGE", help="The image that `make image` builds.")],
     time_zone: Annotated[
         str, typer.Option("--time-zone", metavar="ZONE", help="Time zone of --at, such as Europe/Berlin.")
@@ -164,9 +187,7 @@ def manifest(
     parsed, commands = playbooks.read_playbook(path, playbooks.given_variables(variables or ()))
     choice = kubeconfigs.choose(str(kubeconfig) if kubeconfig else None, context)
     playbooks.check_cluster(choice, parsed, path)
-    times = parse_weekly(at)
-    if times is None:
-        raise BadUsage(f'invalid --at "{at}"', remedy=f"for example --at '{EXAMPLE}' or --at 'sat,sun 22:30'")
+    schedule = cron_job_schedule(at)
     if time_zone not in available_timezones():
         raise BadUsage(f'invalid --time-zone "{time_zone}"', remedy="for example --time-zone Europe/Berlin")
     settings = LocalSettings.read(explicit_settings_path(ctx))
@@ -180,7 +201,7 @@ def manifest(
         text=read_text(path, kind="playbook", remedy=""),
         commands=tuple(with_drain_settings(args, settings, root) for args in commands.values()),
         variables=tuple(variables or ()),
-        times=times,
+        schedule=schedule,
         time_zone=time_zone,
         image=image,
         namespace=namespace,
@@ -192,7 +213,7 @@ def manifest(
     )
     write(all_as_yaml(manifests(job)))
     _describe_settings(settings)
-    _warn_if_skipped(replace(times, zone=ZoneInfo(time_zone)))
+    _warn_if_skipped([schedule], ZoneInfo(time_zone))
     if not storage_class:
         say(f"The PVC needs a default StorageClass (`{suggest.kubectl('get storageclass')}`), or pass --storage-class.")
     if job.reaches_hosts:
@@ -266,13 +287,15 @@ def _describe_settings(settings: LocalSettings) -> None:
         say(f"warning: {warning}")
 
 
-def _warn_if_skipped(times: Window) -> None:
-    """Warn if daylight saving time skips this time. Source: systemd.time(7) and robfig/cron: then nothing runs."""
-    if replacement := times.time_after_next_dst_gap(time.time()):
-        say(
-            f"warning: daylight saving time skips {times.opens:%H:%M} on {replacement:%a %Y-%m-%d}, "
-            f"so nothing runs that day; use {replacement:%H:%M} instead"
-        )
+def _warn_if_skipped(expressions: Iterable[Expression], zone: tzinfo | None) -> None:
+    """Warn if daylight saving time skips a time. Source: systemd.time(7) and robfig/cron: then nothing runs."""
+    for expression in expressions:
+        if skipped := expression.next_skipped_time(datetime.now(zone)):
+            wanted, instead = skipped
+            say(
+                f"warning: daylight saving time skips {wanted:%H:%M} on {wanted:%a %Y-%m-%d}, "
+                f"so that run is left out; use {instead:%H:%M} instead"
+            )
 
 
 def visible_to(user: int) -> tuple[Scheduler, ...]:

@@ -1,7 +1,6 @@
 """Schedules as lines in this user's crontab.
 
-The fallback for machines without systemd. `Cron` has the same methods as `Systemd`. Days and times are kept in a
-maintenance `Window`, of which only the start (`opens`) is used.
+The fallback for machines without systemd. `Cron` has the same methods as `Systemd`.
 """
 
 from __future__ import annotations
@@ -10,14 +9,14 @@ import os
 import re
 import shlex
 from collections.abc import Callable
-from dataclasses import replace
-from datetime import tzinfo
+from datetime import datetime, tzinfo
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
-from orchestrator.commands.schedule.job import EXAMPLE, Job, Scheduled, parse_weekly
+from orchestrator.commands.schedule.job import LOCK_WAIT_S, Job, Scheduled
 from orchestrator.commands.schedule.programs import check, run
-from orchestrator.engine.window import DAYS, Window
+from orchestrator.commands.schedule.times import REBOOT, is_reboot, parse_times, parse_weekly, shortest_interval_s
+from orchestrator.engine.window import DAYS
 from orchestrator.errors import BadUsage, Refused
 
 #: The end of each of our lines; the shell treats it as a comment.
@@ -46,14 +45,13 @@ class Cron:
         """Return whether there is a program `crontab` that this user may use."""
         return self._read() is not None
 
+    def lock_wait_s(self, at: str) -> int:
+        """Return how long a run may wait for the lock: until the next one is due, or they would pile up."""
+        return LOCK_WAIT_S if is_reboot(at) else min(LOCK_WAIT_S, shortest_interval_s(parse_times(at)))
+
     def files(self, job: Job) -> dict[str, str]:
-        """Return what `install` would write, by location: one line in the crontab."""
-        times = parse_weekly(job.at)
-        if times is None:
-            raise BadUsage(
-                f'invalid --at "{job.at}": systemd is not running here, and cron needs days and a time',
-                remedy=f"for example --at '{EXAMPLE}' or --at 'sat,sun 22:30'",
-            )
+        """Return what `install` would write, by location: a line in the crontab for each cron expression."""
+        expressions = (REBOOT,) if is_reboot(job.at) else parse_times(job.at)
         variables = [f"{name}={value}" for name, value in job.environment.items()]
         command = f"cd {shlex.quote(job.directory)} && {shlex.join(['env', *variables, *job.argv])}"
         command = command.replace("%", r"\%") + _line_suffix(job.playbook)
@@ -63,10 +61,10 @@ class Cron:
                 f"the crontab line would be {len(os.fsencode(command))} bytes long, but cron allows {_MAX_BYTES}",
                 remedy=f"the line includes PATH; shorten it with `export PATH={shlex.quote(path)}`, then try again",
             )
-        return {"crontab": f"{cron_times(times)} {command}"}
+        return {"crontab": "".join(f"{expression} {command}" for expression in expressions)}
 
     def install(self, job: Job) -> None:
-        """Write the line of a schedule into the crontab, replacing any older one for the same playbook."""
+        """Write the lines of a schedule into the crontab, replacing any older one for the same playbook."""
         lines = [line for line in self._lines() if not line.endswith(_line_suffix(job.playbook))]
         # The line uses the machine's time zone, so it goes above any CRON_TZ setting.
         lines.insert(_count_lines_above_cron_tz(lines), self.files(job)["crontab"])
@@ -74,32 +72,33 @@ class Cron:
 
     def scheduled(self) -> tuple[Scheduled, ...]:
         """Return the schedules that are installed."""
-        schedules = []
+        lines_by_playbook: dict[str, list[tuple[str, tzinfo | None]]] = {}
         zone = _zone(name="")  # the machine's, until a CRON_TZ line changes it
         for line in (self._read() or "").split("\n"):
             if zone_setting := _CRON_TZ_LINE.fullmatch(line):
                 zone = _zone(zone_setting[1])
             if ours := _SCHEDULE_LINE.fullmatch(line):
-                schedules.append(self._parse_schedule(ours, zone))
-        return tuple(schedules)
+                playbook = ours["playbook"].replace(r"\%", "%")
+                lines_by_playbook.setdefault(playbook, []).append((" ".join(ours["times"].split()), zone))
+        return tuple(self._as_schedule(playbook, lines) for playbook, lines in lines_by_playbook.items())
 
-    def _parse_schedule(self, line: re.Match[str], zone: tzinfo | None) -> Scheduled:
-        fields, playbook = line.group("times", "playbook")
-        cron_expression = " ".join(fields.split())
-        if weekly := parse_weekly(cron_expression):
-            at = f"{_day_names(weekly)} {weekly.opens:%H:%M}"
-            next_run = self._format_next_run(replace(weekly, zone=zone))
-        else:
-            at = cron_expression
-            next_run = ""
-        return Scheduled(playbook=playbook.replace(r"\%", "%"), at=at, next=next_run, last="", location="crontab")
+    def _as_schedule(self, playbook: str, lines: list[tuple[str, tzinfo | None]]) -> Scheduled:
+        """Describe a playbook's lines, each of which is given as its times and their zone."""
+        at = "; ".join(_describe_times(times) for times, _ in lines)
+        starts = [start for times, zone in lines if (start := self._next_run(times, zone))]
+        next_run = f"{min(starts):%a %Y-%m-%d %H:%M:%S %Z}" if starts else ""
+        return Scheduled(playbook=playbook, at=at, next=next_run, last="", location="crontab")
 
-    def _format_next_run(self, times: Window) -> str:
-        start = times.to_datetime(times.opens_at(self._wall()))
-        return f"{start:%a %Y-%m-%d %H:%M:%S %Z}"
+    def _next_run(self, times: str, zone: tzinfo | None) -> datetime | None:
+        try:
+            [expression] = parse_times(times)
+        except BadUsage:  # `@reboot`, or a line that the user has edited
+            return None
+        start = next(expression.times_after(datetime.fromtimestamp(self._wall(), zone)))
+        return start if zone else start.astimezone()
 
     def remove(self, schedule: Scheduled) -> tuple[str, ...]:
-        """Delete the line of a schedule. Return what was deleted."""
+        """Delete the lines of a schedule. Return what was deleted."""
         end = _line_suffix(schedule.playbook)
         lines = self._lines()
         check("crontab", "-", stdin="".join(line for line in lines if not line.endswith(end)))
@@ -131,8 +130,13 @@ def _count_lines_above_cron_tz(lines: list[str]) -> int:
     return len(lines)
 
 
-def _day_names(times: Window) -> str:
-    return "daily" if len(times.days) == len(DAYS) else ",".join(DAYS[day] for day in sorted(times.days))
+def _describe_times(times: str) -> str:
+    """Return the times of a line as `--at` accepts them: as days and a time, if they are that simple."""
+    weekly = parse_weekly(times)
+    if weekly is None:
+        return times
+    days = "daily" if len(weekly.days) == len(DAYS) else ",".join(DAYS[day] for day in sorted(weekly.days))
+    return f"{days} {weekly.opens:%H:%M}"
 
 
 def _zone(name: str) -> tzinfo | None:
@@ -144,13 +148,6 @@ def _zone(name: str) -> tzinfo | None:
             return ZoneInfo.from_file(file)
     except (KeyError, ValueError, OSError):
         return None
-
-
-def cron_times(times: Window) -> str:
-    """Return the beginning of a window as the five fields of cron. Source: crontab(5): Sunday is 0."""
-    cron_days = sorted((day + 1) % 7 for day in times.days)  # in a Window, Monday is 0
-    days = ",".join(map(str, cron_days)) if len(times.days) < len(DAYS) else "*"
-    return f"{times.opens.minute} {times.opens.hour} * * {days}"
 
 
 def _line_suffix(playbook: str) -> str:

@@ -7,20 +7,23 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from orchestrator.commands.schedule.job import WAIT_FOR_LOCK
+from orchestrator.commands.schedule.job import wait_flag
 
 #: Variables that a login session has and a service lacks. They locate programs, settings and runs.
 _LOGIN_VARIABLES = ("HOME", "PATH", "TZ", "XDG_CONFIG_HOME", "XDG_STATE_HOME")
 
 
-def play_argv(playbook: str, context: str, variables: Sequence[str], metrics_file: Path | None) -> tuple[str, ...]:
+def play_argv(
+    playbook: str, context: str, variables: Sequence[str], metrics_file: Path | None, lock_wait_s: int
+) -> tuple[str, ...]:
     """Return the command line that the scheduler runs."""
     flags = [f"--context={context}"] if context else []
     flags += [f"--var={text}" for text in variables]
     if metrics_file:
         flags.append(f"--metrics-file={metrics_file.absolute()}")
+    flags.append(wait_flag(lock_wait_s))
     # -P: a directory `orchestrator` in the working directory is not the program.
-    return (sys.executable, "-P", "-m", "orchestrator", "play", playbook, *flags, WAIT_FOR_LOCK, "--yes", "--quiet")
+    return (sys.executable, "-P", "-m", "orchestrator", "play", playbook, *flags, "--yes", "--quiet")
 
 
 def job_environment(kubeconfig_files: Sequence[Path], settings: Path | None) -> dict[str, str]:

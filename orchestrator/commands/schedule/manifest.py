@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import PurePath
 from typing import Any
 
 from orchestrator import suggest
-from orchestrator.commands.schedule.cron import cron_times
-from orchestrator.commands.schedule.job import WAIT_FOR_LOCK
-from orchestrator.engine.window import Window
+from orchestrator.commands.schedule.expression import Expression
+from orchestrator.commands.schedule.job import LOCK_WAIT_S, wait_flag
+from orchestrator.commands.schedule.times import REBOOT, is_reboot, parse_times
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube import permissions
 from orchestrator.kube.kubeconfig import SERVICE_ACCOUNT
@@ -57,8 +57,8 @@ class PodJob:
     text: str  # the contents of the file
     commands: tuple[tuple[str, ...], ...]  # the command line of each step
     variables: tuple[str, ...]  # `NAME=VALUE`, as for `--var`
-    times: Window  # the days, and the time at which the playbook starts
-    time_zone: str  # the zone of that time
+    schedule: Expression  # when the playbook starts
+    time_zone: str  # the zone of these times
     image: str  # the container image
     namespace: str  # the namespace of the CronJob
     cluster: tuple[str, str]  # the names of the context and of the cluster in the kubeconfig
@@ -86,6 +86,28 @@ class PodJob:
         return stem[:_MAX_NAME_LENGTH].strip("-") or "playbook"
 
 
+def cron_job_schedule(at: str) -> Expression:
+    """Return `--at` as the one expression of a CronJob. Raise BadUsage if Kubernetes would run it at other times."""
+    on_a_machine = f"or schedule it on a machine: {suggest.orchestrator('schedule install --help')}"
+    if is_reboot(at):
+        raise BadUsage(f"a CronJob cannot run at {REBOOT}", remedy=f"use a time, such as --at hourly, {on_a_machine}")
+    expression, *others = parse_times(at)
+    if others:
+        hours = sorted({hour for each in (expression, *others) for hour in each.hours})
+        same_minute = replace(expression, minute=str(expression.minutes[0]), hour=",".join(map(str, hours)))
+        raise BadUsage(
+            f'a CronJob cannot run at "{at}": it has one schedule, with the same minutes in each hour',
+            remedy=f"use --at '{same_minute}', {on_a_machine}",
+        )
+    # Source: robfig/cron, `getRange` and `dayMatches`: unlike in cron, a star with a step does not count as a star.
+    if "*" not in (expression.day, expression.weekday) and not expression.matches_either_day:
+        raise BadUsage(
+            f'a CronJob cannot run at "{at}": cron runs it if both day fields match, but Kubernetes if either does',
+            remedy=f"for either, use --at '{expression.with_either_day()}', {on_a_machine}",
+        )
+    return expression
+
+
 def manifests(job: PodJob) -> tuple[dict[str, Any], ...]:
     """Return the objects of a schedule, in the order in which they are created.
 
@@ -110,9 +132,10 @@ def manifests(job: PodJob) -> tuple[dict[str, Any], ...]:
             "kind": "CronJob",
             "metadata": metadata,
             "spec": {
-                "schedule": cron_times(job.times),
+                "schedule": str(job.schedule),
                 "timeZone": job.time_zone,
                 "concurrencyPolicy": "Forbid",
+                # Source: Kubernetes, "CronJob": over 100 starts must not be missed within this time.
                 "startingDeadlineSeconds": 3600,
                 "jobTemplate": {
                     "spec": {
@@ -206,7 +229,7 @@ def _pod(job: PodJob, drained: Sequence[str]) -> dict[str, Any]:
             "play",
             f"{FILES_DIRECTORY}/{job.name}.yaml",
             *(f"--var={text}" for text in job.variables),
-            WAIT_FOR_LOCK,
+            wait_flag(LOCK_WAIT_S),
             "--yes",
         ],
         config_map=job.name,

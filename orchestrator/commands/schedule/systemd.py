@@ -10,10 +10,11 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from orchestrator import suggest
-from orchestrator.commands.schedule.job import EXAMPLE, Job, Scheduled, parse_weekly
-from orchestrator.commands.schedule.programs import NOT_FOUND, check, run
-from orchestrator.engine.window import DAYS, Window
-from orchestrator.errors import BadUsage, Refused
+from orchestrator.commands.schedule.calendar_event import Calendar, calendar_of
+from orchestrator.commands.schedule.job import LOCK_WAIT_S, Job, Scheduled
+from orchestrator.commands.schedule.programs import check, run
+from orchestrator.commands.schedule.times import shortest_interval_s
+from orchestrator.errors import Refused
 from orchestrator.paths import replace_file, user_directory
 from orchestrator.suggest import ORCHESTRATOR
 
@@ -45,9 +46,9 @@ _TIMER = """\
 Description={description}
 
 [Timer]
-OnCalendar={calendar}
+{calendar}
 Persistent=true
-RandomizedDelaySec=5min
+RandomizedDelaySec={delay}
 
 [Install]
 WantedBy=timers.target
@@ -79,6 +80,11 @@ class Systemd:
         """Return whether the service manager responds."""
         return run(*self._systemctl, "show", "--property=Version").returncode == 0
 
+    def lock_wait_s(self, at: str) -> int:
+        """Return how long a run may wait for the lock. Source: systemd.timer(5): runs of a timer never overlap."""
+        del at
+        return LOCK_WAIT_S
+
     def files(self, job: Job) -> dict[str, str]:
         """Return the files of a schedule by their paths."""
         service = self._unit_path(job, "service")
@@ -90,10 +96,9 @@ class Systemd:
                     remedy=f"rename the playbook. To list the schedules: {suggest.orchestrator('schedule show')}",
                 )
         description = _escape_percent(_DESCRIPTION + job.playbook)
-        calendar = _escape_percent(_calendar(job.at))
         return {
             str(service): _MARK + _format_service(job, description),
-            str(timer): _MARK + _TIMER.format(description=description, calendar=calendar),
+            str(timer): _MARK + _format_timer(calendar_of(job.at), description),
         }
 
     def _unit_path(self, job: Job, unit_type: str) -> Path:
@@ -155,7 +160,7 @@ class Systemd:
         for path in sorted(self._directory.glob(f"{_PREFIX}*.timer")):
             if playbook := _unit_value(path, "Description").removeprefix(_DESCRIPTION):
                 shown = run(*self._systemctl, "show", "--property=NextElapseUSecRealtime", "--value", path.name)
-                at = _unit_value(path, "OnCalendar")
+                at = "; ".join(_unit_values(path, "OnCalendar"))
                 last = self._last_result(path.with_suffix(".service"))
                 schedules.append(Scheduled(playbook, at, shown.stdout.strip(), last, str(path)))
         return tuple(schedules)
@@ -220,28 +225,22 @@ def _format_service(job: Job, description: str) -> str:
     )
 
 
+def _format_timer(calendar: Calendar, description: str) -> str:
+    lines = "\n".join(f"OnCalendar={_escape_percent(event)}" for event in calendar.events)
+    # A delay that is longer than the interval would skip runs.
+    is_frequent = bool(calendar.expressions) and shortest_interval_s(calendar.expressions) < 3600
+    return _TIMER.format(description=description, calendar=lines, delay="0" if is_frequent else "5min")
+
+
 def _unit_value(path: Path, key: str) -> str:
     """Return a value of one of our files; "" if the file is not ours."""
+    return next(iter(_unit_values(path, key)), "")
+
+
+def _unit_values(path: Path, key: str) -> list[str]:
     text = path.read_text(encoding="utf-8", errors="replace")
-    match = re.search(rf"^{key}=(.*)$", text, re.MULTILINE) if text.startswith(_MARK) else None
-    return match[1].replace("%%", "%") if match else ""
-
-
-def _calendar(at: str) -> str:
-    if times := parse_weekly(at):
-        return on_calendar(times)
-    checked = run("systemd-analyze", "calendar", at)
-    if checked.returncode not in (0, NOT_FOUND):  # without systemd-analyze, the value is passed on unchecked
-        raise BadUsage(
-            f'invalid --at "{at}"', remedy=f"for example --at '{EXAMPLE}'; see systemd.time(7) for all forms"
-        )
-    return at
-
-
-def on_calendar(times: Window) -> str:
-    """Return the beginning of a window as `OnCalendar`. Source: systemd.time(7), "Calendar events"."""
-    days = ",".join(DAYS[day].capitalize() for day in sorted(times.days)) if len(times.days) < len(DAYS) else ""
-    return f"{days} *-*-* {times.opens:%H:%M}:00 {times.zone or ''}".strip()
+    values = re.findall(rf"^{key}=(.*)$", text, re.MULTILINE) if text.startswith(_MARK) else []
+    return [value.replace("%%", "%") for value in values]
 
 
 def _quoted(text: str) -> str:

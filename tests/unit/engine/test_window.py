@@ -84,22 +84,6 @@ def test_without_a_zone_the_variable_tz_counts_as_everywhere(monkeypatch, variab
     assert found.partition("T")[2] == opens
 
 
-@pytest.mark.parametrize(
-    ("text", "instead"),
-    [
-        ("daily 02:00-24:00 Europe/Berlin", "2027-03-28T03:00:00+02:00"),
-        ("sun 02:30-24:00 America/New_York", "2027-03-14T03:30:00-04:00"),
-        ("mon 02:00-24:00 Europe/Berlin", None),
-        ("daily 03:00-24:00 Europe/Berlin", None),
-        ("daily 02:00-24:00 UTC", None),
-    ],
-)
-def test_time_skipped_by_daylight_saving_is_detected(text, instead):
-    found = parse(text).time_after_next_dst_gap(at("2026-12-21T08:30"))
-
-    assert (found and found.isoformat()) == instead
-
-
 def test_without_days_it_opens_daily_and_utc_is_a_zone():
     assert str(parse("00:00-24:00 UTC")) == "daily 00:00-24:00 UTC"
 

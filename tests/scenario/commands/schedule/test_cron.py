@@ -114,6 +114,19 @@ def test_a_line_that_cron_would_refuse_for_its_length_is_refused_with_what_helps
     assert "`export PATH=/usr/local/bin:/usr/bin:/bin:/usr/bin`" in refused.value.remedy
 
 
+def test_times_that_need_two_lines_are_one_schedule(cron, programs):
+    cron.install(job(at="hourly"))
+
+    cron.install(job(at="03:00, 23:30"))
+    [schedule] = cron.scheduled()
+    removed = cron.remove(schedule)
+
+    assert schedule.at == "daily 03:00; daily 23:30"
+    assert schedule.next.startswith("Wed 2026-12-23 23:30:00")
+    assert len(removed) == 2
+    assert (programs / "table").read_text() == ""
+
+
 def test_times_that_only_systemd_has_are_refused(cron):
     with pytest.raises(BadUsage, match="--at"):
         cron.files(job(at="*-*-01 02:00"))
@@ -126,9 +139,11 @@ def test_times_that_only_systemd_has_are_refused(cron):
         ("5 2 * * mon", "mon 02:05", "Mon"),
         ("5 2 * * 0-7", "daily 02:05", "Thu"),
         (" 5\t2  * * 7", "sun 02:05", "Sun"),
-        ("5 2 * * */2", "5 2 * * */2", ""),
-        ("*/5 2 1 * *", "*/5 2 1 * *", ""),
-        ("@daily", "@daily", ""),
+        ("5 2 * * */2", "5 2 * * */2", "Thu"),
+        ("*/5 2 1 * *", "*/5 2 1 * *", "Fri"),
+        ("@daily", "@daily", "Thu"),
+        ("@reboot", "@reboot", ""),
+        ("5~9 2 * * *", "5~9 2 * * *", ""),
     ],
 )
 def test_line_with_edited_times_is_listed_and_can_be_removed(cron, programs, times, at, next_day):

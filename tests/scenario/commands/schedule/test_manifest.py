@@ -67,6 +67,17 @@ def test_the_pod_has_the_time_zone_of_its_schedule_for_windows_and_a_volume_of_t
     assert "storageClassName" not in objects("night.yaml", "-e", "node=n1")["PersistentVolumeClaim"][0]["spec"]
 
 
+@pytest.mark.parametrize(
+    ("at", "schedule"),
+    [("0 */6 * * *", "0 */6 * * *"), ("hourly", "0 * * * *"), ("03:00,15:00", "0 3,15 * * *"), ("@reboot", None)],
+)
+def test_any_time_is_a_schedule(run, at, schedule):
+    code, out, _ = run("manifest", "nightly-etcd-backup", "--image", "x", "--at", at)
+
+    schedules = [one["spec"]["schedule"] for one in yaml.safe_load_all(out) if one["kind"] == "CronJob"]
+    assert (code, schedules) == ((0, [schedule]) if schedule else (2, []))
+
+
 def test_time_skipped_by_daylight_saving_gets_a_warning(run):
     words = ("manifest", "nightly-etcd-backup", "--image", "x", "--time-zone", "Europe/Berlin", "--at")
 

@@ -74,6 +74,30 @@ def test_table_of_schedules_drops_columns_unless_it_is_wide(run, words, last):
     assert on_terminal("schedule", "show", *words).text.splitlines()[1].split()[-1] == last
 
 
+@pytest.mark.parametrize(
+    ("at", "times", "wait"),
+    [("*/10 * * * *", "*/10 * * * *", "10m"), ("hourly", "0 * * * *", "1h"), ("@monthly", "0 0 1 * *", "6h")],
+)
+def test_a_run_from_cron_waits_for_the_lock_only_until_the_next_one_is_due(run, programs, at, times, wait):
+    code, out, _ = run("install", "nightly-etcd-backup", "--at", at)
+
+    line = (programs / "table").read_text()
+    assert (code, "next: " in out) == (0, True)
+    assert line.startswith(f"{times} cd ")
+    assert f" --wait={wait} " in line
+
+
+def test_what_a_timer_cannot_express_is_refused_with_a_command_for_cron(run, programs):
+    (programs / "booted").touch()
+
+    code, _, err = run("install", "nightly-etcd-backup", "--at", "@reboot")
+    retried = run(*shlex.split(err.splitlines()[-1].removeprefix("hint: orchestrator schedule ")))
+
+    assert code == 2
+    assert retried[:2] == (0, "wrote crontab\n")
+    assert (programs / "table").read_text().startswith("@reboot cd ")
+
+
 def test_the_same_playbook_has_one_schedule(run, programs):
     for hour in ("01:00", "02:00"):
         assert run("install", "nightly-etcd-backup", "--at", hour)[0] == 0
@@ -180,6 +204,7 @@ def test_without_systemd_and_cron_nothing_is_written(run, programs):
 
     assert code == 20
     assert re.search("systemd.*cron", err)
+    assert run("install", "nightly-etcd-backup", "--at", "02:00", "--cron")[0] == 20
     assert run("show")[:2] == (0, "no schedules yet\n")
 
 

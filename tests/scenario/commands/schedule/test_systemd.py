@@ -5,8 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from orchestrator.commands.schedule.job import Job, parse_weekly
-from orchestrator.commands.schedule.systemd import Systemd, home_hint, on_calendar
+from orchestrator.commands.schedule.calendar_event import calendar_of
+from orchestrator.commands.schedule.job import Job
+from orchestrator.commands.schedule.systemd import Systemd, home_hint
+from orchestrator.commands.schedule.times import parse_weekly
 from orchestrator.errors import BadUsage, CommandFailed, Refused
 
 ARGV = ("/opt/my tools/python", "-m", "orchestrator", "play", "/srv/night.yaml", '--var=cost="5$ or 50%"', "--yes")
@@ -189,7 +191,7 @@ def test_a_manager_that_refuses_is_quoted(systemd, programs):
     ],
 )
 def test_days_and_a_time_are_a_calendar_event(at, calendar):
-    assert on_calendar(parse_weekly(at)) == calendar
+    assert calendar_of(at).events == (calendar,)
 
 
 @pytest.mark.parametrize(
@@ -202,7 +204,7 @@ def test_other_times_are_left_to_systemd(at):
 def test_the_zone_of_a_login_is_that_of_the_timer(monkeypatch):
     monkeypatch.setenv("TZ", "America/New_York")
 
-    assert on_calendar(parse_weekly("daily 22:00")) == "*-*-* 22:00:00 America/New_York"
+    assert calendar_of("daily 22:00").events == ("*-*-* 22:00:00 America/New_York",)
 
 
 def test_systemd_s_own_times_are_checked_by_systemd(systemd, programs):
@@ -215,6 +217,45 @@ def test_systemd_s_own_times_are_checked_by_systemd(systemd, programs):
     assert any("OnCalendar=*-*-01 02:00\n" in text for text in timer.values())
     with pytest.raises(BadUsage, match='invalid --at "someday"'):
         systemd.files(Job("x", "someday", ("/bin/x",), "/", {}))
+
+
+@pytest.fixture
+def analyze(programs):
+    """A systemd-analyze that accepts a few calendar events, as the real one does."""
+    script = programs / "systemd-analyze"
+    script.write_text(
+        "#!/bin/sh\ncase $2 in weekly|minutely|03:00,15:00) ;; "
+        '2020-01-01) echo "Next elapse: never" ;; *) exit 1 ;; esac\n'
+    )
+    script.chmod(0o755)
+
+
+@pytest.mark.usefixtures("analyze")
+@pytest.mark.parametrize(
+    ("at", "shown", "delay"),
+    [
+        ("0 3 1 * mon", "*-*-01 03:00:00; Mon *-*-* 03:00:00", "5min"),
+        ("03:00, 15:30", "*-*-* 03:00:00; *-*-* 15:30:00", "5min"),
+        ("@weekly", "Sun *-*-* 00:00:00", "5min"),
+        ("weekly", "weekly", "5min"),
+        ("*/30 * * * *", "*-*-* *:00,30:00", "0"),
+        ("minutely", "minutely", "0"),
+    ],
+)
+def test_a_timer_has_all_of_the_times_and_no_delay_that_could_skip_one(systemd, tmp_path, at, shown, delay):
+    systemd.install(replace(JOB, at=at))
+
+    assert [schedule.at for schedule in systemd.scheduled()] == [shown]
+    assert f"RandomizedDelaySec={delay}\n" in (tmp_path / "units" / f"{NAME}.timer").read_text()
+
+
+@pytest.mark.usefixtures("analyze")
+@pytest.mark.parametrize(("at", "warning"), [("03:00,15:00", "--at '03:00, 15:00'"), ("2020-01-01", "never")])
+def test_a_surprising_calendar_event_keeps_its_meaning_and_gets_a_warning(at, warning):
+    calendar = calendar_of(at)
+
+    assert calendar.events == (at,)
+    assert warning in calendar.warning
 
 
 @pytest.mark.parametrize(
