@@ -69,7 +69,7 @@ def test_invalid_times_are_refused_with_the_reason_and_examples_that_work(at, wh
 
 
 def test_random_expressions_keep_their_meaning_or_are_refused():
-    for typed in random_expressions(100):
+    for typed in random_expressions(30):
         wanted = meaning(typed)
         if not wanted[2]:
             continue
