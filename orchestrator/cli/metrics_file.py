@@ -1,4 +1,4 @@
-"""The option `--metrics-file` of `status`, `play`, `schedule install`, `drain` and `upgrade apply`."""
+"""The option `--metrics-file` of all commands except `etcd backup` and `etcd drill`."""
 
 from __future__ import annotations
 

@@ -15,13 +15,14 @@ from orchestrator.cli import command_line, refusal
 from orchestrator.cli.metrics_file import check_output_file, locked_for_update, series_in
 from orchestrator.cli.options import Common, DryRunChoice
 from orchestrator.cli.output import warn
+from orchestrator.cluster.ca_history import former_cas
 from orchestrator.errors import BadUsage
-from orchestrator.kube import kubeconfig as kubeconfigs
 from orchestrator.output import prometheus
 from orchestrator.paths import replace_file
 
 if TYPE_CHECKING:
     from orchestrator.cli.command_line import MetricsTarget
+    from orchestrator.kube.session import Session
 
 PREFIX = "orchestrator_run_"
 #: Key of a run's metadata: its metrics file, the labels, and when the command began.
@@ -38,11 +39,10 @@ def write_on_exit(path: Path | None, common: Common, **labels: str) -> dict[str,
     if path is None:
         return {}
     check_output_file(path)
-    choice = kubeconfigs.choose(str(common.kubeconfig) if common.kubeconfig else None, common.context)
     line = command_line.process.line
     if common.dry_run is not DryRunChoice.NONE or line is None:
         return {}
-    labels["context"] = choice.context or "in-cluster"
+    labels["context"] = refusal.context_of(line) or _UNKNOWN_CONTEXT
     line.metrics = {"file": str(path.absolute()), "labels": labels, "began": time.time()}
     return {_METADATA_KEY: line.metrics}
 
@@ -54,9 +54,24 @@ def write(line: command_line.CommandLine, exit_code: int) -> None:
         return
     labels = target["labels"]
     now = time.time()
-    metrics = render(labels, ended=now, duration_s=now - target["began"], exit_code=exit_code)
-    stale_unknown_context_series = _series({**labels, "context": _UNKNOWN_CONTEXT})
-    update_file(Path(target["file"]), metrics, remove=stale_unknown_context_series)
+    session = _session_of(line)
+    ca_sha256 = session.ca_sha256 if session else ""
+    metrics = render(labels, ca_sha256, ended=now, duration_s=now - target["began"], exit_code=exit_code)
+    # An old failure under other labels would alert forever.
+    outdated = _series({**labels, "context": _UNKNOWN_CONTEXT}) | _series(labels)
+    for former_ca in former_cas(session) if session else ():
+        outdated |= _series(labels, former_ca)
+    update_file(Path(target["file"]), metrics, remove=outdated)
+
+
+def _session_of(line: command_line.CommandLine) -> Session | None:
+    if line.app:
+        return line.app.session_without_login()
+    if choice := refusal.kubeconfig_of(line):
+        from orchestrator.kube.session import Session  # noqa: PLC0415  slow to import
+
+        return Session(choice)
+    return None
 
 
 def clear_refusal(line: command_line.CommandLine) -> None:
@@ -100,9 +115,9 @@ def _target_from_arguments(line: command_line.CommandLine) -> MetricsTarget | No
     return {"file": str(path), "labels": labels, "began": time.time()}
 
 
-def _series(labels: Mapping[str, str]) -> set[str]:
+def _series(labels: Mapping[str, str], ca_sha256: str = "") -> set[str]:
     """Return the series that a run with these labels writes. The values do not matter."""
-    return series_in(render(labels, ended=0.0, duration_s=0.0, exit_code=0))
+    return series_in(render(labels, ca_sha256, ended=0.0, duration_s=0.0, exit_code=0))
 
 
 def update_file(path: Path, add: str, *, remove: Collection[str] = ()) -> None:
@@ -117,9 +132,9 @@ def update_file(path: Path, add: str, *, remove: Collection[str] = ()) -> None:
         warn(f"warning: cannot write {path}: {err.strerror}; the run and its exit code are not affected")
 
 
-def render(labels: Mapping[str, str], *, ended: float, duration_s: float, exit_code: int) -> str:
+def render(labels: Mapping[str, str], ca_sha256: str = "", *, ended: float, duration_s: float, exit_code: int) -> str:
     """Return the metrics of one run. The order of the labels is always the same, for `prometheus.merge`."""
-    labels = dict(sorted(labels.items()))
+    labels = dict(sorted(labels.items())) | prometheus.ca_label(ca_sha256)
     metrics = (
         ("timestamp_seconds", "When the last run ended.", ended),
         ("success", "1 if the last run succeeded.", exit_code == 0),

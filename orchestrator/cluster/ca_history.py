@@ -32,6 +32,12 @@ def links_cas(replacement: Contents) -> bool:
     return _NOTE in replacement.history
 
 
+def former_cas(session: Session) -> set[str]:
+    """Return the other CAs that runs on this machine have seen at this URL: replaced ones, or of earlier clusters."""
+    seen = {run.meta.get(runs.CA_SHA256, "") for run in runs.journals() if run.meta.get("server") == session.server}
+    return seen - {"", session.ca_sha256}
+
+
 def was_ca_replaced_since(run: Contents, session: Session) -> bool:
     """Return whether the replacements that ran on this machine lead from the run's CA to that of the session."""
     cas = {run.meta.get(runs.CA_SHA256)}

@@ -119,6 +119,14 @@ class Connection:
         """Whether there is a `session` already."""
         return "session" in vars(self)  # where `cached_property` stores it
 
+    def session_without_login(self) -> Session | None:
+        """Return a session to ask for the cluster's URL and CA; None without a kubeconfig. No plugin is run for it."""
+        if self.connected:
+            return self.session if self.session.server else None
+        from orchestrator.kube.session import without_login  # noqa: PLC0415  slow to import
+
+        return without_login(self.settings.kubeconfig, self.settings.context)
+
     def use_offline_session(self, why: ApiError) -> None:
         """Continue without the API if there is no session. Every request raises `why` then."""
         if not self.connected:

@@ -370,6 +370,15 @@ def connect(path: str | None, context: str | None, clock: Clock | None = None) -
     return session
 
 
+def without_login(path: str | None, context: str | None) -> Session | None:
+    """Return a session that is only asked for its URL and CA; None if the kubeconfig does not identify a cluster."""
+    try:
+        session = Session(kubeconfig.choose(path, context))
+    except (OrchestratorError, OSError, RuntimeError):  # the kubeconfig or the home directory is unreadable
+        return None
+    return session if session.server else None
+
+
 def unconnected(path: str | None, context: str | None, why: OrchestratorError, clock: Clock | None = None) -> Session:
     """Return a session for the context, whose requests all raise `why`. Load no credentials, and run no plugin.
 

@@ -21,6 +21,13 @@ _COMMENT_LINE = re.compile(rf"# (?P<keyword>HELP|TYPE) (?P<metric>{_NAME}) .+")
 _SAMPLE_LINE = re.compile(rf"(?P<metric>{_NAME})(?:{_LABELS})? {_VALUE}")
 #: Larger floats are written with an exponent, instead of with twenty digits or more.
 _MAX_PLAIN_INTEGER = 10**19 - 1
+#: How much of a CA's checksum identifies it, in labels and on screens.
+CA_CHARACTERS = 8
+
+
+def ca_label(ca_sha256: str) -> dict[str, str]:
+    """Return the label that separates clusters with the same name or context, as kubeadm's defaults are."""
+    return {"ca": ca_sha256[:CA_CHARACTERS]} if ca_sha256 else {}
 
 
 def gauge(name: str, text: str, samples: Iterable[tuple[Mapping[str, str], float | None]]) -> str:

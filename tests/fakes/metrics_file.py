@@ -40,17 +40,23 @@ def read_backups(path):
     copy_fields = {name: field for name, field, _ in DESTINATION_GAUGES}
     for (name, labels), value in samples(path.read_text()).items():
         value = int(value) if value.is_integer() else value  # noqa: PLW2901  1.0 is no boolean
-        cluster, destination = re.fullmatch(r'cluster="(.*?)"(?:,destination="(.*)")?', labels).groups()
-        of_cluster, copies = found.setdefault(cluster, ({}, {}))
+        parts = re.fullmatch(r'cluster="(.*?)"(?:,destination="(.*?)")?(?:,ca="(\w+)")?', labels)
+        cluster, destination, ca = parts.groups()
+        of_cluster, copies = found.setdefault((cluster, ca or ""), ({}, {}))
         if destination is None:
             of_cluster[cluster_fields[name.removeprefix(PREFIX)]] = value
         else:
             copies.setdefault(destination, {})[copy_fields[name.removeprefix(PREFIX)]] = value
     return [
         msgspec.convert(
-            {"cluster": cluster, **fields, "copies": [{"destination": url, **copy} for url, copy in copies.items()]},
+            {
+                "cluster": cluster,
+                "ca_sha256": ca,
+                **fields,
+                "copies": [{"destination": url, **copy} for url, copy in copies.items()],
+            },
             Metrics,
             strict=False,
         )
-        for cluster, (fields, copies) in found.items()
+        for (cluster, ca), (fields, copies) in found.items()
     ]

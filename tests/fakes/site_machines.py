@@ -806,6 +806,8 @@ class FakeMachine:
         fault = self.faults.get("drill")
         if fault == "no etcd":
             return 0, b"@@missing etcd\n", b""
+        if fault == "disk full":
+            return 0, b"@@failed restore\n Error: write data/member/snap/db: no space left on device\n", b""
         snapshot = examine(io.BytesIO(content))
         header = {"cluster_id": 1, "member_id": 1, "revision": snapshot.revision, "raft_term": 2}
         versions = {"version": "3.6.8", "dbSize": 1, "leader": 1, "raftIndex": 1, "raftAppliedIndex": 1}

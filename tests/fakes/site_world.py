@@ -219,6 +219,7 @@ class Desk:
         self.app = SimpleNamespace(
             settings=ConnectionSettings(context="lab"),
             session=SimpleNamespace(server=SERVER, ca_sha256=""),
+            session_without_login=lambda: self.app.session,
             reader=reader,
             machines=reader.machines,
             sink=NullSink(),

@@ -167,7 +167,9 @@ def test_quiet_success_prints_nothing_and_writes_metrics(orchestrator, store, tm
 
     assert (done.stdout, done.stderr) == ("", "")
     reported = dict(
-        re.findall(rf'^orchestrator_etcd_backup_(\w+)\{{cluster="{NAME}"\}} (\S+)$', metrics.read_text(), re.MULTILINE)
+        re.findall(
+            rf'^orchestrator_etcd_backup_(\w+)\{{cluster="{NAME}",ca="\w+"\}} (\S+)$', metrics.read_text(), re.MULTILINE
+        )
     )
     (record,) = listed(orchestrator, store)
     assert record["reason"] == "scheduled"
@@ -185,7 +187,7 @@ def test_unreachable_destination_fails_the_backup_and_reports_what_succeeded(orc
 
     assert f"stored at {store}" in done.stderr
     assert len(listed(orchestrator, store)) == 1
-    reported = metrics.read_text()
+    reported = re.sub(r',ca="\w+"', "", metrics.read_text())
     assert f'destination_success{{cluster="{NAME}",destination="{store}"}} 1' in reported
     assert f'destination_success{{cluster="{NAME}",destination="{away}"}} 0' in reported
     file.unlink()

@@ -130,8 +130,9 @@ def certificates(
     user_config = read_own_kubeconfig(app)
     rows = listing.list_rows(survey, user_config, context, now, within_s)
     if metrics_file:
+        samples = listing.metrics(survey, rows, context, now, app.session.ca_sha256)
         try:
-            replace_file(metrics_file, listing.metrics(survey, rows, context, now).encode(), 0o644)
+            replace_file(metrics_file, samples.encode(), 0o644)
         except OSError as err:
             raise OutputFailed(f"{metrics_file}: {err.strerror}") from err
     show(common.output, listing.document(survey, rows), listing.table(rows, now, wide=common.wide))

@@ -18,7 +18,7 @@ from orchestrator.commands.certificates.hosts import Survey
 from orchestrator.commands.certificates.own_kubeconfig import OwnKubeconfig
 from orchestrator.commands.certificates.schema import CertificateList
 from orchestrator.output import bodies
-from orchestrator.output.prometheus import gauge
+from orchestrator.output.prometheus import ca_label, gauge
 from orchestrator.output.text import columns, count, day, short_duration
 
 PREFIX = "orchestrator_certificates_"
@@ -181,9 +181,9 @@ class _Labels(NamedTuple):
     rotates: str
 
 
-def metrics(survey: Survey, rows: Sequence[ListedCertificate], context: str, now: float) -> str:
+def metrics(survey: Survey, rows: Sequence[ListedCertificate], context: str, now: float, ca_sha256: str = "") -> str:
     """Return the text of the metrics file. If certificates have the same labels, report the earliest expiry."""
-    cluster = {"context": context or "in-cluster"}
+    cluster = {"context": context or "in-cluster"} | ca_label(ca_sha256)
     expiries: dict[_Labels, list[float]] = {}
     for row in rows:
         labels = _Labels(row.node or "", row.file.path, row.certificate.name, str(row.file.rotates).lower())

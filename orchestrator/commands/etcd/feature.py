@@ -39,7 +39,7 @@ FEATURE = Feature(
             repeated_by_command=True,
             undo="maintenance.backups.plan:undo",
             cleanup="maintenance.backups.plan:undo",
-            must_start_over="maintenance.backups.steps:has_reported_problem",
+            must_start_over="maintenance.backups.resumed:why_not_successful",
             resume_wrapper="commands.etcd.backup.monitoring:resume",
         ),
         "restore": RunKind(

@@ -15,7 +15,7 @@ groups:
         annotations:
           summary: "The last attempt to back up etcd of {{ $labels.cluster }} failed."
           description: "Check `orchestrator runs`, or repeat the backup to see why it was refused."
-      # Remove this rule if you do not back up etcd. With several clusters, add a copy for each `cluster` label.
+      # Remove this rule if you do not back up etcd. With several clusters, add a copy for each `ca` label.
       - alert: OrchestratorBackupMetricsMissing
         expr: absent(orchestrator_etcd_backup_last_success_timestamp_seconds)
         for: 26h

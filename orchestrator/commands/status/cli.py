@@ -108,7 +108,8 @@ def status(
     if hosts:
         report = status_command.with_hosts(app, report)
     if metrics_file:
-        _write_metrics(metrics_file, metrics.render(without_leftover_lock(report), stopped_since(app)))
+        samples = metrics.render(without_leftover_lock(report), stopped_since(app), app.session.ca_sha256)
+        _write_metrics(metrics_file, samples)
     text = status_output.status(report, verbose=common.verbose, everything=everything, wide=common.wide)
     document = status_output.cluster_status(report)
     if probe:

@@ -192,18 +192,17 @@ def with_hosts(app: Connection, report: StatusReport) -> StatusReport:
 
 
 def last_backup(app: Connection) -> NewestBackup:
-    """Return this cluster's newest snapshot in the user's state directory. Other destinations are not read."""
+    """Return this cluster's newest good snapshot in the user's state directory. Other destinations are not read."""
     if not runs.snapshots().is_dir():
         return NewestBackup()
-    from orchestrator.maintenance.backups.offline_etcd import records_of_this_cluster  # noqa: PLC0415  slow, and only needed with backups
+    from orchestrator.maintenance.backup_store.catalogue import all_copies  # noqa: PLC0415  slow, and only needed with backups
     from orchestrator.maintenance.backups.repository import Repository  # noqa: PLC0415
+    from orchestrator.maintenance.backups.this_cluster import records_of_this_cluster  # noqa: PLC0415
 
     catalogues, failed = Repository(app, [str(runs.snapshots())]).catalogues()
     now = app.clock.wall()  # a snapshot that is dated in the future was taken with a wrong clock
-    intact = []
-    for catalogue in catalogues:
-        intact += [each.record for each in catalogue.snapshots if not each.problem and each.record.at <= now]
-    newest = max(records_of_this_cluster(app, intact), key=lambda record: record.at, default=None)
+    good = [copy.record for copy in all_copies(catalogues) if copy.is_good and copy.record.at <= now]
+    newest = max(records_of_this_cluster(app, good), key=lambda record: record.at, default=None)
     if newest:
         return NewestBackup(newest.name, newest.at)
     return NewestBackup(why_unreadable="; ".join(str(err) for _, err in failed))

@@ -8,17 +8,17 @@ from orchestrator.commands.status.attention import findings
 from orchestrator.commands.status.overview import LockHolder, StatusReport
 from orchestrator.maintenance.fleet.marks import is_open, marks_in
 from orchestrator.maintenance.holds.model import CLUSTER, OperatorDecision, blocking_decision
-from orchestrator.output.prometheus import gauge
+from orchestrator.output.prometheus import ca_label, gauge
 
 PREFIX = "orchestrator_status_"
 
 
-def render(status: StatusReport, stopped_since: Mapping[str, float] | None = None) -> str:
+def render(status: StatusReport, stopped_since: Mapping[str, float] | None = None, ca_sha256: str = "") -> str:
     """Return the text of the metrics file. Samples whose value is None are omitted.
 
     `stopped_since` has a time for each unfinished run.
     """
-    cluster = {"context": status.context or "in-cluster"}
+    cluster = {"context": status.context or "in-cluster"} | ca_label(ca_sha256)
     credentials_expire = None if status.credentials.renews else status.credentials.expires
     holders = [status.lock_holder] if status.lock_holder else []
     metrics = (

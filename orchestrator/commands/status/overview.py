@@ -158,7 +158,7 @@ class Overview:
 
 @dataclass(frozen=True, slots=True)
 class NewestBackup:
-    """The cluster's newest complete snapshot in this user's state directory."""
+    """The cluster's newest good snapshot in this user's state directory."""
 
     name: str = ""  # the name of the snapshot; "" without one
     at: float | None = None  # when the snapshot was taken, in seconds since the epoch; None without one

@@ -28,11 +28,12 @@ class StoredSnapshot:
     url: str
     record_file: str
     listed_problem: str = ""  # a file is missing or has the wrong size, or the snapshot has no Kubernetes keys
+    download_error: str = ""  # why this process could not download it, such as an archived object
 
     @property
     def problem(self) -> str:
-        """Why the copy is damaged, according to the listing or to its last download; "" if it is not."""
-        return self.listed_problem or self.record.damage
+        """Why the copy is unusable, according to the listing or to its last download; "" if it is not."""
+        return self.listed_problem or self.record.damage or self.download_error
 
     @property
     def is_intact(self) -> bool:

@@ -8,6 +8,7 @@ from orchestrator.cluster.stores import ReadOnlyStore, Store
 from orchestrator.errors import OrchestratorError, StoreError
 from orchestrator.maintenance.backup_store import catalogue, retention
 from orchestrator.maintenance.backup_store.catalogue import StoredSnapshot
+from orchestrator.maintenance.backup_store.clusters import key_of
 from orchestrator.maintenance.backup_store.records import Record
 
 _MAX_NOTES = 4
@@ -26,7 +27,7 @@ def evaluate(
 def expired(store: ReadOnlyStore, new: Record, keep: str, now: float, unfinished: Collection[str]) -> dict[str, str]:
     """Return the snapshots of a new snapshot's cluster that the policy `keep` deletes, with the reasons."""
     copies = catalogue.read(store).snapshots
-    own = [copy for copy in copies if (copy.record.cluster, copy.record.ca_sha256) == (new.cluster, new.ca_sha256)]
+    own = [copy for copy in copies if key_of(copy.record) == key_of(new)]
     results = evaluate(own, retention.parse(keep), now, unfinished)
     return {result.record.name: result.reasons[0] for result in results if not result.keep}
 

@@ -14,6 +14,7 @@ from datetime import UTC, datetime
 
 from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import long_duration
+from orchestrator.maintenance.backup_store.clusters import ClusterKey, key_of
 from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.spelling import closest
 from orchestrator.text import elapsed
@@ -112,7 +113,8 @@ def evaluate(
 ) -> tuple[RetentionResult, ...]:
     """Decide which snapshots to keep. The order of `records` does not matter; the result is newest first.
 
-    Each cluster has its own counts, limits and last good snapshot.
+    Each cluster has its own counts, limits and last good snapshot. After the CA is replaced, older snapshots count as a
+    separate cluster, so too many are kept, never too few.
 
     If a record's time is after `now`, one of the two clocks is wrong. Until that time the snapshot is kept, and ignored
     by all rules and limits. So it cannot displace a good snapshot, and a clock that jumped back cannot delete one.
@@ -128,23 +130,13 @@ def evaluate(
         good_names: The names of the snapshots that are not damaged, and did not fail their last drill.
     """
     newest_first = sorted(records, key=_chronological_key, reverse=True)
-    groups: dict[tuple[str, str], list[Record]] = {}
+    groups: dict[ClusterKey, list[Record]] = {}
     for record in newest_first:
-        groups.setdefault(_cluster_key(record), []).append(record)
+        groups.setdefault(key_of(record), []).append(record)
     results = {}
     for cluster, group in groups.items():
         results[cluster] = _evaluate_cluster(_ClusterSnapshots(group, good_names, now), policy, unfinished)
-    return tuple(results[_cluster_key(record)][record.name] for record in newest_first)
-
-
-def _cluster_key(record: Record) -> tuple[str, str]:
-    """Identify a cluster by its name and its CA, because a restore changes etcd's cluster ID.
-
-    After the CA is replaced, older snapshots count as a separate cluster, so too many are kept, never too few.
-    """
-    # Source: etcd `server/etcdserver/api/membership`: the cluster ID is a hash of the member IDs, and each of those is
-    # a hash of peer URLs and the cluster token. `etcdutl snapshot restore` needs a new token.
-    return record.cluster, record.ca_sha256
+    return tuple(results[key_of(record)][record.name] for record in newest_first)
 
 
 def _chronological_key(record: Record) -> tuple[float, int, str]:

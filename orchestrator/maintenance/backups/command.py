@@ -14,6 +14,7 @@ from orchestrator.engine.plan import Plan
 from orchestrator.errors import BackupError, HostUnreachable, OrchestratorError, Refused
 from orchestrator.maintenance.backup_store import catalogue, keys, pruning, retention
 from orchestrator.maintenance.backup_store.catalogue import Catalogue, StoredSnapshot
+from orchestrator.maintenance.backup_store.clusters import key_of
 from orchestrator.maintenance.backup_store.destinations.url import validate_destination
 from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups import earlier_runs, free_space
@@ -29,6 +30,7 @@ from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS, Repository, default_directory
 from orchestrator.maintenance.backups.snapshot_steps import recorded_hosts
 from orchestrator.maintenance.backups.survey import survey_etcd
+from orchestrator.maintenance.backups.verify import find_unusable
 from orchestrator.maintenance.etcd.hosts import Etcd
 from orchestrator.maintenance.etcd.members import serves_reads_despite
 
@@ -229,6 +231,7 @@ def prune(
     dry_run: bool,
     include_pre_change: bool = False,
     on_partial_result: Callable[[tuple[PruneResult, ...]], None] = lambda _results: None,
+    warn: Callable[[str], None] = lambda _text: None,
 ) -> tuple[PruneResult, ...]:
     """Delete what the policy does not keep, at one destination after another. A dry run deletes nothing.
 
@@ -243,7 +246,7 @@ def prune(
             copies = catalogue.read(store).snapshots
             if only_pre_change and not (copies := tuple(c for c in copies if c.record.reason.startswith("pre-"))):
                 continue
-            decisions = pruning.evaluate(copies, policy, now, earlier_runs.unfinished_runs())
+            decisions = _evaluate_after_download(repository, copies, policy, now, warn)
             if not dry_run:
                 store.tidy(_LEFTOVER_S, now)
                 deleted: list[str] = []
@@ -261,6 +264,25 @@ def prune(
             on_partial_result(tuple(results))
         raise pruning.combined(errors)
     return tuple(results)
+
+
+def _evaluate_after_download(
+    repository: Repository,
+    copies: Sequence[StoredSnapshot],
+    policy: retention.RetentionPolicy,
+    now: float,
+    warn: Callable[[str], None],
+) -> tuple[retention.RetentionResult, ...]:
+    """Decide what to delete. A cluster only loses snapshots once its last good one has been downloaded and checked."""
+    unfinished = earlier_runs.unfinished_runs()
+    expiring = {key_of(each.record) for each in pruning.evaluate(copies, policy, now, unfinished) if not each.keep}
+    checked = {copy.record_file: copy for copy in copies}
+    for key in sorted(expiring):
+        managed = [copy for copy in copies if key_of(copy.record) == key and not copy.is_plain_file]
+        for copy in find_unusable(repository, managed):
+            warn(f"{copy.url}: {copy.problem}; it does not count as a good snapshot")
+            checked[copy.record_file] = copy
+    return pruning.evaluate(list(checked.values()), policy, now, unfinished)
 
 
 def _destinations_to_prune(repository: Repository, *, include_pre_change: bool) -> Iterator[tuple[str, bool]]:

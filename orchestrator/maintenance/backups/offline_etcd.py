@@ -6,7 +6,7 @@ next to snapshots.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import cache
 from typing import TYPE_CHECKING
@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING
 from orchestrator import suggest
 from orchestrator.cluster import topology
 from orchestrator.cluster.connection import Connection
-from orchestrator.cluster.inventory import runs_on
 from orchestrator.cluster.topology import RecordedHosts, Topology
 from orchestrator.errors import ApiError, ApiNotFound, ApiUnauthorized, ApiUnreachable, Refused
 from orchestrator.maintenance.backup_store.catalogue import all_copies
 from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups.recorded_nodes import recorded_nodes
+from orchestrator.maintenance.backups.this_cluster import records_of_this_cluster
 from orchestrator.maintenance.etcd import status as etcd_status
 from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost
 
@@ -253,16 +253,3 @@ def _newest_record(app: Connection, repository: Repository, say: Callable[[str],
 
 def _lists_hosts(record: Record) -> bool:
     return bool(recorded_nodes(record, known={}))
-
-
-def records_of_this_cluster(app: Connection, records: Iterable[Record]) -> list[Record]:
-    """Return the records with the kubeconfig's CA, or else those from runs against this API server."""
-    candidates = list(records)
-    if not candidates:
-        return []
-    ca_sha256 = app.session.ca_sha256
-    with_same_ca = [record for record in candidates if record.ca_sha256 == ca_sha256]
-    if ca_sha256 and with_same_ca:
-        return with_same_ca
-    run_ids = {run.run for run in runs_on(app.session)}
-    return [record for record in candidates if record.run in run_ids]

@@ -7,6 +7,7 @@ a JSON file with its checksums. It may also have a recovery set: the files for r
 from __future__ import annotations
 
 import contextlib
+import os
 import shutil
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
@@ -34,7 +35,7 @@ from orchestrator.errors import (
     SnapshotInvalid,
     StoreError,
 )
-from orchestrator.maintenance.backup_store import catalogue, encryption, foreign_snapshots, records
+from orchestrator.maintenance.backup_store import catalogue, clusters, encryption, foreign_snapshots, records
 from orchestrator.maintenance.backup_store.catalogue import Catalogue, StoredSnapshot
 from orchestrator.maintenance.backup_store.destinations.url import (
     is_remote_file,
@@ -45,6 +46,7 @@ from orchestrator.maintenance.backup_store.destinations.url import (
 )
 from orchestrator.maintenance.backup_store.records import Part, Record
 from orchestrator.maintenance.backups.snapshot_steps import STAGING, read_record, record_name
+from orchestrator.maintenance.backups.this_cluster import keys_of_this_cluster
 from orchestrator.maintenance.snapshot_format.snapshot import Snapshot, examine
 from orchestrator.spelling import closest
 
@@ -109,26 +111,26 @@ class Repository:
         return self._app.host(node)
 
     def catalogues(self, cluster: str = "") -> tuple[tuple[Catalogue, ...], tuple[DestinationFailure, ...]]:
-        """Read the snapshots of a cluster, or of all for "". Return what was read, and what could not be."""
+        """Read the snapshots that match `--cluster`. Return what was read, and what could not be."""
         catalogues = []
         unreadable = []
         for url in self.urls:
             try:
                 listing = catalogue.read(self.store(url))
-                snapshots = tuple(s for s in listing.snapshots if not cluster or s.record.cluster == cluster)
+                snapshots = tuple(s for s in listing.snapshots if clusters.matches(s.record, cluster))
                 catalogues.append(replace(listing, snapshots=snapshots))
             except DESTINATION_ERRORS as err:
                 unreadable.append(DestinationFailure(url, err))
         return tuple(catalogues), tuple(unreadable)
 
     def find(self, name: str) -> StoredSnapshot:
-        """Find a snapshot by its name, a prefix of its name, or `last` for the newest intact one."""
+        """Find a snapshot by its name, a prefix of its name, or `last` for the newest good one."""
         return self._choose(name, *self.catalogues(), for_check=False)
 
     def copies(self, name: str, *, for_check: bool = False) -> FoundCopies:
         """Find all copies of a snapshot, the destinations without one, and those that could not be read.
 
-        With `for_check`, `last` includes snapshots that an earlier check found damaged, so that a retry fails too.
+        With `for_check`, `last` includes snapshots that an earlier check found bad, so that a retry fails too.
         """
         catalogues, unreadable = self.catalogues()
         record = self._choose(name, catalogues, unreadable, for_check=for_check).record
@@ -144,7 +146,8 @@ class Repository:
             raise BadUsage("the snapshot name is empty", remedy=suggest.orchestrator("etcd list"))
         newest_first = sorted(catalogue.all_copies(catalogues), key=lambda copy: -copy.record.at)
         if name == "last":
-            copies = _newest_usable(newest_first, self.now(), skips_damaged=not for_check)
+            newest_first = self._of_this_cluster(newest_first)
+            copies = _newest_usable(newest_first, self.now(), only_good=not for_check)
         else:
             copies = _matching_name(newest_first, name)
         names = sorted({copy.record.name for copy in copies})
@@ -161,14 +164,28 @@ class Repository:
             read_errors = [f"cannot read {url}: {err}" for url, err in unreadable]
             read_errors += [why for listing in catalogues for _, why in listing.invalid_records]
             newer = (copy for copy in newest_first if copy.record.at > copies[0].record.at)
-            read_errors += [f"{copy.url}: {copy.problem}" for copy in newer if copy.problem]
+            read_errors += filter(None, (_why_skipped(copy, self.now()) for copy in newer))
             self.warn_if_newer_may_exist(names[0], read_errors)
         return next((copy for copy in copies if copy.is_intact), copies[0])
+
+    def _of_this_cluster(self, copies: list[StoredSnapshot]) -> list[StoredSnapshot]:
+        """If several clusters share the destinations, keep the copies of the kubeconfig's cluster."""
+        stored = [copy.record for copy in copies]
+        if len(set(map(clusters.key_of, stored))) < 2:
+            return copies
+        if own := keys_of_this_cluster(self._app, stored):
+            return [copy for copy in copies if clusters.key_of(copy.record) in own]
+        if len(current := clusters.current_clusters(stored)) > 1:
+            self.warn(
+                f"`last` is the newest snapshot of several clusters ({', '.join(map(str, current))}); "
+                "to choose one, pass its --context, or a snapshot's name"
+            )
+        return copies
 
     def warn_if_newer_may_exist(self, chosen: str, read_errors: Sequence[str]) -> None:
         """Warn if `last` was chosen from a partial list. It is not refused: a restore must survive a lost disk."""
         if read_errors:
-            self.warn(f"`last` is {chosen}, which may not be the newest: {'; '.join(read_errors)}")
+            self.warn(f"`last` is {chosen}, which may not be the newest: {'; '.join(dict.fromkeys(read_errors))}")
 
     def warn(self, why: str) -> None:
         """Warn about a copy or a destination that the command can do without."""
@@ -235,7 +252,7 @@ class Repository:
         try:
             self.fetch(copy.url, copy.record.data, target)
         except SnapshotInvalid:
-            self._save_result(copy, damage=f"{copy.record.data.file} does not match its checksum")
+            self._save_result(copy, damage=damage_of(copy.record))
             raise
         self._save_result(copy, damage="")
 
@@ -266,18 +283,33 @@ class Repository:
             )
 
 
+def damage_of(record: Record) -> str:
+    return f"{record.data.file} does not match its checksum"
+
+
 def _matching_name(copies: Sequence[StoredSnapshot], name: str) -> list[StoredSnapshot]:
     exact = [copy for copy in copies if copy.record.name == name]
     return exact or [copy for copy in copies if copy.record.name.startswith(name)]
 
 
-def _newest_usable(newest_first: Sequence[StoredSnapshot], now: float, *, skips_damaged: bool) -> list[StoredSnapshot]:
-    # A time in the future comes from a wrong clock. A pre-restore snapshot holds the state that was discarded.
-    usable = [copy for copy in newest_first if not copy.listed_problem and copy.record.at <= now]
-    if skips_damaged:
+def _newest_usable(newest_first: Sequence[StoredSnapshot], now: float, *, only_good: bool) -> list[StoredSnapshot]:
+    """Return the copy for `last`, if there is one. Each preference only applies if some copy meets it."""
+    usable = [copy for copy in newest_first if not copy.listed_problem]
+    if only_good:
         usable = [copy for copy in usable if copy.is_intact] or usable
+        usable = [copy for copy in usable if copy.is_good] or usable
+    # A time in the future comes from a wrong clock. A pre-restore snapshot holds the state that was discarded.
+    usable = [copy for copy in usable if copy.record.at <= now] or usable
     preferred = [copy for copy in usable if copy.record.reason != "pre-restore"]
     return preferred[:1] or usable[:1]
+
+
+def _why_skipped(copy: StoredSnapshot, now: float) -> str:
+    if copy.problem:
+        return f"{copy.url}: {copy.problem}"
+    if not copy.is_good:
+        return f"{copy.record.name} failed its last drill"
+    return f"{copy.record.name} is dated in the future" if copy.record.at > now else ""
 
 
 def ensure_destination_known(app: Connection, node: str) -> None:
@@ -470,8 +502,11 @@ def _fetch_plain(repository: Repository, copy: StoredSnapshot, directory: Path) 
 def temp_directory() -> Iterator[Path]:
     """Create a directory for decrypted copies next to the snapshots, because /tmp may be small or in memory."""
     parent = default_directory() / STAGING
-    parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     with contextlib.ExitStack() as stack:
+        with contextlib.suppress(OSError):
+            parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        if not os.access(parent, os.W_OK):  # a monitoring account often has no home directory
+            parent = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         with locked(parent):
             for leftover in filter(is_unused, parent.glob(f"{_TEMP_PREFIX}*")):
                 shutil.rmtree(leftover, ignore_errors=True)

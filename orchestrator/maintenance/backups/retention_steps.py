@@ -5,12 +5,15 @@ from __future__ import annotations
 import msgspec
 
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.cluster.stores import ReadOnlyStore
 from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
-from orchestrator.errors import StoreError
+from orchestrator.errors import OrchestratorError
 from orchestrator.maintenance.backup_store import pruning
 from orchestrator.maintenance.backup_store.destinations.url import open_store, parse_destination
-from orchestrator.maintenance.backups.snapshot_steps import read_record
+from orchestrator.maintenance.backup_store.records import Record
+from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS
+from orchestrator.maintenance.backups.snapshot_steps import read_record, staged_snapshot
 from orchestrator.maintenance.backups.steps import has_problem
 from orchestrator.maintenance.backups.uploads import delete_expired
 
@@ -32,6 +35,7 @@ class ApplyRetention(Converge):
         #: Destination -> snapshot -> why it is deleted. None until the new snapshot exists.
         to_delete: dict[str, dict[str, str]] | None = msgspec.field(name="going")
         why: str = ""  # why nothing is deleted
+        unreadable: tuple[str, ...] = ()  # destinations that could not be listed
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         """Return for each destination the snapshots to delete, with the reasons."""
@@ -43,15 +47,22 @@ class ApplyRetention(Converge):
         recovery_set = step.params.recovery
         if recovery_set and has_problem(reader.local_path(recovery_set)):
             return self.Facts(to_delete={}, why="the new recovery set is missing or incomplete")
-        directories = (url for url in step.params.destinations if not parse_destination(url).file)  # not `FILE.db`
-        stores = {url: reader.read_store(url, step.node, open_store) for url in directories}
-        keep, unfinished, now = step.params.keep, step.params.unfinished, self.clock.wall()
-        return self.Facts(
-            to_delete={url: pruning.expired(store, record, keep, now, unfinished) for url, store in stores.items()}
-        )
+        to_delete = {}
+        unreadable = []
+        for url in step.params.destinations:
+            if parse_destination(url).file:  # a `FILE.db` has no retention
+                continue
+            try:
+                to_delete[url] = self._expired(reader.read_store(url, step.node, open_store), step, record)
+            except DESTINATION_ERRORS:
+                unreadable.append(url)
+        return self.Facts(to_delete=to_delete, unreadable=tuple(unreadable))
+
+    def _expired(self, store: ReadOnlyStore, step: Step[Params], new: Record) -> dict[str, str]:
+        return pruning.expired(store, new, step.params.keep, self.clock.wall(), step.params.unfinished)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
-        if facts.to_delete is None:
+        if facts.to_delete is None or facts.unreadable:
             return Needed(f"apply the retention policy {step.params.keep}")
         names = [name for expired in facts.to_delete.values() for name in expired]
         if not names:
@@ -59,8 +70,13 @@ class ApplyRetention(Converge):
         return Needed(f"{len(names)} to delete: {', '.join(names[:3])}", again=True)  # more may have expired
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
-        errors: list[StoreError] = []
-        for url, expired in (facts.to_delete or {}).items():
-            errors += delete_expired(writer.store(url, step.node, open_store), expired, run)
+        _, record = staged_snapshot(writer, step.params.file)
+        errors: list[OrchestratorError] = []
+        for url in (*(facts.to_delete or {}), *facts.unreadable):
+            try:
+                store = writer.store(url, step.node, open_store)
+                errors += delete_expired(store, self._expired(store, step, record), run)
+            except DESTINATION_ERRORS as err:
+                errors.append(err)
         if errors:
             raise pruning.combined(errors)

@@ -20,7 +20,6 @@ from orchestrator.cluster.commands import drop_cached_facts, run_command
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.cluster.stores import Store
 from orchestrator.engine.actions import Converge, StepContext, Tools
-from orchestrator.engine.journal import Contents
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams, read_facts, recorded
 from orchestrator.errors import (
     ApiError,
@@ -216,11 +215,6 @@ def known_problem(step: Step[Any], history: History) -> str:
     """Return what was wrong with the file when `ReportDeferredFailure` began; "" if it was complete, or not checked."""
     facts = recorded(history, step.id, ReportDeferredFailure.Facts)
     return facts.why if facts else ""
-
-
-def has_reported_problem(backup: Contents) -> bool:
-    """Return whether a backup has failed its drill, or lacks part of its recovery set. A resume fixes neither."""
-    return any(known_problem(step, backup.history) for step in backup.plan.steps_of(ReportDeferredFailure.Params))
 
 
 def save_problem(staged: Path, why: str, remedy: str, *, failed_on_host: bool = False) -> None:

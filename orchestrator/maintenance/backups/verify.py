@@ -1,8 +1,9 @@
-"""Verify every copy of a snapshot, and its recovery set."""
+"""Verify stored snapshots: every copy of one, or the newest at a destination."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import msgspec
@@ -12,6 +13,7 @@ from orchestrator.errors import (
     FactUnreadable,
     OrchestratorError,
     Refused,
+    SnapshotInvalid,
 )
 from orchestrator.maintenance.backup_store import encryption
 from orchestrator.maintenance.backup_store.catalogue import StoredSnapshot
@@ -22,6 +24,7 @@ from orchestrator.maintenance.backups.repository import (
     FoundCopies,
     Repository,
     VerifiedSnapshot,
+    damage_of,
     open_recorded,
     open_verified,
     temp_directory,
@@ -95,6 +98,25 @@ def _verify_copies(repository: Repository, found: FoundCopies) -> VerifiedCopies
         raise failures[0]
     verifications += [Copy(url, exists=False) for url in found.urls_without_copy]
     return VerifiedCopies(intact[0], tuple(verifications), tuple(failures), tuple(failed_updates))
+
+
+def find_unusable(repository: Repository, copies: Iterable[StoredSnapshot]) -> list[StoredSnapshot]:
+    """Download the good copies, newest first, until one matches its checksum. Return the others, with their problems.
+
+    This needs no private key, because the checksum is that of the stored file.
+    """
+    candidates = [copy for copy in copies if copy.is_good and copy.record.at <= repository.now()]
+    unusable = []
+    for copy in sorted(candidates, key=lambda copy: -copy.record.at):
+        try:
+            with temp_directory() as directory:
+                repository.fetch_snapshot(copy, directory / copy.record.data.file)
+            break
+        except SnapshotInvalid:
+            unusable.append(replace(copy, record=msgspec.structs.replace(copy.record, damage=damage_of(copy.record))))
+        except DESTINATION_ERRORS as err:
+            unusable.append(replace(copy, download_error=str(err)))
+    return unusable
 
 
 def _recovery_problem(repository: Repository, copy: StoredSnapshot) -> str | None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated
@@ -10,10 +9,11 @@ from typing import Annotated
 import typer
 
 from orchestrator import suggest
-from orchestrator.cli import command_line, perform
+from orchestrator.cli import command_line, perform, run_metrics
 from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.lock_wait import when_unlocked
+from orchestrator.cli.metrics_file import MetricsFile as RunMetricsFile
 from orchestrator.cli.options import (
     READ_ONLY_RETRY_TIMEOUT_S,
     Common,
@@ -27,7 +27,8 @@ from orchestrator.cli.options import (
     Recipient,
     Snapshot,
 )
-from orchestrator.cli.output import discard, say, show
+from orchestrator.cli.output import discard, release_output, say, show, warn
+from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.etcd.backup import monitoring
 from orchestrator.commands.etcd.backup import output as report
 from orchestrator.commands.etcd.contents import output as contents_output
@@ -37,6 +38,7 @@ from orchestrator.errors import BackupError, OrchestratorError
 from orchestrator.kube.durations import duration
 from orchestrator.maintenance.backup_store import retention
 from orchestrator.maintenance.backups import command as backups
+from orchestrator.maintenance.backups.max_age import check_age
 from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.backups.repository import Repository, reopen
 from orchestrator.maintenance.backups.verify import verify as verify_copies
@@ -207,27 +209,55 @@ def listing(
         typer.Option("--max-age", metavar="DURATION", help="Exit with 40 if a destination has no newer good snapshot."),
     ] = "",
     cluster: Annotated[
-        str, typer.Option("--cluster", metavar="NAME", help="List only the snapshots of this cluster.")
+        str,
+        typer.Option("--cluster", metavar="NAME[/CA]", help="List only this cluster. CA is as shown by -o wide."),
     ] = "",
+    download: Annotated[
+        bool, typer.Option("--download/--no-download", help="With --max-age, check the newest copy's checksum.")
+    ] = True,
+    metrics_file: RunMetricsFile = None,
     *,
     common: Common,
 ) -> None:
-    """List the snapshots at all destinations, newest first, and report missing or truncated files."""
+    """List the snapshots at all destinations, newest first, and report missing or truncated files.
+
+    With --max-age, this is the monitoring check. It checks the kubeconfig's cluster, or else every cluster that has
+    snapshots. It downloads the newest one, and needs no private key.
+    """
     max_age_s = duration(max_age, "--max-age") if max_age else None
-    repository = _repository(source, common)
+    run_metrics.write_on_exit(metrics_file, common, command="etcd list", **({"cluster": cluster} if cluster else {}))
+    app = create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S)
+    repository = Repository(app, source or ())
     catalogues, failed = repository.catalogues(cluster)
+    checked = None
+    if max_age_s is not None:
+        checked = check_age(app, repository, catalogues, max_age_s, selector=cluster, download=download)
+        catalogues = checked.catalogues
+        if checked.is_of_other_cluster:
+            flags = " or ".join(f"--cluster {key}" for key in checked.clusters)
+            _warn_even_if_quiet(
+                f"no snapshot belongs to the current context's cluster; if you expect that, add {flags}"
+            )
     now = repository.now()
     errors = tuple((url, str(err)) for url, err in failed)
     document = report.list_document(catalogues, errors, now)
     show(common.output, document, report.format_list(catalogues, errors, now, wide=common.wide))
-    if max_age_s is not None and (why := monitoring.age_problem(catalogues, max_age_s, now)):
-        raise BackupError(
-            why,
-            remedy=f"take a snapshot: {suggest.orchestrator('etcd backup', *_to_flags(source))}\n"
+    if checked and checked.problems:
+        hints = [
+            f"take a snapshot: {suggest.orchestrator('etcd backup', *_to_flags(source))}",
             f"look for failed backups: {suggest.orchestrator('runs')}",
-        )
+        ]
+        if len(checked.clusters) > 1:
+            hints.append(f"to check only one cluster, add {' or '.join(f'--cluster {k}' for k in checked.clusters)}")
+        unreadable = [f"cannot read {url}: {why}" for url, why in errors]
+        raise BackupError("\n".join([*checked.problems, *unreadable]), remedy="\n".join(hints))
     if failed:
         raise failed[0].error
+
+
+def _warn_even_if_quiet(text: str) -> None:
+    warn(f"warning: {text}")
+    release_output()
 
 
 def _to_flags(sources: list[str] | None) -> list[str]:
@@ -304,7 +334,8 @@ def prune(
     snapshots, those of unfinished runs and open trials, and each cluster's last good snapshot are never deleted.
     """
     policy = retention.parse(keep)
-    repository = _repository(source, common)
+    app = create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S, dry_run=DryRun(dry_run.value))
+    repository = Repository(app, source or ())
     now = repository.now()
     is_dry_run = dry_run is not DryRunChoice.NONE
     include_automatic = not _is_on_command_line("--from")  # the snapshots from before upgrades and restores
@@ -320,6 +351,7 @@ def prune(
         dry_run=is_dry_run,
         include_pre_change=include_automatic,
         on_partial_result=show_all,
+        warn=_warn_even_if_quiet,
     )
     show_all(results)
 
@@ -351,8 +383,8 @@ def pin(
 ) -> None:
     """Protect a snapshot from retention policies, at every destination that has it."""
     name, urls = backups.pin(_repository(source, common), snapshot, reason)
-    for url in urls:
-        sys.stdout.write(f"{name} is {'pinned' if reason else 'no longer pinned'} at {url}\n")
+    state = "pinned" if reason else "no longer pinned"
+    show(common.output, {}, "\n".join(f"{name} is {state} at {url}" for url in urls), verbatim=True)
 
 
 def _repository(

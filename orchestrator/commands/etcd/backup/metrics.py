@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 
 import msgspec
 
 from orchestrator.cli.metrics_file import locked_for_update, series_in
+from orchestrator.maintenance.backup_store.clusters import ClusterKey
 from orchestrator.maintenance.backup_store.destinations.base import atomic_path
 from orchestrator.output import prometheus
-from orchestrator.output.prometheus import escaped, gauge
+from orchestrator.output.prometheus import CA_CHARACTERS, ca_label, escaped, gauge
 
 PREFIX = "orchestrator_etcd_backup_"
 #: Metric, field of `Metrics`, help.
@@ -33,12 +34,14 @@ DESTINATION_GAUGES = (
     ("destination_success", "ok", "1 if the last copy to the destination succeeded."),
     ("destination_last_success_timestamp_seconds", "success_at", "When a copy last reached the destination."),
 )
-#: Metrics of the last good snapshot, which a new success replaces as a group.
-_SNAPSHOT_METRICS = ("size_bytes", "stored_size_bytes", "duration_seconds", "revision", "verified", "keys")
 #: The text between the quotes of a label: plain characters and backslash escapes.
 _LABEL_VALUE = r'(?:[^"\\\n]|\\.)*'
-#: Captures `prod`, still escaped, in `…last_success_timestamp_seconds{cluster="prod"} 1700000000`.
-_SUCCESS_SERIES = re.compile(rf'^{PREFIX}last_success_timestamp_seconds\{{cluster="({_LABEL_VALUE})"\}} ', re.MULTILINE)
+#: A line of this file. Versions up to 0.3.0 wrote no label `ca`.
+_SAMPLE = re.compile(
+    rf'^(?P<head>{PREFIX}(?P<metric>\w+)\{{cluster="(?P<cluster>{_LABEL_VALUE})"(?:,destination="{_LABEL_VALUE}")?)'
+    r'(?:,ca="(?P<ca>\w*)")?(?P<tail>\} .*\n)',
+    re.MULTILINE,
+)
 
 
 class CopyMetrics(msgspec.Struct, frozen=True, kw_only=True):
@@ -51,6 +54,7 @@ class Metrics(msgspec.Struct, frozen=True, kw_only=True):
     """The backups of a cluster. None is not written; in an update it means "unchanged"."""
 
     cluster: str
+    ca_sha256: str = ""
     attempt_at: float | None = None  # `CLUSTER_GAUGES` says what each field means
     attempt_ok: bool | None = None
     success_at: float | None = None
@@ -103,14 +107,14 @@ def render(backups: Metrics) -> str:
     Destinations with the same label are written as one, with the worst result: node_exporter refuses a file with
     duplicate series.
     """
-    cluster_labels = {"cluster": backups.cluster}
+    name_label, ca = {"cluster": backups.cluster}, ca_label(backups.ca_sha256)
     copies = list(_merge_by_label(backups.copies))
     gauges = []
     for name, field, help_text in CLUSTER_GAUGES:
-        sample = (cluster_labels, getattr(backups, field))
+        sample = (name_label | ca, getattr(backups, field))
         gauges.append(gauge(PREFIX + name, help_text, [sample]))
     for name, field, help_text in DESTINATION_GAUGES:
-        samples = [(cluster_labels | {"destination": copy.destination}, getattr(copy, field)) for copy in copies]
+        samples = [(name_label | {"destination": copy.destination} | ca, getattr(copy, field)) for copy in copies]
         gauges.append(gauge(PREFIX + name, help_text, samples))
     return "".join(gauges)
 
@@ -130,9 +134,10 @@ def _merge_by_label(copies: Iterable[CopyMetrics]) -> Iterator[CopyMetrics]:
 # ---- read and update the file -----------------------------------------------------------------------------------
 
 
-def clusters_with_success(text: str) -> tuple[str, ...]:
-    """Return the clusters for which the file records a successful backup."""
-    return tuple(_unescape(name) for name in _SUCCESS_SERIES.findall(text))
+def clusters_with_success(text: str) -> tuple[ClusterKey, ...]:
+    """Return the clusters for which the file records a successful backup. Their CAs are shortened."""
+    successes = (line for line in _SAMPLE.finditer(text) if line["metric"] == "last_success_timestamp_seconds")
+    return tuple(ClusterKey(_unescape(line["cluster"]), line["ca"] or "") for line in successes)
 
 
 def _unescape(label_value: str) -> str:
@@ -147,34 +152,48 @@ def merge(previous: str, new: Metrics) -> str:
     those that are unknown for the new one. Other clusters are kept, and so are destinations that are missing from
     `new`, so that a forgotten destination triggers an age alert. To drop them, delete the file.
     """
-    snapshot_series = [f'{PREFIX}{name}{{cluster="{escaped(new.cluster)}"}}' for name in _SNAPSHOT_METRICS]
-    outdated_series = snapshot_series if new.attempt_ok else []
-    return prometheus.merge(previous, render(new), without=outdated_series)
+    snapshot = Metrics(
+        cluster=new.cluster, ca_sha256=new.ca_sha256, size_bytes=0, stored_size_bytes=0, duration_s=0, revision=0,
+        verified=False, keys=0,
+    )  # fmt: skip
+    return prometheus.merge(previous, render(new), without=series_in(render(snapshot)) if new.attempt_ok else ())
 
 
-def _without_placeholder_failure(previous: str, placeholder: str, new: Metrics) -> str:
+def _with_current_ca(previous: str, new: Metrics, former_cas: Collection[str]) -> str:
+    """Continue the series that the cluster had under a former CA, or without one, or they would alert forever."""
+    outdated = {"", *(ca[:CA_CHARACTERS] for ca in former_cas)}
+
+    def relabel(line: re.Match[str]) -> str:
+        is_outdated = line["cluster"] == escaped(new.cluster) and (line["ca"] or "") in outdated
+        return f'{line["head"]},ca="{new.ca_sha256[:CA_CHARACTERS]}"{line["tail"]}' if is_outdated else line[0]
+
+    return _SAMPLE.sub(relabel, previous) if new.ca_sha256 else previous
+
+
+def _without_placeholder_failure(previous: str, placeholder: ClusterKey, new: Metrics) -> str:
     """Drop the failure that was recorded under a placeholder name, such as `cluster="unknown"`.
 
     Only a snapshot shows the cluster's name, so earlier failures get a placeholder. A success has the real name, and
     does not overwrite them: their alert would never end.
     """
-    is_also_a_real_name = placeholder in clusters_with_success(previous)
-    if is_also_a_real_name:
-        return previous
-    return prometheus.merge(previous, "", without=_failure_series(placeholder, new.copies))
+    if (placeholder.name, placeholder.ca_sha256[:CA_CHARACTERS]) in clusters_with_success(previous):
+        return previous  # it is also a real name
+    failure = Metrics(
+        cluster=placeholder.name,
+        ca_sha256=placeholder.ca_sha256,
+        attempt_at=0.0,
+        attempt_ok=False,
+        copies=tuple(CopyMetrics(destination=copy.destination, ok=False) for copy in new.copies),
+    )
+    return prometheus.merge(previous, "", without=series_in(render(failure)))
 
 
-def _failure_series(cluster: str, copies: Iterable[CopyMetrics]) -> set[str]:
-    """Return the series, without their values, that a failed attempt to make these copies writes."""
-    failed_copies = tuple(CopyMetrics(destination=copy.destination, ok=False) for copy in copies)
-    failure = Metrics(cluster=cluster, attempt_at=0.0, attempt_ok=False, copies=failed_copies)
-    return series_in(render(failure))
-
-
-def update(path: Path, new: Metrics, *, placeholder: str = "") -> None:
+def update(
+    path: Path, new: Metrics, *, placeholder: ClusterKey | None = None, former_cas: Collection[str] = ()
+) -> None:
     """Merge `new` into the file at `path`. A file that cannot be read is replaced.
 
-    `placeholder` is the cluster's label in attempts that failed before its name was known.
+    `placeholder` has the cluster's labels in attempts that failed before its name was known.
     """
     with locked_for_update(path):
         try:
@@ -182,8 +201,9 @@ def update(path: Path, new: Metrics, *, placeholder: str = "") -> None:
         except OSError:
             previous = ""
         if placeholder and new.attempt_ok:
-            previous = _without_placeholder_failure(previous, placeholder, new)
-        write(path, merge(previous, new))
+            for ca_sha256 in {"", placeholder.ca_sha256, *former_cas}:
+                previous = _without_placeholder_failure(previous, ClusterKey(placeholder.name, ca_sha256), new)
+        write(path, merge(_with_current_ca(previous, new, former_cas), new))
 
 
 def write(path: Path, text: str) -> None:

@@ -1,4 +1,4 @@
-"""Monitor backups: write the metrics file, and check the age of the newest snapshot.
+"""Write the result of a backup, or of its resume, to the metrics file.
 
 The file is for node_exporter's textfile collector. Its values come from the snapshot's `Record`, the metadata that is
 stored next to each copy.
@@ -7,27 +7,29 @@ stored next to each copy.
 from __future__ import annotations
 
 import contextlib
-import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
 
+from orchestrator.cluster.ca_history import former_cas
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.etcd.backup import metrics
 from orchestrator.engine import journal, runs
 from orchestrator.engine.stopping import interrupted_by_sigterm
-from orchestrator.errors import OrchestratorError, StoreError
-from orchestrator.maintenance.backup_store.catalogue import Catalogue, all_copies
-from orchestrator.maintenance.backup_store.records import Record
-from orchestrator.maintenance.backup_store.retention import format_age
+from orchestrator.errors import BackupError, OrchestratorError, StoreError
+from orchestrator.maintenance.backup_store.catalogue import StoredSnapshot
+from orchestrator.maintenance.backup_store.clusters import ClusterKey, key_of
 from orchestrator.maintenance.backups import command as backups
 from orchestrator.maintenance.backups.plan import KIND as BACKUP_KIND
 from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS
-from orchestrator.maintenance.backups.steps import StoreSnapshot, has_reported_problem
-from orchestrator.text import elapsed
+from orchestrator.maintenance.backups.resumed import why_not_successful
+from orchestrator.maintenance.backups.steps import StoreSnapshot
+
+if TYPE_CHECKING:
+    from orchestrator.kube.session import Session
 
 T = TypeVar("T")
 
@@ -50,28 +52,33 @@ class Attempt:
 def resume(app: Connection, name: str, resume_run: Callable[[str], T]) -> T:
     """Resume a run with `resume_run`. If it is a backup that was started with a metrics file, write the result there.
 
-    If the run cannot be resumed at all, the file stays as it is.
+    If the run cannot be resumed at all, the file stays as it is. A backup that has finished, but with a failed drill or
+    an old snapshot, raises BackupError.
     """
     journalled = journal.read(runs.directory(runs.resolve(name)))
     plan = journalled.plan
     path = journalled.meta.get(runs.METRICS)
-    is_finished_or_undone = journalled.ended
-    if plan.kind != BACKUP_KIND or is_finished_or_undone or not path:
-        return resume_run(journalled.run)
-    urls = next(plan.steps_of(StoreSnapshot.Params)).params.destinations
-    attempt = Attempt(Path(path), urls, journalled.started, plan.nodes()[0])
+    attempt = None
+    if path and plan.kind == BACKUP_KIND and not journalled.ended:
+        urls = next(plan.steps_of(StoreSnapshot.Params)).params.destinations
+        attempt = Attempt(Path(path), urls, journalled.started, plan.nodes()[0])
     try:
         with interrupted_by_sigterm():  # so that the metrics record the failure
             outcome = resume_run(journalled.run)
-    except KeyboardInterrupt as err:
-        write_failure(app, attempt, err, run=journalled.run)
+    except (KeyboardInterrupt, OrchestratorError) as err:
+        was_resumed = isinstance(err, KeyboardInterrupt) or bool(err.run)  # only then does an error have the run's ID
+        if attempt and was_resumed:
+            write_failure(app, attempt, err, run=journalled.run)
         raise
-    except OrchestratorError as err:
-        was_resumed = bool(err.run)  # an error only has the ID of a run that had started
-        if was_resumed:
-            write_failure(app, attempt, err)
-        raise
-    write_metrics(app, attempt, journalled.run, failed=has_reported_problem(journalled))
+    finished = journal.read(runs.directory(journalled.run))
+    problem = why_not_successful(finished) if finished.state == "finished" else ""
+    if attempt:
+        write_metrics(app, attempt, journalled.run, failed=bool(problem))
+    if problem:
+        raise BackupError(
+            f"run {journalled.run} has finished, and its snapshot is stored, but {problem}",
+            remedy="run the backup again, to take a new snapshot",
+        )
     return outcome
 
 
@@ -89,17 +96,20 @@ def write_failure(app: Connection, attempt: Attempt, err: BaseException, *, run:
 
 def write_metrics(app: Connection, attempt: Attempt, run: str, *, failed: bool = False) -> None:
     """Write the result of a backup into its metrics file, based on what the destinations contain."""
-    stored = _records_by_destination(app, attempt, run) if run else {}  # a backup may fail before it starts a run
-    stored_everywhere = bool(stored) and len(stored) == len(attempt.destinations)
+    stored = _copies_by_destination(app, attempt, run) if run else {}  # a backup may fail before it starts a run
+    is_good_everywhere = len(stored) == len(attempt.destinations) and all(copy.is_good for copy in stored.values())
     now = app.clock.wall()
-    record = next(iter(stored.values()), None)
+    record = next((copy.record for copy in stored.values()), None)
+    session = app.session_without_login()
+    cluster = key_of(record) if record else _cluster_of_failure(app, attempt.path, session)
     new = metrics.Metrics(
-        cluster=record.cluster if record else _cluster_of(attempt.path, app),
+        cluster=cluster.name,
+        ca_sha256=cluster.ca_sha256,
         attempt_at=now,
-        attempt_ok=stored_everywhere and not failed,
+        attempt_ok=is_good_everywhere and not failed,
         copies=tuple(_copy_metrics(url, stored.get(url)) for url in attempt.destinations),
     )
-    if record and stored_everywhere:
+    if record and is_good_everywhere:
         new = replace(
             new,
             success_at=record.at,
@@ -112,61 +122,45 @@ def write_metrics(app: Connection, attempt: Attempt, run: str, *, failed: bool =
         )
     if record and record.drill:
         new = replace(new, drill_at=record.drill.at, drill_ok=record.drill.ok)
-    metrics.update(attempt.path, new, placeholder=_placeholder(app))
+    former = former_cas(session) if session and record else ()
+    metrics.update(attempt.path, new, placeholder=_placeholder(app, session), former_cas=former)
 
 
-def _records_by_destination(app: Connection, attempt: Attempt, run: str) -> dict[str, Record]:
-    """Return the record of the run's snapshot from each readable destination that has it."""
-    records = {}
+def _copies_by_destination(app: Connection, attempt: Attempt, run: str) -> dict[str, StoredSnapshot]:
+    """Return the run's snapshot from each readable destination that has it."""
+    copies = {}
     for url in attempt.destinations:
         with contextlib.suppress(*DESTINATION_ERRORS):
-            records[url] = backups.result_of_run(app, [url], run, attempt.node).record
-    return records
+            copies[url] = backups.result_of_run(app, [url], run, attempt.node).copies[0]
+    return copies
 
 
-def _copy_metrics(url: str, record: Record | None) -> metrics.CopyMetrics:
-    if record is None:
+def _copy_metrics(url: str, copy: StoredSnapshot | None) -> metrics.CopyMetrics:
+    if copy is None:
         return metrics.CopyMetrics(destination=url, ok=False)
-    return metrics.CopyMetrics(destination=url, ok=True, success_at=record.at)
+    return metrics.CopyMetrics(destination=url, ok=True, success_at=copy.record.at if copy.is_good else None)
 
 
-def _cluster_of(path: Path, app: Connection) -> str:
-    """Guess the cluster's name, which a failed backup does not know: reuse the file's, if it has exactly one."""
+def _cluster_of_failure(app: Connection, path: Path, session: Session | None) -> ClusterKey:
+    """Find in the metrics file the labels of a cluster whose backup failed before it had a snapshot."""
+    placeholder = _placeholder(app, session)
     try:
-        succeeded = metrics.clusters_with_success(path.read_text(errors="replace"))
+        known = metrics.clusters_with_success(path.read_text(errors="replace"))
     except OSError:
-        succeeded = ()
-    return succeeded[0] if len(succeeded) == 1 else _placeholder(app)
+        return placeholder
+    with_same_ca = [key for key in known if key.ca_sha256 and placeholder.ca_sha256.startswith(key.ca_sha256)]
+    if with_same_ca:
+        return with_same_ca[0] if len(with_same_ca) == 1 else placeholder
+    if len(known) != 1:
+        return placeholder
+    if session is None or not known[0].ca_sha256:
+        return known[0]
+    # The kubeconfig has another CA behind a proxy, or after a replacement.
+    earlier = runs.journals_of(BACKUP_KIND, session.server)
+    has_written_it = any(run.state == "finished" and run.meta.get(runs.METRICS) == str(path) for run in earlier)
+    return known[0] if has_written_it else placeholder
 
 
-def _placeholder(app: Connection) -> str:
-    """Return the label of a cluster whose name no snapshot has shown yet."""
-    return app.settings.context or "unknown"
-
-
-def age_problem(catalogues: Sequence[Catalogue], max_age_s: float, now: float) -> str:
-    """Return "" if each destination has a good snapshot that is newer than `max_age_s`, or else the problems."""
-    groups: dict[str, list[Catalogue]] = {}
-    for catalogue in catalogues:
-        groups.setdefault(_destination_of_backup(catalogue.url), []).append(catalogue)
-    if len(groups) < 2:
-        return _age_problem(catalogues, max_age_s, now)
-    problems = {destination: _age_problem(group, max_age_s, now) for destination, group in groups.items()}
-    return "\n".join(f"{destination}: {problem}" for destination, problem in problems.items() if problem)
-
-
-def _destination_of_backup(url: str) -> str:
-    """Treat the same directory on several nodes as one: `--to node:/DIR` stores each snapshot on only one of them."""
-    return re.sub(r"^[^/:]+:(?=/[^/])", "node:", url)
-
-
-def _age_problem(catalogues: Sequence[Catalogue], max_age_s: float, now: float) -> str:
-    # A time in the future comes from a wrong clock, and says nothing about the age.
-    copies = [copy for copy in all_copies(catalogues) if copy.record.at <= now]
-    newest = max((copy.record.at for copy in copies if copy.is_good), default=None)
-    if newest is None:
-        return "all snapshots are damaged, or failed their drill" if copies else "no complete snapshot found"
-    if now - newest <= max_age_s:
-        return ""
-    what = "good snapshot" if any(copy.record.at > newest for copy in copies) else "snapshot"
-    return f"the newest {what} is {elapsed(now - newest)} old, but --max-age is {format_age(max_age_s)}"
+def _placeholder(app: Connection, session: Session | None) -> ClusterKey:
+    """Return the labels of a cluster whose name no snapshot has shown yet."""
+    return ClusterKey(app.settings.context or "unknown", session.ca_sha256 if session else "")

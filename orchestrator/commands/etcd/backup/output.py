@@ -21,12 +21,11 @@ from orchestrator.maintenance.backups.repository import default_directory
 from orchestrator.maintenance.backups.verify import Copy
 from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 from orchestrator.output.bodies import build, iso
+from orchestrator.output.prometheus import CA_CHARACTERS
 from orchestrator.output.schema import Document, Shape
 from orchestrator.output.text import bullets, columns, count, short_duration
 from orchestrator.text import size
 
-#: The number of characters of a CA's checksum in the table.
-_CA_CHARACTERS = 8
 #: The number of prefixes in the table.
 _MAX_PREFIXES = 12
 
@@ -38,8 +37,8 @@ class PlaceShape(Shape):
     """A destination that has a snapshot."""
 
     url: str  # The destination.
-    #: How the files differ from the record: one is missing or has the wrong size. Empty if they do not. Only `etcd
-    #: verify` reads the contents.
+    #: Why the copy is unusable: a file is missing, has the wrong size, or did not match its checksum when it was last
+    #: read. Empty if it is usable.
     wrong: str
     verified: str  # When the copy was last read completely.
 
@@ -233,7 +232,7 @@ def _row(
     return (
         record.name,
         short_duration(now - record.at),
-        record.ca_sha256[:_CA_CHARACTERS] or "-",
+        record.ca_sha256[:CA_CHARACTERS] or "-",
         size(record.size_bytes),
         record.etcd,
         record.reason,
@@ -241,8 +240,14 @@ def _row(
         "yes" if record.pin else "-",
         short_duration(now - _verified_at(copies)),
         drill,
-        ", ".join(f"{numbers[url]}{' (DAMAGED)' if copy.problem else ''}" for url, copy in copies.items()),
+        ", ".join(numbers[url] + _mark(copy) for url, copy in copies.items()),
     )
+
+
+def _mark(copy: StoredSnapshot) -> str:
+    if copy.download_error:
+        return " (UNREADABLE)"
+    return "" if copy.is_intact else " (DAMAGED)"
 
 
 def _foreign_row(file: StoreEntry, number: str, now: float) -> tuple[str, ...]:

@@ -65,12 +65,13 @@ def drill(
         test_restore = _drill_with_api_server if api_server else compare_keys
         result = test_restore(location.connect(app), verified, location)
     finished_at = repository.now()
-    if verified.stored:  # a snapshot that was passed as a file has no stored record to update
+    if verified.stored and not result.inconclusive:  # a snapshot that was passed as a file has no stored record
         outcome = Drill(at=finished_at, ok=result.ok, where=result.where, text=summary(result))
         _, failures = repository.rewrite(verified.stored.record, drill=outcome)
         for url, err in failures:
             say(f"cannot save the result in the record at {url}: {err}")
-    if metrics_file:
+    # A backup whose Secrets cannot be decrypted needs an alert, although another key might still open it.
+    if metrics_file and (not result.inconclusive or results.only_decryption_failed(result)):
         _write_metrics(metrics_file, verified.record, finished_at, ok=result.ok)
     full_name = verified.stored.record.name if verified.stored else name  # `name` may be `last`, or a prefix
     return replace(result, snapshot=full_name)
@@ -91,7 +92,7 @@ def _write_metrics(path: Path, record: Record | None, at: float, *, ok: bool) ->
     if record is None:
         terminal.say(f"warning: {path} was not updated: found no record that identifies the snapshot's cluster")
         return
-    metrics.update(path, metrics.Metrics(cluster=record.cluster, drill_at=at, drill_ok=ok))
+    metrics.update(path, metrics.Metrics(cluster=record.cluster, ca_sha256=record.ca_sha256, drill_at=at, drill_ok=ok))
 
 
 def try_restore(app: Connection, path: Path, expected: Snapshot, node: str, *, has_checksum: bool) -> None:
@@ -119,8 +120,11 @@ def _drill_with_api_server(host: Host, verified: VerifiedSnapshot, location: ser
 
 def raise_if_failed(result: DrillResult) -> None:
     """Raise BackupError if the drill failed."""
-    if not result.ok:
-        hint = "this snapshot may not be restorable: take a new one, and run the drill again"
-        if results.only_decryption_failed(result):
-            hint = f"some objects are encrypted at rest: {results.ENCRYPTION_HINT}"
-        raise BackupError(f"{result.snapshot}: the drill on {result.where} failed: {summary(result)}", remedy=hint)
+    if result.ok:
+        return
+    outcome, hint = "failed", "this snapshot may not be restorable: take a new one, and run the drill again"
+    if results.only_decryption_failed(result):
+        hint = f"some objects are encrypted at rest: {results.ENCRYPTION_HINT}"
+    elif result.inconclusive:
+        outcome, hint = "could not run", f"{results.inconclusive_hint(result)}, and try again"
+    raise BackupError(f"{result.snapshot}: the drill on {result.where} {outcome}: {summary(result)}", remedy=hint)

@@ -6,6 +6,7 @@ came from: the snapshot's record stores that member's hash of the keys. `DrillRe
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
@@ -47,8 +48,20 @@ _STAGES = {
     _ENCRYPTION_STAGE: "reading the encryption keys",
     "server": "kube-apiserver",
 }
+#: The exit codes after STAGE that mean that the process did not fail by itself. The OOM killer leaves no message.
+_INTERRUPTIONS = {"0": "etcd did not respond in time", "137": "killed, perhaps for lack of memory", "143": "terminated"}
 #: The output of these stages is a log that may end with a stack trace.
 _ETCD_STAGES = frozenset({"restore", "start"})
+#: Errors that come from the machine or the binaries, not from the snapshot.
+#: Source: errno(3) as Go and the shells print it; etcd `pkg/flags`; Go's `flag` and cobra; systemd-run(1).
+_FAULT_OF_THE_HOST = re.compile(
+    r"no space left|disk quota exceeded|file too large|cannot allocate memory|out of memory|permission denied"
+    r"|operation not permitted|read-only file system|input/output error|too many open files|exec format error"
+    r"|resource temporarily unavailable|no such file or directory|: not found|address already in use"
+    r"|conflicting environment variable|unknown (flag|command)|flag provided but not defined"
+    r"|failed to (start transient|connect to bus)",
+    re.IGNORECASE,
+)
 
 
 def compare(name: str, node: str, output: str, expected: Snapshot, record: Record | None) -> DrillResult:
@@ -60,6 +73,9 @@ def compare(name: str, node: str, output: str, expected: Snapshot, record: Recor
     _refuse_old_etcd(restored.version, expected.storage or DEFAULT_STORAGE_VERSION, where)
     if failure := _script_failure(parts):
         problems = [failure]
+        inconclusive = not _has_rejected_snapshot(parts)
+    elif inconclusive := "all" not in restored.key_counts or not restored.revision:
+        problems = [f"the keys could not be counted: {_quoted_errors(parts)}"]
     else:
         problems = _differences(restored, expected) + _hash_mismatch(restored, expected.revision, record)
     return build(
@@ -69,6 +85,7 @@ def compare(name: str, node: str, output: str, expected: Snapshot, record: Recor
         etcd_version=restored.version,
         ok=not problems,
         wrong=problems,
+        inconclusive=inconclusive,
         restore_s=seconds_between(parts, "began", "restored"),
         start_s=seconds_between(parts, "restored", "started"),
         revision=restored.revision,
@@ -94,6 +111,20 @@ def _script_failure(parts: Sections) -> str:
     if failed := [section for section in parts.get("failed", ()) if section.fields[0] != _ENCRYPTION_STAGE]:
         return describe_failure(failed[0])
     return "" if "ended" in parts else "the script did not finish"
+
+
+def _has_rejected_snapshot(parts: Sections) -> bool:
+    """Whether etcd or its restore tool has exited with an error of its own, for which the machine is not to blame."""
+    if "failed" not in parts:
+        return False
+    failed = parts["failed"][0]
+    has_exited_by_itself = failed.fields[0] in _ETCD_STAGES and failed.fields[-1] not in _INTERRUPTIONS
+    return has_exited_by_itself and bool(failed.text.strip()) and not _FAULT_OF_THE_HOST.search(failed.text)
+
+
+def _quoted_errors(parts: Sections) -> str:
+    errors = [end_of_output(section) for section in parts.get("errors", ())]
+    return "; ".join(filter(None, errors)) or "etcdctl printed nothing"
 
 
 def _hash_mismatch(restored: RestoredEtcd, revision: int, record: Record | None) -> list[str]:
@@ -133,8 +164,6 @@ def _differences(restored: RestoredEtcd, expected: Snapshot) -> list[str]:
     for prefix, count in restored.key_counts.items():
         if count != wanted[prefix]:
             problems.append(f"{prefix}: {count} keys, but {wanted[prefix]} in the snapshot")
-    if "all" not in restored.key_counts:
-        problems.append("the keys could not be counted")
     return problems
 
 
@@ -160,6 +189,8 @@ def describe_failure(section: Section) -> str:
     """Return the stage that failed, and why."""
     stage = section.fields[0]
     why = crash_message(section.text) if stage in _ETCD_STAGES else end_of_output(section)
+    if interruption := _INTERRUPTIONS.get(section.fields[-1]):
+        why = f"{interruption}: {why}" if why else interruption
     return f"{_STAGES[stage]} failed: {why}"
 
 
@@ -181,7 +212,7 @@ def add_api_server(result: DrillResult, output: str, kinds: Sequence[Kind]) -> D
         return result
     reads = parse_api_server(sections(output))
     if reads is None:
-        return replace(result, wrong=["the API server did not finish"], ok=False)
+        return replace(result, wrong=["the API server did not finish"], ok=False, inconclusive=True)
     expected = objects_by_resource(kinds)
     # These resources cannot be read on a temporary server, but they are not damaged.
     skipped = {name: "their API is not served" for name in expected if name not in reads.served_resources}
@@ -202,7 +233,8 @@ def add_api_server(result: DrillResult, output: str, kinds: Sequence[Kind]) -> D
         counts=reads.counts,
         unread={name: f"{why} ({expected[name]} in the snapshot)" for name, why in skipped.items()},
     )
-    return replace(result, wrong=problems, ok=not problems, api_server=server)
+    result = replace(result, wrong=problems, ok=not problems, api_server=server)
+    return replace(result, inconclusive=only_decryption_failed(result))
 
 
 def _missing_objects(counts: Mapping[str, int], kinds: Sequence[Kind]) -> list[str]:
@@ -218,6 +250,10 @@ def _missing_objects(counts: Mapping[str, int], kinds: Sequence[Kind]) -> list[s
 def only_decryption_failed(result: DrillResult) -> bool:
     """Whether the only problem is that the API server could not decrypt objects."""
     return bool(result.wrong) and all(_CANNOT_DECRYPT in text for text in result.wrong)
+
+
+def inconclusive_hint(result: DrillResult) -> str:
+    return f"this says nothing about the snapshot; fix the cause on {result.where}"
 
 
 def summary(result: DrillResult) -> str:

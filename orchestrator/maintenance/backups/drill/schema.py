@@ -29,6 +29,9 @@ class DrillResult(Document):
     etcd_version: str  # The version of the temporary etcd.
     ok: bool  # Whether the test restore succeeded.
     wrong: list[str]  # The problems found. Free text.
+    #: Whether it failed for a reason other than the snapshot, such as a full disk or a missing encryption key. The
+    #: snapshot is then not marked.
+    inconclusive: bool
     restore_s: float  # Seconds that the restore took.
     start_s: float  # Seconds until the restored etcd responded.
     revision: int  # The revision of the restored etcd. 0 if it did not start.

@@ -15,7 +15,7 @@ from orchestrator.engine.plan import Decision, Done, History, Needed, Step, Step
 from orchestrator.errors import OrchestratorError
 from orchestrator.maintenance.backup_store.records import Drill
 from orchestrator.maintenance.backups.drill.compare_keys import compare_keys
-from orchestrator.maintenance.backups.drill.results import summary
+from orchestrator.maintenance.backups.drill.results import inconclusive_hint, summary
 from orchestrator.maintenance.backups.drill.temporary_server import ServerLocation
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
 from orchestrator.maintenance.backups.snapshot_steps import read_record, staged_snapshot, write_record
@@ -59,12 +59,15 @@ class DrillSnapshot(Converge):
             text = summary(result)
             ok = result.ok
             remedy = f"check etcd's health: {suggest.orchestrator('etcd status')}"
-            drill = Drill(at=self.clock.wall(), ok=ok, where=step.node, text=text)
+            if result.inconclusive:
+                remedy = inconclusive_hint(result)
+            else:
+                drill = Drill(at=self.clock.wall(), ok=ok, where=step.node, text=text)
         except OrchestratorError as err:  # the drill could not run, so the record must not mark the snapshot as bad
             text = str(err)
             ok = False
             remedy = err.remedy
         if not ok:
-            save_problem(path, f"the drill on {step.node} failed: {text}", remedy)
+            save_problem(path, f"the drill on {step.node} {'failed' if drill else 'could not run'}: {text}", remedy)
         write_record(path, msgspec.structs.replace(record, drill=drill))
         run.emit("etcd.drilled", level="info" if ok else "warning", ok=ok, result=text)

@@ -3,6 +3,7 @@
 # only root can enter. It has the lowest priority, and a memory limit in proportion to the database. etcd exits with the
 # shell, even if the shell is killed. The next drill then removes the directory, because nobody holds its lock. The
 # shell gets SIGPIPE if the client is gone.
+# A failed stage is reported with its exit code, which is 0 for an etcd that runs but does not respond.
 # Source: for URLs `unix://HOST:PORT`, etcd listens on Unix sockets of that name in its working directory.
 # Source: `etcdutl snapshot restore` checks the checksum of the snapshot.
 # Source: etcd 3.5 waits for its election timeout, one second by default, even as the only member.
@@ -55,7 +56,7 @@ heading began; clock | body
 nice -n 19 ./etcdutl snapshot restore snapshot.db --data-dir data --name drill \
   --initial-cluster drill=http://127.0.0.1:2 \
   --initial-advertise-peer-urls http://127.0.0.1:2 --initial-cluster-token "drill-$$" $skip > restore.log 2>&1 ||
-  { heading failed restore; tail -n 99 restore.log | body; exit 0; }
+  { heading failed restore $?; tail -n 99 restore.log | body; exit 0; }
 rm -f snapshot.db
 heading restored; clock | body
 
@@ -69,7 +70,8 @@ n=0
 until ask_copy --command-timeout=1s endpoint health > health.log 2>&1; do
   n=$((n + 1))
   if [ "$n" -ge 240 ] || ! kill -0 "$etcd" 2> /dev/null; then
-    heading failed start
+    kill -0 "$etcd" 2> /dev/null || wait "$etcd"
+    heading failed start $?
     if [ -s log ]; then tail -n 99 log; else tail -n 99 health.log; fi | body
     exit 0
   fi

@@ -81,7 +81,7 @@ def test_hosts_and_files_that_cannot_be_read_are_in_the_exit_code_and_the_metric
 
     metrics = (tmp_path / "m.prom").read_text()
     assert "node-1: no connection" in said.err
-    assert 'orchestrator_certificates_unread{context="prod"} 2\n' in metrics
+    assert f'orchestrator_certificates_unread{{context="prod",ca="{cluster.ca_sha256[:8]}"}} 2\n' in metrics
     expires = cluster.machines["cp-1"].pki.certificates(SERVER)[0].expires
     assert f'node="cp-1",path="{SERVER}",subject="kube-apiserver",rotates="false"}} {expires:.0f}\n' in metrics
 

@@ -178,8 +178,8 @@ def test_an_upgrade_that_was_refused_is_in_its_metrics_file(blocked, tmp_path):
     blocked("apply", "--metrics-file", str(tmp_path / "runs.prom"))
 
     text = (tmp_path / "runs.prom").read_text()
-    assert 'orchestrator_run_exit_code{command="upgrade apply",context="c"} 20\n' in text
-    assert 'orchestrator_run_success{command="upgrade apply",context="c"} 0\n' in text
+    assert re.search(r'orchestrator_run_exit_code\{command="upgrade apply",context="c",ca="\w{8}"\} 20\n', text)
+    assert re.search(r'orchestrator_run_success\{command="upgrade apply",context="c",ca="\w{8}"\} 0\n', text)
 
 
 def test_flags_reach_the_plan(blocked, apps):

@@ -39,6 +39,7 @@ from orchestrator.maintenance.backup_store import retention
 from orchestrator.maintenance.backups import command as backups
 from orchestrator.maintenance.backups import repository as library
 from orchestrator.maintenance.backups.consistency import check_hashes
+from orchestrator.maintenance.backups.max_age import check_age
 from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.backups.recovery_set import DEFAULT_PKI
 from orchestrator.maintenance.backups.verify import Copy, verify
@@ -805,6 +806,13 @@ def test_only_the_snapshots_of_one_cluster_are_listed_when_it_is_named(desk):
     assert [h.record.name for h in found.snapshots] == [mine.name]
 
 
+def age_problem(desk):
+    desk.app.session_without_login = lambda: None
+    repository = desk.library()
+    found, _ = repository.catalogues()
+    return "".join(check_age(desk.app, repository, found, 26 * HOUR_S, download=False).problems)
+
+
 @pytest.mark.parametrize(
     ("ages_s", "says"),
     [
@@ -817,24 +825,21 @@ def test_age_of_the_newest_snapshot(desk, ages_s, says):
     for age_s in ages_s:
         hold(desk, age_s)
 
-    found, _ = desk.library().catalogues()
-    assert monitoring.age_problem(found, 26 * HOUR_S, desk.clock.wall()) == says
+    assert age_problem(desk) == says
 
 
 def test_damaged_snapshot_does_not_count_as_the_newest(desk):
     hold(desk, 30 * HOUR_S)
     (desk.world.destination("a") / hold(desk, HOUR_S).data.file).write_bytes(b"")
 
-    found, _ = desk.library().catalogues()
-    assert " 30h " in monitoring.age_problem(found, 26 * HOUR_S, desk.clock.wall())
+    assert " 30h " in age_problem(desk)
 
 
 def test_future_snapshot_does_not_count_as_the_newest(desk):
     hold(desk, 30 * HOUR_S)
     hold(desk, -40 * DAY_S)
 
-    found, _ = desk.library().catalogues()
-    assert monitoring.age_problem(found, 26 * HOUR_S, desk.clock.wall()) != ""
+    assert age_problem(desk) != ""
 
 
 # ---- verify ------------------------------------------------------------------------------------------------------
@@ -1310,7 +1315,8 @@ def test_resuming_without_a_complete_recovery_set_is_not_a_success(desk, fault, 
     with pytest.raises(error, match="the snapshot is stored, but"):
         desk.take(recipients=(recipient,), with_recovery_set=True)
 
-    monitoring.resume(desk.app, "last", desk.app.resume)
+    with pytest.raises(BackupError, match="has finished, and its snapshot is stored, but"):
+        monitoring.resume(desk.app, "last", desk.app.resume)
 
     [found] = read_metrics(desk).values()
     assert (found.attempt_ok, found.success_at is None) == (False, False)

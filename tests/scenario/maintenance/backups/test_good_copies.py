@@ -1,13 +1,19 @@
 """Retention, `last`, `etcd list` and `--max-age` agree about which copies are good."""
 
+import json
 from dataclasses import replace
 
 import pytest
+from pyrage import x25519
 
-from orchestrator.commands.etcd.backup.monitoring import age_problem
+from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.engine import runs
+from orchestrator.engine.events import NullSink
 from orchestrator.maintenance.backup_store import catalogue
+from orchestrator.maintenance.backups.max_age import check_age
+from orchestrator.maintenance.backups.repository import Repository
 from tests.fakes.crash import Life
+from tests.fakes.metrics_file import read_backups
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 
 pytestmark = pytest.mark.slow
@@ -129,7 +135,9 @@ def test_max_age_accepts_snapshots_that_move_between_nodes(cluster, urls, passes
     stores = (cluster.site.destination(directory, "", Life()) for directory in ("./old", "./new"))
     listings = [replace(catalogue.read(store), url=url) for store, url in zip(stores, urls, strict=True)]
 
-    assert (age_problem(listings, 3600, cluster.site.wall()) == "") is passes
+    app = cluster.app()(ConnectionSettings(), NullSink())
+
+    assert (check_age(app, Repository(app, ()), listings, 3600, download=False).problems == []) is passes
 
 
 @pytest.mark.parametrize("pruning", ["backup --to ./a", "prune --from ./a"])
@@ -201,7 +209,7 @@ def test_playbook_does_not_continue_past_a_failed_drill(cluster):
     faults["drill"] = "loses"
     failed = cluster.run("play p.yaml --yes", code=None).code
     [first] = (run.id for run in runs.listing() if run.id.startswith("backup"))
-    for line, code in (("resume play", failed), (f"resume {first}", 0), ("resume play", failed)):
+    for line, code in (("resume play", failed), (f"resume {first}", FAILED), ("resume play", failed)):
         cluster.site.pass_time(60)
         cluster.run(line, code=code)
     assert not cluster.site.nodes["node-1"].unschedulable
@@ -210,3 +218,83 @@ def test_playbook_does_not_continue_past_a_failed_drill(cluster):
     cluster.site.pass_days(1)
     cluster.run("resume play")
     assert cluster.site.nodes["node-1"].unschedulable
+
+
+def test_max_age_finds_a_flipped_bit_without_the_private_key(cluster):
+    for _ in range(2):
+        back_up(cluster, f"--to ./a --recipient {x25519.Identity.generate().to_public()}", days=0.01)
+    flip_a_bit(snapshots(cluster)[-1])
+    cluster.run("etcd list --from ./a --max-age 12h --no-download")
+
+    found = cluster.run("etcd list --from ./a --max-age 12h", code=FAILED)
+
+    assert "DAMAGED" in found.out
+    assert "DAMAGED" in cluster.run("etcd list --from ./a --max-age 12h").out  # the older one is recent enough
+
+
+@pytest.mark.parametrize("flags", ["-q", "--dry-run"])
+def test_prune_checks_the_snapshot_that_it_keeps(cluster, flags):
+    intact, damaged = damage_the_newer_of_two(cluster)
+
+    said = cluster.run(f"etcd prune --from ./a --keep last=1 {flags}").err
+
+    assert intact.exists()
+    assert damaged.name in said
+    assert ("DAMAGED" in cluster.run("etcd list --from ./a").out) is (flags == "-q")
+
+
+def test_last_and_status_skip_a_snapshot_that_failed_its_drill(cluster):
+    back_up(cluster, "")
+    [good] = cluster.site.kept.glob("*.db*")
+    cluster.site.machines["cp-1"].faults["drill"] = "loses"
+    back_up(cluster, "--drill", code=FAILED)
+
+    said = " ".join(cluster.run("etcd restore last --dry-run", code=WOULD_CHANGE).err.split())
+
+    assert f"`last` is {name_of(good)}" in said
+    assert json.loads(cluster.run("status -o json").out)["backup"]["name"] == name_of(good)
+
+
+def test_last_takes_a_snapshot_from_the_future_if_there_is_no_other(cluster):
+    back_up(cluster, "--to ./a")
+    cluster.site.clock.step_wall(-3600)
+
+    cluster.run("etcd verify last --from ./a")
+
+
+@pytest.mark.parametrize("command", ["drill last --from ./a", "backup --drill --to ./a", "restore last --from ./a -y"])
+def test_drill_that_could_not_run_marks_nothing(cluster, command):
+    back_up(cluster, "--to ./a")
+    cluster.site.machines["cp-1"].faults["drill"] = "disk full"
+    cluster.site.pass_days(0.01)
+
+    said = " ".join(cluster.run(f"etcd {command}", code=FAILED).err.split())
+
+    assert "could not run" in said
+    assert "no space left on device" in said
+    listed = json.loads(cluster.run("etcd list --from ./a -o json").out)
+    assert {snapshot["drill"] for snapshot in listed["snapshots"]} == {None}
+
+
+def test_failed_drill_is_not_the_last_success_in_the_metrics(cluster):
+    back_up(cluster, "--to ./a --metrics-file etcd.prom")
+    [before] = read_backups(cluster.home / "etcd.prom")
+    cluster.site.machines["cp-1"].faults["drill"] = "loses"
+
+    back_up(cluster, "--to ./a --drill --metrics-file etcd.prom", code=FAILED)
+
+    [after] = read_backups(cluster.home / "etcd.prom")
+    assert (after.success_at, after.attempt_ok, after.drill_ok) == (before.success_at, False, False)
+
+
+@pytest.mark.parametrize(("days", "code"), [(0.3, 0), (30, FAILED)])
+def test_resumed_backup_only_succeeds_if_its_snapshot_is_recent(cluster, days, code):
+    (cluster.home / "a").write_text("not a directory")
+    back_up(cluster, "--to ./a --metrics-file etcd.prom", code=FAILED)
+    (cluster.home / "a").unlink()
+    cluster.site.pass_days(days)
+
+    cluster.run("resume backup", code=code)
+
+    assert len(snapshots(cluster)) == 1
+    assert read_backups(cluster.home / "etcd.prom")[0].attempt_ok is (code == 0)

@@ -271,7 +271,7 @@ def test_clusters_with_a_good_backup_are_known_by_name():
     names = ("prod", 'a"b\\c\nd', "a\\nb")
     text = "".join(metrics.render(Metrics(cluster=name, success_at=AT)) for name in names)
 
-    assert metrics.clusters_with_success(text + metrics.render(FAILURE)) == names
+    assert metrics.clusters_with_success(text + metrics.render(FAILURE)) == tuple((name, "") for name in names)
     assert metrics.clusters_with_success("") == ()
 
 
@@ -304,7 +304,7 @@ def test_output_is_valid_for_prometheus_and_round_trips(known):
 
     samples(text)
     assert metrics.merge(text, Metrics(cluster="")) == text
-    assert metrics.clusters_with_success(text) == ((known.cluster,) if known.success_at is not None else ())
+    assert metrics.clusters_with_success(text) == (((known.cluster, ""),) if known.success_at is not None else ())
 
 
 @given(KNOWN, KNOWN)
@@ -391,7 +391,7 @@ def test_names_with_unusual_line_breaks_round_trip(tmp_path):
     metrics.update(path, odd)
     metrics.update(path, msgspec.structs.replace(FAILURE, cluster=odd.cluster))
 
-    assert metrics.clusters_with_success(path.read_bytes().decode()) == (odd.cluster,)
+    assert metrics.clusters_with_success(path.read_bytes().decode()) == ((odd.cluster, ""),)
 
 
 def test_the_metrics_of_runs_in_the_same_file_stay(tmp_path):

@@ -473,7 +473,7 @@ DRILLED = build(
     DrillResult,
     snapshot="prod-x", where="cp-2", etcd_version="3.6.8", ok=True, wrong=[], restore_s=0.31, start_s=0.87,
     revision=4711, hash=0xABC, member_hash=None, incomparable="the member's hash is unknown",
-    counts={"all": 312, "/registry/pods/": 41}, api_server=None,
+    counts={"all": 312, "/registry/pods/": 41}, api_server=None, inconclusive=False,
 )  # fmt: skip
 
 

@@ -156,13 +156,13 @@ PANIC = "\n ".join(["panic: invalid freelist page: 2", "goroutine 1 [running]:",
     ("changes", "said"),
     [
         ({"count all": "2"}, "all: 2 keys, but 3 in the snapshot"),
-        ({"count all": None}, "the keys could not be counted"),
+        ({"count all": None}, "the keys could not be counted: etcdctl printed nothing"),
         ({"count /registry/pods/": "1"}, "/registry/pods/: 1 keys, but 2 in the snapshot"),
         ({"ended": None}, "the script did not finish"),
         ({"failed server": "no\n room"}, "kube-apiserver failed: no room"),
         ({"failed start": FATAL}, "start failed: discovery failed: no space left on device"),
         ({"failed restore": PANIC}, "restore failed: panic: invalid freelist page: 2"),
-        ({"status": None}, f"etcd has revision 0, but the snapshot has {REVISION}"),
+        ({"status": None}, "the keys could not be counted: etcdctl printed nothing"),
     ],
 )
 def test_differences_are_reported(changes, said):
@@ -302,3 +302,35 @@ def test_api_server_that_read_no_objects_fails():
     result = add_api_server(compare("s", "cp-1", etcds(), EXPECTED, None), servers({}), [kind("(other)", "", 3)])
 
     assert not result.ok
+
+
+@pytest.mark.parametrize(
+    ("heading", "log", "inconclusive"),
+    [
+        ("failed restore 1", "Error: expected sha256 [1 2], got [3 4]", False),
+        ("failed start", "panic: freepages: failed to get all reachable pages", False),
+        ("failed restore", "Error: write data/member/snap/db: no space left on device", True),
+        ("failed restore", "nice: './etcdutl': Permission denied", True),
+        ("failed restore", "", True),
+        ("failed start", "Failed to connect to bus: Host is down", True),
+        ("failed start 137", "", True),
+        ("failed start 0", "Error: context deadline exceeded", True),
+        ("failed server", "Error: unable to load server certificate", True),
+    ],
+)
+def test_snapshot_is_only_blamed_if_etcd_rejects_it(heading, log, inconclusive):
+    found = compare("s", "", etcds(ended=None) + f"@@{heading}\n {log}\n", EXPECTED, None)
+
+    assert (found.ok, found.inconclusive) == (False, inconclusive)
+    assert log.rpartition(": ")[2] in summary(found)
+
+
+def test_keys_that_could_not_be_counted_say_nothing_about_the_snapshot():
+    found = compare("s", "", etcds(**{"count all": "", "errors": "Error: context deadline exceeded"}), EXPECTED, None)
+
+    assert found.inconclusive
+    assert "context deadline exceeded" in summary(found)
+
+
+def test_missing_keys_are_the_fault_of_the_snapshot():
+    assert not compare("s", "", etcds(**{"count all": "2"}), EXPECTED, None).inconclusive
