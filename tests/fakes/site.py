@@ -319,11 +319,11 @@ class FakeSite(FakeCluster):
         return snapshot_of(machine.name, data.revision, data.alarms, configuration)
 
     def destination(self, url, node, life):
-        """Return a local directory. One on a node is unavailable while the node is down."""
+        """Return a bucket on loopback, or a local directory. One on a node is unavailable while the node is down."""
         found = _ON_A_NODE.fullmatch(url)
         if found is None:
-            url = open_store(url, resolve_host=None).url
-            return FakeStore(self, life, Path(url), url)
+            store = open_store(url, resolve_host=None)
+            return store if url.startswith("s3://") else FakeStore(self, life, Path(store.url), store.url)
         name = node if found[1] == "node" else found[1]
         directory = self.kept.parent / "hosts" / name / found[2][1:]
         return FakeStore(self, life, directory, url, self.machines[name])
