@@ -142,7 +142,7 @@ SUITES = (
     _on_nodes("power-faults", "cluster_power_data"),
     _on_nodes("certificates", "certificates certificates_field"),
     _on_nodes("certificates-ha", "certificates_full"),
-    _on_nodes("backups", "etcd_backups etcd_tools restored_application"),
+    _on_nodes("backups", "backups_from_cron etcd_backups etcd_tools restored_application"),
     _on_nodes("restore-cases", "etcd_restore etcd_restore_old_ca etcd_restore_preflight"),
     Suite("etcd-newest", _modules("lab", "etcd_backups etcd_restore"), environment=_NEWEST),
     _on_nodes("rehearsals", "rehearsals"),
