@@ -143,17 +143,19 @@ def _read_store(store: ReadOnlyStore) -> ExportCatalogue:
     )
 
 
-def _find(app: Connection, repository: Repository, name: str) -> StoredExport:
-    """Find an export by its name, a prefix of its name, or `last` for the newest complete one of this cluster."""
+def _find(app: Connection, repository: Repository, name: str) -> list[StoredExport]:
+    """Find an export by its name, a prefix of its name, or `last` for the newest complete one of this cluster.
+
+    Return its copies, those that seem to be intact first.
+    """
     catalogue = read(repository)
     if name == "last":
-        last = _find_last(catalogue, cluster_id(app), app.clock.wall(), repository.urls)
-        repository.warn_if_newer_may_exist(last.record.name, [str(failure.error) for failure in catalogue.failed])
-        return last
+        name = _find_last(catalogue, cluster_id(app), app.clock.wall(), repository.urls).record.name
+        repository.warn_if_newer_may_exist(name, [str(failure.error) for failure in catalogue.failed])
     return _find_by_name(catalogue, name, repository.urls)
 
 
-def _find_by_name(catalogue: ExportCatalogue, name: str, urls: Sequence[str]) -> StoredExport:
+def _find_by_name(catalogue: ExportCatalogue, name: str, urls: Sequence[str]) -> list[StoredExport]:
     exact = [export for export in catalogue.exports if export.record.name == name]
     matches = exact or [export for export in catalogue.exports if export.record.name.startswith(name)]
     if not matches:
@@ -161,8 +163,7 @@ def _find_by_name(catalogue: ExportCatalogue, name: str, urls: Sequence[str]) ->
     names = list(dict.fromkeys(export.record.name for export in matches))
     if len(names) > 1:
         raise BadUsage(f"several exports begin with {name!r}", remedy=f"use one of: {', '.join(names[:5])}")
-    intact_copies = [export for export in matches if not export.problem]
-    return intact_copies[0] if intact_copies else matches[0]
+    return sorted(matches, key=lambda export: bool(export.problem))
 
 
 def _find_last(catalogue: ExportCatalogue, cluster_uid: str, now: float, urls: Sequence[str]) -> StoredExport:
@@ -220,7 +221,16 @@ def _fetch(
     app: Connection, name: str, destinations: Sequence[str], identities: Sequence[Path], directory: Path
 ) -> Path:
     repository = Repository(app, destinations)
-    stored = _find(app, repository, name)
+    *copies, last_copy = _find(app, repository, name)
+    for copy in copies:
+        try:
+            return _download(repository, copy, identities, directory)
+        except DESTINATION_ERRORS as err:
+            repository.warn(f"{err}; trying the copy at another destination")
+    return _download(repository, last_copy, identities, directory)
+
+
+def _download(repository: Repository, stored: StoredExport, identities: Sequence[Path], directory: Path) -> Path:
     record = stored.record
     if stored.problem:
         raise SnapshotInvalid(
@@ -235,12 +245,19 @@ def _fetch(
 # ---- retention --------------------------------------------------------------------------------------------------
 
 
-def prune(store: Store, new: ExportRecord, policy: retention.RetentionPolicy, now: float) -> tuple[str, ...]:
-    """Delete partial files, and expired exports with the cluster and options of `new`. Return these exports' names.
+def prune(
+    store: Store, new: ExportRecord, policy: retention.RetentionPolicy, now: float
+) -> tuple[list[str], list[OrchestratorError]]:
+    """Delete partial files, and expired exports with the cluster and options of `new`.
 
+    Return the names of the deleted exports, and the errors: a file that cannot be deleted does not stop the rest.
     An incomplete or damaged export never displaces a complete one.
     """
-    store.tidy(_LEFTOVER_S, now)
+    errors: list[OrchestratorError] = []
+    try:
+        store.tidy(_LEFTOVER_S, now)
+    except DESTINATION_ERRORS as err:
+        errors.append(err)
     exports = [
         export
         for export in _read_store(store).exports
@@ -249,10 +266,15 @@ def prune(store: Store, new: ExportRecord, policy: retention.RetentionPolicy, no
     good = {export.record.name for export in exports if export.record.complete and not export.problem}
     decisions = retention.evaluate([_as_snapshot(export.record) for export in exports], policy, now, good_names=good)
     expired = {result.record.name for result in decisions if not result.keep}
+    deleted = []
     for record in (export.record for export in exports if export.record.name in expired):
-        store.remove(record.data.file)
-        store.remove(record.name + RECORD_SUFFIX)  # last, so that a partly deleted export is deleted later
-    return tuple(sorted(expired))
+        try:
+            store.remove(record.data.file)
+            store.remove(record.name + RECORD_SUFFIX)  # last, so that a partly deleted export is deleted later
+            deleted.append(record.name)
+        except DESTINATION_ERRORS as err:
+            errors.append(err)
+    return deleted, errors
 
 
 def _as_snapshot(record: ExportRecord) -> Record:

@@ -102,7 +102,8 @@ def export(
         result = exports.export(app, options)
     else:
         result, failures = export_to(app, options, to or (), recipients, keep)
-    show(common.output, texts.export_document(result), texts.export(result))
+    is_saved = bool(target or result.destinations)
+    show(common.output, texts.export_document(result), texts.export(result) if is_saved else texts.NOT_STORED)
     if failures:
         first, *others = failures
         for other in others:

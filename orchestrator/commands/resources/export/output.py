@@ -7,6 +7,8 @@ from orchestrator.output.bodies import build
 from orchestrator.output.schema import Document
 from orchestrator.output.text import count
 
+NOT_STORED = "The export was not stored: every destination failed."
+
 
 class ExportResult(Document):
     """The result of `resources export`."""

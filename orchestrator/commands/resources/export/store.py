@@ -46,7 +46,8 @@ def export_to(
     secrets_inside_archive = SecretValues.PLAIN if archive_protects_secrets else options.secrets
     secrets_at_destination = SecretValues.ENCRYPTED if archive_protects_secrets else options.secrets
     policy = retention.parse(keep) if keep else None
-    stores = _open_stores(app, destinations)
+    uploads = _Uploads()
+    stores = _open_stores(app, destinations, uploads)
 
     started_at = app.clock.wall()
     cluster = app.session.choice.cluster
@@ -71,7 +72,7 @@ def export_to(
             recipients=tuple(recipients),
             tool=__version__,
         )
-        uploads = _upload_and_prune(stores, directory / archive_info.file, record, policy)
+        _upload_and_prune(stores, directory / archive_info.file, record, policy, uploads)
 
     result = replace(
         exported,
@@ -83,13 +84,19 @@ def export_to(
     return result, uploads.errors
 
 
-def _open_stores(app: Connection, destinations: Sequence[str]) -> list[tuple[str, Store]]:
-    """Return the URL of each destination, with its directory of exports."""
+def _open_stores(app: Connection, destinations: Sequence[str], uploads: _Uploads) -> list[tuple[str, Store]]:
+    """Return the URL of each destination, with its directory of exports. Add failures to `uploads`."""
     for url in destinations:
         if parse_destination(url).file:
             raise BadUsage(f"--to={url} is a file name for an etcd snapshot", remedy="use a directory or a bucket")
     repository = Repository(app, destinations)
-    return [(url, open_store(repository, url)) for url in repository.urls]
+    stores = []
+    for url in repository.urls:
+        try:
+            stores.append((url, open_store(repository, url)))
+        except DESTINATION_ERRORS as err:
+            uploads.errors.append(err)
+    return stores
 
 
 def _encrypt_or_measure(archive: Path, recipients: Sequence[str]) -> Part:
@@ -101,19 +108,23 @@ def _encrypt_or_measure(archive: Path, recipients: Sequence[str]) -> Part:
 
 
 def _upload_and_prune(
-    stores: Sequence[tuple[str, Store]], path: Path, record: ExportRecord, policy: retention.RetentionPolicy | None
-) -> _Uploads:
+    stores: Sequence[tuple[str, Store]],
+    path: Path,
+    record: ExportRecord,
+    policy: retention.RetentionPolicy | None,
+    uploads: _Uploads,
+) -> None:
     """Try every destination, even if one fails. Old exports are only deleted where the new one has arrived."""
-    uploads = _Uploads()
     for url, store in stores:
         try:
             _upload(store, path, record)
             uploads.successful_urls.append(url)
             if policy:
-                uploads.pruned_exports.update(prune(store, record, policy, now=record.at))
+                deleted, errors = prune(store, record, policy, now=record.at)
+                uploads.pruned_exports.update(deleted)
+                uploads.errors += errors
         except DESTINATION_ERRORS as err:
             uploads.errors.append(err)
-    return uploads
 
 
 def _upload(store: Store, path: Path, record: ExportRecord) -> None:

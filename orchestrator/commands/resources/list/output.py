@@ -46,11 +46,16 @@ def text(catalogue: ExportCatalogue, now: float, searched: Sequence[str], *, wid
         rows = [_row(export, now) for export in catalogue.exports if export.url == url]
         table = columns(_HEAD, rows, optional=("ENCRYPTED", "SIZE", "OBJECTS", "SECRETS", "CONTENTS"), wide=wide)
         blocks.append("\n".join([url, *table]))
+    if problems := attention(catalogue):
+        blocks.append(problems)
+    return "\n\n".join(blocks or [f"No exports found in {', '.join(searched)}."])
+
+
+def attention(catalogue: ExportCatalogue) -> str:
+    """Format what is damaged or unreadable; "" if nothing is."""
     problems = [f"{export.url}: {export.problem}" for export in catalogue.exports if export.problem]
     problems += [str(err) for _, err in catalogue.failed]
-    if problems:
-        blocks.append("\n".join(["ATTENTION", *bullets(problems)]))
-    return "\n\n".join(blocks or [f"No exports found in {', '.join(searched)}."])
+    return "\n".join(["ATTENTION", *bullets(problems)]) if problems else ""
 
 
 def _row(export: StoredExport, now: float) -> tuple[str, ...]:

@@ -123,6 +123,35 @@ def test_a_destination_that_fails_does_not_keep_others_from_the_export(run, stor
     assert [e["name"] for e in stored(run, store)] == [stored_name(result)]
 
 
+def test_an_export_that_no_destination_accepts_is_not_reported_as_exported(run, tmp_path):
+    (tmp_path / "file").write_text("")
+
+    result = run("export", "--to", tmp_path / "file")
+
+    assert result.code == 40
+    assert result.out == "The export was not stored: every destination failed.\n"
+
+
+def test_quiet_commands_print_only_problems(run, cluster, store):
+    commands = ("diff", "last", "--live", "--from", store), ("export", "--to", store), ("list", "--from", store)
+    name = stored_name(run("export", "--to", store))
+
+    good = [run(*words, "-q") for words in commands]
+    as_json = run(*commands[2], "-q", "-o", "json")
+    (store / "exports" / f"{name}.tar.zst").write_text("cut")
+    cluster.objects["/api/v1/configmaps"].clear()
+    different = run(*commands[0], "-q")
+    cluster.on("GET", SECRET_LIST, said(403, "no", reason="Forbidden"))
+    partial, damaged = run(*commands[1], "-q"), run(*commands[2], "-q")
+
+    assert [(result.code, result.out, result.err) for result in good] == [(0, "", "")] * 3
+    assert len(json.loads(as_json.out)["exports"]) == 2
+    assert (different.code, partial.code) == (3, 13)
+    assert "shop/settings" in different.out
+    assert "secrets" in partial.out
+    assert f"{name}.tar.zst" in damaged.out
+
+
 @pytest.mark.parametrize(
     ("words", "why"),
     [
@@ -194,6 +223,19 @@ def test_the_record_of_an_upload_that_was_killed_is_deleted_later(run, store):
 
     assert f"  deleted    {killed}\n" in result.out
     assert [e["name"] for e in stored(run, store)] == [stored_name(result)]
+
+
+def test_an_export_that_cannot_be_deleted_does_not_stop_retention(run, store):
+    names = [stored_name(run("export", "--to", store)) for _ in range(3)]
+    stuck = min(store.glob("exports/*.tar.zst"))
+    stuck.unlink()
+    stuck.mkdir()
+
+    result = run("export", "--to", store, "--keep", "last=1")
+
+    assert result.code == 40
+    assert stuck.name in result.err
+    assert sum(f"  deleted    {name}\n" in result.out for name in names) == 2
 
 
 def test_unidentifiable_cluster_cannot_store_exports(run, cluster, store):
@@ -288,6 +330,16 @@ def test_a_damaged_archive_is_listed_as_such_and_is_not_the_last(run, store):
     assert run("diff", newer, "--live", "--from", store).code == 40
     (store / "exports" / f"{older}.tar.zst").write_bytes(b"x" * (store / "exports" / f"{older}.tar.zst").stat().st_size)
     assert "SHA-256" in run("diff", older, "--live", "--from", store).err
+
+
+def test_a_damaged_copy_is_replaced_by_that_of_another_destination(run, tmp_path):
+    first, second = tmp_path / "a", tmp_path / "b"
+    archive = first / "exports" / f"{stored_name(run('export', '--to', first, '--to', second))}.tar.zst"
+    archive.write_bytes(b"x" * archive.stat().st_size)
+
+    result = run("diff", "last", "--live", "--from", first, "--from", second)
+
+    assert (result.code, str(first) in result.err) == (0, True)
 
 
 def test_a_record_that_is_wrong_or_from_a_later_version_is_reported(run, store):
