@@ -5,7 +5,7 @@ Each cleaner changes `manifest` in place. Its second argument is the object as t
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from orchestrator.kube.generated import TOKEN_SECRET_TYPE
@@ -60,26 +60,49 @@ def _is_set_by_client(stored: Mapping[str, Any], field: str) -> bool:
     return any(f"f:{field}" in map_at(entry, "fieldsV1", "f:spec") for entry in entries)
 
 
-def _clean_job(manifest: dict[str, Any], stored: Mapping[str, Any]) -> CleanerResult:
+def _clean_job(manifest: dict[str, Any], _: Mapping[str, Any]) -> CleanerResult:
     """Remove the selector, which the server generates from the UID. It is only valid with `manualSelector`."""
     spec = map_at(manifest, "spec")
     if not spec.get("manualSelector"):
         spec.pop("selector", None)
         for metadata in (map_at(manifest, "metadata"), map_at(manifest, "spec", "template", "metadata")):
             remove_entries(metadata, "labels", _JOB_LABELS)
-    conditions = map_at(stored, "status").get("conditions") or ()
-    final = [each for each in conditions if each["type"] in ("Complete", "Failed") and each["status"] == "True"]
-    return CleanerResult(restore_metadata={"finished": bool(final)}, note="it runs again when it is applied")
+    return CleanerResult()
 
 
-def _clean_pod(manifest: dict[str, Any], stored: Mapping[str, Any]) -> CleanerResult:
-    """Remove the node, and the containers of `kubectl debug`, which a new Pod may not have."""
+def _clean_pod(manifest: dict[str, Any], _: Mapping[str, Any]) -> CleanerResult:
+    """Remove what a new Pod may not have: the node, the containers of `kubectl debug`, and extended selectors."""
     # Source: Kubernetes 1.36, `pkg/apis/core/validation`, ValidatePodCreate.
+    spec = map_at(manifest, "spec")
     for name in ("nodeName", "ephemeralContainers"):
-        map_at(manifest, "spec").pop(name, None)
-    return CleanerResult(
-        restore_metadata={"finished": map_at(stored, "status").get("phase") in ("Succeeded", "Failed")}
-    )
+        spec.pop(name, None)
+    for term in _terms_with_selectors(spec):
+        _remove_label_key_expressions(term, map_at(manifest, "metadata", "labels"))
+    return CleanerResult()
+
+
+def _terms_with_selectors(spec: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
+    """Yield a Pod's topology spread constraints, and its terms of affinity to other pods."""
+    yield from spec.get("topologySpreadConstraints") or ()
+    for name in ("podAffinity", "podAntiAffinity"):
+        affinity = map_at(spec, "affinity", name)
+        yield from affinity.get("requiredDuringSchedulingIgnoredDuringExecution") or ()
+        for preferred in affinity.get("preferredDuringSchedulingIgnoredDuringExecution") or ():
+            yield map_at(preferred, "podAffinityTerm")
+
+
+def _remove_label_key_expressions(term: Mapping[str, Any], labels: Mapping[str, Any]) -> None:
+    """Remove the expressions that the server added to a term's selector. It adds them again, and rejects duplicates."""
+    # Source: Kubernetes 1.34, `pkg/registry/core/pod/strategy.go`, mutatePodAffinity, mutateTopologySpreadConstraints.
+    added = [
+        {"key": key, "operator": operator, "values": [labels.get(key)]}
+        for field, operator in (("matchLabelKeys", "In"), ("mismatchLabelKeys", "NotIn"))
+        for key in term.get(field) or ()
+    ]
+    selector = map_at(term, "labelSelector")
+    expressions = selector.pop("matchExpressions", None) or ()
+    if written := [expression for expression in expressions if expression not in added]:
+        selector["matchExpressions"] = written
 
 
 def _clean_claim(manifest: dict[str, Any], _: Mapping[str, Any]) -> CleanerResult:

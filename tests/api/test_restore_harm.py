@@ -285,3 +285,50 @@ def test_password_generated_by_an_operator_is_restored_with_its_owner(shop):
     assert secret["data"] == {"password": "c2VjcmV0"}
     [reference] = secret["metadata"]["ownerReferences"]
     assert reference == {**owner, "controller": True, "uid": shop.read("configmaps/operator")["metadata"]["uid"]}
+
+
+@pytest.mark.lab_full
+def test_objects_come_back_although_they_exceed_their_quotas(shop):
+    """velero#2211: a quota that was added later is below what the namespace has."""
+    for name in "abc":
+        shop.create("Service", name, spec={"ports": [{"port": 80}]})
+    shop.load.create(web(shop))
+    shop.create("ResourceQuota", "services", spec={"hard": {"services": "2"}})
+    shop.create("ResourceQuota", "workloads", spec={"hard": {"count/deployments.apps": "0"}})
+    shop.export()
+    shop.lose()
+
+    shop.restore()
+
+    assert [len(shop.read(kind)["items"]) for kind in ("services", "resourcequotas")] == [3, 2]
+    assert shop.read("deployments/web", "apis/apps/v1")
+
+
+def test_a_pod_whose_selectors_the_api_server_has_extended_is_restored(shop):
+    term = {"topologyKey": "zone", "labelSelector": {"matchLabels": {"app": "web"}}, "matchLabelKeys": ["tenant"]}
+    spec = {
+        "containers": [{"name": "web", "image": "web:1"}],
+        "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}},
+        "topologySpreadConstraints": [{**term, "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway"}],
+    }
+    before = shop.create("Pod", "bare", spec=spec, metadata={"labels": {"app": "web", "tenant": "a"}})["spec"]
+    shop.export()
+    shop.delete("api/v1", "pods/bare")
+
+    shop.restore()
+
+    after = shop.read("pods/bare")["spec"]
+    for field in ("affinity", "topologySpreadConstraints"):
+        assert after[field] == before[field]
+
+
+def test_the_default_service_account_of_an_existing_namespace_gets_its_pull_secrets_back(shop):
+    path = f"/api/v1/namespaces/{shop.name}/serviceaccounts/default"
+    shop.load.patch(path, {"imagePullSecrets": [{"name": "registry"}]})
+    shop.export()
+    shop.load.delete([path])
+    objects.ensure_account(shop.load, shop.name)
+
+    shop.restore()
+
+    assert shop.read("serviceaccounts/default")["imagePullSecrets"] == [{"name": "registry"}]

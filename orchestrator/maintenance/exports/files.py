@@ -29,6 +29,8 @@ from orchestrator.paths import refuse_special_file
 
 #: The ending of an archive.
 ARCHIVE_SUFFIX = ".tar.zst"
+#: A field of the index. Up to 0.3.0, exports omitted objects with a controller, and did not have it.
+HAS_CONTROLLED_OBJECTS = "controlledObjects"
 #: A comment with metadata that a restore needs; see `orchestrator.kube.manifests`.
 _METADATA_COMMENT = re.compile(
     r"^# (finished|lastApplied|managedFields|ownerReferences|reclaimPolicy): (.*)$", re.MULTILINE
@@ -168,7 +170,7 @@ class ExportWriter:
                 # The user's own files may have similar names, such as apps/base/kustomization.yaml.
                 if ref and (ref.resource, ref.group) in exported_resources and not should_keep(ref):
                     self._delete(path)
-            self._write_if_changed(INDEX, _index_file(index))
+            self._write_if_changed(INDEX, _index_file({**index, HAS_CONTROLLED_OBJECTS: True}))
             if self._is_archive:
                 self._pack()
         except OSError as err:

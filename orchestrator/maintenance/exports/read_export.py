@@ -17,7 +17,12 @@ import yaml
 
 from orchestrator.compression import import_zstd
 from orchestrator.errors import BadUsage
-from orchestrator.maintenance.exports.files import ARCHIVE_SUFFIX, parse_index, read_restore_metadata
+from orchestrator.maintenance.exports.files import (
+    ARCHIVE_SUFFIX,
+    HAS_CONTROLLED_OBJECTS,
+    parse_index,
+    read_restore_metadata,
+)
 from orchestrator.maintenance.exports.layout import ENCRYPTED_SECRET_SUFFIX, INDEX
 from orchestrator.maintenance.exports.read_content import as_text, read_file, read_stream
 from orchestrator.maintenance.exports.read_manifests import TOO_DEEP, read_documents
@@ -55,6 +60,11 @@ class Export:
     def is_single_file(self) -> bool:
         """Whether the source is neither a directory nor an archive."""
         return self.single_file_content is not None
+
+    @property
+    def omits_controlled_objects(self) -> bool:
+        """Whether a release up to 0.3.0 wrote the export, without the objects that operators control."""
+        return self.index.get("raw") is False and not self.index.get(HAS_CONTROLLED_OBJECTS)
 
     def files(self, wanted: Callable[[str], bool] = lambda _: True) -> Iterator[tuple[str, bytes]]:
         """Yield the path and the contents of each wanted file, except for the index and hidden files.

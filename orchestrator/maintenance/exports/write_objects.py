@@ -39,7 +39,6 @@ def write_objects(
     or "".
     """
     kinds = {}
-    # Leave out what a controller or the API server recreates.
     to_write = [stored for stored in objects if raw or not is_recreated_by_kubernetes(stored)]
     for stored in to_write:
         api_version = stored["apiVersion"]

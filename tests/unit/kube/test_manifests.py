@@ -253,20 +253,22 @@ def test_only_service_account_tokens_lose_their_data():
 
 POD = {"addresses": [{"ip": "10.0.0.1", "targetRef": {"kind": "Pod"}}]}
 RBAC = {"labels": {"kubernetes.io/bootstrapping": "rbac-defaults"}}
-CONTROLLED = {"ownerReferences": [{"kind": "ReplicaSet", "controller": True}]}
 TOKEN = {"name": "ci-token-x7k2p", "annotations": {"kubernetes.io/service-account.name": "ci"}}
 OWN = {"type": "kubernetes.io/service-account-token"}
 BUNDLE = "certificates.k8s.io/v1"
 
 
+def controlled_by(version, kind):
+    return {"ownerReferences": [{"apiVersion": version, "kind": kind, "controller": True}]}
+
+
 @pytest.mark.parametrize(
     ("kind", "version", "metadata", "fields"),
     [
-        ("Pod", "v1", CONTROLLED, {}),
-        ("CiliumEndpoint", "cilium.io/v2", {"ownerReferences": [{"kind": "Pod"}]}, {}),
+        ("Pod", "v1", controlled_by("apps/v1", "ReplicaSet"), {}),
+        ("Job", "batch/v1", controlled_by("batch/v1", "CronJob"), {}),
         ("PodCertificateRequest", "certificates.k8s.io/v1", {"ownerReferences": [{"kind": "Pod"}]}, {}),
-        ("CiliumNode", "cilium.io/v2", {"ownerReferences": [{"kind": "Node"}]}, {}),
-        ("PersistentVolumeClaim", "v1", {"ownerReferences": [{"kind": "Pod", "controller": True}]}, {}),
+        ("PersistentVolumeClaim", "v1", controlled_by("v1", "Pod"), {}),
         ("Pod", "v1", {"annotations": {"kubernetes.io/config.mirror": "x"}}, {}),
         ("Event", "v1", {}, {}),
         ("ConfigMap", "v1", {"name": "kube-root-ca.crt"}, {}),
@@ -296,6 +298,10 @@ def test_what_kubernetes_creates_is_recognized(kind, version, metadata, fields):
     [
         ("Pod", "v1", {"ownerReferences": [{"kind": "ConfigMap"}]}, {}),
         ("Widget", "example.com/v1", {}, {}),
+        ("Pod", "v1", controlled_by("apps.kruise.io/v1beta1", "StatefulSet"), {}),
+        ("ReplicaSet", "apps/v1", controlled_by("argoproj.io/v1alpha1", "Rollout"), {}),
+        ("ConfigMap", "v1", controlled_by("apps/v1", "Deployment"), {}),
+        ("CiliumEndpoint", "cilium.io/v2", controlled_by("v1", "Pod"), {}),
         ("Secret", "v1", {"ownerReferences": [{"kind": "RabbitmqCluster", "controller": True}]}, {}),
         ("PersistentVolumeClaim", "v1", {"ownerReferences": [{"kind": "StatefulSet", "controller": True}]}, {}),
         ("ConfigMap", "v1", {"name": "extension-apiserver-authentication"}, {}),
@@ -327,11 +333,28 @@ def test_what_people_made_or_changed_is_kept(kind, version, metadata, fields):
     ],
 )
 def test_the_state_of_pods_and_nodes_is_recognized_by_its_fields(kind, spec, state):
-    assert is_runtime_state({"kind": kind, "spec": spec}, ()) == state
+    assert is_runtime_state({"kind": kind, "spec": spec}) == state
 
 
-def test_what_belonged_to_a_pod_is_its_state():
-    assert is_runtime_state({"kind": "CiliumEndpoint"}, [{"kind": "Pod", "name": "web-1"}])
+def test_selectors_of_a_pod_lose_only_what_the_server_added():
+    written = {"key": "tenant", "operator": "NotIn", "values": ["other"]}
+    same = {"key": "tenant", "operator": "In", "values": ["a"]}
+    different = {**same, "operator": "NotIn"}
+
+    def pod(matching, mismatching):
+        match = {"matchLabelKeys": ["tenant"], "labelSelector": matching}
+        mismatch = {"mismatchLabelKeys": ["tenant"], "labelSelector": {"matchExpressions": mismatching}}
+        affinity = {
+            "podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [match]},
+            "podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{"podAffinityTerm": mismatch}]},
+        }
+        return {"topologySpreadConstraints": [match], "affinity": affinity}
+
+    found = made(
+        "Pod", metadata={"labels": {"tenant": "a"}}, spec=pod({"matchExpressions": [same]}, [written, different])
+    )
+
+    assert found.manifest["spec"] == pod({}, [written])
 
 
 # ---- a namespace ------------------------------------------------------------------------------------------------

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +15,7 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.commands.resources.export.command import ExportOptions, SecretValues, export
 from orchestrator.commands.resources.export.selection import ExportSelection
 from orchestrator.errors import ApiError, BadUsage
+from orchestrator.kube.manifests import belongs_to_pod_or_node, has_controller
 from orchestrator.maintenance.exports.compare import LEFT_OUT as VALUES_LEFT_OUT
 from orchestrator.maintenance.exports.compare import Difference, ObjectKey, compare, implied_namespaces, key_of
 from orchestrator.maintenance.exports.layout import (
@@ -23,21 +24,48 @@ from orchestrator.maintenance.exports.layout import (
     ObjectPath,
     parse_path,
 )
-from orchestrator.maintenance.exports.read_export import Export, read_export
+from orchestrator.maintenance.exports.read_export import Export, ExportedObject, read_export
 from orchestrator.output.text import count
+
+
+@dataclass(slots=True)
+class _Dependents:
+    """The objects that are not compared because of their owners. The objects of a raw export are always compared."""
+
+    skip_controlled: bool  # an export of 0.3.0 or earlier lacks them, so they would all seem to be new
+    _skipped: dict[str, set[ObjectKey]] = field(default_factory=dict)  # by the reason
+
+    def skips(self, exported: ExportedObject) -> bool:
+        """Whether an object is not compared. Count it if so."""
+        owners = exported.restore_metadata.get("ownerReferences", ())
+        key = key_of(exported.manifest)
+        was_always_exported = not key.group and key.kind in ("PersistentVolumeClaim", "Secret")
+        if belongs_to_pod_or_node(owners):  # they come and go with their pods
+            why = "of pods or nodes"
+        elif self.skip_controlled and has_controller(owners) and not was_always_exported:
+            why = "of operators, which exports of 0.3.0 and earlier lack"
+        else:
+            return False
+        self._skipped.setdefault(why, set()).add(key)
+        return True
+
+    def notes(self) -> list[str]:
+        """Return a line for each reason."""
+        return [f"did not compare {count(len(keys), 'object')} {why}" for why, keys in self._skipped.items()]
 
 
 def diff(before: Path, after: Path) -> Difference:
     """Compare two exports."""
     old = read_export(before)
     new = read_export(after)
-    difference = compare(_objects(old), _objects(new))
-    notes = list(_notes(old, new))
+    dependents = _Dependents(skip_controlled=old.omits_controlled_objects or new.omits_controlled_objects)
+    difference = compare(_objects(old, dependents), _objects(new, dependents))
+    notes = [*_notes(old, new), *dependents.notes()]
     # Handwritten manifests often leave the namespace to `kubectl -n`. Compare again, with each such object in the
     # namespace of its counterpart.
     if namespace_by_object := implied_namespaces(difference):
-        old_objects = _with_namespaces(_objects(old), namespace_by_object)
-        new_objects = _with_namespaces(_objects(new), namespace_by_object)
+        old_objects = _with_namespaces(_objects(old, dependents), namespace_by_object)
+        new_objects = _with_namespaces(_objects(new, dependents), namespace_by_object)
         difference = compare(old_objects, new_objects)
         notes.append(f"{count(len(namespace_by_object), 'object')} without a namespace matched by kind and name")
     return replace(difference, notes=tuple(notes))
@@ -96,11 +124,12 @@ def _notes(before: Export, after: Export) -> Iterator[str]:
             yield f"the exports were made with different options ({name})"
 
 
-def _objects(source: Export) -> Iterator[dict[str, Any]]:
+def _objects(source: Export, dependents: _Dependents) -> Iterator[dict[str, Any]]:
     """Yield the objects, and a placeholder for each Secret whose values are omitted or encrypted."""
     for path, content in source.files():
         for exported in source.objects_of(path, content):
-            yield exported.manifest
+            if not dependents.skips(exported):
+                yield exported.manifest
         ref = parse_path(path)
         if ref and path.endswith(OMITTED_SECRET_SUFFIX):
             try:

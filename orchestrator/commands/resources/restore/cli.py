@@ -62,6 +62,9 @@ def restore(
             "--existing", metavar="ACTION", help="What to do with existing objects: skip, update or recreate."
         ),
     ] = Existing.SKIP,
+    skip_rejected: Annotated[
+        bool, typer.Option("--skip-rejected", help="Restore the rest if the API server would reject some objects.")
+    ] = False,
     identity: Identity = None,
     destinations: From = None,
     *,
@@ -79,9 +82,11 @@ def restore(
         with open_export(app, source, destinations or (), identity or ()) as path:
             options = ResourceRestoreOptions(
                 source=path,
+                source_name=source,
                 selection=selection,
                 namespace_renames=new_names,
                 existing=existing,
+                skip_rejected=skip_rejected,
                 decrypt=decryptor(path, identity) if identity else None,
             )
             if has_terminal():  # thousands of objects take a while

@@ -6,8 +6,9 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from orchestrator.errors import ApiForbidden
 from orchestrator.kube.discovery import ResourceType, discover
-from orchestrator.kube.manifests import is_recreated_by_kubernetes
+from orchestrator.kube.manifests import belongs_to_pod_or_node, is_recreated_by_kubernetes
 from orchestrator.kube.objects import ApiObjects
 
 _CACHED_METADATA_FIELDS = ("uid", "deletionTimestamp", "finalizers")
@@ -28,6 +29,7 @@ class TargetCluster:
         # to select it: `customresourcedefinitions` or `apiservices`.
         self._skipped_definitions: dict[tuple[str, str], str] = {}
         self._metadata_cache: dict[tuple[str, str], dict[str, dict[str, Any]]] = {}  # by (resource, namespace)
+        self._defaults: set[tuple[str, str, str]] = set()  # resource, namespace and name, of the cached objects
         self._dependents: dict[str, dict[str, str]] = {}  # by namespace
 
     @property
@@ -93,8 +95,24 @@ class TargetCluster:
                     by_name[metadata["name"]] = {
                         field: metadata[field] for field in _CACHED_METADATA_FIELDS if field in metadata
                     }
+                    if is_recreated_by_kubernetes({"apiVersion": resource.api_version, "kind": resource.kind, **item}):
+                        self._defaults.add((*key, metadata["name"]))
             self._metadata_cache[key] = by_name
         return self._metadata_cache[key]
+
+    def may_exist(self, resource: ResourceType, namespace: str, name: str) -> bool:
+        """Return whether an object exists, or this user is not allowed to find out."""
+        try:
+            return name in self.existing_metadata(resource, namespace)
+        except ApiForbidden:
+            return True
+
+    def is_default(self, resource: ResourceType, namespace: str, name: str) -> bool:
+        """Whether an object exists, and is as Kubernetes created it."""
+        return (
+            name in self.existing_metadata(resource, namespace)
+            and (resource.full_name, namespace, name) in self._defaults
+        )
 
     def full_objects(self, group: str, kind: str) -> dict[str, Mapping[str, Any]]:
         """Return the objects of a cluster-wide kind by name, with all fields."""
@@ -109,11 +127,11 @@ class TargetCluster:
         The garbage collector deletes an object with the last of its owners.
         """
         if namespace not in self._dependents:
-            dependents = {}
+            dependents: dict[str, str] = {}
             for item in self._all_objects(namespace):
-                for owner in item["metadata"].get("ownerReferences") or ():
-                    if not is_recreated_by_kubernetes(item):
-                        dependents[owner["uid"]] = f"{item['kind']} {item['metadata']['name']}"
+                owners = item["metadata"].get("ownerReferences") or ()
+                if not is_recreated_by_kubernetes(item) and not belongs_to_pod_or_node(owners):
+                    dependents |= {owner["uid"]: f"{item['kind']} {item['metadata']['name']}" for owner in owners}
             self._dependents[namespace] = dependents
         return self._dependents[namespace]
 

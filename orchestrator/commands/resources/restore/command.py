@@ -23,7 +23,7 @@ from orchestrator.commands.resources.restore.dependencies import RestoreDependen
 from orchestrator.commands.resources.restore.entries import EntryBuilder
 from orchestrator.commands.resources.restore.notes import Notes
 from orchestrator.commands.resources.restore.options import Existing, ResourceRestoreOptions
-from orchestrator.commands.resources.restore.order import wave_of
+from orchestrator.commands.resources.restore.order import is_custom, wave_of
 from orchestrator.commands.resources.restore.records import BEFORE_RUN, Entry, Records, Result
 from orchestrator.commands.resources.restore.rename import without_cluster_ip, without_health_check_port
 from orchestrator.commands.resources.restore.safety import why_not_recreated
@@ -43,6 +43,10 @@ _CLUSTER_IP_ERROR = re.compile(r"spec\.clusterIPs?\b")
 #: The same for a health check node port, which also cannot be changed in an existing Service.
 _HEALTH_CHECK_PORT_ERROR = re.compile(r"spec\.healthCheckNodePort|HealthCheck NodePort")
 _SELECT_HINT = "select them with --namespace or --kind, or use --all"
+_OLD_EXPORT = (
+    "the export is from orchestrator 0.3.0 or earlier: it lacks most objects that operators control, and finished "
+    "workflows, backups and restores will run again (see --exclude)"
+)
 _BATCH = 64
 _NAMESPACE = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 
@@ -100,10 +104,10 @@ class _Preparation:
         self.options = options
         self.records = records
         self.cluster = TargetCluster(api)
-        self.notes = Notes(records)
+        self.notes = Notes(records, options.source_name)
         self.scanner = ExportScanner(export, options, self.cluster, records, self.notes, default_namespace)
         self.dependencies = RestoreDependencies(api, self.cluster, self.notes)
-        self.builder = EntryBuilder(self.scanner, self.dependencies, options, self.cluster, self.notes)
+        self.builder = EntryBuilder(self.scanner, self.dependencies, options, self.cluster, self.notes, records)
         self.objects_per_wave: Counter[str] = Counter()
         self.unchanged_count = 0  # objects that exist, and are not touched
         self.unvalidated_count = 0
@@ -113,14 +117,13 @@ class _Preparation:
         self.scanner.scan_files()
         self._validate_and_store(self._skip_existing(self._entries()))
 
-        if self.notes.rejections:
-            number = count(len(self.notes.rejections), "object")
-            recreate = ", or replace them with --existing recreate" if options.existing is Existing.UPDATE else ""
-            raise Refused(
-                "\n".join([f"the API server would reject {number}; nothing was changed", *self.notes.rejections]),
-                remedy=f"fix the files, or skip objects with --exclude KIND{recreate}",
-            )
-        if not self.objects_per_wave and not self.unchanged_count:
+        if self.notes.rejections and not options.skip_rejected:
+            raise self._rejection_error()
+        for rejected, why in self.notes.rejections.items():
+            self.notes.add("skipping objects that the API server would reject", rejected)
+            self.notes.report_failure(rejected, why)
+        has_problems = self.notes.rejections or self.builder.terminating_count
+        if not self.objects_per_wave and not self.unchanged_count and not has_problems:
             raise self._nothing_to_restore_error()
         title = f"restore {count(self.objects_per_wave.total(), 'object')} from {self.export.title}"
         plan = planner.restore(
@@ -144,7 +147,7 @@ class _Preparation:
         """Report the existing objects that must stay unchanged, and yield all other entries."""
         action = self.options.existing
         for entry in entries:
-            if not entry.existed:
+            if not entry.existed or entry.replaces_default:
                 yield entry
             elif action is Existing.SKIP:
                 self._report_unchanged(entry)
@@ -175,7 +178,6 @@ class _Preparation:
                 if outcome.value is not None:
                     entry, validation = self._drop_rejected_allocations(outcome.item, outcome.value)
                     self._record_validation(entry, validation)
-                    self._add_to_wave(entry)
 
     def _validate(self, entry: Entry) -> Validation:
         return validate(self.api, self.cluster, entry, self.options.existing)
@@ -183,12 +185,14 @@ class _Preparation:
     def _record_validation(self, entry: Entry, validation: Validation) -> None:
         if validation.problem:
             self.notes.reject(entry.title, validation.problem)
+        else:
+            self._add_to_wave(entry)
         if not validation.is_conclusive:
             self.unvalidated_count += 1
 
     def _add_to_wave(self, entry: Entry) -> None:
         resource = self.cluster.kind_of(entry.manifest)
-        wave = wave_of(resource.group, resource.kind, entry.manifest["metadata"].get("annotations"))
+        wave = wave_of(resource.group, resource.kind, entry.manifest)
         self.records.add(wave, entry)
         self.objects_per_wave[wave] += 1
 
@@ -214,10 +218,15 @@ class _Preparation:
                 ", ".join(self.export.index.get("unread", ())) or "everything after the point where it was interrupted"
             )
             yield f"the export is incomplete: it lacks {lacks}"
+        has_custom_kinds = any(is_custom(resource.group) for resource in self.scanner.export_kinds.values())
+        if self.export.omits_controlled_objects and has_custom_kinds:
+            yield _OLD_EXPORT
         for category, number in self.scanner.opt_in_skipped.items():
             yield f"skipping {category} ({count(number, 'object')}); {_SELECT_HINT}"
         yield from self.export.notes()
         yield from self.notes.lines()
+        if self.scanner.recreated_count:
+            yield f"skipping {count(self.scanner.recreated_count, 'object')} that Kubernetes recreates"
         if self.unchanged_count:
             yield f"skipping {count(self.unchanged_count, 'object')} already in the cluster (see --existing)"
         if self.scanner.secrets_without_values:
@@ -230,11 +239,24 @@ class _Preparation:
         if self.options.namespace_renames:
             yield "in renamed namespaces, Services get new IPs and node ports, and PVCs get new volumes"
 
+    def _rejection_error(self) -> Refused:
+        number = count(len(self.notes.rejections), "object")
+        lines = [f"  {title}: {why}" for title, why in self.notes.rejections.items()]
+        recreate = ", replace the objects with --existing recreate," if self.options.existing is Existing.UPDATE else ""
+        return Refused(
+            "\n".join([f"the API server would reject {number}; nothing was changed", *lines]),
+            remedy=f"fix the files{recreate} or restore the rest with --skip-rejected",
+            with_flags=("--skip-rejected",),
+        )
+
     def _nothing_to_restore_error(self) -> BadUsage:
         text = f"{self.export.title} has nothing to restore"
         if self.notes.harmful:
             first_reason = next(iter(self.notes.harmful))  # a clause, such as "whose volume is gone"
-            return BadUsage(f"{text} except objects {first_reason}", remedy="select them with --kind")
+            return BadUsage(
+                f"{text} except objects {first_reason}",
+                remedy=f"to restore them: {self.notes.restore_command(first_reason)}",
+            )
         if self.scanner.opt_in_skipped:
             category = ", ".join(self.scanner.opt_in_skipped)
             return BadUsage(f"{text} except {category}", remedy=_SELECT_HINT)
@@ -242,5 +264,9 @@ class _Preparation:
             return BadUsage(
                 f"{text} except Secrets without values",
                 remedy="export them with --secrets encrypted or --secrets plain",
+            )
+        if self.scanner.recreated_count:
+            return BadUsage(
+                f"{text} except objects that Kubernetes recreates", remedy="restore their owners, such as Deployments"
             )
         return BadUsage(text, remedy="check the source and the selection")

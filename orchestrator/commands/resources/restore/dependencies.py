@@ -18,11 +18,13 @@ from orchestrator.commands.resources.restore.needs import (
     ClassReference,
     Storage,
     choose_volume,
+    data_source,
     needed_classes,
     why_unbound,
 )
 from orchestrator.commands.resources.restore.notes import Notes
 from orchestrator.commands.resources.restore.records import Entry
+from orchestrator.commands.resources.restore.rename import without_volume
 from orchestrator.commands.resources.restore.safety import RECREATED_BY_OWNER
 from orchestrator.commands.resources.restore.source import cluster_scoped_title
 from orchestrator.errors import ApiForbidden
@@ -54,10 +56,11 @@ class RestoreDependencies:
         if not entry.existed:
             self.class_users |= dict.fromkeys(needed_classes(manifest), entry.title)
 
-    def assign_volumes(self, claims: list[Entry]) -> Iterator[Entry]:
+    def assign_volumes(self, claims: list[Entry], *, are_named: bool) -> Iterator[Entry]:
         """Yield the PVCs, each new one with the volume that it will get.
 
-        A new PVC that cannot get its old volume back is left out if it has a controller, which recreates it.
+        A new PVC that cannot get its old volume back is left out if it has a controller, which recreates it,
+        unless the PVCs `are_named` by --kind.
         """
         if not claims:
             return
@@ -69,7 +72,7 @@ class RestoreDependencies:
                 continue
             outcome = choose_volume(entry.manifest, storage)
             owner_recreates_it = any(owner.controller for owner in entry.owners)
-            if not outcome.volume and owner_recreates_it:
+            if not outcome.volume and owner_recreates_it and not are_named:
                 self.notes.leave_out(entry.title, RECREATED_BY_OWNER)
             else:
                 yield self._with_volume(entry, outcome)
@@ -95,8 +98,11 @@ class RestoreDependencies:
         if outcome.volume:
             self.notes.add("PVCs that get their volume and data back", f"{claim.title} ({outcome.volume})")
         else:
-            spec = {key: value for key, value in (manifest.get("spec") or {}).items() if key != "volumeName"}
-            manifest = {**manifest, "spec": spec}
+            manifest = without_volume(manifest)
+            if source := data_source(manifest):
+                self.notes.add("PVCs that stay Pending unless their data source exists", f"{claim.title} ({source})")
+            elif source := data_source(claim.manifest):
+                self.notes.add("PVCs that are not filled from their old data source", f"{claim.title} ({source})")
         if outcome.why_pending:
             self.notes.add("PVCs that get no volume and stay Pending", f"{claim.title} ({outcome.why_pending})")
         elif outcome.why_lost:
@@ -117,16 +123,9 @@ class RestoreDependencies:
             if resource is None:
                 continue
             title = cluster_scoped_title(resource, name)
-            if title in restored_titles or self._may_exist(resource, name):
+            if title in restored_titles or self.cluster.may_exist(resource, "", name):
                 continue
             self.notes.add(
                 "classes missing from the cluster (restore them first with --kind)", f"{title} for {needed_by}"
             )
             self.notes.report_failure(title, f"{needed_by} needs it, but the cluster does not have it")
-
-    def _may_exist(self, resource: ResourceType, name: str) -> bool:
-        """Return whether a cluster-scoped object exists, or this user is not allowed to find out."""
-        try:
-            return name in self.cluster.existing_metadata(resource, namespace="")
-        except ApiForbidden:
-            return True

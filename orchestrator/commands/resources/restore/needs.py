@@ -112,6 +112,9 @@ def _is_default(storage_class: Mapping[str, Any]) -> bool:
 def _why_pending(spec: Mapping[str, Any], storage: Storage) -> str:
     """Return why a PVC cannot get a new volume, or ""."""
     class_name = spec.get("storageClassName")
+    # Source: Kubernetes, "Persistent Volumes", "Class": a PVC with a selector gets no dynamically provisioned volume.
+    if spec.get("selector") and class_name and not _has_free_volume(storage, class_name):
+        return "nothing provisions volumes for a PVC with a selector, and none is free"
     if class_name is None:  # it asks for the default class
         can_bind = any(map(_is_default, storage.classes.values())) or _has_free_volume(storage, class_name="")
         return "" if can_bind else "the cluster has no default storage class, and no free volume without a class"
@@ -132,6 +135,12 @@ def _has_free_volume(storage: Storage, class_name: str) -> bool:
         if not volume["spec"].get("claimRef") and "deletionTimestamp" not in volume["metadata"]
     )
     return any(volume["spec"].get("storageClassName", "") == class_name for volume in free_volumes)
+
+
+def data_source(claim: Mapping[str, Any]) -> str:
+    """Return what a PVC's new volume is filled from, such as `VolumeSnapshot monday`; "" if it stays empty."""
+    source = _map_at(claim, "spec", "dataSourceRef") or _map_at(claim, "spec", "dataSource")
+    return f"{source.get('kind')} {source.get('name')}" if source else ""
 
 
 def needed_classes(manifest: Mapping[str, Any]) -> Iterator[ClassReference]:

@@ -23,7 +23,9 @@ class ResourceRestoreOptions:
     """What to restore, and how."""
 
     source: Path
+    source_name: str  # as the user typed it, for suggested commands
     selection: RestoreSelection = field(default_factory=RestoreSelection)
     namespace_renames: Mapping[str, str] = field(default_factory=dict)  # --rename: old namespace -> new namespace
     existing: Existing = Existing.SKIP
+    skip_rejected: bool = False  # restore the other objects if the API server would reject some
     decrypt: Callable[[bytes], bytes] | None = None  # for encrypted Secrets

@@ -23,7 +23,8 @@ _EXISTING = {"skip": "left unchanged", "update": "updated in place", "recreate":
 _WAVE_LABELS = {
     "definitions": "CRDs",
     "accounts-and-roles": "ServiceAccounts and roles",
-    "settings-and-claims": "ConfigMaps, Secrets, PVCs and quotas",
+    "settings-and-claims": "ConfigMaps, Secrets and PVCs",
+    "quotas": "quotas and LimitRanges",
     "aggregated-apis": "aggregated APIs",
     "admission": "webhooks and admission policies",
 }

@@ -48,6 +48,7 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
     #: The UID of the deleted PVC in that PV's claimRef.
     deleted_claim_uid: str = msgspec.field(default="", name="released_by")
     why_pending: str = msgspec.field(default="", name="pending")  # why a PVC gets no volume
+    replaces_default: bool = False  # the existing object is as Kubernetes created it, so it is always updated
 
     @property
     def existed(self) -> bool:
@@ -101,6 +102,10 @@ class Records:
         if path.exists():
             with path.open("rb") as lines:
                 yield from map(_ENTRY.decode, lines)
+
+    def discard(self, wave: str) -> None:
+        """Delete the copies of a wave."""
+        (self.directory / f"{wave}.jsonl").unlink(missing_ok=True)
 
     def has_copies(self) -> bool:
         """Whether there are copies of objects."""

@@ -28,7 +28,7 @@ def rename(manifest: Mapping[str, Any], new_names: Mapping[str, str]) -> dict[st
     if namespace in new_names:
         metadata["namespace"] = new_names[namespace]
         if kind == "PersistentVolumeClaim":
-            renamed["spec"] = _without_keys(spec, "volumeName")
+            renamed = without_volume(renamed)
         if kind == "Service" and manifest["apiVersion"] == "v1":
             renamed = without_cluster_ip(without_node_ports(renamed))
     if kind in ("RoleBinding", "ClusterRoleBinding"):
@@ -36,6 +36,14 @@ def rename(manifest: Mapping[str, Any], new_names: Mapping[str, str]) -> dict[st
     if kind == "PersistentVolume" and (claim := spec.get("claimRef")):
         renamed["spec"] = {**spec, "claimRef": _rename_reference(claim, new_names)}
     return renamed
+
+
+def without_volume(claim: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a PVC that gets a new volume. If it had one, it also loses the data source that filled that one."""
+    # Source: velero-io/velero#6111: by now, that snapshot or PVC is gone, or has other data than the volume had.
+    spec = claim.get("spec") or {}
+    used_source = ("dataSource", "dataSourceRef") if spec.get("volumeName") else ()
+    return {**claim, "spec": _without_keys(spec, "volumeName", *used_source)}
 
 
 def without_cluster_ip(service: Mapping[str, Any]) -> dict[str, Any]:

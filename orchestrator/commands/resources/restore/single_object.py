@@ -15,6 +15,8 @@ def restore_object(api: ApiObjects, entry: Entry, existing: str, *, field_manage
     `existing` says what to do with an object that existed before the run: `update` or `recreate`.
     Raise ApiError if the object is rejected, or if something has to happen before it can be applied.
     """
+    if entry.replaces_default:
+        existing = "update"
     if entry.existed and existing == "recreate":
         _delete_old(api, entry)
     if entry.deleted_claim_uid:  # the UID of a deleted PVC, to which this PVC's volume is still bound

@@ -35,6 +35,7 @@ class SourceObject(NamedTuple):
     restore_metadata: Mapping[str, Any]  # what the export recorded next to the manifest, such as `ownerReferences`
     origin: Origin | None = None  # None if it does not come from a cluster
     file: str = ""
+    is_recreated_by_kubernetes: bool = False
 
 
 @dataclass(slots=True)
@@ -54,6 +55,7 @@ class ExportScanner:
     namespace_manifests: dict[str, dict[str, Any]] = field(default_factory=dict)  # by their names after --rename
 
     # What is skipped.
+    recreated_count: int = 0  # the objects of a raw export that Kubernetes recreates
     secrets_without_values: list[str] = field(default_factory=list)
     opt_in_skipped: Counter[str] = field(default_factory=Counter)  # a category, such as kube-system -> objects
 
@@ -103,13 +105,14 @@ class ExportScanner:
         selection = self.options.selection
         for exported in self.export.objects(self.options.decrypt):
             source = self._normalize(exported)
-            if source is None:
-                continue
             resource, manifest = source.resource, source.manifest
             namespace = namespace_of(resource, manifest)
             with self._reporting_type_errors(exported):
                 self._record_contents(resource, namespace, manifest)
             if not is_selected(selection, resource, namespace):
+                continue
+            if source.is_recreated_by_kubernetes:
+                self.recreated_count += 1
                 continue
             if category := opt_in_category(selection, resource, namespace):
                 self.opt_in_skipped[category] += 1
@@ -117,7 +120,8 @@ class ExportScanner:
                 continue
             with self._reporting_type_errors(exported):
                 renamed = rename(manifest, self.options.namespace_renames)
-            yield source._replace(manifest=renamed)
+            is_copy = source.origin and namespace in self.options.namespace_renames
+            yield source._replace(manifest=renamed, origin=Origin.OTHER_CLUSTER if is_copy else source.origin)
 
     def check_flags(self) -> None:
         """Refuse unknown namespaces and kinds in the flags. Call this after all objects have been read."""
@@ -129,18 +133,17 @@ class ExportScanner:
             served=tuple(self.cluster.kinds.values()),
         )
 
-    def _normalize(self, exported: ExportedObject) -> SourceObject | None:
-        """Drop the fields that the server sets. Return None for an object that Kubernetes recreates."""
+    def _normalize(self, exported: ExportedObject) -> SourceObject:
+        """Drop the fields that the server sets."""
         with self._reporting_type_errors(exported):
             is_raw = "uid" in exported.manifest["metadata"]  # from `export --raw`, or `kubectl get -o yaml`
-            if is_raw and is_recreated_by_kubernetes(exported.manifest):  # a normal export has left these out already
-                return None
+            is_recreated = is_raw and is_recreated_by_kubernetes(exported.manifest)  # other exports omit these
             cleaned = prepare_for_apply(exported.manifest)
             origin = self._origin(exported.manifest)
         restore_metadata = {**cleaned.restore_metadata, **exported.restore_metadata}
         resource = self.cluster.kind_of(cleaned.manifest)
         manifest = self._with_default_namespace(resource, cleaned.manifest)
-        return SourceObject(resource, manifest, restore_metadata, origin, exported.path)
+        return SourceObject(resource, manifest, restore_metadata, origin, exported.path, is_recreated)
 
     def _with_default_namespace(self, resource: ResourceType, manifest: Mapping[str, Any]) -> dict[str, Any]:
         """Return a manifest that has a namespace if, and only if, its kind is namespaced."""

@@ -95,9 +95,14 @@ class ApplyObjects(Converge):
         records = _records_of(writer, step)
         api = writer.objects()
         finished = {result.title for result in records.results() if result.wave == step.node}
-        remaining = (entry for entry in records.entries(step.node) if entry.title not in finished)
         applier = _WaveApplier(api, records, step, run, applied_count=len(finished))
-        rejections = applier.apply_once(remaining)
+
+        def remaining(*, owned: bool) -> Iterator[Entry]:
+            entries = records.entries(step.node)
+            return (entry for entry in entries if entry.title not in finished and bool(entry.owners) == owned)
+
+        # Dependents go first. An operator that sees an owner without them creates new ones, which lack their state.
+        rejections = applier.apply_once(remaining(owned=True)) + applier.apply_once(remaining(owned=False))
         final_rejections = applier.retry(rejections)
         for entry, error in final_rejections:
             records.report(Result(step.node, entry.title, "failed", describe_refusal(error)))
@@ -246,13 +251,15 @@ def _wait_for_binding(api: ApiObjects, claims: list[Entry], run: StepContext) ->
 def _set_owners(api: ApiObjects, entry: Entry) -> str:
     """Add references to the owners. Return why that is impossible, or ""."""
     references = []
-    for owner in entry.owners:
-        stored = api.get_or_none(owner.path) if owner.path else None
-        if stored is None:  # a dangling reference would get the object garbage-collected
-            return f"its owner {owner.kind} {owner.name} does not exist, so it has no owner reference"
-        reference = {"apiVersion": owner.api_version, "kind": owner.kind, "name": owner.name}
-        references.append({**reference, "uid": stored["metadata"]["uid"], "controller": owner.controller})
     try:
+        for owner in entry.owners:
+            stored = api.get_or_none(owner.path) if owner.path else None
+            # A dangling reference would get the object garbage-collected.
+            if stored is None or "deletionTimestamp" in stored["metadata"]:
+                state = "is being deleted" if stored else "does not exist"
+                return f"its owner {owner.kind} {owner.name} {state}, so it has no owner reference"
+            reference = {"apiVersion": owner.api_version, "kind": owner.kind, "name": owner.name}
+            references.append({**reference, "uid": stored["metadata"]["uid"], "controller": owner.controller})
         api.merge(entry.path, {"metadata": {"ownerReferences": references}})
     except ApiError as err:
         if not is_refusal(err):

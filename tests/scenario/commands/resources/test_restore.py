@@ -420,6 +420,7 @@ def test_a_namespace_that_is_being_deleted_is_refused_in_a_line(cluster, run, ex
     assert done.err == (
         "error: namespace shop is being deleted; nothing was changed\n"
         "hint: wait until it is gone: kubectl wait --for=delete namespace/shop --timeout=5m\n"
+        f"hint: orchestrator resources restore {export} --yes --skip-rejected\n"
     )
 
 

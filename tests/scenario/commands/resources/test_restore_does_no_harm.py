@@ -133,7 +133,7 @@ def test_disks_of_another_cluster_are_left_alone(cluster, run, export):
     done = run("resources", "restore", export, "--all", "--yes")
 
     assert done.code == 0, done.err
-    assert "another cluster: persistentvolumes disk" in done.err
+    assert "another cluster:\n  persistentvolumes disk" in done.err
     assert not cluster.find(DISK)[0]
     assert "volumeName" not in cluster.find(CLAIM)[0]["spec"]
 
@@ -163,8 +163,26 @@ def test_a_pvc_that_an_operator_makes_is_only_restored_with_its_volume(cluster, 
 
     assert (kept.code, gone.code) == (0, 0), kept.err + gone.err
     assert (reference["controller"], reference["uid"] != "uid-db") == (True, True)
-    assert "recreates: persistentvolumeclaims shop/data" in gone.err
+    assert "recreates:\n  persistentvolumeclaims shop/data" in gone.err
     assert not cluster.find(CLAIM)[0]
+    assert run("resources", "restore", tmp_path / "export", "--kind", "pvc", "--yes").code == 0
+    assert cluster.find(CLAIM)[0]
+
+
+@pytest.mark.parametrize(("volume", "keeps_source"), [("disk", False), ("", True)])
+def test_a_pvc_keeps_its_data_source_only_if_it_never_had_a_volume(cluster, run, tmp_path, volume, keeps_source):
+    """velero#6106."""
+    source = {"apiGroup": "snapshot.storage.k8s.io", "kind": "VolumeSnapshot", "name": "long-gone"}
+    cluster.find(CLAIM)[0]["spec"] |= {"volumeName": volume, "dataSource": source, "dataSourceRef": source}
+    assert run("resources", "export", tmp_path / "export", "--secrets", "plain").code == 0
+    lose(cluster, "data", "disk")
+
+    done = run("resources", "restore", tmp_path / "export", "-n", "shop", "--yes")
+
+    assert done.code == 0, done.err
+    assert "shop/data (VolumeSnapshot long-gone)" in done.err
+    spec = cluster.find(CLAIM)[0]["spec"]
+    assert ("dataSource" in spec, "dataSourceRef" in spec) == (keeps_source, keeps_source)
 
 
 def test_a_user_of_one_namespace_may_not_see_volumes_and_gets_new_ones(cluster, run, export):
@@ -189,7 +207,7 @@ def test_a_finished_job_only_runs_again_if_somebody_names_its_kind(cluster, run,
     again = run("resources", "restore", export, "--kind", "jobs.batch", "--yes")
 
     assert done.code == 0, done.err
-    assert re.search("finished.*: jobs.batch shop/first-data.*--kind jobs.batch\n", done.err)
+    assert re.search("finished.*:\n  jobs.batch shop/first-data\n.*--kind jobs.batch\n", done.err)
     assert outcomes(done)["jobs.batch shop/first-data"] == "left out"
     assert (without, again.code) == (None, 0)
     assert cluster.find(path)[0]

@@ -6,6 +6,7 @@ from orchestrator.commands.resources.restore.needs import (
     ClaimOutcome,
     Storage,
     choose_volume,
+    data_source,
     needed_classes,
     why_unbound,
 )
@@ -48,6 +49,16 @@ def test_a_pvc_gets_its_volume_back_if_that_is_still_there(stored, outcome):
 
 def test_a_pvc_without_a_volume_gets_a_new_one():
     assert placed(None) == ClaimOutcome()
+
+
+def test_a_pvc_with_a_selector_gets_no_new_volume():
+    assert "selector" in placed(None, selector={"matchLabels": {"disk": "a"}}).why_pending
+
+
+@pytest.mark.parametrize("field", ["dataSource", "dataSourceRef"])
+def test_a_data_source_is_named(field):
+    assert data_source(claim(**{field: {"kind": "VolumeSnapshot", "name": "monday"}})) == "VolumeSnapshot monday"
+    assert not data_source(claim())
 
 
 def test_missing_permission_to_read_volumes_is_reported():

@@ -4,6 +4,16 @@ import pytest
 
 from orchestrator.commands.resources.restore.order import WAVES, wave_of
 
+DEFAULT_CLASS = {"ingressclass.kubernetes.io/is-default-class": "true"}
+
+
+def quota(*limits):
+    return "", "ResourceQuota", {"spec": {"hard": dict.fromkeys(limits, "1")}}
+
+
+def position(group, kind, manifest=None):
+    return WAVES.index(wave_of(group, kind, manifest or {}))
+
 
 @pytest.mark.parametrize(
     ("first", "then"),
@@ -18,13 +28,20 @@ from orchestrator.commands.resources.restore.order import WAVES, wave_of
         (("apps", "Deployment"), ("example.com", "Widget")),
         (
             ("networking.k8s.io", "Ingress"),
-            ("networking.k8s.io", "IngressClass", {"ingressclass.kubernetes.io/is-default-class": "true"}),
+            ("networking.k8s.io", "IngressClass", {"metadata": {"annotations": DEFAULT_CLASS}}),
         ),
         (("", "Service"), ("", "Endpoints")),
+        (("", "Service"), quota("services")),
+        (("", "PersistentVolumeClaim"), ("", "LimitRange")),
+        (("", "LimitRange"), ("", "Pod")),
+        (quota("pods", "requests.nvidia.com/gpu", "count/ingresses.networking.k8s.io"), ("apps", "Deployment")),
+        (("apps", "Deployment"), quota("pods", "count/deployments.apps")),
+        (("", "ReplicationController"), quota("replicationcontrollers")),
+        (("example.com", "Widget"), quota("count/widgets.example.com")),
         (("apps", "Deployment"), ("apiregistration.k8s.io", "APIService")),
         (("apiregistration.k8s.io", "APIService"), ("example.com", "ObjectOfAnAggregatedApi")),
         (("example.com", "Widget"), ("admissionregistration.k8s.io", "ValidatingWebhookConfiguration")),
     ],
 )
 def test_dependencies_come_first(first, then):
-    assert WAVES.index(wave_of(*first)) < WAVES.index(wave_of(*then))
+    assert position(*first) < position(*then)

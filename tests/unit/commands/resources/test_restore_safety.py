@@ -13,6 +13,12 @@ BUCKET = ("buckets", "s3.aws.crossplane.io", "Bucket")
 BLOCK = ("ipamblocks", "crd.projectcalico.org", "IPAMBlock")
 JOB = ("jobs", "batch", "Job")
 WEB = ("deployments", "apps", "Deployment")
+SETTINGS = ("configmaps", "", "ConfigMap")
+OF_OPERATOR = {
+    "origin": "same",
+    "ownerReferences": [{"apiVersion": "example.com/v1", "kind": "Node", "controller": True}],
+}
+OF_POD = {"origin": "same", "ownerReferences": [{"apiVersion": "v1", "kind": "Pod"}]}
 
 
 def known(name, group, kind):
@@ -38,10 +44,19 @@ def known(name, group, kind):
         (BUCKET, "text", {"origin": "same"}, ""),
         (BLOCK, {"allocations": []}, {"origin": "same"}, safety.OUTDATED_STATE),
         (BLOCK, {"allocations": []}, {}, ""),
+        (CONTENT, {"source": {"volumeHandle": "disk"}}, {"origin": "same"}, safety.TAKES_SNAPSHOT),
+        (CONTENT, {"source": {"snapshotHandle": "snap"}}, {"origin": "same"}, ""),
+        (WEB, {}, OF_OPERATOR, safety.LEFT_TO_OPERATOR),
+        (WEB, {}, {**OF_OPERATOR, "origin": None}, ""),
+        (BUCKET, {}, OF_OPERATOR, ""),
+        (SETTINGS, {}, OF_OPERATOR, ""),
+        (SETTINGS, {}, {**OF_OPERATOR, "exists": True}, safety.UPDATED_BY_OPERATOR),
+        (("secrets", "", "Secret"), {}, {**OF_OPERATOR, "exists": True}, ""),
+        (SETTINGS, {}, OF_POD, safety.OUTDATED_STATE),
     ],
 )
 def test_harmful_objects_are_skipped_unless_handwritten(kind, spec, facts, harm):
-    manifest = {"kind": kind[2], "metadata": {"name": "x"}, "spec": spec}
+    manifest = {"apiVersion": known(*kind).api_version, "kind": kind[2], "metadata": {"name": "x"}, "spec": spec}
 
     assert why_left_out(known(*kind), manifest, facts) == harm
 

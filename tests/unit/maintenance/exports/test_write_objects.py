@@ -13,10 +13,11 @@ def stored(version, kind, name, **metadata):
     return {"apiVersion": version, "kind": kind, "metadata": {"name": name, "uid": "u", **metadata}}
 
 
+CONTROLLER = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "controller": True}
 OBJECTS = [
     stored("v1", "Namespace", "shop"),
     stored("apps/v1", "Deployment", "web", namespace="shop"),
-    stored("v1", "Pod", "web-1", namespace="shop", ownerReferences=[{"kind": "ReplicaSet", "controller": True}]),
+    stored("v1", "Pod", "web-1", namespace="shop", ownerReferences=[CONTROLLER]),
 ]
 
 
