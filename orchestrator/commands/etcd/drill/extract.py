@@ -17,7 +17,14 @@ from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.sections import Sections, sections
 from orchestrator.errors import BackupError, BadUsage, FactUnreadable
-from orchestrator.kube.manifests import in_order, is_recreated_by_kubernetes, prepare_for_apply
+from orchestrator.kube.finished import has_finished
+from orchestrator.kube.manifests import (
+    belongs_to_pod_or_node,
+    in_order,
+    is_derived_by_operator,
+    is_recreated_by_kubernetes,
+    prepare_for_apply,
+)
 from orchestrator.maintenance.backups.drill import temporary_server as server
 from orchestrator.maintenance.backups.drill.results import (
     ENCRYPTION_HINT,
@@ -108,7 +115,7 @@ def extract(
             stored = _get_object(app, verified, wanted, location)
             return Extracted((stored,)) if keep_server_fields else _clean_object(stored)
         extracted = _get_namespace(app, verified, wanted, location)
-        return extracted if keep_server_fields else _clean_namespace(extracted)
+        return extracted if keep_server_fields else clean_namespace(extracted)
 
 
 def _get_object(
@@ -143,15 +150,22 @@ def _clean_object(stored: dict[str, Any]) -> Extracted:
     return Extracted((clean.manifest,), clean.notes)
 
 
-def _clean_namespace(extracted: Extracted) -> Extracted:
-    """Drop the objects that controllers recreate, and prepare the others for `kubectl apply`."""
+def clean_namespace(extracted: Extracted) -> Extracted:
+    """Drop what controllers recreate and what would run again, and prepare the others for `kubectl apply`."""
     needed = [stored for stored in extracted.manifests if not is_recreated_by_kubernetes(stored)]
     manifests = []
     notes = []
     for stored in in_order(needed):
-        clean = prepare_for_apply(stored)
-        manifests.append(clean.manifest)
-        notes += [f"{stored['kind']} {stored['metadata']['name']}: {note}" for note in clean.notes]
+        name = f"{stored['kind']} {stored['metadata']['name']}"
+        owners = stored["metadata"].get("ownerReferences") or ()
+        if is_derived_by_operator(stored, owners) or belongs_to_pod_or_node(owners):
+            notes.append(f"{name}: omitted, because its controller recreates it")
+        elif has_finished(stored):
+            notes.append(f"{name}: omitted, because it had finished, and would run again")
+        else:
+            clean = prepare_for_apply(stored)
+            manifests.append(clean.manifest)
+            notes += [f"{name}: {note}" for note in clean.notes]
     return Extracted(tuple(manifests), (*notes, *extracted.notes))
 
 

@@ -5,8 +5,10 @@ import json
 import pytest
 
 from orchestrator.commands.etcd.drill.extract import (
+    Extracted,
     NotFound,
     Selection,
+    clean_namespace,
     find_similar,
     has_kind,
     parse_namespace,
@@ -231,6 +233,20 @@ def test_a_namespace_comes_with_all_its_objects_itself_first():
         "error: a webhook",
     )
     assert found.resources == {("apps/v1", "Deployment"): "deployments"}
+
+
+def test_objects_that_must_not_be_applied_are_listed_instead():
+    owner = {"apiVersion": "example.com/v1", "kind": "Database", "name": "db", "uid": "1", "controller": True}
+    metadata = {"name": "db-1", "namespace": "shop", "ownerReferences": [owner]}
+    pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {}}
+    state = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata}
+    done = {"completionTime": "2026-12-01T00:00:00Z"}
+    run = {"apiVersion": "tekton.dev/v1", "kind": "PipelineRun", "metadata": {"name": "deploy"}, "status": done}
+
+    found = clean_namespace(Extracted((pod, state, run)))
+
+    assert [each["kind"] for each in found.manifests] == ["ConfigMap"]
+    assert {note.partition(":")[0] for note in found.notes if "omitted" in note} == {"Pod db-1", "PipelineRun deploy"}
 
 
 def test_namespace_object_is_omitted_for_a_single_kind():
