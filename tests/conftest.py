@@ -52,6 +52,15 @@ os.environ["XDG_CONFIG_HOME"] = "/nonexistent"
 os.environ.pop("GITHUB_STEP_SUMMARY", None)
 for name in [n for n in os.environ if n.startswith("ORCHESTRATOR_") and not n.startswith("ORCHESTRATOR_LAB")]:
     del os.environ[name]
+# Nor may they use the developer's AWS account, or ask the machine's cloud for credentials.
+for name in [n for n in os.environ if n.startswith("AWS_")]:
+    del os.environ[name]
+os.environ.update(
+    AWS_CONFIG_FILE=os.devnull,
+    AWS_SHARED_CREDENTIALS_FILE=os.devnull,
+    BOTO_CONFIG=os.devnull,
+    AWS_EC2_METADATA_DISABLED="true",
+)
 
 
 @pytest.fixture(scope="session", autouse=True)
