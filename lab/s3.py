@@ -50,6 +50,7 @@ class Server:
             "AWS_SECRET_ACCESS_KEY": self.secret,
             "AWS_REGION": REGION,
             "AWS_ENDPOINT_URL": self.endpoint,
+            "AWS_EC2_METADATA_DISABLED": "true",
         }
 
     def make_bucket(self, name: str) -> Path:

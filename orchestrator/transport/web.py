@@ -40,6 +40,15 @@ def read(url: str, now: float) -> WebAnswer:
     return WebAnswer(body, server_time(answer.headers, now))
 
 
+def header(url: str, name: str) -> str:
+    """Return a header of the response to an anonymous HEAD request, whatever its status; "" if there is none."""
+    try:
+        with connections(url) as pool:
+            return pool.request("HEAD", url, timeout=TIMEOUT_S, retries=False, redirect=False).headers.get(name, "")
+    except urllib3.exceptions.HTTPError:
+        return ""
+
+
 def connections(url: str) -> urllib3.PoolManager:
     """Return a pool that connects to the server, through the environment's proxy if it has one."""
     proxy = proxies.of_environment(url, os.environ)

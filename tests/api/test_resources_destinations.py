@@ -5,7 +5,7 @@ from dataclasses import replace
 import pyrage
 import pytest
 
-from lab import loopback, s3
+from lab import s3
 from lab.api import objects
 
 pytestmark = pytest.mark.api
@@ -22,10 +22,8 @@ def server(tmp_path_factory):
 @pytest.mark.lab_full
 def test_an_encrypted_export_in_a_bucket_brings_back_a_deleted_secret(server, load, orchestrator, tmp_path):
     bucket = server.make_bucket("exports")
-    # Without credentials obstore asks the machine's cloud for some: let that be nobody.
-    nobody = {"AWS_METADATA_ENDPOINT": f"http://{loopback.ADDRESS}:9"}
     url = f"s3://{bucket.name}/prod"
-    command = replace(orchestrator, extra={**server.environment, **nobody, "ORCHESTRATOR_BACKUP_TO": url})
+    command = replace(orchestrator, extra={**server.environment, "ORCHESTRATOR_BACKUP_TO": url})
     identity = pyrage.x25519.Identity.generate()
     key = tmp_path / "key"
     key.touch(0o600)

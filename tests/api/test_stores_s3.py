@@ -1,7 +1,6 @@
 """The contract of `test_stores.py`, tested against a real S3 server."""
 
 import hashlib
-import os
 import signal
 import socket
 import threading
@@ -33,10 +32,6 @@ def server(tmp_path_factory):
 @pytest.fixture
 def cloud(server, monkeypatch):
     """The environment of a user of this server."""
-    for name in [name for name in os.environ if name.startswith("AWS_")]:
-        monkeypatch.delenv(name)
-    # Without credentials obstore asks the machine's cloud for some: let that be nobody.
-    monkeypatch.setenv("AWS_METADATA_ENDPOINT", f"http://{loopback.ADDRESS}:9")
     for name, value in server.environment.items():
         monkeypatch.setenv(name, value)
     return monkeypatch
@@ -186,10 +181,18 @@ def test_wrong_credentials_are_reported(bucket, cloud, source, tmp_path, name, v
     cloud.setenv(name, value)
     store = open_store(f"s3://{bucket.name}", resolve_host=None)
 
-    for said in refused(store, source, tmp_path, only=("list_files", "put_bytes")).values():
-        assert "AWS_SECRET_ACCESS_KEY" in said
-        assert "AWS_SECRET_ACCESS_KEY" in said
+    for said in refused(store, source, tmp_path).values():
+        assert "check the key in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY" in said
         assert "not-this-one" not in said
+
+
+def test_wrong_region_is_corrected_unless_it_is_in_the_url(bucket, cloud, source, tmp_path):
+    cloud.setenv("AWS_REGION", "elsewhere")
+    open_store(f"s3://{bucket.name}", resolve_host=None).put(source, "a.db", digest(BIG * 3))
+    store = open_store(f"s3://{bucket.name}?region=elsewhere", resolve_host=None)
+
+    for said in refused(store, source, tmp_path).values():
+        assert f"set region={s3.REGION}" in said
 
 
 def test_missing_credentials_error_lists_the_variables_to_set(bucket, cloud, source, tmp_path):
@@ -203,12 +206,14 @@ def test_missing_credentials_error_lists_the_variables_to_set(bucket, cloud, sou
 
 
 def test_refused_connection_is_reported_quickly(cloud, source, tmp_path):
-    cloud.setenv("AWS_ENDPOINT_URL", f"http://{loopback.ADDRESS}:9")
-    store = open_store("s3://bucket/p", resolve_host=None)
-    began = time.monotonic()
+    with socket.socket() as not_listening:
+        not_listening.bind((loopback.ADDRESS, 0))
+        endpoint = f"http://{loopback.ADDRESS}:{not_listening.getsockname()[1]}"
+        store = open_store(f"s3://bucket/p?endpoint={endpoint}", resolve_host=None)
+        began = time.monotonic()
 
-    for said in refused(store, source, tmp_path).values():
-        assert "connect to http://127.0.0.1:9" in said
+        for said in refused(store, source, tmp_path).values():
+            assert f"connect to {endpoint}" in said
 
     assert time.monotonic() - began < RETRY_TIMEOUT_S
 

@@ -112,7 +112,7 @@ def home_with_cluster(path):
             "PATH": str(_link_tools(path / "bin")),
             "XDG_STATE_HOME": str(path / "state"),
             "KUBECONFIG": str(api.kubeconfig(path)),
-            # With credentials, obstore does not ask a cloud's metadata service for them.
+            # With credentials, botocore does not ask a cloud's metadata service for them.
             "AWS_ACCESS_KEY_ID": "key",
             "AWS_SECRET_ACCESS_KEY": "secret",
         }

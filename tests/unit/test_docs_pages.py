@@ -14,7 +14,7 @@ from orchestrator.cli.settings_file import read_settings
 from orchestrator.commands.doctor import checks as checkup
 from orchestrator.commands.etcd.backup import metrics
 from orchestrator.maintenance.backup_store import retention
-from orchestrator.maintenance.backup_store.destinations import object_store
+from orchestrator.maintenance.backup_store.destinations import object_errors, object_store
 
 PAGES = {
     str(path.relative_to(CHECKOUT)): path.read_text()
@@ -141,5 +141,8 @@ def test_documented_metrics_match_the_written_ones():
 
 
 def test_documented_object_store_settings_match_the_code():
-    assert all(f"`{word}" in ETCD for words in object_store._SETTINGS.values() for word in words)
-    assert all(name in ETCD for text in object_store.CREDENTIALS.values() for name in re.findall(r"[A-Z_]{6,}", text))
+    page = PAGES["docs/reference/object-stores.md"]
+
+    assert all(f"| `{word}" in page for words in object_store._SETTINGS.values() for word in words)
+    assert all(name in page for text in object_errors.CREDENTIALS.values() for name in re.findall(r"[A-Z_]{6,}", text))
+    assert all(f'"{permission}"' in page for permission in object_errors.PERMISSIONS["s3"].values())

@@ -18,7 +18,7 @@ main(sys.argv[1:])
 #: Packages that no list of commands needs.
 HEAVY = {
     "kubernetes", "paramiko", "pydantic", "rich", "structlog", "msgspec", "urllib3", "yaml", "tenacity",
-    "pyrage", "backports", "obstore", "fsspec",
+    "pyrage", "backports", "obstore", "fsspec", "botocore",
 }  # fmt: skip
 #: A cordon asks no host and stores nothing.
 OF_HOSTS_AND_BACKUPS = {"paramiko", "pyrage", "obstore"}
@@ -49,6 +49,13 @@ def test_completion_of_a_command_imports_no_command(tmp_path):
 
     assert said.split() == ["drain"]
     assert loaded & HEAVY == set()
+
+
+def test_only_s3_destinations_import_botocore(tmp_path):
+    _, loaded = run(["etcd", "list", "--from", str(tmp_path)], tmp_path)
+
+    assert "obstore" in loaded
+    assert "botocore" not in loaded
 
 
 def test_a_cordon_imports_nothing_for_hosts_and_backups(tmp_path):

@@ -10,12 +10,15 @@ import contextlib
 import hashlib
 import os
 import re
+import shlex
 import threading
-from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from datetime import timedelta
+from functools import cached_property, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
-from urllib.parse import parse_qsl, urlsplit
+from typing import TYPE_CHECKING, Any, TypeVar
+from urllib.parse import parse_qsl, unquote, urlsplit
 
 import obstore
 from obstore.exceptions import BaseError
@@ -24,12 +27,18 @@ from obstore.store import from_url
 from orchestrator.addresses import is_loopback
 from orchestrator.cluster.stores import RECORD_BYTES, StoreEntry
 from orchestrator.errors import BadUsage, StoreError
+from orchestrator.maintenance.backup_store.destinations import object_errors
 from orchestrator.maintenance.backup_store.destinations.base import StoreBase, read_pieces, save
+from orchestrator.maintenance.backup_store.destinations.object_errors import Action, Failure
 
 if TYPE_CHECKING:
     from obstore import GetOptions, ObjectMeta
     from obstore.store import ClientConfig
     from obstore.store import ObjectStore as Bucket
+
+    from orchestrator.maintenance.backup_store.destinations.aws import AwsProfile
+
+T = TypeVar("T")
 
 #: For uploads and downloads. S3 accepts up to 10,000 parts, each at least 5 MiB except the last.
 #: Source: Amazon S3 User Guide, "Amazon S3 multipart upload limits".
@@ -46,7 +55,7 @@ RETRY_S = 20
 
 #: Cloud -> the query parameters that its URLs may have.
 _SETTINGS = {
-    "s3": ("endpoint", "region", "allow_http", "ca"),
+    "s3": ("endpoint", "region", "profile", "allow_http", "ca"),
     "gs": ("endpoint", "allow_http", "ca"),
     "az": ("endpoint", "allow_http", "ca"),
 }
@@ -58,47 +67,26 @@ _ENDPOINT_VARIABLES = {
     "gs": ("GOOGLE_BASE_URL",),
     "az": ("AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT"),
 }
-#: In obstore this variable overrides any setting. Source: arrow-rs-object-store 0.14, `AmazonS3Builder::build`.
-_OVERRIDING_VARIABLE = "AWS_ENDPOINT_URL_S3"
+#: In obstore, these variables override an endpoint, and turn on checksums that we have turned off.
+#: Source: arrow-rs-object-store 0.14, `AmazonS3Builder::build`.
+_OVERRIDING_VARIABLES = ("AWS_ENDPOINT_URL_S3", "AWS_CHECKSUM_ALGORITHM")
 _environment_lock = threading.Lock()
-#: Cloud -> the hint for missing or rejected credentials.
-CREDENTIALS = {
-    "s3": "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment, and AWS_REGION if needed",
-    "gs": "set GOOGLE_APPLICATION_CREDENTIALS to the path of a service account key file",
-    "az": "set AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY in the environment",
-}
-#: Without credentials in the environment, obstore asks the metadata service of the cloud. Its errors then have one of
-#: these in them. Source: obstore 0.12: EC2, ECS and EKS, Google's, Azure's.
-_METADATA_SERVICE_ERRORS = (
-    "/latest/api/token",
-    "/latest/meta-data",
-    "//169.254.",
-    "/computeMetadata/",
-    "/metadata/identity",
-    "MissingAccount",
-    "Account must be specified",
-)
-_GENERIC_HINT = "fix the problem that the object store reports, and try again"
-_REJECTED = " rejected the request: "
-#: The error codes and messages of stores without `x-amz-checksum-*`. Source: Alos-no/Cloudflare.NET#43, for R2.
-_CHECKSUM_REJECTED = re.compile(r"^NotImplemented|^\w+: .*x-amz-(sdk-)?checksum", re.IGNORECASE)
-#: Text in the error of a broken connection -> what it means. The first match counts.
-_CONNECTION_ERRORS = {
-    "dns error": "unknown host name",
-    "Connection refused": "connection refused",
-    "TimedOut": "timed out",
-    "timed out": "timed out",
-    "unreachable": "no route to host",
-    "error sending request": "connection lost",
-}
+
+
+@dataclass(frozen=True, slots=True)
+class _Mode:
+    """The settings of requests that change with the store's responses."""
+
+    retries: int
+    region: str
+    sends_checksums: bool
 
 
 class ObjectStore(StoreBase):
-    """A prefix of a bucket. Credentials come from the environment variables that the cloud's own tools read.
+    """A prefix of a bucket. docs/reference/object-stores.md describes its settings and credentials.
 
     The URL is `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX` or
-    `abfs://CONTAINER@ACCOUNT.dfs.core.windows.net/PREFIX`, with any of `?endpoint=URL`, `&region=NAME`, `&ca=FILE`
-    (an additional trusted CA, in PEM) and `&allow_http=true`.
+    `abfs://CONTAINER@ACCOUNT.dfs.core.windows.net/PREFIX`, with settings in its query.
     """
 
     def __init__(self, url: str) -> None:
@@ -109,15 +97,12 @@ class ObjectStore(StoreBase):
             raise BadUsage(f"{_without_query(url)} has no bucket name", remedy=f"use {parts.scheme}://BUCKET/PREFIX")
         self._prefix = f"{parts.scheme}://{parts.netloc}{parts.path.rstrip('/')}"
         self._settings = _parse_settings(url, self._cloud, parts.query)
-        self._endpoint = self._settings.get("endpoint") or _endpoint_from_environment(self._cloud)
-        if self._endpoint:
-            _check_endpoint(url, self._endpoint, self._settings)
-        self._unencrypted = urlsplit(self._endpoint).scheme == "http"
+        self._given_endpoint = self._settings.get("endpoint") or _endpoint_from_environment(self._cloud)
+        if self._given_endpoint:
+            _check_endpoint(url, self._given_endpoint, self._settings)
         self._certificates = _read_ca_file(self._settings)
-        self._buckets: dict[tuple[int, int, bool], Bucket] = {}  # by timeout, retries and use of checksums
-        self._has_responded = False
-        # A bucket with Object Lock refuses uploads without a checksum. Source: Amazon S3 API, PutObject.
-        self._sends_checksums = self._cloud == "s3"
+        self._buckets: dict[tuple[int, _Mode], Bucket] = {}  # by timeout and mode
+        self._working_mode: _Mode | None = None
 
     def get(self, name: str, target: Path, *, limit_bytes: int | None = None) -> None:
         save(self._pieces(name, limit_bytes), target)
@@ -135,53 +120,51 @@ class ObjectStore(StoreBase):
         return ()
 
     def _files(self) -> Iterable[StoreEntry]:
-        with self._as_store_error("cannot list files"):
-            objects = obstore.list_with_delimiter(self._bucket(METADATA_S))["objects"]
-        self._has_responded = True
+        with self._as_store_error("list"):
+            objects = self._send(METADATA_S, obstore.list_with_delimiter)["objects"]
         return [StoreEntry(o["path"], o["size"], o["last_modified"].timestamp()) for o in objects]
 
     def _put(self, source: Path | bytes, size_bytes: int, name: str, sha256: str) -> None:
         """Upload a file, and download it again. If it differs, it is deleted."""
-        try:
-            self._upload(source, name)
-        except StoreError as err:
-            if not self._sends_checksums or not _CHECKSUM_REJECTED.search(str(err).rpartition(_REJECTED)[2]):
-                raise
-            self._sends_checksums = False
-            self._upload(source, name)
+        is_record = isinstance(source, bytes)
+        with self._as_store_error("write", name):
+            if not is_record:
+                self._check_server(name)
+            self._send(
+                METADATA_S if is_record else TRANSFER_S, lambda bucket: _upload(bucket, source, size_bytes, name)
+            )
         digest = hashlib.sha256()
-        for piece in self._pieces(name, limit_bytes=None):
-            digest.update(piece)
+        with _noting(f"{name} was uploaded, but an upload counts only after it has been read back"):
+            for piece in self._pieces(name, limit_bytes=None):
+                digest.update(piece)
         if digest.hexdigest() != sha256:
-            self.remove(name)
+            with _noting(f"{name} was corrupted during the upload"):
+                self.remove(name)
         self._verify_checksum(name, digest.hexdigest(), sha256)  # raises on a mismatch
 
-    def _upload(self, source: Path | bytes, name: str) -> None:
-        # Source: Amazon S3 User Guide, "Uploading and copying objects using multipart upload": the object appears when
-        # the upload is completed. obstore aborts the upload when the iterator of its parts fails.
-        if isinstance(source, bytes):  # small content, so one request with the short timeout
-            with self._as_store_error(f"cannot write {name}"):
-                obstore.put(self._bucket(METADATA_S), name, source, use_multipart=False)
-        else:
-            self._head(name)  # fails now if the server is down
-            # An iterator, not a path: this thread reads each part, and can be interrupted there.
-            parts = read_pieces(source, PART_BYTES)
-            with self._as_store_error(f"cannot write {name}"), contextlib.closing(parts):
-                obstore.put(
-                    self._bucket(TRANSFER_S), name, parts, chunk_size=PART_BYTES, max_concurrency=PARALLEL_UPLOADS
-                )
+    def _check_server(self, name: str) -> None:
+        """Fail quickly if the server is down. Any response will do: without s3:ListBucket, a missing file gets 403."""
+        try:
+            self._send(METADATA_S, lambda bucket: obstore.head(bucket, name))
+        except (BaseError, FileNotFoundError) as err:
+            if not object_errors.parse(str(err)).status:
+                raise
 
     def _remove(self, names: Sequence[str]) -> None:
         for name in names:
-            with self._as_store_error(f"cannot remove {name}"), contextlib.suppress(FileNotFoundError):
-                obstore.delete(self._bucket(METADATA_S), name)
+            with self._as_store_error("remove", name), contextlib.suppress(FileNotFoundError):
+                self._send(METADATA_S, partial(obstore.delete, paths=name))
 
     def _head(self, name: str) -> ObjectMeta | None:
-        meta = None
-        with self._as_store_error(f"cannot look up {name}"), contextlib.suppress(FileNotFoundError):
-            meta = obstore.head(self._bucket(METADATA_S), name)
-        self._has_responded = True
-        return meta
+        with self._as_store_error("read", name), contextlib.suppress(FileNotFoundError):
+            try:
+                return self._send(METADATA_S, lambda bucket: obstore.head(bucket, name))
+            except BaseError as err:
+                if object_errors.parse(str(err)).status not in range(400, 500):
+                    raise
+            # The response to HEAD has no body. That to GET says what is wrong; an object's content is not read.
+            return self._send(METADATA_S, lambda bucket: obstore.get(bucket, name)).meta
+        return None
 
     def _pieces(self, name: str, limit_bytes: int | None) -> Generator[bytes, None, None]:
         """Download an object in parts, one request each, so that the timeout does not depend on the file size."""
@@ -191,108 +174,191 @@ class ObjectStore(StoreBase):
         self._check_size(name, meta["size"], limit_bytes)
         for start in range(0, meta["size"], PART_BYTES):
             end = min(start + PART_BYTES, meta["size"])
-            with self._as_store_error(f"cannot read {name}"):
-                options: GetOptions = {"range": (start, end)}
-                if meta["e_tag"]:
-                    options["if_match"] = meta["e_tag"]  # fails if the object was replaced in the meantime
-                piece = bytes(obstore.get(self._bucket(TRANSFER_S), name, options=options).bytes())
+            options: GetOptions = {"range": (start, end)}
+            if meta["e_tag"]:
+                options["if_match"] = meta["e_tag"]  # fails if the object was replaced in the meantime
+            with self._as_store_error("read", name):
+                piece = bytes(self._send(TRANSFER_S, partial(obstore.get, path=name, options=options)).bytes())
             if len(piece) != end - start:
                 raise StoreError(f"{self.url}: {name} was truncated at byte {start + len(piece)}", remedy="try again")
             yield piece
 
-    def _bucket(self, timeout_s: int) -> Bucket:
-        retries = RETRIES if self._has_responded else FIRST_RETRIES
-        key = (timeout_s, retries, self._sends_checksums)
-        if key not in self._buckets:
-            with self._as_store_error("cannot open the store"):
-                self._buckets[key] = self._open(timeout_s, retries)
-        return self._buckets[key]
+    def _send(self, timeout_s: int, request: Callable[[Bucket], T]) -> T:
+        """Send a request. Repeat it as long as its error suggests a mode that has not been tried."""
+        mode = self._working_mode or self._first_mode()
+        errors: dict[_Mode, BaseError] = {}
+        while mode not in errors:
+            try:
+                result = request(self._bucket(timeout_s, mode))
+            except FileNotFoundError:
+                self._working_mode = replace(mode, retries=RETRIES)
+                raise
+            except BaseError as err:
+                errors[mode] = err
+                mode = self._next_mode(mode, object_errors.parse(str(err)))
+            else:
+                self._working_mode = replace(mode, retries=RETRIES)
+                return result
+        raise errors[mode]
 
-    def _open(self, timeout_s: int, retries: int) -> Bucket:
+    def _first_mode(self) -> _Mode:
+        if not self._aws:
+            return _Mode(FIRST_RETRIES, region="", sends_checksums=False)
+        return _Mode(FIRST_RETRIES, self._aws.region, self._aws.sends_checksums)
+
+    def _next_mode(self, mode: _Mode, failure: Failure) -> _Mode:
+        if failure.is_busy:
+            return replace(mode, retries=RETRIES)
+        if not self._aws:
+            return mode
+        if failure.requires_checksum:  # as a bucket with Object Lock does. Source: Amazon S3 API, PutObject
+            return replace(mode, sends_checksums=True)
+        if failure.may_reject_checksum:
+            return replace(mode, sends_checksums=False)
+        may_change_region = "region" not in self._settings and mode.region == self._aws.region
+        if failure.is_wrong_region and may_change_region:  # the AWS CLI follows a bucket too
+            return replace(mode, region=self._region_of_bucket(failure) or mode.region)
+        return mode
+
+    def _region_of_bucket(self, failure: Failure) -> str:
+        """Return the region that the store names, or "". Source: Amazon S3 API, HeadBucket: it needs no credentials."""
+        from orchestrator.transport import web  # noqa: PLC0415  rare
+
+        region = failure.region or web.header(f"{failure.server}/{urlsplit(self.url).netloc}", "x-amz-bucket-region")
+        return region if re.fullmatch(r"[A-Za-z0-9_-]+", region) else ""
+
+    @cached_property
+    def _aws(self) -> AwsProfile | None:
+        if self._cloud != "s3":
+            return None
+        from orchestrator.maintenance.backup_store.destinations.aws import AwsProfile  # noqa: PLC0415  slow
+
+        with _environment_lock:  # another thread may be in `_unset`
+            return AwsProfile(self.url, self._settings.get("profile", ""), self._settings.get("region", ""))
+
+    @cached_property
+    def _endpoint(self) -> str:
+        """The endpoint of the URL, of the environment or of the profile; "" for the cloud's own."""
+        if self._aws and self._aws.ignores_endpoints:
+            return self._settings.get("endpoint", "")
+        if self._given_endpoint or not self._aws:
+            return self._given_endpoint
+        if endpoint := self._aws.endpoint():
+            try:
+                _check_endpoint(self.url, endpoint, self._settings)
+            except BadUsage as err:  # by now a run has started, and its other destinations must still be written
+                raise StoreError(f"profile {self._aws.name}: {err}", remedy=err.remedy) from None
+        return endpoint
+
+    def _bucket(self, timeout_s: int, mode: _Mode) -> Bucket:
+        if (timeout_s, mode) not in self._buckets:
+            self._buckets[timeout_s, mode] = self._open(timeout_s, mode)
+        return self._buckets[timeout_s, mode]
+
+    def _open(self, timeout_s: int, mode: _Mode) -> Bucket:
         client: ClientConfig = {
             "connect_timeout": timedelta(seconds=CONNECT_S),
             "timeout": timedelta(seconds=timeout_s),
-            "allow_http": self._unencrypted,
+            "allow_http": urlsplit(self._endpoint).scheme == "http",
         }
-        if self._certificates:
-            client["root_certificate"] = self._certificates
+        if certificates := self._certificates or self._ca_bundle():
+            client["root_certificate"] = certificates
         backoff = {"init_backoff": timedelta(milliseconds=200), "max_backoff": timedelta(seconds=2), "base": 2}
-        retry: Any = {"max_retries": retries, "retry_timeout": timedelta(seconds=RETRY_S), "backoff": backoff}
-        config: Any = {"region": self._settings["region"]} if "region" in self._settings else {}
-        if self._endpoint:
-            config[_ENDPOINT_SETTING[self._cloud]] = self._endpoint
-        if self._cloud == "s3":
-            config["disable_bulk_delete"] = True  # some stores lack it, and files are deleted one by one anyway
-        if self._sends_checksums:
-            config["checksum_algorithm"] = "sha256"
-        with _unset(_OVERRIDING_VARIABLE):  # so that `?endpoint=` takes precedence
+        retry: Any = {"max_retries": mode.retries, "retry_timeout": timedelta(seconds=RETRY_S), "backoff": backoff}
+        config: Any = {_ENDPOINT_SETTING[self._cloud]: self._endpoint} if self._endpoint else {}
+        if not self._aws:
             return from_url(self._prefix, config=config, client_options=client, retry_config=retry)
 
+        config["region"] = mode.region
+        config["disable_bulk_delete"] = True  # some stores lack it, and files are deleted one by one anyway
+        if mode.sends_checksums:
+            config["checksum_algorithm"] = "sha256"
+        if not os.environ.get("AWS_SKIP_SIGNATURE"):
+            self._aws()  # in this thread, where Ctrl-C can interrupt a login
+        ignored_endpoints = () if self._endpoint else _ENDPOINT_VARIABLES["s3"]
+        with _unset(*_OVERRIDING_VARIABLES, *ignored_endpoints):
+            return from_url(
+                self._prefix, config=config, client_options=client, retry_config=retry, credential_provider=self._aws
+            )
+
+    def _ca_bundle(self) -> bytes:
+        """Return the CAs of AWS_CA_BUNDLE or the profile. Without that file, the system's CAs may be enough."""
+        if self._aws and self._aws.ca_bundle:
+            with contextlib.suppress(OSError, RuntimeError):
+                return Path(self._aws.ca_bundle).expanduser().read_bytes()
+        return b""
+
     @contextlib.contextmanager
-    def _as_store_error(self, problem: str) -> Iterator[None]:
+    def _as_store_error(self, action: Action, name: str = "") -> Iterator[None]:
         """Turn obstore's multi-page errors into one-line StoreErrors."""
         try:
             yield
         except (BaseError, FileNotFoundError, ValueError) as err:
-            why, remedy = explain(str(err), self._cloud)
-            raise StoreError(f"{self.url}: {problem}: {why}", remedy=remedy) from None
+            if self._aws and self._aws.credential_error:
+                raise self._aws.credential_error from None
+            failure = object_errors.parse(str(err))
+            if self._aws and failure.is_wrong_region:
+                failure = replace(failure, region=self._region_of_bucket(failure))
+            why, remedy = object_errors.explain(failure, self._describe(action, name))
+            raise StoreError(f"{self.url}: cannot {action} {name or 'files'}: {why}", remedy=remedy) from None
+
+    def _describe(self, action: Action, name: str) -> object_errors.Request:
+        if not self._aws:
+            return object_errors.Request(self._cloud, action, object_errors.CREDENTIAL_SOURCES[self._cloud])
+        parts = urlsplit(self._prefix)
+        key = f"{unquote(parts.path)}/{name}".lstrip("/")
+        restore = [
+            "aws",
+            "s3api",
+            "restore-object",
+            "--bucket",
+            parts.netloc,
+            "--key",
+            key,
+            "--restore-request",
+            "Days=7",
+        ]
+        for setting, flag in (("profile", "--profile"), ("region", "--region"), ("endpoint", "--endpoint-url")):
+            if self._settings.get(setting):
+                restore += [flag, self._settings[setting]]
+        encryption = os.environ.get("AWS_SERVER_SIDE_ENCRYPTION", "")
+        return object_errors.Request("s3", action, self._aws.credential_source, encryption, shlex.join(restore))
+
+
+def _upload(bucket: Bucket, source: Path | bytes, size_bytes: int, name: str) -> None:
+    # An iterator, not a path: this thread reads each part, and can be interrupted there.
+    with contextlib.closing(read_pieces(source, PART_BYTES)) as parts:
+        if size_bytes <= PART_BYTES:
+            obstore.put(bucket, name, b"".join(parts), use_multipart=False)
+        else:
+            # Source: Amazon S3 User Guide, "Uploading and copying objects using multipart upload": the object appears
+            # when the upload is completed. obstore aborts the upload when the iterator of its parts fails.
+            obstore.put(bucket, name, parts, chunk_size=PART_BYTES, max_concurrency=PARALLEL_UPLOADS)
+
+
+@contextlib.contextmanager
+def _noting(note: str) -> Iterator[None]:
+    try:
+        yield
+    except StoreError as err:
+        err.add_note(note)
+        raise
 
 
 def _endpoint_from_environment(cloud: str) -> str:
     with _environment_lock:  # another thread may be in `_unset`
-        values = [os.environ.get(name) for name in _ENDPOINT_VARIABLES[cloud]]
+        values = [os.environ.get(name, "").strip() for name in _ENDPOINT_VARIABLES[cloud]]
     return next(filter(None, values), "")
 
 
 @contextlib.contextmanager
-def _unset(variable: str) -> Iterator[None]:
+def _unset(*variables: str) -> Iterator[None]:
     with _environment_lock:
-        value = os.environ.pop(variable, None)
+        values = {name: os.environ.pop(name) for name in variables if name in os.environ}
         try:
             yield
         finally:
-            if value is not None:
-                os.environ[variable] = value
-
-
-def explain(text: str, cloud: str) -> tuple[str, str]:
-    """Return why a request failed, in one line without secrets, and a hint."""
-    summary, _, details = text.partition("\n\nDebug source:")
-    origin = re.search(r"https?://[^/\s?\")]+", summary)
-    server = origin[0] if origin else "the store"
-    code = _xml_text(summary, "Code")
-    message = _xml_text(summary, "Message")
-    if code in ("NoSuchBucket", "ContainerNotFound") or "bucket does not exist" in summary:
-        kind = "container" if cloud == "az" else "bucket"
-        return f"{kind} not found at {server}", f"create the {kind}, or correct its name"
-    if any(mark in text for mark in _METADATA_SERVICE_ERRORS):
-        return "no credentials found in the environment or the instance metadata", CREDENTIALS[cloud]
-    if code:
-        remedy = CREDENTIALS[cloud] if re.search(r"AccessKey|Signature|Token|Denied|Auth|User", code) else _GENERIC_HINT
-        return f"{server}{_REJECTED}{code}: {' '.join(message.split())[:200]}", remedy
-    if status := re.search(r"\b(401 Unauthorized|403 Forbidden)\b", summary):
-        return (
-            f"{server}{_REJECTED}{status[1]}",
-            f"check the credentials and their permissions: {CREDENTIALS[cloud]}",
-        )
-    if why := _connection_problem(summary, details):
-        return f"cannot connect to {server}: {why}", f"check the endpoint and the network: curl -v {server}"
-    without_queries = re.sub(r"\?\S*", "", " ".join(summary.split()))  # a URL's query may contain a signature
-    return without_queries[:256], _GENERIC_HINT
-
-
-def _connection_problem(summary: str, details: str) -> str:
-    if match := re.search(r"InvalidCertificate\(\s*(\w+)", details):
-        return f"its certificate is not trusted ({match[1]}); add ca=FILE to the URL to trust its CA"
-    for phrase, meaning in _CONNECTION_ERRORS.items():
-        if phrase in details or phrase in summary:
-            return meaning
-    return ""
-
-
-def _xml_text(xml: str, name: str) -> str:
-    match = re.search(rf"<{name}>([^<]*)</{name}>", xml)
-    return match[1] if match else ""
+            os.environ.update(values)
 
 
 def _without_query(url: str) -> str:
@@ -305,7 +371,7 @@ def _parse_settings(url: str, cloud: str, query: str) -> dict[str, str]:
     if unknown := sorted(set(settings) - set(_SETTINGS[cloud])):
         raise BadUsage(
             f"{_without_query(url)} has unknown settings: {', '.join(unknown)}",
-            remedy=f"use only {', '.join(_SETTINGS[cloud])}; credentials belong in the environment",
+            remedy=f"use only {', '.join(_SETTINGS[cloud])}; credentials do not belong in the URL",
         )
     if settings.get("allow_http", "true") not in ("true", "false"):
         raise BadUsage(f"{_without_query(url)}: allow_http must be true or false", remedy="use allow_http=true")

@@ -15,7 +15,8 @@ from orchestrator.errors import BadUsage
 from orchestrator.maintenance.backup_store.destinations.base import is_plain
 from orchestrator.maintenance.backup_store.destinations.directory import DirectoryStore
 from orchestrator.maintenance.backup_store.destinations.host import HostStore
-from orchestrator.maintenance.backup_store.destinations.object_store import CREDENTIALS, ObjectStore
+from orchestrator.maintenance.backup_store.destinations.object_errors import CREDENTIALS
+from orchestrator.maintenance.backup_store.destinations.object_store import ObjectStore
 from orchestrator.maintenance.backup_store.destinations.sftp import AccountStore
 from orchestrator.maintenance.backup_store.records import DATA_SUFFIX
 

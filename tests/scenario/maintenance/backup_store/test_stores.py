@@ -15,7 +15,7 @@ from orchestrator.errors import BadUsage, HostError, StoreError
 from orchestrator.maintenance.backup_store.destinations import base as stores
 from orchestrator.maintenance.backup_store.destinations.directory import DirectoryStore
 from orchestrator.maintenance.backup_store.destinations.host import HostStore
-from orchestrator.maintenance.backup_store.destinations.object_store import ObjectStore, _unset, explain
+from orchestrator.maintenance.backup_store.destinations.object_store import ObjectStore, _unset
 from orchestrator.maintenance.backup_store.destinations.sftp import AccountStore
 from orchestrator.maintenance.backup_store.destinations.url import missing_directory, open_store, split_file
 from tests.fakes.disk import small_disk
@@ -551,6 +551,7 @@ def test_object_store_urls(text):
         ("s3:///p", "bucket"),
         ("s3://b/p?colour=red", ": colour"),
         ("gs://b/p?region=x", ": region"),
+        ("az://c/p?profile=x", ": profile"),
         ("s3://b/p?allow_http=yes", "true or false"),
         ("s3://b?endpoint=minio:9000", "not a URL"),
         ("s3://b?endpoint=https://[::1", "not a URL"),
@@ -635,48 +636,6 @@ def test_a_stored_file_is_named_by_its_store_and_its_name(text, where, name):
 def test_url_without_a_file_name_is_refused(text):
     with pytest.raises(BadUsage, match="file name"):
         split_file(text)
-
-
-# ---- what object stores say -------------------------------------------------------------------------------------
-
-ANSWER = (
-    "Generic S3 error: Error performing PUT https://s3.example.org/b/k?sig=hunter2 in 1ms - Server returned non-2xx"
-)
-
-
-@pytest.mark.parametrize(
-    ("text", "said"),
-    [
-        (
-            f"{ANSWER} status code: 404 Not Found: <Error><Code>NoSuchBucket</Code></Error>",
-            "bucket not found at https://s3",
-        ),
-        (
-            f"{ANSWER} status code: 403 Forbidden: <Error><Code>AccessDenied</Code><Message>No\n way</Message></Error>",
-            "AccessDenied: No way",
-        ),
-        (f"{ANSWER} status code: 403 Forbidden: ", "request: 403 Forbidden"),
-        (f"{ANSWER}\n\nDebug source:\n source: dns error", "https://s3.example.org: unknown host"),
-        (f"{ANSWER}\n\nDebug source:\n message: Connection refused", "connection refused"),
-        (
-            f"{ANSWER}\n\nDebug source:\n InvalidCertificate(\n  UnknownIssuer",
-            "not trusted (UnknownIssuer)",
-        ),
-        (f"{ANSWER}\n\nDebug source:\n source: TimedOut", "timed out"),
-        ("Generic S3 error: PUT http://169.254.169.254/latest/api/token", "no credentials"),
-        ("Generic MicrosoftAzure error: Account must be specified", "no credentials"),
-        ("Something\n new", "Something new"),
-        (f"{ANSWER} {'x' * 9000}", "Server returned"),
-    ],
-)
-def test_the_answer_of_an_object_store_becomes_one_line_without_secrets(text, said):
-    why, remedy = explain(text, "s3")
-
-    assert said in why
-    assert remedy
-    assert "\n" not in why
-    assert len(why) <= 300
-    assert "hunter2" not in why + remedy
 
 
 def test_parts_are_known_by_their_name_only():
