@@ -42,6 +42,7 @@ KUBERNETES: Mapping[str, Release] = MappingProxyType(
 )
 KIND = "0.33.0"
 VERSITYGW = "1.8.0"
+SEAWEEDFS = "4.18"
 KUBE_ROUTER = "2.1.0"
 AZURITE = "3.37.0"
 OPENSSH = "10.5p1"

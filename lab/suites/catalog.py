@@ -125,7 +125,7 @@ SUITES = (
     _on_api("api-playbooks", "play fleet fleet_stages rehearse rancher_commands released_programs"),
     _on_api("api-resources", "resources_destinations resources_export resources_restore restore_harm"),
     _on_api("api-etcd", "contents_real decryption_real new_address_real served_real snapshots_real stale_members"),
-    _on_api("api-stores", "stores_azure stores_s3"),
+    _on_api("api-stores", "stores_azure stores_s3 stores_seaweedfs"),
     _on_api("api-lab", "control_planes kubelets simulated_demo"),
     _on_api("api-versions", "versions"),
     Suite("api-newest", ("tests/contract", "tests/api"), "api and not lab_full", needs_root=False, environment=_NEWEST),
