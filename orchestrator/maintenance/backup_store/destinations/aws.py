@@ -21,7 +21,7 @@ from botocore.credentials import EnvProvider
 
 from orchestrator.errors import StoreError
 from orchestrator.maintenance.backup_store.destinations.object_errors import CREDENTIALS, MAX_MESSAGE
-from orchestrator.text import printable_line
+from orchestrator.text import names, printable_line
 
 if TYPE_CHECKING:
     from obstore.store import S3Credential
@@ -152,7 +152,7 @@ class AwsProfile:
             raise StoreError(
                 f"{self._url}: profile {self.name} needs an MFA code",
                 remedy=f'run `eval "$({self._aws("configure export-credentials --format env")})"`, '
-                "and use a URL without profile=",
+                "and select the profile with AWS_PROFILE instead of profile=",
             )
         return credentials
 
@@ -183,7 +183,9 @@ class AwsProfile:
 
     def _hint(self, problem: str, err: Exception) -> str:
         if isinstance(err, exceptions.ProfileNotFound):
-            return "correct the name; to list the profiles of this user, run `aws configure list-profiles`"
+            if known := botocore.session.Session().available_profiles:
+                return f"use one of the existing profiles: {names(sorted(known))}"
+            return "add it to ~/.aws/config, or run this command as the user who has it"
         if isinstance(err, exceptions.SSOError | exceptions.TokenRetrievalError):
             return self._aws("sso login")
         if isinstance(err, exceptions.MissingDependencyException):  # the sessions of `aws login` need awscrt
@@ -206,8 +208,8 @@ def _session(name: str, region: str, environment: frozenset[tuple[str, str]]) ->
     """Return a session. A run opens a destination many times, but should assume a role or ask a vault only once."""
     variables = {variable for variable, value in environment if value}
     settings = {
-        setting: (key, [each for each in names if each in variables], default, type(default) if default else None)
-        for setting, (key, names, default) in _SETTINGS.items()
+        setting: (key, [each for each in candidates if each in variables], default, type(default) if default else None)
+        for setting, (key, candidates, default) in _SETTINGS.items()
     }
     session = botocore.session.Session(settings, profile=name or None)
     try:

@@ -35,7 +35,7 @@ def aws(tmp_path, monkeypatch):
 @pytest.fixture
 def s3(aws, monkeypatch):
     with FakeS3() as server:
-        for name in ("AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL_SSO", "AWS_METADATA_ENDPOINT"):
+        for name in ("AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL_SSO"):
             monkeypatch.setenv(name, server.url)
         yield server
 
@@ -242,7 +242,10 @@ def test_invalid_credentials_file_is_explained(s3, aws, content, said):
 
 
 def test_mistyped_profile_does_not_fall_back_to_other_credentials(s3, keys_in_environment):
-    assert "(ofsite) could not be found" in failure_at(s3, "&profile=ofsite")
+    said = failure_at(s3, "&profile=ofsite")
+
+    assert "(ofsite) could not be found" in said
+    assert "offsite" in said
     assert s3.requests == []
 
 
