@@ -170,7 +170,7 @@ def refused(store, source, tmp_path, only=("list_files", "put", "put_bytes", "ge
 def test_a_bucket_that_is_missing_is_reported(cloud, source, tmp_path):
     store = open_store("s3://no-such-bucket/p", resolve_host=None)
 
-    for said in refused(store, source, tmp_path, only=("list_files", "put", "put_bytes")).values():
+    for said in refused(store, source, tmp_path).values():
         assert "bucket not found" in said
 
 

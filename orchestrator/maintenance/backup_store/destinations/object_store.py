@@ -152,14 +152,14 @@ class ObjectStore(StoreBase):
 
     def _remove(self, names: Sequence[str]) -> None:
         for name in names:
-            with self._as_store_error("remove", name), contextlib.suppress(FileNotFoundError):
+            with self._as_store_error("remove", name), _unless_missing():
                 self._send(METADATA_S, partial(obstore.delete, paths=name))
 
     def _head(self, name: str) -> ObjectMeta | None:
-        with self._as_store_error("read", name), contextlib.suppress(FileNotFoundError):
+        with self._as_store_error("read", name), _unless_missing():
             try:
                 return self._send(METADATA_S, lambda bucket: obstore.head(bucket, name))
-            except BaseError as err:
+            except (BaseError, FileNotFoundError) as err:
                 if object_errors.parse(str(err)).status not in range(400, 500):
                     raise
             # The response to HEAD has no body. That to GET says what is wrong; an object's content is not read.
@@ -334,6 +334,16 @@ def _upload(bucket: Bucket, source: Path | bytes, size_bytes: int, name: str) ->
             # Source: Amazon S3 User Guide, "Uploading and copying objects using multipart upload": the object appears
             # when the upload is completed. obstore aborts the upload when the iterator of its parts fails.
             obstore.put(bucket, name, parts, chunk_size=PART_BYTES, max_concurrency=PARALLEL_UPLOADS)
+
+
+@contextlib.contextmanager
+def _unless_missing() -> Iterator[None]:
+    """Ignore a missing object. Stores also respond with 404 for a missing bucket, and some for an unknown key."""
+    try:
+        yield
+    except FileNotFoundError as err:
+        if object_errors.parse(str(err)).says(r"^\w*(Bucket|Container|AccessKey|User)"):
+            raise
 
 
 @contextlib.contextmanager

@@ -209,6 +209,8 @@ USES = {
         ("remove", 409, "BlobImmutableDueToLegalHold", "the blob is immutable", "lock expires"),
         ("read", 400, "ExpiredToken", "The provided token has expired.", "renew the key in AWS_ACCESS_KEY_ID"),
         ("list", 403, "InvalidAccessKeyId", "no such key", "check the key in AWS_ACCESS_KEY_ID"),
+        ("read", 404, "InvalidAccessKeyId", "no such key", "check the key in AWS_ACCESS_KEY_ID"),
+        ("remove", 404, "XAdminUserNotFound", "no such user", "check the key in AWS_ACCESS_KEY_ID"),
         ("read", 403, "SignatureDoesNotMatch", "check your key", "check the key in AWS_ACCESS_KEY_ID"),
         ("write", 403, "QuotaExceeded", "the bucket is full", "fix the problem"),
     ],
