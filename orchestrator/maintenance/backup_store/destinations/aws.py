@@ -183,9 +183,9 @@ class AwsProfile:
 
     def _hint(self, problem: str, err: Exception) -> str:
         if isinstance(err, exceptions.ProfileNotFound):
-            if known := botocore.session.Session().available_profiles:
-                return f"use one of the existing profiles: {names(sorted(known))}"
-            return "add it to ~/.aws/config, or run this command as the user who has it"
+            known = sorted(botocore.session.Session().available_profiles)
+            alternative = f"use one of {names(known)}" if known else "run this command as the user who has it"
+            return f"add the profile to ~/.aws/config, or {alternative}"
         if isinstance(err, exceptions.SSOError | exceptions.TokenRetrievalError):
             return self._aws("sso login")
         if isinstance(err, exceptions.MissingDependencyException):  # the sessions of `aws login` need awscrt
