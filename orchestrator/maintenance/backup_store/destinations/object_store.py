@@ -156,15 +156,16 @@ class ObjectStore(StoreBase):
                 self._send(METADATA_S, partial(obstore.delete, paths=name))
 
     def _head(self, name: str) -> ObjectMeta | None:
+        meta = None
         with self._as_store_error("read", name), _unless_missing():
             try:
-                return self._send(METADATA_S, lambda bucket: obstore.head(bucket, name))
+                meta = self._send(METADATA_S, lambda bucket: obstore.head(bucket, name))
             except (BaseError, FileNotFoundError) as err:
                 if object_errors.parse(str(err)).status not in range(400, 500):
                     raise
-            # The response to HEAD has no body. That to GET says what is wrong; an object's content is not read.
-            return self._send(METADATA_S, lambda bucket: obstore.get(bucket, name)).meta
-        return None
+                # The response to HEAD has no body. That to GET says what is wrong; an object's content is not read.
+                meta = self._send(METADATA_S, lambda bucket: obstore.get(bucket, name)).meta
+        return meta
 
     def _pieces(self, name: str, limit_bytes: int | None) -> Generator[bytes, None, None]:
         """Download an object in parts, one request each, so that the timeout does not depend on the file size."""
