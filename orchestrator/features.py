@@ -98,6 +98,7 @@ class RunKind(NamedTuple):
     changes_ca: bool = False  # replaces the CA in the kubeconfig
     starts_api: bool = False  # it is normal that the API is down when the run begins
     shows_progress: bool = True  # False if its steps are commands, which show their own
+    asks_on_a_terminal: bool = False  # even if the run changes only one node, and causes no API downtime
     #: Appended to the plan's title in the one-line confirmation prompt, such as " permanently" for `node remove`.
     prompt_suffix: str = ""
 

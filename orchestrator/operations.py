@@ -113,11 +113,13 @@ class App(Connection):
         on_preview: Callable[[tuple[Preview, ...]], None],
         on_ready: Callable[[], None] = lambda: None,
         metadata: Mapping[str, Any] | None = None,
+        api_downtime: bool = False,
     ) -> RunOutcome:
         """Run a plan, or only preview the plan in a dry run.
 
         All blocked steps are reported before the first step starts. `on_ready` is called if there is work to do and
-        nothing blocks it, right before the confirmation. `metadata` is stored with the run.
+        nothing blocks it, right before the confirmation. `metadata` is stored with the run. With `api_downtime`, a
+        terminal asks even if the plan changes only one node.
         """
         dry = self.settings.dry_run is not DryRun.NONE
         previews = preview(plan, self.reader, self.actions)
@@ -134,7 +136,8 @@ class App(Connection):
             return RunOutcome(DONE, plan, run="", previews=previews)
         HoldGate(self, plan).check()  # an operator may have paused maintenance with `hold`
         on_ready()
-        self._ask(plan)
+        if self.needs_confirmation(plan, api_downtime=api_downtime):
+            self._ask(plan)
         if undone_run := plan.undone_run:
             announce_undo(self, undone_run)
         began = self.clock.now()
@@ -523,19 +526,23 @@ class App(Connection):
 
         return partial(why_obsolete, self.writer, plan, journal)
 
-    def needs_confirmation(self, plan: Plan) -> bool:
-        """Return whether the user must confirm the plan: it changes several nodes, or can lose data."""
-        must_type_cluster_name = any(step.params.cluster_name for step in plan.steps())
-        step_needs_confirmation = any(step.params.NEEDS_CONFIRMATION for step in plan.steps())
-        step_asks = self._confirm is not None and any(step.params.ASKS_ON_A_TERMINAL for step in plan.steps())
+    def needs_confirmation(self, plan: Plan, *, api_downtime: bool = False) -> bool:
+        """Return whether the user must confirm the plan. `docs/concepts/runs.md`, "Confirmation", has the rule."""
+        if self.settings.yes:
+            return False
         undoes_old_run = self.origin is not None and self.origin.is_old(self.clock.wall())
-        loses_data = undoes_old_run and bool(old_runs.data_losses(plan))
-        risky = must_type_cluster_name or step_needs_confirmation or step_asks or loses_data or _ignores_budgets(plan)
-        return not self.settings.yes and (risky or len(plan.nodes()) > 1)
+        is_risky = (
+            any(step.params.cluster_name or step.params.NEEDS_CONFIRMATION for step in plan.steps())
+            or (undoes_old_run and bool(old_runs.data_losses(plan)))
+            or _ignores_budgets(plan)
+        )
+        if is_risky or len(plan.nodes()) > 1:
+            return True
+        # Released versions let scripts run the remaining plans without --yes, so only a terminal asks.
+        step_asks = any(step.params.ASKS_ON_A_TERMINAL for step in plan.steps())
+        return self._confirm is not None and (api_downtime or step_asks or run_kind(plan.kind).asks_on_a_terminal)
 
     def _ask(self, plan: Plan) -> None:
-        if not self.needs_confirmation(plan):
-            return
         if self._confirm is None:
             raise Refused(
                 f"{display_title(plan.title)}: confirmation is required, but there is no terminal to ask on",

@@ -184,7 +184,9 @@ def _plan_and_run(app: App, options: SystemOptions, common: Common, metadata: di
     _show_preparation(app, prepared, options, past_durations, log)
     estimate = estimated_duration(prepared.plan, past_durations)
     summary = host_output.confirmation(prepared, options, app.cluster_label, past_durations, estimate)
-    outcome = perform.run_plan(app, prepared.plan, summary=summary, metadata=metadata)
+    outcome = perform.run_plan(
+        app, prepared.plan, summary=summary, metadata=metadata, api_downtime=prepared.has_api_downtime
+    )
 
     json_fields = {
         "hosts": host_output.document(prepared.work),

@@ -49,11 +49,13 @@ def run_and_finish(
     finish(app, outcome, output, json_outcome)
 
 
-def run_plan(app: App, plan: Plan, *, summary: str = "", metadata: Mapping[str, Any] | None = None) -> RunOutcome:
+def run_plan(
+    app: App, plan: Plan, *, summary: str = "", metadata: Mapping[str, Any] | None = None, api_downtime: bool = False
+) -> RunOutcome:
     """Show the plan, ask for confirmation if it needs one, and run it.
 
     `summary` is shown right before the question, instead of the steps. A dry run lists the steps, and -v shows both.
-    `metadata` is stored with the run.
+    `metadata` is stored with the run. Pass `api_downtime` if the summary announces any, so that a terminal asks.
     """
 
     def show_preview(previews: tuple[Preview, ...]) -> None:
@@ -66,6 +68,7 @@ def run_plan(app: App, plan: Plan, *, summary: str = "", metadata: Mapping[str, 
         on_preview=show_preview,
         on_ready=lambda: _announce_plan(app, plan, summary),
         metadata=metadata,
+        api_downtime=api_downtime,
     )
 
 

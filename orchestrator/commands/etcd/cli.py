@@ -16,10 +16,10 @@ from orchestrator.commands.etcd import command as etcd_command
 from orchestrator.commands.etcd import output as report
 from orchestrator.commands.etcd.command import defragment
 from orchestrator.engine import journal, runs
-from orchestrator.engine.plan import Needed
+from orchestrator.engine.plan import Needed, Plan
 from orchestrator.maintenance.backups import offline_etcd as offline
 from orchestrator.maintenance.backups.repository import Repository, default_directory
-from orchestrator.operations import RunOutcome
+from orchestrator.operations import App, RunOutcome
 from orchestrator.output.text import count
 from orchestrator.text import bare_node_name, elapsed
 
@@ -96,7 +96,7 @@ def defrag(
     """
     app = create_app(common)
     plan = defragment(app, min_unused_fraction=above, min_bytes=min_freed_mb * 1_000_000)
-    outcome = perform.run_plan(app, plan)
+    outcome = _run_defragmentation(app, plan)
     members = count(len(plan.nodes()), "etcd member")
     if not _needed_steps(outcome):
         summary = "Nothing to do: no member has enough unused space (see --above and --at-least)."
@@ -116,7 +116,7 @@ def disarm(*, common: Common) -> None:
     """
     app = create_app(common)
     plan = etcd_command.disarm(app, say)
-    outcome = perform.run_plan(app, plan)
+    outcome = _run_defragmentation(app, plan)
     if not _needed_steps(outcome):
         summary = "Nothing to do: etcd has no active alarm."
     elif app.settings.dry_run is not DryRun.NONE:
@@ -124,6 +124,15 @@ def disarm(*, common: Common) -> None:
     else:
         summary = f"Cleared the NOSPACE alarm in {elapsed(outcome.took_s)}. etcd accepts writes again."
     perform.finish(app, outcome, common.output, _DISARMED_IN_JSON, result_text=summary)
+
+
+def _run_defragmentation(app: App, plan: Plan) -> RunOutcome:
+    """Run a plan that defragments each member. A single member has no other that serves requests meanwhile."""
+    if len(plan.nodes()) != 1:
+        return perform.run_plan(app, plan)
+    title = perform.describe_plan(plan, app.cluster_label)
+    summary = f"{title}\nAPI downtime: requests wait while the only etcd member is defragmented."
+    return perform.run_plan(app, plan, summary=summary, api_downtime=True)
 
 
 def _needed_steps(outcome: RunOutcome) -> int:

@@ -27,6 +27,7 @@ FEATURE = Feature(
     },
     runs={
         "upgrade": RunKind(
+            asks_on_a_terminal=True,
             assumes=Assumes.HOSTS | Assumes.NO_NEWER_VERSION,
             needs_journal="maintenance.backups.earlier_runs:has_open_trial",
             holding=Holding.WITH_CLUSTER,  # `hold` pauses it, even if it starts after the hold
@@ -40,6 +41,7 @@ FEATURE = Feature(
             result="commands.upgrade.cli:after_resume",
         ),
         "rollback": RunKind(
+            asks_on_a_terminal=True,
             assumes=Assumes.HOSTS,
             superseded_by=("upgrade",),
             verification=Verification.AFTER_A_REPAIR,

@@ -19,6 +19,14 @@ def holders_causing_downtime(address: ApiAddress, stopping: Collection[str]) -> 
     return [node for node in address.holders if node in stopping and (is_shared or not address.can_hand_over(node))]
 
 
+def reboots_cause_downtime(address: ApiAddress | None, rebooting: Collection[str]) -> bool:
+    """Return whether `describe` announces API downtime for the reboots of these nodes."""
+    if address is None:
+        return False
+    takes_it_too_early = any(node in rebooting for node in address.nodes_ignoring_api_health)
+    return takes_it_too_early or bool(holders_causing_downtime(address, rebooting))
+
+
 def describe(address: ApiAddress | None, stopping: Collection[str], *, reboots: bool = False) -> list[str]:
     """Return what happens to the address while the API servers of these nodes stop; nothing if it is not affected."""
     if address is None:

@@ -20,6 +20,7 @@ from orchestrator.kube import rancher
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version
 from orchestrator.maintenance.api_address.facts import ApiAddress
+from orchestrator.maintenance.api_address.output import reboots_cause_downtime
 from orchestrator.maintenance.api_address.survey import find_address
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import leading_hosts, read_members
@@ -100,6 +101,12 @@ class PreparedMaintenance:
     strategy_reason: str  # why `auto` chose this strategy
     findings: tuple[Finding, ...] = ()  # problems of the hosts and the cluster
     api_address: ApiAddress | None = None
+
+    @property
+    def has_api_downtime(self) -> bool:
+        """Whether a reboot may take the API down, or make its address unreachable."""
+        rebooting = [task.name for task in self.work.tasks if task.may_reboot]
+        return bool(self.work.api_downtime_nodes) or reboots_cause_downtime(self.api_address, rebooting)
 
 
 @dataclass(frozen=True, slots=True)

@@ -205,6 +205,8 @@ class ReinstateStaticPods(Converge):
     class Params(StepParams, frozen=True, kw_only=True):
         """The rollback step to undo, and the manifests that it replaced."""
 
+        ASKS_ON_A_TERMINAL = True  # it upgrades the node again
+
         rollback_plan: str = msgspec.field(name="rollback")  # the plan's name
         rollback_step_id: str = msgspec.field(name="step")
         version: str  # the version that it rolled back to

@@ -248,12 +248,9 @@ def test_multiline_hook_runs_in_a_shell_and_stops_at_the_first_failure(text, arg
 def test_single_node_upgrade_needs_confirmation_if_it_ignores_pdbs(asks_budgets, asked):
     request = UpgradeOptions("u", "ann", msgspec.structs.replace(FLAGS, disable_eviction=not asks_budgets), None)
     plan = upgrade([UpgradeNode("cp-1", control_plane=True)], (Stage(NEXT, workers=True),), request)
-    shown = []
-    app = App(ConnectionSettings(), None, confirm=lambda found: shown.append(found) or True)
+    without_a_terminal = App(ConnectionSettings(), None)
 
-    app._ask(plan)
-
-    assert shown == ([plan] if asked else [])
+    assert without_a_terminal.needs_confirmation(plan) == asked
 
 
 def test_data_loss_is_shown_before_a_rollback(run, apps):
