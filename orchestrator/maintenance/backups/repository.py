@@ -252,19 +252,20 @@ class Repository:
         try:
             self.fetch(copy.url, copy.record.data, target)
         except SnapshotInvalid:
-            self._save_result(copy, damage=damage_of(copy.record))
+            self.save_result(copy, damage=damage_of(copy.record))
             raise
-        self._save_result(copy, damage="")
+        self.save_result(copy, damage="")
 
     def fetch_recovery_set(self, copy: StoredSnapshot, part: Part, target: Path) -> None:
         """Download the copy's recovery set. A damaged one is marked, so that retention keeps an older set."""
         try:
             self.fetch(copy.url, part, target)
         except SnapshotInvalid:
-            self._save_result(copy, recovery_is_incomplete=True)
+            self.save_result(copy, recovery_is_incomplete=True)
             raise
 
-    def _save_result(self, copy: StoredSnapshot, **result: object) -> None:
+    def save_result(self, copy: StoredSnapshot, **result: object) -> None:
+        """Note in a copy's record what a check has found. A failure is only a warning."""
         is_known = msgspec.structs.replace(copy.record, **result) == copy.record
         if is_known or self._app.settings.dry_run is not DryRun.NONE:
             return
@@ -354,6 +355,7 @@ class VerifiedSnapshot:
     stored: StoredSnapshot | None = None  # the copy at a destination; None for a file
     has_checksum: bool = True  # the file has a checksum at its end
     location: str = ""  # for a file: its absolute path, `NODE:/PATH` or URL, as commands accept it
+    file_copy: StoredSnapshot | None = None  # for a file: the copy that it is, if the record next to it lists it
 
 
 @contextlib.contextmanager
@@ -421,7 +423,7 @@ def _open_local_file(repository: Repository, name: str) -> Iterator[VerifiedSnap
     with contextlib.ExitStack() as stack:
         # Only a file that has to be unpacked needs a directory to write to.
         directory = stack.enter_context(temp_directory()) if foreign_snapshots.is_packed(path) else path.parent
-        verified = _verify_file(repository, path, _own_record(path), name, directory)
+        verified = _verify_and_mark(repository, str(path.absolute().parent), path, name, directory)
         yield replace(verified, location=str(path.absolute()))
 
 
@@ -430,17 +432,16 @@ def _open_stored_file(repository: Repository, url: str, file: str) -> Iterator[V
     with temp_directory() as directory:
         store = repository.store(url)
         store.get(file, directory / file, limit_bytes=foreign_snapshots.LIMIT_BYTES)
-        record = _fetch_record(store, directory / file)
-        verified = _verify_file(repository, directory / file, record, f"{file} at {url}", directory)
+        _fetch_record(store, directory / file)
+        verified = _verify_and_mark(repository, store.url, directory / file, f"{file} at {url}", directory)
         yield replace(verified, location=join_url(store.url, file))
 
 
-def _fetch_record(store: Store, snapshot: Path) -> Record | None:
+def _fetch_record(store: Store, snapshot: Path) -> None:
     """Download the record of a downloaded snapshot, if it has one."""
     record_file = snapshot.with_name(record_name(snapshot.name))
     with contextlib.suppress(StoreError):  # files from other tools have no record
         store.get(record_file.name, record_file, limit_bytes=RECORD_BYTES)
-    return _own_record(snapshot)
 
 
 def _own_record(snapshot: Path) -> Record | None:
@@ -449,6 +450,24 @@ def _own_record(snapshot: Path) -> Record | None:
     # A rotated file such as `x.db.1` maps to the same record name as `x.db`, but that record does not describe it.
     is_rotated_file = record is not None and snapshot.name.startswith(f"{record.data.file}.")
     return None if is_rotated_file else record
+
+
+def _verify_and_mark(repository: Repository, url: str, path: Path, where: str, directory: Path) -> VerifiedSnapshot:
+    """Verify a file from the destination `url`. If a record there lists it, note in that whether it is damaged."""
+    record = _own_record(path)
+    # Another name is a file that somebody has unpacked. Another size shows in the listing, and may be a running copy.
+    if record is None or (path.name, path.stat().st_size) != (record.data.file, record.data.size_bytes):
+        return _verify_file(repository, path, record, where, directory)
+    copy = StoredSnapshot(record, url, record_name(path.name))
+    try:
+        verified = _verify_file(repository, path, record, where, directory)
+    except OrchestratorError:
+        if encryption.measure(path) != record.data:  # otherwise the key is wrong, for example
+            repository.save_result(copy, damage=damage_of(record))
+        raise
+    if record.damage and encryption.measure(path) == record.data:
+        repository.save_result(copy, damage="")
+    return replace(verified, file_copy=copy)
 
 
 def _verify_file(

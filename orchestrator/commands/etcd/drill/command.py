@@ -65,16 +65,25 @@ def drill(
         test_restore = _drill_with_api_server if api_server else compare_keys
         result = test_restore(location.connect(app), verified, location)
     finished_at = repository.now()
-    if verified.stored and not result.inconclusive:  # a snapshot that was passed as a file has no stored record
+    if not result.inconclusive:
         outcome = Drill(at=finished_at, ok=result.ok, where=result.where, text=summary(result))
-        _, failures = repository.rewrite(verified.stored.record, drill=outcome)
-        for url, err in failures:
-            say(f"cannot save the result in the record at {url}: {err}")
+        _save_outcome(repository, verified, outcome, say)
     # A backup whose Secrets cannot be decrypted needs an alert, although another key might still open it.
     if metrics_file and (not result.inconclusive or results.only_decryption_failed(result)):
         _write_metrics(metrics_file, verified.record, finished_at, ok=result.ok)
     full_name = verified.stored.record.name if verified.stored else name  # `name` may be `last`, or a prefix
     return replace(result, snapshot=full_name)
+
+
+def _save_outcome(
+    repository: Repository, verified: VerifiedSnapshot, outcome: Drill, say: Callable[[str], None]
+) -> None:
+    if verified.file_copy:
+        repository.save_result(verified.file_copy, drill=outcome)
+    elif verified.stored:
+        _, failures = repository.rewrite(verified.stored.record, drill=outcome)
+        for url, err in failures:
+            say(f"cannot save the result in the record at {url}: {err}")
 
 
 def _find_record(repository: Repository, name: str) -> Record | None:

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from orchestrator.cluster.client import NodeHosts
+from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.cluster.inventory import node_at, save_nodes
 from orchestrator.errors import ApiForbidden, ApiNotFound, ApiUnreachable, SnapshotInvalid
 from orchestrator.maintenance.backup_store import records
@@ -20,7 +21,7 @@ class App:
     """A connection whose API requests fail with `error`, and whose nodes are this machine."""
 
     def __init__(self, error, directory):
-        self._error = error
+        self._error, self.settings = error, ConnectionSettings()
         self.session = SimpleNamespace(server="https://198.18.0.1:6443", ca_sha256="")
         self.machines = NodeHosts(lambda node: machine(HereAsRoot(), name=node.name), FakeClock(), directory)
 

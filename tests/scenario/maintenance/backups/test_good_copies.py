@@ -298,3 +298,34 @@ def test_resumed_backup_only_succeeds_if_its_snapshot_is_recent(cluster, days, c
 
     assert len(snapshots(cluster)) == 1
     assert read_backups(cluster.home / "etcd.prom")[0].attempt_ok is (code == 0)
+
+
+@pytest.mark.parametrize("check", ["verify {}", "drill {}", "verify file://{}"])
+def test_damage_that_is_found_through_a_path_is_marked_until_it_is_repaired(cluster, check):
+    _intact, damaged = damage_the_newer_of_two(cluster)
+
+    cluster.run(f"etcd {check.format(damaged)}", code=FAILED)
+
+    cluster.run("etcd list --from ./a --max-age 12h --no-download", code=FAILED)
+    flip_a_bit(damaged)
+    cluster.run(f"etcd {check.format(damaged)}")
+    cluster.run("etcd list --from ./a --max-age 12h --no-download")
+
+
+def test_damaged_file_that_was_unpacked_next_to_a_copy_does_not_mark_it(cluster):
+    back_up(cluster, "--to ./a")
+    [stored] = snapshots(cluster)
+    stored.with_suffix("").write_bytes(bytes(stored.stat().st_size))
+
+    cluster.run(f"etcd verify {stored.with_suffix('')}", code=FAILED)
+
+    cluster.run("etcd list --from ./a --max-age 12h --no-download")
+
+
+def test_drill_of_a_path_is_saved_in_its_record(cluster):
+    back_up(cluster, "--to ./a")
+    cluster.site.machines["cp-1"].faults["drill"] = "loses"
+
+    cluster.run(f"etcd drill {snapshots(cluster)[0]}", code=FAILED)
+
+    assert "failed their drill" in cluster.run("etcd list --from ./a --max-age 12h", code=FAILED).err
