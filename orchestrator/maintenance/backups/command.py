@@ -11,7 +11,7 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine import runs
 from orchestrator.engine.plan import Plan
-from orchestrator.errors import BackupError, HostUnreachable, OrchestratorError, Refused
+from orchestrator.errors import BackupError, HostUnreachable, OrchestratorError, Refused, StoreError
 from orchestrator.maintenance.backup_store import catalogue, keys, pruning, retention
 from orchestrator.maintenance.backup_store.catalogue import Catalogue, StoredSnapshot
 from orchestrator.maintenance.backup_store.clusters import key_of
@@ -37,6 +37,7 @@ from orchestrator.maintenance.etcd.members import serves_reads_despite
 #: Partial files older than this were left by killed runs.
 _LEFTOVER_S = 86400.0
 _REFUSED = "could not be deleted"
+_UNREAD = "could not be read"
 
 
 # ---- take a snapshot --------------------------------------------------------------------------------------------
@@ -246,7 +247,9 @@ def prune(
             copies = catalogue.read(store).snapshots
             if only_pre_change and not (copies := tuple(c for c in copies if c.record.reason.startswith("pre-"))):
                 continue
-            decisions = _evaluate_after_download(repository, copies, policy, now, warn)
+            copies = _check_last_good(repository, copies, policy, now, warn)
+            errors += _unchecked_clusters(copies)
+            decisions = _evaluate_checked(copies, policy, now)
             if not dry_run:
                 store.tidy(_LEFTOVER_S, now)
                 deleted: list[str] = []
@@ -266,14 +269,14 @@ def prune(
     return tuple(results)
 
 
-def _evaluate_after_download(
+def _check_last_good(
     repository: Repository,
     copies: Sequence[StoredSnapshot],
     policy: retention.RetentionPolicy,
     now: float,
     warn: Callable[[str], None],
-) -> tuple[retention.RetentionResult, ...]:
-    """Decide what to delete. A cluster only loses snapshots once its last good one has been downloaded and checked."""
+) -> tuple[StoredSnapshot, ...]:
+    """Read the last good snapshot of each cluster that would lose some. Return all copies, with what was found."""
     unfinished = earlier_runs.unfinished_runs()
     expiring = {key_of(each.record) for each in pruning.evaluate(copies, policy, now, unfinished) if not each.keep}
     checked = {copy.record_file: copy for copy in copies}
@@ -282,7 +285,32 @@ def _evaluate_after_download(
         for copy in find_unusable(repository, managed):
             warn(f"{copy.url}: {copy.problem}; it does not count as a good snapshot")
             checked[copy.record_file] = copy
-    return pruning.evaluate(list(checked.values()), policy, now, unfinished)
+    return tuple(checked.values())
+
+
+def _unchecked_clusters(copies: Sequence[StoredSnapshot]) -> list[StoreError]:
+    """Return an error for each cluster that is not pruned, because none of its good snapshots could be read."""
+    with_good_copy = {key_of(copy.record) for copy in copies if copy.is_good and not copy.is_plain_file}
+    unread = {key_of(copy.record): copy.url for copy in copies if copy.download_error}
+    return [
+        StoreError(
+            f"{url}: no snapshot of {key} was deleted, because none could be read",
+            remedy="fix the cause in the warnings, and try again",
+        )
+        for key, url in unread.items()
+        if key not in with_good_copy
+    ]
+
+
+def _evaluate_checked(
+    copies: Sequence[StoredSnapshot], policy: retention.RetentionPolicy, now: float
+) -> tuple[retention.RetentionResult, ...]:
+    """Decide what to delete. A copy that could not be read is kept: it may well be the last good one."""
+    unread = {copy.record.name for copy in copies if copy.download_error}
+    decisions = pruning.evaluate(copies, policy, now, earlier_runs.unfinished_runs())
+    return tuple(
+        replace(each, keep=True, reasons=(_UNREAD,)) if each.record.name in unread else each for each in decisions
+    )
 
 
 def _destinations_to_prune(repository: Repository, *, include_pre_change: bool) -> Iterator[tuple[str, bool]]:

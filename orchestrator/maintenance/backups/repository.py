@@ -37,6 +37,8 @@ from orchestrator.errors import (
 )
 from orchestrator.maintenance.backup_store import catalogue, clusters, encryption, foreign_snapshots, records
 from orchestrator.maintenance.backup_store.catalogue import Catalogue, StoredSnapshot
+from orchestrator.maintenance.backup_store.destinations.base import readable
+from orchestrator.maintenance.backup_store.destinations.directory import DirectoryStore
 from orchestrator.maintenance.backup_store.destinations.url import (
     is_remote_file,
     join_url,
@@ -245,12 +247,27 @@ class Repository:
 
     def fetch_snapshot(self, copy: StoredSnapshot, target: Path) -> None:
         """Download the snapshot's file, and note in the copy's record whether it is damaged."""
+        with self._marking_damage(copy):
+            self.fetch(copy.url, copy.record.data, target)
+
+    def check_snapshot(self, copy: StoredSnapshot) -> None:
+        """Like `fetch_snapshot`, but keep no file. A local copy is read in place, so that a full disk can be pruned."""
+        part = copy.record.data
+        with self._marking_damage(copy):
+            if isinstance(self.store(copy.url), DirectoryStore):
+                _compare_checksum(copy.url, part, Path(copy.url, part.file))
+            else:
+                with temp_directory() as directory:
+                    self.fetch(copy.url, part, directory / part.file)
+
+    @contextlib.contextmanager
+    def _marking_damage(self, copy: StoredSnapshot) -> Iterator[None]:
         if copy.listed_problem:
             raise SnapshotInvalid(
                 f"{copy.url}: {copy.problem}", remedy=f"use another snapshot: {suggest.orchestrator('etcd list')}"
             )
         try:
-            self.fetch(copy.url, copy.record.data, target)
+            yield
         except SnapshotInvalid:
             self.save_result(copy, damage=damage_of(copy.record))
             raise
@@ -277,11 +294,17 @@ class Repository:
     def fetch(self, url: str, part: Part, target: Path) -> None:
         """Download one file of a snapshot, and compare its checksum with the record's."""
         self.store(url).get(part.file, target, limit_bytes=part.size_bytes)
-        if (actual := encryption.measure(target).sha256) != part.sha256:
-            raise SnapshotInvalid(
-                f"{url}: {part.file} has SHA-256 {actual[:16]}…, but its record says {part.sha256[:16]}…",
-                remedy="the file was modified or damaged; use another snapshot, or another destination",
-            )
+        _compare_checksum(url, part, target)
+
+
+def _compare_checksum(url: str, part: Part, file: Path) -> None:
+    with readable(file):
+        actual = encryption.measure(file).sha256
+    if actual != part.sha256:
+        raise SnapshotInvalid(
+            f"{url}: {part.file} has SHA-256 {actual[:16]}…, but its record says {part.sha256[:16]}…",
+            remedy="the file was modified or damaged; use another snapshot, or another destination",
+        )
 
 
 def damage_of(record: Record) -> str:
@@ -524,11 +547,17 @@ def temp_directory() -> Iterator[Path]:
     with contextlib.ExitStack() as stack:
         with contextlib.suppress(OSError):
             parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        if not os.access(parent, os.W_OK):  # a monitoring account often has no home directory
-            parent = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        with locked(parent):
-            for leftover in filter(is_unused, parent.glob(f"{_TEMP_PREFIX}*")):
-                shutil.rmtree(leftover, ignore_errors=True)
-            directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix=_TEMP_PREFIX, dir=parent)))
-            stack.enter_context(locked(directory))
+        try:
+            if not os.access(parent, os.W_OK):  # a monitoring account often has no home directory
+                parent = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+            with locked(parent):
+                for leftover in filter(is_unused, parent.glob(f"{_TEMP_PREFIX}*")):
+                    shutil.rmtree(leftover, ignore_errors=True)
+                directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix=_TEMP_PREFIX, dir=parent)))
+                stack.enter_context(locked(directory))
+        except OSError as err:
+            raise StoreError(
+                f"cannot create a temporary directory in {parent}: {err.strerror}",
+                remedy="free up space there, or set XDG_STATE_HOME to a directory that you can write to",
+            ) from err
         yield directory

@@ -101,7 +101,7 @@ def _verify_copies(repository: Repository, found: FoundCopies) -> VerifiedCopies
 
 
 def find_unusable(repository: Repository, copies: Iterable[StoredSnapshot]) -> list[StoredSnapshot]:
-    """Download the good copies, newest first, until one matches its checksum. Return the others, with their problems.
+    """Read the good copies, newest first, until one matches its checksum. Return the others, with their problems.
 
     This needs no private key, because the checksum is that of the stored file.
     """
@@ -109,8 +109,7 @@ def find_unusable(repository: Repository, copies: Iterable[StoredSnapshot]) -> l
     unusable = []
     for copy in sorted(candidates, key=lambda copy: -copy.record.at):
         try:
-            with temp_directory() as directory:
-                repository.fetch_snapshot(copy, directory / copy.record.data.file)
+            repository.check_snapshot(copy)
             break
         except SnapshotInvalid:
             unusable.append(replace(copy, record=msgspec.structs.replace(copy.record, damage=damage_of(copy.record))))

@@ -1,6 +1,8 @@
 """Retention, `last`, `etcd list` and `--max-age` agree about which copies are good."""
 
 import json
+import resource
+from contextlib import contextmanager
 from dataclasses import replace
 
 import pytest
@@ -12,6 +14,7 @@ from orchestrator.engine.events import NullSink
 from orchestrator.maintenance.backup_store import catalogue
 from orchestrator.maintenance.backups.max_age import check_age
 from orchestrator.maintenance.backups.repository import Repository
+from tests.fakes.bucket import Bucket
 from tests.fakes.crash import Life
 from tests.fakes.metrics_file import read_backups
 from tests.fakes.simulation import Simulation, kubeadm_cluster
@@ -329,3 +332,58 @@ def test_drill_of_a_path_is_saved_in_its_record(cluster):
     cluster.run(f"etcd drill {snapshots(cluster)[0]}", code=FAILED)
 
     assert "failed their drill" in cluster.run("etcd list --from ./a --max-age 12h", code=FAILED).err
+
+
+@contextmanager
+def full_disk():
+    """Make every write to a file fail. Python ignores the signal SIGXFSZ."""
+    limits = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (0, limits[1]))
+    try:
+        yield
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+
+
+@pytest.fixture
+def bucket(monkeypatch):
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "key")
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
+    with Bucket() as bucket:
+        yield bucket
+
+
+def test_directory_on_a_full_disk_can_be_checked_and_pruned(cluster):
+    for _ in range(2):
+        back_up(cluster, "--to ./a")
+
+    with full_disk():
+        cluster.run("etcd list --from ./a --max-age 12h")
+        cluster.run("etcd prune --from ./a --keep last=1")
+
+    assert len(snapshots(cluster)) == 1
+
+
+def test_bucket_cannot_be_checked_or_pruned_without_room_for_a_download(cluster, bucket):
+    for _ in range(2):
+        back_up(cluster, f"--to {bucket.url}")
+    before = set(bucket.objects)
+
+    with full_disk():
+        cluster.run(f"etcd list --from {bucket.url} --max-age 12h", code=FAILED)
+        cluster.run(f"etcd prune --from {bucket.url} --keep last=1", code=FAILED)
+
+    assert set(bucket.objects) == before
+    cluster.run(f"etcd list --from {bucket.url} --max-age 12h")
+
+
+def test_prune_keeps_the_newest_snapshot_if_it_cannot_read_it(cluster, bucket):
+    for _ in range(3):
+        back_up(cluster, f"--to {bucket.url}")
+    _oldest, *newer = sorted(file for file in bucket.objects if file.endswith(".zst"))
+    bucket.archived.add(newer[-1])
+    cluster.site.pass_days(30)
+
+    cluster.run(f"etcd prune --from {bucket.url} --keep max-age=10d")
+
+    assert sorted(file for file in bucket.objects if file.endswith(".zst")) == newer
