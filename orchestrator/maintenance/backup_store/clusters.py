@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
 from orchestrator.maintenance.backup_store.records import Record
@@ -46,12 +46,22 @@ def has_ca(selector: str) -> bool:
 
 def current_clusters(records: Iterable[Record]) -> list[ClusterKey]:
     """Return the clusters of these records, without those that have continued under a new CA."""
+    return sorted(key for key, later in _successors_by_cluster(records).items() if not later)
+
+
+def successors(records: Iterable[Record], keys: Collection[ClusterKey]) -> list[ClusterKey]:
+    """Return the other clusters that seem to be these ones under a new CA."""
+    by_cluster = _successors_by_cluster(records)
+    return sorted({later for key in keys for later in by_cluster[key] if later not in keys})
+
+
+def _successors_by_cluster(records: Iterable[Record]) -> dict[ClusterKey, list[ClusterKey]]:
     oldest: dict[ClusterKey, Record] = {}
     newest: dict[ClusterKey, Record] = {}
     for record in sorted(records, key=lambda record: record.at):
         oldest.setdefault(key_of(record), record)
         newest[key_of(record)] = record
-    return sorted(key for key, last in newest.items() if not any(_continues(first, last) for first in oldest.values()))
+    return {key: [later for later, first in oldest.items() if _continues(first, last)] for key, last in newest.items()}
 
 
 def _continues(later: Record, earlier: Record) -> bool:

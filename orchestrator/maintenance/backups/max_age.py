@@ -30,7 +30,8 @@ class Verdict:
 class AgeCheck:
     verdicts: tuple[Verdict, ...]
     catalogues: tuple[Catalogue, ...]  # including what the downloads have found
-    is_of_other_cluster: bool  # the current context's cluster has no snapshot, so others were checked
+    has_ignored_kubeconfig: bool  # no snapshot matches it, so every cluster was checked
+    possible_aliases: tuple[ClusterKey, ...]  # not checked, but they may be the kubeconfig's cluster under another CA
 
     @property
     def clusters(self) -> list[ClusterKey]:
@@ -43,7 +44,7 @@ class AgeCheck:
         lines = []
         for verdict in self.verdicts:
             subjects = [verdict.destination] if has_several_destinations else []
-            if verdict.cluster and len(self.clusters) > 1:
+            if verdict.cluster and (len(self.clusters) > 1 or self.possible_aliases):
                 subjects.append(f"cluster {verdict.cluster}")
             if verdict.problem:
                 lines.append(": ".join([*subjects, verdict.problem]))
@@ -69,12 +70,14 @@ def check_age(
     own = set() if clusters.has_ca(selector) else keys_of_this_cluster(app, records)
     # Either this cluster has never been backed up here, or the current context has nothing to do with the check.
     names_no_cluster = selector in ("", clusters.DEFAULT_NAME)
-    lacks_own = bool(records) and not own and names_no_cluster and app.session_without_login() is not None
+    lacks_own = not own and names_no_cluster and any(record.ca_sha256 for record in records)
+    session = app.session_without_login() if lacks_own else None
     was_chosen = bool(app.settings.context or app.settings.kubeconfig)
+    is_never_backed_up = was_chosen and session is not None and bool(session.ca_sha256)
     verdicts = []
     unusable: dict[tuple[str, str], StoredSnapshot] = {}
     for destination, all_there in _by_destination(catalogues).items():
-        if own or (lacks_own and was_chosen):
+        if own or is_never_backed_up:
             keys = clusters.current_clusters(record for record in records if key_of(record) in own)
         else:
             keys = clusters.current_clusters(copy.record for copy in all_there)
@@ -95,7 +98,13 @@ def check_age(
         replace(each, snapshots=tuple(unusable.get((copy.url, copy.record_file), copy) for copy in each.snapshots))
         for each in catalogues
     )
-    return AgeCheck(tuple(verdicts), tuple(updated), is_of_other_cluster=lacks_own and not was_chosen)
+    aliases = clusters.current_clusters(records) if is_never_backed_up else clusters.successors(records, own)
+    return AgeCheck(
+        tuple(verdicts),
+        tuple(updated),
+        has_ignored_kubeconfig=lacks_own and not is_never_backed_up and (was_chosen or session is not None),
+        possible_aliases=tuple(aliases),
+    )
 
 
 def _by_destination(catalogues: Sequence[Catalogue]) -> dict[str, list[StoredSnapshot]]:

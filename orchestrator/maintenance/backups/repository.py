@@ -176,8 +176,13 @@ class Repository:
         if len(set(map(clusters.key_of, stored))) < 2:
             return copies
         if own := keys_of_this_cluster(self._app, stored):
-            return [copy for copy in copies if clusters.key_of(copy.record) in own]
-        if len(current := clusters.current_clusters(stored)) > 1:
+            if later := clusters.successors(stored, own):
+                self.warn(
+                    f"`last` skips the newer snapshots of {', '.join(map(str, later))}; "
+                    "if that is this cluster with a new CA, update your kubeconfig"
+                )
+            copies = [copy for copy in copies if clusters.key_of(copy.record) in own]
+        if len(current := clusters.current_clusters(copy.record for copy in copies)) > 1:
             self.warn(
                 f"`last` is the newest snapshot of several clusters ({', '.join(map(str, current))}); "
                 "to choose one, pass its --context, or a snapshot's name"

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import shlex
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Annotated
 
@@ -37,8 +38,10 @@ from orchestrator.engine.stopping import interrupted_by_sigterm
 from orchestrator.errors import BackupError, OrchestratorError
 from orchestrator.kube.durations import duration
 from orchestrator.maintenance.backup_store import retention
+from orchestrator.maintenance.backup_store.catalogue import all_copies
+from orchestrator.maintenance.backup_store.clusters import ClusterKey
 from orchestrator.maintenance.backups import command as backups
-from orchestrator.maintenance.backups.max_age import check_age
+from orchestrator.maintenance.backups.max_age import AgeCheck, check_age
 from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.backups.repository import Repository, reopen
 from orchestrator.maintenance.backups.verify import verify as verify_copies
@@ -224,8 +227,8 @@ def listing(
     With --max-age, this is the monitoring check. It checks the kubeconfig's cluster, or else every cluster that has
     snapshots. It downloads the newest one, and needs no private key.
     """
-    max_age_s = duration(max_age, "--max-age") if max_age else None
     run_metrics.write_on_exit(metrics_file, common, command="etcd list", **({"cluster": cluster} if cluster else {}))
+    max_age_s = duration(max_age, "--max-age") if max_age else None
     app = create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S)
     repository = Repository(app, source or ())
     catalogues, failed = repository.catalogues(cluster)
@@ -233,26 +236,33 @@ def listing(
     if max_age_s is not None:
         checked = check_age(app, repository, catalogues, max_age_s, selector=cluster, download=download)
         catalogues = checked.catalogues
-        if checked.is_of_other_cluster:
-            flags = " or ".join(f"--cluster {key}" for key in checked.clusters)
-            _warn_even_if_quiet(
-                f"no snapshot belongs to the current context's cluster; if you expect that, add {flags}"
-            )
+        if checked.has_ignored_kubeconfig:
+            flags = _cluster_flags(checked.clusters)
+            _warn_even_if_quiet(f"no snapshot matches the kubeconfig's cluster; if you expect that, add {flags}")
     now = repository.now()
     errors = tuple((url, str(err)) for url, err in failed)
     document = report.list_document(catalogues, errors, now)
     show(common.output, document, report.format_list(catalogues, errors, now, wide=common.wide))
     if checked and checked.problems:
-        hints = [
-            f"take a snapshot: {suggest.orchestrator('etcd backup', *_to_flags(source))}",
-            f"look for failed backups: {suggest.orchestrator('runs')}",
-        ]
-        if len(checked.clusters) > 1:
-            hints.append(f"to check only one cluster, add {' or '.join(f'--cluster {k}' for k in checked.clusters)}")
         unreadable = [f"cannot read {url}: {why}" for url, why in errors]
-        raise BackupError("\n".join([*checked.problems, *unreadable]), remedy="\n".join(hints))
+        raise BackupError("\n".join([*checked.problems, *unreadable]), remedy="\n".join(_hints(checked, source)))
     if failed:
         raise failed[0].error
+
+
+def _hints(failed: AgeCheck, sources: list[str] | None) -> Iterator[str]:
+    yield f"take a snapshot: {suggest.orchestrator('etcd backup', *_to_flags(sources))}"
+    yield f"look for failed backups: {suggest.orchestrator('runs')}"
+    if len(failed.clusters) > 1:
+        yield f"to check only one cluster, add {_cluster_flags(failed.clusters)}"
+    if failed.possible_aliases:
+        yield f"if the kubeconfig has a proxy's CA, or an old one, add {_cluster_flags(failed.possible_aliases)}"
+    if any(copy.download_error for copy in all_copies(failed.catalogues)):
+        yield "to check only the age and the size, add --no-download"
+
+
+def _cluster_flags(keys: Sequence[ClusterKey]) -> str:
+    return " or ".join(f"--cluster {shlex.quote(str(key))}" for key in keys)
 
 
 def _warn_even_if_quiet(text: str) -> None:

@@ -370,9 +370,10 @@ def test_bucket_cannot_be_checked_or_pruned_without_room_for_a_download(cluster,
     before = set(bucket.objects)
 
     with full_disk():
-        cluster.run(f"etcd list --from {bucket.url} --max-age 12h", code=FAILED)
+        checked = cluster.run(f"etcd list --from {bucket.url} --max-age 12h", code=FAILED)
         cluster.run(f"etcd prune --from {bucket.url} --keep last=1", code=FAILED)
 
+    assert "--no-download" in checked.err
     assert set(bucket.objects) == before
     cluster.run(f"etcd list --from {bucket.url} --max-age 12h")
 
@@ -387,3 +388,9 @@ def test_prune_keeps_the_newest_snapshot_if_it_cannot_read_it(cluster, bucket):
     cluster.run(f"etcd prune --from {bucket.url} --keep max-age=10d")
 
     assert sorted(file for file in bucket.objects if file.endswith(".zst")) == newer
+
+
+def test_check_with_an_invalid_age_is_a_failure_in_the_metrics(cluster):
+    cluster.run("etcd list --max-age 12hrs --metrics-file check.prom", code=2)
+
+    assert "orchestrator_run_exit_code" in (cluster.home / "check.prom").read_text()

@@ -68,8 +68,10 @@ def test_without_a_kubeconfig_max_age_checks_each_cluster_unless_one_is_named(pa
 def test_cluster_that_was_never_backed_up_is_not_covered_by_the_other(pair):
     pair.back_up("test")
 
-    pair.check("prod", f"--kubeconfig {pair.clusters['prod'].kubeconfig}", code=FAILED)
-    assert "no snapshot belongs to" in pair.check("prod").err  # the current context may be unrelated
+    failed = pair.check("prod", f"--kubeconfig {pair.clusters['prod'].kubeconfig}", code=FAILED)
+
+    assert f"--cluster kubernetes/{pair.ca('test')}" in failed.err  # behind a proxy, that is the same cluster
+    assert "no snapshot matches" in pair.check("prod").err  # the current context may be unrelated
     assert not pair.check("prod", has_kubeconfig=False).err
 
 
@@ -130,3 +132,48 @@ def test_other_metrics_have_separate_series_too(pair, command):
 
     assert all(series)
     assert not series[0] & series[1]
+
+
+def edit_newest_record(pair, old, new):
+    record = max(pair.shared.glob("*.json"))
+    record.write_text(record.read_text().replace(old, new))
+
+
+@pytest.mark.parametrize("flag", ["--context typo", "--kubeconfig missing", "--kubeconfig config"])
+def test_max_age_warns_if_the_chosen_kubeconfig_identifies_no_cluster(pair, flag, monkeypatch):
+    pair.back_up("test")
+    kubeconfig = pair.clusters["prod"].kubeconfig
+    kubeconfig.write_text(re.sub(r" *certificate-authority-data: \S+\n", "", kubeconfig.read_text()))
+    monkeypatch.chdir(kubeconfig.parent)
+
+    assert f"--cluster kubernetes/{pair.ca('test')}" in pair.check("prod", flag).err
+    assert not pair.check("prod", f"{flag} --cluster kubernetes/{pair.ca('test')}").err
+
+
+def test_snapshots_without_a_ca_are_not_taken_for_those_of_another_cluster(pair):
+    pair.back_up("test")
+    edit_newest_record(pair, pair.clusters["test"].site.ca_sha256, "")
+
+    assert not pair.check("prod", f"--kubeconfig {pair.clusters['prod'].kubeconfig}").err
+
+
+def test_kubeconfig_with_a_replaced_ca_does_not_hide_the_newer_snapshots(pair):
+    pair.back_up("prod")
+    pair.clusters["prod"].site.revision += 1
+    pair.back_up("prod", days=30)
+    edit_newest_record(pair, pair.clusters["prod"].site.ca_sha256, "ab" * 32)
+
+    checked = pair.check("prod", code=FAILED)
+    verified = pair.run("prod", f"etcd verify last --from {pair.shared}")
+
+    assert f"cluster kubernetes/{pair.ca('prod')}: the newest" in checked.err
+    assert "--cluster kubernetes/abababab" in checked.err
+    assert "kubernetes/abababab" in verified.err
+
+
+def test_last_warns_about_clusters_that_share_a_ca(pair):
+    pair.back_up("prod")
+    pair.back_up("prod")
+    edit_newest_record(pair, '"cluster": "kubernetes"', '"cluster": "clone"')
+
+    assert "several clusters" in pair.run("prod", f"etcd verify last --from {pair.shared}").err
