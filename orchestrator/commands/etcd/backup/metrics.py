@@ -173,8 +173,8 @@ def _with_current_ca(previous: str, new: Metrics, former_cas: Collection[str]) -
 def _without_placeholder_failure(previous: str, placeholder: ClusterKey, new: Metrics) -> str:
     """Drop the failure that was recorded under a placeholder name, such as `cluster="unknown"`.
 
-    Only a snapshot shows the cluster's name, so earlier failures get a placeholder. A success has the real name, and
-    does not overwrite them: their alert would never end.
+    Only a snapshot shows the cluster's name, so earlier failures get a placeholder. A later result has the real name,
+    and does not overwrite them: their alert would never end.
     """
     if (placeholder.name, placeholder.ca_sha256[:CA_CHARACTERS]) in clusters_with_success(previous):
         return previous  # it is also a real name
@@ -193,14 +193,15 @@ def update(
 ) -> None:
     """Merge `new` into the file at `path`. A file that cannot be read is replaced.
 
-    `placeholder` has the cluster's labels in attempts that failed before its name was known.
+    `placeholder` has the cluster's labels in attempts that failed before its name was known. Pass it only if `new`
+    has the real name.
     """
     with locked_for_update(path):
         try:
             previous = path.read_bytes().decode(errors="replace")
         except OSError:
             previous = ""
-        if placeholder and new.attempt_ok:
+        if placeholder:
             for ca_sha256 in {"", placeholder.ca_sha256, *former_cas}:
                 previous = _without_placeholder_failure(previous, ClusterKey(placeholder.name, ca_sha256), new)
         write(path, merge(_with_current_ca(previous, new, former_cas), new))

@@ -123,7 +123,8 @@ def write_metrics(app: Connection, attempt: Attempt, run: str, *, failed: bool =
     if record and record.drill:
         new = replace(new, drill_at=record.drill.at, drill_ok=record.drill.ok)
     former = former_cas(session) if session and record else ()
-    metrics.update(attempt.path, new, placeholder=_placeholder(app, session), former_cas=former)
+    placeholder = _placeholder(app, session) if record else None
+    metrics.update(attempt.path, new, placeholder=placeholder, former_cas=former)
 
 
 def _copies_by_destination(app: Connection, attempt: Attempt, run: str) -> dict[str, StoredSnapshot]:

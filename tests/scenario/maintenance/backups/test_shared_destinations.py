@@ -177,3 +177,15 @@ def test_last_warns_about_clusters_that_share_a_ca(pair):
     edit_newest_record(pair, '"cluster": "kubernetes"', '"cluster": "clone"')
 
     assert "several clusters" in pair.run("prod", f"etcd verify last --from {pair.shared}").err
+
+
+def test_failure_without_a_name_is_replaced_by_the_first_result_with_one(pair):
+    faults = pair.clusters["prod"].site.machines["cp-1"].faults
+    faults["snapshot"] = "refuses"
+    pair.back_up("prod", code=None)
+    faults.clear()
+    faults["drill"] = "loses"
+
+    pair.run("prod", f"etcd backup --drill --to {pair.shared} --metrics-file {pair.metrics}", FAILED)
+
+    assert [each.cluster for each in read_backups(pair.metrics)] == ["kubernetes"]
