@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from orchestrator.maintenance.backup_store.clusters import current_clusters, matches
+from orchestrator.maintenance.backup_store.clusters import current_clusters, key_of, matches, successors
 
 
 def record(ca, at, revision, cluster="kubernetes", cluster_id="1"):
@@ -42,3 +42,10 @@ def test_cluster_with_a_replaced_ca_counts_once(later, clusters):
 
     assert len(current) == clusters
     assert (later.cluster, later.ca_sha256) in current
+
+
+def test_successor_is_the_cluster_under_its_new_ca():
+    old, new, other = records = record("a", 10, 100), record("b", 30, 300), record("c", 30, 300, cluster_id="2")
+
+    assert successors(records, {key_of(old)}) == [key_of(new)]
+    assert successors(records, {key_of(old), key_of(new)}) == successors(records, {key_of(other)}) == []
