@@ -34,6 +34,9 @@ DESTINATION_GAUGES = (
     ("destination_success", "ok", "1 if the last copy to the destination succeeded."),
     ("destination_last_success_timestamp_seconds", "success_at", "When a copy last reached the destination."),
 )
+_METRICS_OF_A_SNAPSHOT = frozenset(
+    {"last_success_timestamp_seconds", "destination_last_success_timestamp_seconds", "drill_timestamp_seconds"}
+)
 #: The text between the quotes of a label: plain characters and backslash escapes.
 _LABEL_VALUE = r'(?:[^"\\\n]|\\.)*'
 #: A line of this file. Versions up to 0.3.0 wrote no label `ca`.
@@ -138,6 +141,12 @@ def clusters_with_success(text: str) -> tuple[ClusterKey, ...]:
     """Return the clusters for which the file records a successful backup. Their CAs are shortened."""
     successes = (line for line in _SAMPLE.finditer(text) if line["metric"] == "last_success_timestamp_seconds")
     return tuple(ClusterKey(_unescape(line["cluster"]), line["ca"] or "") for line in successes)
+
+
+def named_clusters(text: str) -> set[ClusterKey]:
+    """Return the clusters whose name a snapshot has shown, even one that failed its drill or missed a destination."""
+    lines = (line for line in _SAMPLE.finditer(text) if line["metric"] in _METRICS_OF_A_SNAPSHOT)
+    return {ClusterKey(_unescape(line["cluster"]), line["ca"] or "") for line in lines}
 
 
 def _unescape(label_value: str) -> str:

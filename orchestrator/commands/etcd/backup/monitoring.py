@@ -146,12 +146,14 @@ def _cluster_of_failure(app: Connection, path: Path, session: Session | None) ->
     """Find in the metrics file the labels of a cluster whose backup failed before it had a snapshot."""
     placeholder = _placeholder(app, session)
     try:
-        known = metrics.clusters_with_success(path.read_text(errors="replace"))
+        text = path.read_text(errors="replace")
     except OSError:
         return placeholder
-    with_same_ca = [key for key in known if key.ca_sha256 and placeholder.ca_sha256.startswith(key.ca_sha256)]
+    named = metrics.named_clusters(text)
+    with_same_ca = [key for key in named if key.ca_sha256 and placeholder.ca_sha256.startswith(key.ca_sha256)]
     if with_same_ca:
         return with_same_ca[0] if len(with_same_ca) == 1 else placeholder
+    known = metrics.clusters_with_success(text)
     if len(known) != 1:
         return placeholder
     if session is None or not known[0].ca_sha256:

@@ -189,3 +189,6 @@ def test_failure_without_a_name_is_replaced_by_the_first_result_with_one(pair):
     pair.run("prod", f"etcd backup --drill --to {pair.shared} --metrics-file {pair.metrics}", FAILED)
 
     assert [each.cluster for each in read_backups(pair.metrics)] == ["kubernetes"]
+    faults["snapshot"] = "refuses"
+    pair.back_up("prod", code=None)
+    assert [each.cluster for each in read_backups(pair.metrics)] == ["kubernetes"]
