@@ -2,9 +2,11 @@
 
 import pytest
 
+from orchestrator.cluster.facts.sections import sections
 from orchestrator.commands.upgrade.steps import RUN_KUBEADM
 from orchestrator.maintenance.packages.sources import FILES
 from orchestrator.maintenance.packages.staging_steps import IMPORT_IMAGE
+from orchestrator.maintenance.probe.facts import PAUSE_IMAGE
 from tests.fakes import scripts
 from tests.fakes.shellhost import ShellHost
 
@@ -101,3 +103,23 @@ def test_import_bypasses_the_transfer_service_where_ctr_has_one(tmp_path, dump, 
     host.do(IMPORT_IMAGE, SERVER)
 
     assert host.read("/log") == f"--namespace k8s.io images import {flags}--snapshotter=native -\n"
+
+
+@pytest.mark.parametrize(
+    ("version", "verb"), [("1.6.20~ds1", "dump"), ("v2.0.5", "migrate"), ("2.0.0", "migrate"), ("v2.1.4", "dump")]
+)
+def test_pause_image_of_a_version_2_file_is_found(tmp_path, version, verb):
+    host = ShellHost(tmp_path)
+    host.write("/etc/containerd/config.toml", "version = 2")
+    host.program(
+        "containerd",
+        f"""case $* in
+          --version) echo "containerd github.com/containerd/containerd {version} 207ad71" ;;
+          *"config {verb}") echo "  sandbox = 'registry.example.org/pause:3.9'" ;;
+          *) echo "  sandbox = '{KIND_PAUSE}'" ;;
+        esac""",
+    )
+
+    answer = host.ask("n1", PAUSE_IMAGE, f"containerd://{version}")
+
+    assert sections(answer).text("image") == "registry.example.org/pause:3.9"
