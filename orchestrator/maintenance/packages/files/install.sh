@@ -1,5 +1,6 @@
 # Like apt/install.sh. The binaries are already on the host: `maintenance/packages/staging_steps.py` sent them, or an
 # upgrade kept them.
+. ./maintenance/packages/files/kind.sh
 . ./maintenance/packages/files/switch.sh
 # Plain files have no holds and no repository, so `install_packages HELD SOURCES PACKAGE…` ignores the first two.
 hold_again() { :; }
@@ -8,6 +9,7 @@ install_packages() {
   for wanted; do
     # `kubelet=1.38.0~rc.1-*` has the version `1.38.0-rc.1`.
     version=$(echo "${wanted#*=}" | sed 's/-\*$//; s/~/-/')
+    case $wanted in kubeadm=*) update_kind_configuration "$(binary_path_of kubeadm)" "v$version" ;; esac
     switch_program "$(binary_path_of "${wanted%%=*}")" "v$version" || exit
   done
 }
