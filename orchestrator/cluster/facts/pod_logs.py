@@ -22,6 +22,8 @@ _ERROR = re.compile(r'[EF]\d{4} |Error: |panic: |fatal error: |\{"level":"(?:fat
 #: Source: kube-apiserver, `storage/cacher`: the cache of a resource whose objects cannot be decrypted or decoded logs
 #: this and tries again. Meanwhile only the check `informer-sync` fails.
 _UNREADABLE = re.compile(r"cacher \([^)]*\): unexpected ListAndWatch error: (.*?)(?:; reinitializing.*)?$")
+#: Source: klog, `ErrorS`: a structured entry has its cause in `err`.
+_CAUSE = re.compile(r' err="((?:[^"\\]|\\.)*)"')
 #: The start of a log entry of any severity, from klog or etcd.
 _LOGGED = re.compile(r'[IWEF]\d{4} |\{"level":')
 
@@ -45,6 +47,15 @@ def crash_message(log: str) -> str:
     if fields := _json_fields(line):  # etcd logs JSON
         line = ": ".join(str(fields[key]) for key in ("msg", "error", "err") if key in fields)
     return _quoted(log_message(line))
+
+
+def last_error(log: str) -> str:
+    """Return the last error of a component that keeps running; "" if the end of its log has none."""
+    errors = [line for line in _log_lines(log) if _ERROR.match(line)]
+    if not errors:
+        return ""
+    cause = _CAUSE.search(errors[-1])
+    return _quoted(cause[1].replace('\\"', '"') if cause else log_message(errors[-1]))
 
 
 def _line_with_cause(lines: list[str]) -> str:

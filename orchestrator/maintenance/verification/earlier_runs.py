@@ -21,11 +21,12 @@ from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.stored_runs import validity
 from orchestrator.maintenance.verification import notes
+from orchestrator.maintenance.verification.addon_steps import ProbeAddons
 from orchestrator.maintenance.verification.notes import RunBaseline
 from orchestrator.maintenance.verification.soak_steps import Soak
 from orchestrator.maintenance.verification.steps import ProbeNode, VerifyCluster
 
-_CHECK_ACTIONS = frozenset({HealthGate.name, ProbeNode.name, VerifyCluster.name, Soak.name})
+_CHECK_ACTIONS = frozenset({HealthGate.name, ProbeNode.name, ProbeAddons.name, VerifyCluster.name, Soak.name})
 _BASELINE_VALID_S = 24 * 3600.0
 
 
@@ -65,7 +66,7 @@ def unfinished_upgrade(rollback: Plan, app: Connection) -> Contents | None:
     upgrade = unfinished_run("upgrade", app)
     if upgrade is None:
         return None
-    stopped_in_verification = bool(_unfinished_actions(upgrade) & {VerifyCluster.name, Soak.name})
+    stopped_in_verification = bool(_unfinished_actions(upgrade) & {VerifyCluster.name, ProbeAddons.name, Soak.name})
     if not stopped_in_verification:
         return None  # a node may still be drained. The rollback keeps its cordon, so some pods may have no node
     baseline = inherited_baseline(upgrade)

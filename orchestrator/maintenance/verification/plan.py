@@ -20,6 +20,7 @@ from orchestrator.maintenance.drain_rules.balancer_steps import RejoinBalancers
 from orchestrator.maintenance.drain_rules.cordon_steps import UncordonAfterMaintenance
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.probe.prober import SAMPLE_SIZE
+from orchestrator.maintenance.verification.addon_steps import ProbeAddons
 from orchestrator.maintenance.verification.notes import RunBaseline
 from orchestrator.maintenance.verification.soak_steps import Soak
 from orchestrator.maintenance.verification.steps import ProbeNode, RecordBaseline, VerifyCluster
@@ -188,8 +189,8 @@ def _last_control_plane_batches(plan: Plan, batch_numbers: Sequence[int]) -> set
 
 
 def _with_probe(lane: Lane, request: VerificationRequest) -> Lane:
-    """Insert a probe before the step that returns the node to service."""
-    steps = list(lane.steps)
+    """Insert a probe before the step that returns the node to service. If probes are off, remove that of the addons."""
+    steps = [step for step in lane.steps if request.probes_enabled or step.action != ProbeAddons.name]
     back_in_service = next((step for step in steps if step.action in _BACK_IN_SERVICE), None)
     if back_in_service and request.probes_enabled:
         probe = ProbeNode.Params(only_if=back_in_service.params.only_if)
@@ -207,7 +208,7 @@ def _with_step_timeout(step: Step[Any], request: VerificationRequest) -> Step[An
         params = msgspec.structs.replace(step.params, recovery_s=request.timeout_s)
         # If recovery has no time limit, the soak as a whole cannot have one either.
         return replace(step, params=params, timeout_s=step.timeout_s if request.timeout_s else None)
-    if step.action == HealthGate.name and not step.params.custom_checks:
+    if step.action == ProbeAddons.name or (step.action == HealthGate.name and not step.params.custom_checks):
         return replace(step, timeout_s=request.timeout_s)
     return step
 

@@ -176,6 +176,12 @@ class Verifier:
             elif START not in self._required_checks(node.name):  # the baseline does not show that a pod can start here
                 self._record_passed_or_skipped(node.name, ProbeResult())
 
+    def requires(self, check: str, node: str) -> bool:
+        """Return whether a probe of the node has to pass this check."""
+        return (
+            self.baseline.probes_enabled and node not in self._scope.accepted and check in self._required_checks(node)
+        )
+
     def _required_checks(self, node: str) -> Collection[str]:
         checks = BASIC_CHECKS if self.baseline.probes is None else required_checks(self.baseline.probes, node)
         should_reach_dns_servers = DNS in checks and not self._baseline_skip_reason(node)

@@ -11,6 +11,7 @@ from tests.fakes import openpgp
 from tests.fakes.crash import Crash, Life
 from tests.fakes.pki import DAY_S, NOW
 from tests.fakes.site_edits import edit_by_hand, has_edits
+from tests.fakes.site_probes import KubeProxy, add_dns
 from tests.fakes.site_units import ELF
 from tests.scenario.operations.operation import NEW, OLD, ONE, THREE, Operation, runs
 
@@ -38,6 +39,11 @@ def let_the_key_expire_and_edit_kube_proxy(simulation):
 def has_a_renewed_key_and_its_edit(site):
     expiries = [parse_keys(machine.files[KEYRING])[0].expires for machine in site.machines.values()]
     return min(expiries) > NOW + 700 * DAY_S and site.machines["cp-1"].proxy_server == PROXY_SERVER
+
+
+def add_addons(simulation):
+    add_dns(simulation.site)
+    KubeProxy(simulation.site)
 
 
 def pause_an_upgrade(simulation):
@@ -93,7 +99,7 @@ OPERATIONS = {
     "upgrade that keeps edits": Operation(
         f"{UPGRADE} --keep-edits", has_edits, lambda s: edit_by_hand(s.site), NEW, ONE
     ),
-    "upgrade": Operation(UPGRADE, is_upgraded, version=NEW, site=ONE),
+    "upgrade": Operation(UPGRADE, is_upgraded, add_addons, NEW, ONE),
     "upgrade of an edited cluster": Operation(
         UPGRADE, has_a_renewed_key_and_its_edit, let_the_key_expire_and_edit_kube_proxy, NEW, ONE
     ),

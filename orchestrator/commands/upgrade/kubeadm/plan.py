@@ -36,6 +36,7 @@ from orchestrator.maintenance.node_membership.replace.plan import Replacement, r
 from orchestrator.maintenance.packages.staging_steps import STAGE_FILES_S, StageFiles
 from orchestrator.maintenance.packages.steps import InstallPackages, PrefetchPackages, SetPackageRepository
 from orchestrator.maintenance.rolling.steps import TidyHost
+from orchestrator.maintenance.verification.addon_steps import ProbeAddons
 
 KUBELET_PACKAGES = ("kubelet", "kubectl")
 ALL_PACKAGES = ("kubeadm", *KUBELET_PACKAGES)
@@ -165,9 +166,24 @@ class KubeadmMethod(UpgradeMethod):
     def _upgrade_components(self, node: UpgradeNode, to: Version) -> Steps:
         """Upgrade the static pods of a control plane node, and then its kubelet, unless that is deferred."""
         steps = [*self.run_kubeadm_once(node, to), *self._wait_for_control_plane(node, to)]
+        if self._upgrades_addons(node, to):
+            steps.append(self.build.step(node.name, ProbeAddons.Params(), self.options.gate_s))
         if self._has_deferred_kubelet(node, to):
             return steps + self._restore_ip_and_run_hook(node)
         return steps + self._upgrade_kubelet_and_tidy(node, to)
+
+    def _upgrades_addons(self, node: UpgradeNode, to: Version) -> bool:
+        """Return whether kubeadm may replace kube-proxy and CoreDNS on this node: no API server is older after it."""
+        # Source: kubeadm 1.34, `UnupgradedControlPlaneInstances`.
+        unselected = [each for each in self.setup.nodes if each.control_plane and not each.selected]
+        if any(each.installed_version and behind(each, to) for each in unselected):
+            return False
+        outdated = [each for each in self.control_planes if behind(each, to)]
+        if not outdated:
+            return self.setup.outdated_addons and node is self.control_planes[-1]
+        # A node with mixed versions may already have the new API server, so the last one without any also counts.
+        untouched = [each for each in outdated if each.installed_version]
+        return node in outdated[-1:] or node in untouched[-1:]
 
     def _upgrade_deferred_kubelet(self, node: UpgradeNode, to: Version) -> Steps:
         """Return to a control plane node once all API servers are upgraded."""

@@ -28,8 +28,8 @@ upgrade to v1.37.2
 0 cp: etcd.snapshot, packages.prefetch
 0 a: packages.prefetch
 1 cp: cluster.note, cluster.gate:before, packages.repository, packages.install
-2 cp: kubeadm.upgrade, cluster.gate:followed, node.cordon, node.drain, kubelet.upgrade, cluster.gate:upgraded, \
-node.return, cluster.gate:settled, host.tidy
+2 cp: kubeadm.upgrade, cluster.gate:followed, addons.probe, \
+node.cordon, node.drain, kubelet.upgrade, cluster.gate:upgraded, node.return, cluster.gate:settled, host.tidy
 2 a: packages.repository, packages.install
 3 a: cluster.note, kubeadm.upgrade, cluster.gate:api-ready, \
 node.cordon, node.drain, kubelet.upgrade, cluster.gate:upgraded, node.return, \
@@ -504,5 +504,29 @@ def test_edits_are_patched_before_kubeadm_and_verified_before_the_drain():
 
     made = plan([edited, *workers("a")])
 
-    assert "kubeadm.patches, kubeadm.upgrade, kubeadm.edits, cluster.gate:followed, node.cordon" in shown(made)
+    assert "kubeadm.patches, kubeadm.upgrade, kubeadm.edits, cluster.gate:followed, addons.probe" in shown(made)
     assert params(made, "kubeadm.upgrade", "options") == [("cp", (f"--patches={SAVED_PATCH_DIR}",)), ("a", ())]
+
+
+OLD, NEW, MIXED = parse("1.36.3"), V137.to, None
+
+
+@pytest.mark.parametrize(
+    ("installed", "selected", "probing"),
+    [
+        ((OLD, OLD, OLD), "abc", ["c"]),
+        ((OLD, NEW, NEW), "abc", ["a"]),
+        ((MIXED, MIXED, MIXED), "abc", ["c"]),
+        ((OLD, NEW, MIXED), "abc", ["a", "c"]),
+        ((OLD, OLD, OLD), "a", []),
+        ((NEW, NEW, OLD), "c", ["c"]),
+        ((NEW, NEW, NEW), "abc", []),
+    ],
+)
+def test_addons_are_probed_where_the_last_api_server_is_upgraded(installed, selected, probing):
+    nodes = [
+        UpgradeNode(name, control_plane=True, installed_version=version, selected=name in selected)
+        for name, version in zip("abc", installed, strict=True)
+    ]
+
+    assert [step.node for step in steps(plan(nodes), "addons.probe")] == probing
