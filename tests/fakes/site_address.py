@@ -1,5 +1,7 @@
 """The API's virtual IP on the simulated cluster, with keepalived or kube-vip."""
 
+from urllib.parse import urlsplit
+
 from orchestrator.maintenance.api_address import steps
 from orchestrator.maintenance.api_address.facts import ADDRESS, KEEPALIVED, KUBE_VIP
 from tests.fakes.services import section
@@ -26,6 +28,7 @@ class AddressOnHost(HostPart):
     Attributes:
         timer: When the host starts keepalived by itself; None without a timer.
         checks_api: keepalived has a `track_script`.
+        balances: HAProxy listens on the port of the address.
         takes_over: Its manager takes the address when another host releases it.
         released_while_serving: For each handover, whether the host's API server was still up.
     """
@@ -33,7 +36,7 @@ class AddressOnHost(HostPart):
     def __init__(self, machine):
         super().__init__(machine)
         self.manager, self.timer, self.checks_api = "", None, True
-        self.runs = self.enabled = self.holds = False
+        self.runs = self.enabled = self.holds = self.balances = False
         self.released_while_serving = []
         self.interface, self.takes_over = "eth0", True
 
@@ -61,6 +64,8 @@ class AddressOnHost(HostPart):
             parts.append(section("enabled", text="enabled" if self.enabled else "disabled"))
             words = ["virtual_ipaddress", VIRTUAL_IP, "}", *(["track_script"] if self.checks_api else [])]
             parts.append(section("keepalived-words", text="\n".join(words)))
+        if self.balances:
+            parts.append(section("balancer", text=f"*:{urlsplit(self.site.endpoint).port}"))
         if self.timer is not None:
             parts.append(section("timer"))
         return "".join([*parts, section("end")])

@@ -15,6 +15,8 @@ def describe_downtime(rollout: planner.NodeRollout, *, stacked_etcd: bool) -> li
     if servers == 1 or (servers == 2 and stacked_etcd):  # with two members, etcd loses its quorum when one restarts
         return [f"API downtime: during each restart, with only {count(servers, 'control plane node')}"]
     address = rollout.api_address
+    if address and address.holders and set(address.holders) <= set(address.balancing_nodes):
+        address = None  # it stays where it is, and works like an external load balancer
     if not rollout.detour:
         lines = api_address.describe(address, rollout.control_planes)
         return lines or ["API downtime: none, but requests to a restarting node fail (--no-detour)"]

@@ -22,18 +22,22 @@ for process in $(programs kube-vip); do
   { lines_of "$process" environ; for flag in address vip; do echo "address=$(argument "$process" "$flag")"; done; } |
     grep -E '^(vip_)?address=.' | body
 done
+# Load balancers in pods are left out, because a drain or a new kubelet may restart them.
+for process in $(services haproxy; services nginx; services envoy); do
+  heading balancer; ss -H -l -t -n -p 2> /dev/null | grep -F "pid=$process," | awk '{ print $4 }' | body
+done
 ask unit systemctl is-active keepalived
 ask enabled systemctl is-enabled keepalived
 # Empty sections as flags: a handover has set a timer that will start keepalived; a keepalived process exists.
 ! has_timer 2> /dev/null || heading timer
 [ -z "$(programs keepalived)" ] || heading keepalived
 # Split the configuration into one token per line, without comments and passwords. Keep only IP addresses, closing
-# braces, and the keywords that facts.py reads. `priority 100` becomes `priority=100`, and likewise for `weight`.
+# braces, and the keywords that facts.py reads. `priority 100` becomes `priority=100`, and likewise for `weight` and `state`.
 # Source: keepalived.conf(5): `#` and `!` begin comments.
 heading keepalived-words
 find -L /etc/keepalived -type f -name '*.conf' -exec cat {} + 2> /dev/null |
   sed -e 's/[#!].*//' -e 's/auth_pass[[:space:]]*[^[:space:]]*//' -e 's/}/ } /g' |
-  sed -E 's/(priority|weight)[[:space:]]+/\1=/g' | tr -s ' \t\r{/' '\n' |
+  sed -E 's/(priority|weight|state)[[:space:]]+/\1=/g' | tr -s ' \t\r{/' '\n' |
   grep -x -E -e '[0-9a-fA-F]*[.:][0-9a-fA-F.:]+|[}]|virtual_ipaddress.*|nopreempt|track_(script|process|file)' \
-    -e 'vrrp_script|(priority|weight)=-?[0-9]+' | body
+    -e 'vrrp_(script|instance)|state=MASTER|(priority|weight)=-?[0-9]+' | body
 heading end

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from orchestrator import suggest
+from orchestrator.addresses import join_host_port
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.errors import FactUnreadable
@@ -22,10 +23,11 @@ from orchestrator.shell import script
 #:     endpoint URL HOSTNAME   the addresses that the hostname resolves to
 #:     addresses, links        the output of `ip -o address show` and `ip -o link show`
 #:     kube-vip                the address settings of a kube-vip process
+#:     balancer                the `ADDRESS:PORT` of each socket on which a load balancer's process listens
 #:     unit, enabled           the output of `systemctl is-active` and `is-enabled` for keepalived
 #:     timer                   only if a handover has set a timer that will start keepalived
 #:     keepalived              only if a keepalived process exists
-#:     keepalived-words        its configuration, reduced to addresses, `}`, keywords, `priority=N` and `weight=N`
+#:     keepalived-words        its configuration, reduced to addresses, `}`, keywords, and settings such as `priority=N`
 ADDRESS = define("api-address", script(__file__, "describe_address.sh"), 30.0)
 
 KEEPALIVED = "keepalived"
@@ -33,6 +35,8 @@ KUBE_VIP = "kube-vip"
 #: keepalived in a pod cannot hand over: the kubelet would restart it at once, and it would take the address back.
 KEEPALIVED_POD = "a keepalived pod"
 _HTTPS_PORT = 443
+#: The VRRP priority of the host that owns an address.
+_OWNER_PRIORITY = 255
 #: The interface and the address in a line of `ip -o address show`, such as `2: eth0    inet 10.0.0.5/24 …`.
 _ASSIGNED_ADDRESS = re.compile(r"(\S+) +inet6? ([^/\s]+)")
 #: The names in a line of `ip -o link show`, such as `2: eth0@if7: … altname enp0s3`.
@@ -62,6 +66,7 @@ class HostAddresses:
     preempts_without_health_check: bool
     priority: VrrpPriority | None  # None unless the priority alone decides whether keepalived takes the address
     interfaces: frozenset[str]  # with their alternative names; empty if they are unknown
+    balanced: frozenset[str] = frozenset()  # the endpoints on whose port a load balancer of this host listens
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,10 +93,11 @@ def parse_addresses(node: str, answer: str) -> HostAddresses:
         parts, keepalived_addresses, is_service=keepalived_runs or keepalived_paused
     )
     manager_by_address |= _managed_by_kube_vip(parts, {each.hostname: each.addresses for each in endpoints})
-    preempts = "nopreempt" not in tokens
+    port_by_address = _port_by_address(endpoints)
+    preempts = any(_preempts(instance) for instance in _instances_with(port_by_address.keys(), tokens))
     has_health_check = any(token.startswith("track_") for token in tokens)
     return HostAddresses(
-        endpoints=_port_by_address(endpoints),
+        endpoints=port_by_address,
         assigned=_parse_assigned(parts.text("addresses")),
         manager_by_address=manager_by_address,
         keepalived_addresses=keepalived_addresses,
@@ -101,6 +107,7 @@ def parse_addresses(node: str, answer: str) -> HostAddresses:
         preempts_without_health_check=preempts and not has_health_check,
         priority=_priority(tokens),
         interfaces=frozenset(_INTERFACE_NAME.findall(parts.text("links"))),
+        balanced=_balanced_endpoints(parts, port_by_address),
     )
 
 
@@ -137,6 +144,31 @@ def _virtual_ips(tokens: Sequence[str]) -> frozenset[str]:
     return _parse_ips(" ".join(blocks).split())
 
 
+def _instances_with(addresses: Iterable[str], tokens: Sequence[str]) -> list[Sequence[str]]:
+    """Return the tokens of each VRRP instance that has one of these addresses; if none has, all tokens as one."""
+    wanted = set(addresses)
+    instances = (text.split() for text in " ".join(tokens).split("vrrp_instance"))
+    return [instance for instance in instances if wanted & _virtual_ips(instance)] or [tokens]
+
+
+def _preempts(instance: Sequence[str]) -> bool:
+    """Return whether a VRRP instance takes its address from a host with a lower priority."""
+    # Source: keepalived 2.3, `vrrp_complete_instance`: `state MASTER` and the owner's priority clear `nopreempt`.
+    return "nopreempt" not in instance or "state=MASTER" in instance or f"priority={_OWNER_PRIORITY}" in instance
+
+
+def _balanced_endpoints(parts: Sections, port_by_address: Mapping[str, int]) -> frozenset[str]:
+    """Return the API's addresses whose connections a load balancer on the host would accept."""
+    sockets = {socket for section in parts.get("balancer", ()) for socket in section.text.split()}
+
+    def is_balanced(address: str, port: int) -> bool:
+        # Source: ss(8) shows a socket for both address families as `*`.
+        any_address = "::" if ":" in address else "0.0.0.0"  # noqa: S104  nothing is bound here
+        return any(join_host_port(host, port) in sockets for host in (address, any_address, "*"))
+
+    return frozenset(address for address, port in port_by_address.items() if is_balanced(address, port))
+
+
 def _managed_by_keepalived(parts: Sections, configured: Iterable[str], *, is_service: bool) -> dict[str, str]:
     """Map keepalived's addresses to their manager. A keepalived process without a service is in a pod."""
     if is_service:
@@ -164,11 +196,13 @@ def _priority(tokens: Sequence[str]) -> VrrpPriority | None:
     weights = _numbers_after("weight=", tokens)
     script_count = tokens.count("vrrp_script")
     all_have_weights = len(weights) == script_count and 0 not in weights  # 0 is the same as no weight
-    has_other_criteria = any(token in ("nopreempt", "track_process", "track_file") for token in tokens)
+    has_other_criteria = not _preempts(tokens) or "track_process" in tokens or "track_file" in tokens
     priority_alone_decides = all_have_weights and not has_other_criteria
     has_one_instance = len(priorities) == 1
     if not (has_one_instance and priority_alone_decides):
         return None
+    if priorities[0] == _OWNER_PRIORITY:  # Source: `vrrp_complete_instance` drops the owner's weighted scripts
+        return VrrpPriority(healthy=_OWNER_PRIORITY, failing=_OWNER_PRIORITY)
     return VrrpPriority(
         healthy=priorities[0] + sum(weight for weight in weights if weight > 0),
         failing=priorities[0] + sum(weight for weight in weights if weight < 0),
@@ -210,6 +244,9 @@ class ApiAddress:
     configured_nodes: tuple[str, ...] = ()  # the nodes whose keepalived has the address, even if it is stopped
     #: The nodes whose keepalived may take the address before their API server is up.
     nodes_ignoring_api_health: tuple[str, ...] = ()
+    #: The nodes with a load balancer behind keepalived. There the address also works without the node's API server.
+    #: Source: kubeadm, `docs/ha-considerations.md`, "keepalived and haproxy". kube-vip needs its node's API server.
+    balancing_nodes: tuple[str, ...] = ()
 
     def successors(self, node: str) -> tuple[str, ...]:
         """Return the other nodes that can hold the address."""
@@ -244,6 +281,9 @@ def _locate_address(address: str, port: int, hosts: Mapping[str, HostAddresses])
     }
     configured_nodes = tuple(node for node, host in hosts.items() if address in host.keepalived_addresses)
     competing = {node: hosts[node] for node in configured_nodes if node in manager_by_node}
+    balancing_nodes = tuple(
+        node for node, manager in manager_by_node.items() if manager == KEEPALIVED and address in hosts[node].balanced
+    )
     return ApiAddress(
         address,
         port,
@@ -253,8 +293,9 @@ def _locate_address(address: str, port: int, hosts: Mapping[str, HostAddresses])
         nodes_ignoring_api_health=tuple(
             node
             for node, host in competing.items()
-            if host.preempts_without_health_check or _always_wins(node, competing)
+            if node not in balancing_nodes and (host.preempts_without_health_check or _always_wins(node, competing))
         ),
+        balancing_nodes=balancing_nodes,
     )
 
 

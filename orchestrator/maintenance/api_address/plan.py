@@ -17,11 +17,21 @@ TIMEOUT_S = 120.0
 
 
 def hand_over(
-    build: PlanBuilder, node: str, address: ApiAddress | None, *, leaving: Collection[str] = ()
+    build: PlanBuilder,
+    node: str,
+    address: ApiAddress | None,
+    *,
+    stops_host: bool = False,
+    leaving: Collection[str] = (),
 ) -> list[Step[Any]]:
-    """Return the step that goes before the node's API server stops. `leaving` are the nodes that the plan removes."""
+    """Return the step that goes before the node's API server stops.
+
+    `stops_host`: its other services may stop too, as in a reboot. `leaving` are the nodes that the plan removes.
+    """
     if address is None or not address.can_hand_over(node):
         return []
+    if node in address.balancing_nodes and not (stops_host or leaving):
+        return []  # its load balancer uses the other API servers meanwhile
     params = HandOverAddress.Params(
         virtual_ip=address.address,
         port=address.port,
@@ -35,6 +45,8 @@ def hand_over(
 def take_back(build: PlanBuilder, node: str, address: ApiAddress | None) -> list[Step[Any]]:
     """Return the step that starts keepalived once the API server is ready again. The kubelet restarts kube-vip."""
     if address is None or not address.can_hand_over(node) or address.manager_by_node[node] != KEEPALIVED:
+        return []
+    if node in address.balancing_nodes and not build.latest(node, HandOverAddress.Params):
         return []
     return [build.step(node, StartKeepalived.Params(), TIMEOUT_S)]
 

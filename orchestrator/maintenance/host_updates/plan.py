@@ -297,7 +297,7 @@ def _out_of_service(maintenance: MaintenanceSteps, host: HostTask, last_node: st
     node = host.name
 
     def work(_drain: Step[Any]) -> Iterator[Step[Any]]:
-        yield from maintenance.release_virtual_ip(node)  # the API's virtual IP, if there is one
+        yield from maintenance.release_virtual_ip(node, stops_host=True)  # the API's virtual IP, if there is one
         if host.command:
             params = RunHostCommand.Params(
                 argv=host.command.argv,

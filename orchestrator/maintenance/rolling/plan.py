@@ -114,9 +114,9 @@ class MaintenanceSteps:
         )
         return [*await_jobs, before, drain, after]
 
-    def release_virtual_ip(self, node: str) -> list[Step[Any]]:
-        """Move the API's virtual IP away from a node whose API server is about to stop."""
-        return handover.hand_over(self.build, node, self.options.api_address)
+    def release_virtual_ip(self, node: str, *, stops_host: bool = False) -> list[Step[Any]]:
+        """Move the API's virtual IP away from a node whose API server, or any of its services, is about to stop."""
+        return handover.hand_over(self.build, node, self.options.api_address, stops_host=stops_host)
 
     def restore_virtual_ip(self, node: str) -> list[Step[Any]]:
         """Let the node hold the API's virtual IP again. Its API server must be ready."""

@@ -190,7 +190,7 @@ class KubeadmMethod(UpgradeMethod):
         return [
             self.maintenance.baseline(node.name),
             *self.maintenance.begin_node(node.name),
-            *self.maintenance.release_virtual_ip(node.name),
+            *self._release_virtual_ip(node),
             *self._upgrade_kubelet_and_tidy(node, to),
         ]
 
@@ -264,7 +264,7 @@ class KubeadmMethod(UpgradeMethod):
                 etcd_flags=self.etcd_flags(node),
             )
             steps.append(self.build.step(node.name, write, FILE_S))
-        steps += self.maintenance.release_virtual_ip(node.name)  # moves the API's virtual IP to another node
+        steps += self._release_virtual_ip(node)
         timeout_s = self.options.kubeadm_timeout_s + KUBEADM_EXTRA_S
         steps.append(self.build.step(node.name, self.kubeadm_params(node, to), timeout_s))
         if node.control_plane:
@@ -351,6 +351,10 @@ class KubeadmMethod(UpgradeMethod):
         # No later health check would see the pods of the new addons.
         gates = [self._gate(node, "addons", checks=("daemons", "api"))] if self.setup.outdated_addons else []
         return [*gates, *self._restore_ip_and_run_hook(node), tidy]
+
+    def _release_virtual_ip(self, node: UpgradeNode) -> Steps:
+        """Move the API's virtual IP to another node. OS updates and a reboot may also stop a load balancer."""
+        return self.maintenance.release_virtual_ip(node.name, stops_host=node.name in self._unplanned_os_work)
 
     def _restore_ip_and_run_hook(self, node: UpgradeNode) -> Steps:
         """Let the node hold the API's virtual IP again, and run the user's `--after-node` hook."""

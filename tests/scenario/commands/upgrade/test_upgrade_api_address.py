@@ -80,3 +80,24 @@ def test_address_that_only_one_host_with_services_can_hold_is_announced_as_downt
     use_virtual_ip(site, KEEPALIVED, "cp-1")
 
     assert VIRTUAL_IP in run("upgrade plan --to 1.37 --files files").out
+
+
+@pytest.mark.parametrize(
+    ("line", "hands_over"),
+    [
+        ("upgrade apply", False),
+        ("certificates renew", False),
+        ("upgrade apply --reboot always", True),
+        ("reboot cp-1", True),
+    ],
+)
+def test_load_balancer_behind_keepalived_keeps_the_address_unless_its_host_stops(site, run, line, hands_over):
+    use_virtual_ip(site, KEEPALIVED)
+    for machine in site.planes():
+        machine.virtual_ip.balances = True
+
+    result = run(f"{line} --yes")
+
+    assert bool(site.machines["cp-1"].virtual_ip.released_while_serving) == hands_over
+    assert ("keepalived" in result.err) == hands_over
+    assert all(machine.virtual_ip.runs for machine in site.planes())

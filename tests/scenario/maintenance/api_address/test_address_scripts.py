@@ -112,3 +112,46 @@ def test_health_check_with_too_little_weight_does_not_count(host, weight, blind)
         hosts[node] = read_addresses(host, node)
 
     assert find_api_address(hosts).nodes_ignoring_api_health == blind
+
+
+@pytest.mark.parametrize(
+    ("settings", "other_instance", "preempts"),
+    [
+        ("state BACKUP", "", False),
+        ("state MASTER", "", True),
+        ("priority 255", "", True),
+        ("state BACKUP", "vrrp_instance web {\n state MASTER\n virtual_ipaddress { 198.18.0.200 }\n}", False),
+        ("state MASTER", "vrrp_instance web {\n nopreempt\n virtual_ipaddress { 198.18.0.200 }\n}", True),
+    ],
+)
+def test_nopreempt_has_no_effect_on_a_master_or_the_owner(host, settings, other_instance, preempts):
+    instance = CONFIGURATION.replace("# nopreempt", f"{settings}\n  nopreempt")
+    host.write("/etc/keepalived/keepalived.conf", instance + other_instance)
+
+    assert read_addresses(host, "cp-1").preempts_without_health_check == preempts
+
+
+@pytest.mark.parametrize(
+    ("socket", "in_pod", "balances"),
+    [
+        ("*:8443", False, True),
+        ("0.0.0.0:8443", False, True),
+        (f"{VIP}:8443", False, True),
+        ("127.0.0.1:8443", False, False),
+        ("*:443", False, False),
+        ("*:8443", True, False),
+    ],
+)
+def test_load_balancer_counts_if_it_serves_the_address_outside_a_pod(host, socket, in_pod, balances):
+    host.write("/etc/keepalived/keepalived.conf", CONFIGURATION)
+    process = host.start_static_pod("haproxy") if in_pod else host.start("haproxy")
+    sockets = [
+        f'LISTEN 0 4096 {socket} *:* users:(("haproxy",pid={process},fd=7))',
+        'LISTEN 0 4096 198.18.0.11:8443 *:* users:(("kube-apiserver",pid=9,fd=3))',
+    ]
+    host.write("/sockets", "\n".join(sockets))
+    host.program("ss", "cat /sockets")
+
+    address = find_api_address({"cp-1": read_addresses(host, "cp-1")})
+
+    assert address.balancing_nodes == (("cp-1",) if balances else ())

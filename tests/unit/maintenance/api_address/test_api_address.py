@@ -124,3 +124,21 @@ def test_only_kube_vip_needs_an_interface(image, interface):
     container = {"image": image, "env": [{"name": "vip_interface", "value": "bond0"}]}
 
     assert kube_vip_interface(Manifest("vip", json.dumps({"spec": {"containers": [container]}}))) == interface
+
+
+def test_weighted_script_of_the_address_owner_has_no_effect():
+    words = section("keepalived-words", text="vrrp_script\nweight=-200\npriority=255\nnopreempt\ntrack_script")
+
+    assert host(words).priority.failing == 255
+
+
+def test_load_balancer_keeps_the_address_unless_its_host_stops():
+    parts = (CONFIGURED, section("unit", text="active"), section("balancer", text="*:6443"))
+    address = find_api_address({"cp-1": host(*parts, has=VIP), "cp-2": host(*parts)})
+    build = PlanBuilder()
+
+    assert address.nodes_ignoring_api_health == ()
+    assert plan.hand_over(build, "cp-1", address) == plan.take_back(build, "cp-1", address) == []
+    assert plan.hand_over(build, "cp-2", address, leaving=["cp-2"])
+    assert plan.hand_over(build, "cp-1", address, stops_host=True)
+    assert plan.take_back(build, "cp-1", address)
