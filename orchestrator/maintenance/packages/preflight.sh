@@ -10,7 +10,9 @@ prepare_unpack "$@"
 unpack "$@" > "$dir/output" 2>&1 || { heading failed; body < "$dir/output"; exit 0; }
 export KUBEADM_UPGRADE_DRYRUN_DIR="$dir/dry"
 ignore=${5:+--ignore-preflight-errors=$5}
-# Source: kubeadm 1.32 is the first whose `upgrade apply` has phases (kubernetes#126032).
+# `has_apply_phases MINOR`. Source: kubeadm 1.32 is the first whose `upgrade apply` has phases (kubernetes#126032).
+has_apply_phases() { [ "${1#*.}" -ge 32 ]; }
+# `check VERSION MINOR`
 check() {
   case $1 in
     *-rc.*) allow_prerelease=--allow-release-candidate-upgrades ;;
@@ -19,7 +21,7 @@ check() {
   esac
   if [ ! -f /etc/kubernetes/manifests/kube-apiserver.yaml ]; then
     "$dir/new/usr/bin/kubeadm" upgrade node phase preflight $ignore
-  elif "$dir/new/usr/bin/kubeadm" upgrade apply --help | grep -q preflight; then
+  elif has_apply_phases "$2"; then
     "$dir/new/usr/bin/kubeadm" upgrade apply phase preflight --dry-run --yes $ignore $allow_prerelease "$1"
   else
     "$dir/new/usr/bin/kubeadm" upgrade apply --dry-run --yes $ignore $allow_prerelease "$1"
@@ -30,7 +32,7 @@ if [ -f /etc/kubernetes/manifests/kube-apiserver.yaml ]; then
   heading images "$rc"; without_unused_pause < "$dir/images" | body
   heading images-error; tail -n 3 "$dir/why" | body
 fi
-check "$3" > "$dir/output" 2>&1; rc=$?
+check "$3" "$1" > "$dir/output" 2>&1; rc=$?
 installable "$@" >> "$dir/output"
 heading preflight "$rc"; grep -E '\[(ERROR|WARNING) ' "$dir/output" | body
 heading end; tail -n 3 "$dir/output" | body

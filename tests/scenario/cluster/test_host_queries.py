@@ -163,23 +163,23 @@ def test_kubeadm_gets_the_manifests_proxies_if_its_environment_has_none(host):
 
 
 @pytest.mark.parametrize(
-    ("version", "phases", "asked"),
+    ("version", "minor", "asked"),
     [
-        ("v1.37.2", "preflight", "upgrade apply phase preflight --dry-run --yes v1.37.2"),
-        ("v1.31.9", "", "upgrade apply --dry-run --yes v1.31.9"),
-        ("v1.38.0-rc.1", "preflight",
+        ("v1.37.2", "1.37", "upgrade apply phase preflight --dry-run --yes v1.37.2"),
+        ("v1.31.9", "1.31", "upgrade apply --dry-run --yes v1.31.9"),
+        ("v1.38.0-rc.1", "1.38",
          "upgrade apply phase preflight --dry-run --yes --allow-release-candidate-upgrades v1.38.0-rc.1"),
-        ("v1.38.0-beta.0", "preflight",
+        ("v1.38.0-beta.0", "1.38",
          "upgrade apply phase preflight --dry-run --yes --allow-experimental-upgrades v1.38.0-beta.0"),
     ],
 )  # fmt: skip
-def test_each_kubeadm_version_gets_the_preflight_command_it_supports(host, version, phases, asked):
-    new = f'case "$*" in *--help) echo {phases};; *) echo "[ERROR Asked]: $*";; esac'
+def test_each_kubeadm_version_gets_the_preflight_command_it_supports(host, version, minor, asked):
+    new = 'echo "[ERROR Asked]: $*"'
     host.program("apt-get")
     host.program("apt-cache")
     host.program("dpkg-deb", f'mkdir -p "$3/usr/bin"; cd "$3/usr/bin"; echo \'{new}\' > kubeadm; chmod 755 kubeadm')
 
-    [complaint], _ = parse_preflight(host.do(apt_scripts.PREFLIGHT.script, "1.37", "1.37.2-1.1", version))
+    [complaint], _ = parse_preflight(host.do(apt_scripts.PREFLIGHT.script, minor, f"{version[1:]}-1.1", version))
 
     assert complaint.text == asked
 
