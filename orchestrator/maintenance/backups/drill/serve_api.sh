@@ -13,7 +13,8 @@ serve_api() {
   cat > input
   sed -n 's/^definition //p' input > definitions
   heading server-began; clock | body
-  "$server_binary" --help > help 2>&1
+  # Only this line lists plugins. Source: a run of 1.31.4, which has MutatingAdmissionPolicy only as a feature gate.
+  "$server_binary" --help 2>&1 | grep -e '--disable-admission-plugins strings' > help
   for plugin in MutatingAdmissionWebhook ValidatingAdmissionWebhook MutatingAdmissionPolicy ValidatingAdmissionPolicy; do
     ! grep -q "$plugin" help || disabled_plugins=$disabled_plugins,$plugin
   done

@@ -62,7 +62,10 @@ END
 *--count-only*) echo '"Count" : {COUNT}' ;;
 esac
 """
-SERVER = """[ "$1" != --help ] || { echo "MutatingAdmissionWebhook, ValidatingAdmissionWebhook."; exit 0; }
+SERVER = """[ "$1" != --help ] || {
+  echo "--disable-admission-plugins strings MutatingAdmissionWebhook, ValidatingAdmissionWebhook."
+  echo "kube:MutatingAdmissionPolicy=true|false"; exit 0
+}
 printf '%s\\n' "$@" > PLACE/flags
 cat tokens.csv > PLACE/token; cp accounts.key PLACE/; [ ! -f encryption.yaml ] || cp encryption.yaml PLACE/
 [ ! -f PLACE/server-fails ] || { echo "E0101 unknown flag" >&2; exit 1; }
