@@ -10,8 +10,8 @@ from orchestrator.commands.upgrade.rollback.settings import READ_MANIFESTS
 from orchestrator.commands.upgrade.rollback.steps import generated_manifest_path, rollback_directory
 from tests.fakes.services import section
 
-#: The older binaries know every flag but this one, and only these feature gates.
-NEW_FLAG, OLD_GATES = "--new-in-this-version", "Old=true|false (BETA)"
+#: The older binaries know every flag but this one, and only this feature gate.
+NEW_FLAG, OLD_GATE = "--new-in-this-version", "Old"
 
 
 def rollback_answers(machine, words):
@@ -28,8 +28,9 @@ def rollback_answers(machine, words):
         return "".join([*parts, section("images", text="\n".join(machine.images))])
 
     def flags():
-        unknown = section("unknown", NEW_FLAG) if NEW_FLAG in words else ""
-        return section("help", text=f"--feature-gates {OLD_GATES}") + unknown
+        new_gates = [word for word in words if word.startswith("--feature-gates=") and f"{OLD_GATE}=" not in word]
+        unknown = [word for word in words if word == NEW_FLAG or word in new_gates]
+        return section("help", text="--feature-gates") + "".join(section("unknown", word) for word in unknown)
 
     return {READ_MANIFESTS: manifests, ASK_ABOUT_FLAGS: flags}
 

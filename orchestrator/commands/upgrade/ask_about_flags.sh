@@ -1,6 +1,7 @@
-# $1 an image; $2 the binary in it; $3 … names of flags, such as --v
+# $1 an image; $2 the binary in it; $3 … names of flags, such as --v, or one gate each: --feature-gates=A=true
 # Prints the binary's help, and the flags that it rejects; nothing if the image cannot be mounted.
-# Source: pflag and Go's flag package: the help omits deprecated flags, and an unknown flag is an error even with --help.
+# The help cannot answer that: it omits deprecated flags and stable gates, and may mention those that are gone.
+# Source: runs of 1.31.4, 1.34.3 and etcd 3.6.5: an unknown flag is an error even with --help, a gate even with --version.
 . ./at_exit.sh
 . ./cluster/facts/frame.sh
 . ./maintenance/etcd/mount_image.sh
@@ -11,9 +12,11 @@ mount_image "$1"
 binary=$mount/usr/local/bin/$2
 [ -n "$mount" ] && [ -x "$binary" ] || exit 0
 shift 2
-usage=$("$binary" --help 2>&1)
-heading help; printf '%s\n' "$usage" | body
+heading help; "$binary" --help 2>&1 | body
 for flag; do
-  case $usage in *" $flag "*) continue ;; esac
-  if "$binary" "$flag=" --help 2>&1 | grep -q -E 'unknown flag|flag provided but not defined'; then heading unknown "$flag"; fi
+  case $flag in
+    --feature-gates=*) "$binary" "$flag" --version 2>&1 | grep -q 'unrecognized feature gate' ;;
+    *) "$binary" "$flag=" --help 2>&1 | grep -q -E 'unknown flag|flag provided but not defined' ;;
+  esac && heading unknown "$flag"
 done
+exit 0

@@ -1,7 +1,7 @@
 """Ask the binary in an image whether it knows flags, feature gates and admission plugins.
 
 A component does not start with an unknown one, so this is checked before its version changes. The script reports the
-unknown flags. Feature gates and admission plugins are looked up in the binary's help.
+unknown flags and feature gates. Admission plugins are looked up in the binary's help.
 """
 
 from __future__ import annotations
@@ -14,8 +14,7 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.shell import script
 
 ASK_ABOUT_FLAGS = define("known-flags", script(__file__, "ask_about_flags.sh"), 120.0)
-#: Flags whose values are names that the binary's help lists.
-_LIST_FLAGS = ("--feature-gates", "--enable-admission-plugins", "--disable-admission-plugins")
+_PLUGIN_FLAGS = ("--enable-admission-plugins", "--disable-admission-plugins")
 
 
 def unknown_settings(
@@ -25,28 +24,33 @@ def unknown_settings(
 
     The binary is not asked about the names in `known`.
     """
-    flags = []
-    gates_and_plugins = []
+    questions: dict[str, str] = {}  # an argument for the script -> the flag or the feature gate that it asks about
+    plugins = []
     for argument in arguments:
         flag, _, value = argument.partition("=")
         if flag.startswith("--") and flag not in known:
-            flags.append(flag)
-        if flag in _LIST_FLAGS:
-            gates_and_plugins += [name for name in _item_names(value) if name not in known]
-    if not flags and not gates_and_plugins:
+            questions[flag] = flag
+        items = {item: name for item, name in _list_items(value).items() if name not in known}
+        if flag == "--feature-gates":
+            questions |= {f"{flag}={item}": name for item, name in items.items()}
+        elif flag in _PLUGIN_FLAGS:
+            plugins += items.values()
+    if not questions and not plugins:
         return []
 
-    parts = sections(reader.ask(node, ASK_ABOUT_FLAGS, image, binary, *flags))
-    printed_help = "--" in parts.text("help")
-    if not printed_help:
+    parts = sections(reader.ask(node, ASK_ABOUT_FLAGS, image, binary, *questions))
+    usage = parts.text("help")
+    if "--" not in usage:
         return None
-    unknown_flags = [section.fields[0] for section in parts.get("unknown", ())]
-    names_in_help = set(re.findall(r"\w+", parts.text("help")))
-    return unknown_flags + [name for name in gates_and_plugins if name not in names_in_help]
+    unknown = [questions[section.fields[0]] for section in parts.get("unknown", ())]
+    # Only these lines list plugins. Elsewhere, the same name may be a feature gate.
+    plugin_lines = [line for line in usage.splitlines() if line.lstrip().startswith(_PLUGIN_FLAGS)]
+    known_plugins = set(re.findall(r"\w+", " ".join(plugin_lines)))
+    return unknown + [name for name in plugins if name not in known_plugins]
 
 
-def _item_names(value: str) -> list[str]:
-    """Return `A` and `B` for `A=true,kube:B=false`."""
+def _list_items(value: str) -> dict[str, str]:
+    """Return each item of a list with its name: `A` and `B` for `A=true,kube:B=false`."""
     # Source: KEP-4330: a feature gate may have its component as a prefix, such as `kube:`.
-    prefixed_names = [item.partition("=")[0] for item in value.split(",") if item]
-    return [name.rpartition(":")[2].strip() for name in prefixed_names]
+    items = "".join(value.split()).split(",")
+    return {item: item.partition("=")[0].rpartition(":")[2] for item in items if item}

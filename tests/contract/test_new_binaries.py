@@ -1,0 +1,57 @@
+"""What an upgrade asks the binaries of a new version, against the real ones."""
+
+import re
+
+import pytest
+
+from lab import programs, versions
+from orchestrator.cluster.facts.kubeadm import parse_preflight
+from orchestrator.commands.upgrade.known_flags import unknown_settings
+from orchestrator.kube.versions import minor, parse
+from orchestrator.maintenance.packages.sources import FILES
+from tests.fakes.kubeadmhost import NEW, NODE, KubeadmHost
+from tests.fakes.shellhost import ShellHost
+
+OLDEST = pytest.param(versions.OLDEST, marks=pytest.mark.lab_full)
+
+
+def ask_kubeadm(host, version):
+    """Return the answer of that version's preflight checks."""
+    binary = programs.node(version) / "kubeadm"
+    return host.ask(NODE, FILES.preflight, minor(parse(version)), version, f"v{version}", stdin=binary)
+
+
+def add_image(host, binary):
+    """Give the host a ctr that mounts any image as one with this binary."""
+    host.shared_directories = (*host.shared_directories, binary.resolve().parent)
+    mount = f'mkdir -p "$6/usr/local/bin"; ln -s {binary.resolve()} "$6/usr/local/bin/"'
+    host.program("ctr", f'[ "$4" != mount ] || {{ {mount}; }}')
+
+
+@pytest.mark.parametrize("control_plane", [True, False], ids=["control plane", "worker"])
+@pytest.mark.parametrize("version", [OLDEST, NEW])
+def test_kubeadm_understands_its_preflight_command(tmp_path, version, control_plane):
+    host = KubeadmHost(tmp_path)
+    host.program("kubectl", "exit 1")
+    if control_plane:
+        host.write_manifests()
+
+    _, problem = parse_preflight(ask_kubeadm(host, version))
+
+    # There is neither a cluster nor a network, so it gets as far as its credentials or its address.
+    assert re.search(r"/etc/kubernetes/\w+\.conf|unicast address", problem)
+
+
+def test_api_server_is_asked_about_what_its_help_omits_or_only_mentions(tmp_path):
+    host = ShellHost(tmp_path)
+    add_image(host, programs.control_plane(NEW) / "kube-apiserver")
+    arguments = (
+        "--v=2",
+        "--cloud-provider=external",
+        "--feature-gates=kube:SidecarContainers=true, ValidatingAdmissionPolicy=true",  # stable; only a plugin by now
+        "--enable-admission-plugins=NodeRestriction,WatchList",  # the second is a feature gate
+    )
+
+    unknown = unknown_settings(host, NODE, "image", "kube-apiserver", arguments)
+
+    assert unknown == ["--cloud-provider", "ValidatingAdmissionPolicy", "WatchList"]
