@@ -257,6 +257,7 @@ def read_kubeadm_situation(
         imported_images=frozenset(name for archive in archives for name in archive.names),
         nodes_importing_images=frozenset(step.node for step in image_imports),
         unlisted_images={name: result.images_problem for name, result in checks.items() if result.images_problem},
+        pinned_etcd={name: result.pinned_etcd for name, result in checks.items() if result.pinned_etcd},
         misplaced_data=data_dir_mismatches(
             reader, {name: hosts[name] for name in control_planes}, cluster.configuration
         ),

@@ -11,6 +11,8 @@ from orchestrator.cluster.facts import kubeadm
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.packages import KUBERNETES_BINARIES, AvailablePackages, parse_available
 from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.commands.upgrade.pinned_etcd import ask_pinned_etcd
+from orchestrator.commands.upgrade.preflight.facts import PinnedEtcd
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import OrchestratorError, Refused
 from orchestrator.kube.versions import UpgradePath, Version, minor
@@ -31,6 +33,7 @@ class KubeadmChecks:
     problem: str = ""  # why its preflight checks could not run
     images: tuple[str, ...] = ()  # the images that the node needs
     images_problem: str = ""  # why those could not be listed
+    pinned_etcd: PinnedEtcd | None = None
 
 
 def check_files_given(hosts: Sequence[HostFacts], locations: Sequence[str]) -> None:
@@ -125,4 +128,5 @@ def run_kubeadm_checks(
         problem,
         images=kubeadm.parse_required_images(answer),
         images_problem=kubeadm.parse_image_list_error(answer),
+        pinned_etcd=ask_pinned_etcd(reader, host, answer),
     )

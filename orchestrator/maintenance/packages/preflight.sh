@@ -5,6 +5,7 @@
 # $5 the checks whose errors are only warnings, if any
 . ./cluster/facts/frame.sh
 . ./maintenance/packages/images.sh
+. ./maintenance/packages/pinned_etcd.sh
 set -u
 prepare_unpack "$@"
 unpack "$@" > "$dir/output" 2>&1 || { heading failed; body < "$dir/output"; exit 0; }
@@ -31,6 +32,7 @@ if [ -f /etc/kubernetes/manifests/kube-apiserver.yaml ]; then
   wanted "$dir/new/usr/bin/kubeadm" "$3" > "$dir/images" 2> "$dir/why"; rc=$?
   heading images "$rc"; without_unused_pause < "$dir/images" | body
   heading images-error; tail -n 3 "$dir/why" | body
+  [ "$rc" != 0 ] || describe_pinned_etcd "$dir/new/usr/bin/kubeadm" "$3"
 fi
 check "$3" "$1" > "$dir/output" 2>&1; rc=$?
 installable "$@" >> "$dir/output"

@@ -11,6 +11,7 @@ from orchestrator.commands.upgrade.preflight import cluster as checks_cluster
 from orchestrator.commands.upgrade.preflight import edits as checks_edits
 from orchestrator.commands.upgrade.preflight import hosts as checks_hosts
 from orchestrator.commands.upgrade.preflight import settings as checks_settings
+from orchestrator.commands.upgrade.preflight.etcd_pin import pinned_tag
 from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.maintenance.drain_rules.params import AT_RISK
 from orchestrator.maintenance.findings import Finding, unaccepted, worst_first
@@ -20,6 +21,7 @@ _CHECKS = (
     *checks_cluster.CHECKS,
     *checks_hosts.CHECKS,
     *checks_settings.CHECKS,
+    pinned_tag,
     *checks_edits.CHECKS,
     *checks_addons.CHECKS,
     *checks_applications.CHECKS,
@@ -28,7 +30,8 @@ _CHECKS = (
 ACCEPTABLE = (
     "AddonRefused", "AddonReturns", "CertificatesUnread", "CgroupV1", "ClockSkew", "ClusterConfiguration", "CreateJob",
     "DataRefused", "DataUnreadable", "DiskSpace", "EditedAddons", "EditedManifests",
-    "EtcdHealth", "EtcdMemberUnknown", "EtcdQuorum", "EtcdSize", "EtcdUnknown", "EtcdV2", "EtcdVersion", "FlagsRefused",
+    "EtcdHealth", "EtcdMemberUnknown", "EtcdPinned",
+    "EtcdQuorum", "EtcdSize", "EtcdUnknown", "EtcdV2", "EtcdVersion", "FlagsRefused",
     "FstabDevice", "HealthCheck", "Hostname", "ImagesUnknown", "KubeadmPreflight", "KubeletConfig",
     "LockedFeatureGates", "ManifestsNotCompared", "MountedByHand", "NoService", "NodesReady", "NotEnabled",
     "NotPackaged", "OtherAuthority", "PackageLock", "Packaged", "ProgramUnknown", "RebootDaemonAtWork", "RemovedApis",

@@ -55,6 +55,15 @@ class MembershipSurvey:
     failures: Mapping[str, str] = field(default_factory=dict)  # host -> why its data could not be read
 
 
+@dataclass(frozen=True, slots=True)
+class PinnedEtcd:
+    """What the first hop's kubeadm and the etcd of `etcd.local.imageTag` say about each other."""
+
+    default_version: Version | None  # the etcd that kubeadm would install without the tag
+    unknown_flags: tuple[str, ...] = ()  # those of kubeadm's flags and feature gates that the pinned etcd rejects
+    why_unchecked: str = ""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Situation:
     """The cluster and its hosts before an upgrade, and what the plan does to them."""
@@ -85,6 +94,7 @@ class Situation:
     # ---- the control plane ------------------------------------------------------------------------------------------
     etcd: EtcdFacts
     membership: MembershipSurvey = field(default_factory=MembershipSurvey)
+    pinned_etcd: Mapping[str, PinnedEtcd] = field(default_factory=dict)  # by node; empty without a pinned tag
     #: Node -> (the wrong data directory that kubeadm would start etcd on, remedy).
     misplaced_data: Mapping[str, tuple[str, str]] = field(default_factory=dict)
     #: Node -> what is wrong with its API server; "" if nothing is.

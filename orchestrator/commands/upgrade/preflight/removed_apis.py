@@ -31,6 +31,9 @@ def _names(text: str) -> tuple[str, ...]:
     return tuple(text.split())
 
 
+#: The minor versions of Kubernetes 1 whose removals are in all tables.
+KNOWN_MINORS = range(31, 39)
+
 #: Component -> minor version of Kubernetes 1 -> flags that it removed.
 #: Source: changelogs of 1.31 (#122082, #122363, #124017, #124948), 1.33 (#130162), 1.34 (#130161, #122384),
 #: 1.35 (#133779) and 1.37 (#139870, #138002). `--housekeeping-interval` of the kubelet stays.
@@ -71,6 +74,9 @@ FLAGS: Mapping[str, Mapping[int, tuple[str, ...]]] = {
 #: entry of `--feature-gates`. Source: etcd's upgrade guide to 3.7, "Flags removed".
 ETCD_EXPERIMENTAL_PREFIX = "--experimental-"
 ETCD_EXPERIMENTAL_REMOVED_IN = 37
+
+#: A minor version of etcd -> the first Kubernetes whose kubeadm installs it. Source: kubeadm, `SupportedEtcdVersion`.
+ETCD_INSTALLED_SINCE = {Version(3, 5, 0): (1, 22), Version(3, 6, 0): (1, 34), Version(3, 7, 0): (1, 37)}
 
 #: Flags that kubeadm removes from `/var/lib/kubelet/kubeadm-flags.env`, and the only minor version that does.
 #: Source: `phases/upgrade/postupgrade.go` of kubeadm 1.35; 1.36 takes out none (kubernetes#135807).
@@ -279,6 +285,14 @@ def removed_flags(arguments: Iterable[str], target: Version, component: str = "k
         # The later entry wins, so a flag that is also in `FLAGS` is reported with the version given there.
         removed_by_minor = {ETCD_EXPERIMENTAL_REMOVED_IN: experimental, **removed_by_minor}
     return _listed_up_to(names, removed_by_minor, target)
+
+
+def held_back_by_etcd(target: Version, *, pinned: Version | None) -> Version:
+    """Return the version up to which etcd's removed flags apply: `target`, unless an older etcd is pinned."""
+    if pinned is None:
+        return target
+    newer = (since for etcd, since in ETCD_INSTALLED_SINCE.items() if etcd.major_minor > pinned.major_minor)
+    return min([target, *(Version(major, number - 1, 0) for major, number in newer)])
 
 
 def rejected_gates(values: Mapping[str, bool], target: Version, *, kubeadm: bool = False) -> tuple[RemovedFeature, ...]:

@@ -44,6 +44,21 @@ _SECTIONS = {
 }
 
 
+def unknown_removals(situation: Situation) -> Iterator[Finding]:
+    """Say so if the upgrade passes minor versions that the tables of removals do not cover."""
+    target = situation.target
+    if target is None:
+        return
+    kubelets_now = (parse(node.kubelet_version) for node in situation.nodes if node.name in situation.upgrading)
+    servers_now = (host.api_server_version for host in situation.hosts_to_upgrade)
+    oldest = min(filter(None, (*kubelets_now, *servers_now)), default=target)
+    passed = range(oldest.minor + 1, target.minor + 1)
+    if unknown := [f"1.{number}" for number in passed if number not in removed_apis.KNOWN_MINORS]:
+        text = f"not checked: the flags, feature gates and APIs that were removed in {names(unknown)}"
+        remedy = "read the urgent upgrade notes: https://git.k8s.io/kubernetes/CHANGELOG"
+        yield Finding("RemovalsNotChecked", Severity.WARNING, CLUSTER, text, remedy)
+
+
 def proxies(situation: Situation) -> Iterator[Finding]:
     """Find feature gates with which the new kube-proxy would not start."""
     # Source: kubeadm does not change the ConfigMap; kube-proxy 1.36 exits with "unrecognized feature gate".
@@ -114,13 +129,14 @@ def etcd(situation: Situation) -> Iterator[Finding]:
     if situation.target is None:
         return
     local = yaml_section(situation.configuration, "etcd", "local")
-    for removed in removed_apis.removed_flags(parse_extra_args(local.get("extraArgs")), situation.target, "etcd"):
+    target = removed_apis.held_back_by_etcd(situation.target, pinned=parse(str(local.get("imageTag"))))
+    for removed in removed_apis.removed_flags(parse_extra_args(local.get("extraArgs")), target, "etcd"):
         yield removal_finding("RemovedFlags", CLUSTER, "etcd flag", removed, _remove_hint(removed))
     if not situation.keeps_edits:
         return  # kubeadm overwrites manually added flags
     for node, comparison in situation.edits.nodes.items():
         kept = [edit.flag for edit in comparison.keepable if edit.target == "etcd" and edit.flag and edit.value]
-        for removed in removed_apis.removed_flags(kept, situation.target, "etcd"):
+        for removed in removed_apis.removed_flags(kept, target, "etcd"):
             remedy = f"remove {removed.name} from /etc/kubernetes/manifests/etcd.yaml on {node}"
             yield removal_finding("RemovedFlags", node, "etcd flag", removed, remedy)
 
@@ -227,4 +243,4 @@ def selinux(situation: Situation) -> Iterator[Finding]:
 
 
 #: The checks of settings, for `all_checks`.
-CHECKS = (kubelets, components, proxies, etcd, etcd_data, apis, kubelet_requirements, selinux)
+CHECKS = (unknown_removals, kubelets, components, proxies, etcd, etcd_data, apis, kubelet_requirements, selinux)

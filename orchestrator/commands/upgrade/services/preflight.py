@@ -23,6 +23,7 @@ _SHARED_CHECKS = (
     hosts.clocks,
     hosts.reboot_and_lock_findings,
     settings.apis,
+    settings.unknown_removals,
     *applications.CHECKS,
 )
 #: `cluster.etcd` and `settings.kubelet_requirements` apply in part: these findings need none of kubeadm's files.
