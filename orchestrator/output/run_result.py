@@ -33,6 +33,7 @@ class StepShape(Shape):
     #: `packages.prefetch`, `packages.repository`, `packages.install`, `packages.hold`, `packages.downgrade`,
     #: `kubeadm.upgrade`, `kubeadm.rollback`, `kubeadm.settings`, `kubelet.upgrade`, `cluster.note`, `cluster.gate`,
     #: `run.pause`, `files.stage`, `service.switch`, `hook.run`, `host.tidy`, `replace.create`, `replace.destroy`.
+    #: Before a node of a kubeadm cluster is drained: `kubelet.check`.
     #: With kube-proxy on loopback also: `kubeadm.proxy_server`.
     #: With patches for kubeadm also: `kubeadm.patches`, `kubeadm.edits`.
     #: Trials also: `kubeadm.emulate`, `trial.options`. Undoing a rollback: `kubeadm.reinstate`.

@@ -23,7 +23,7 @@ TOOLS = (
 VERSIONS = {"1.36": "1.36.3", "1.37": "1.37.2"}
 
 
-def package(directory, name, version, depends="", *, files=(), scripts=()):
+def package(directory, name, version, depends="", *, files=(), scripts=(), programs=()):
     """Build a package, and return its entry for an index. `files` are configuration files."""
     with tempfile.TemporaryDirectory() as tree:
         Path(tree).chmod(0o755)
@@ -33,9 +33,11 @@ def package(directory, name, version, depends="", *, files=(), scripts=()):
         fields |= {"Depends": depends} if depends else {}
         text = "".join(f"{key}: {value}\n" for key, value in {**fields, "Description": name}.items())
         control.write_text(text)
-        for path, content in dict(files).items():
+        for path, content in (dict(files) | dict(programs)).items():
             Path(tree, path.lstrip("/")).parent.mkdir(parents=True, exist_ok=True)
             Path(tree, path.lstrip("/")).write_text(content)
+        for path in dict(programs):
+            Path(tree, path.lstrip("/")).chmod(0o755)
         control.with_name("conffiles").write_text("".join(f"{path}\n" for path in dict(files)))
         for script, content in dict(scripts).items():
             control.with_name(script).write_text(f"#!/bin/sh\n{content}\n")

@@ -463,7 +463,7 @@ class FakeMachine:
         self.site.rules.look()
 
     def _tell(self):
-        if self.on and self.name in self.site.nodes:
+        if self.on and self.name in self.site.nodes and not self.units.fatal_error:
             version = f"v{self.running}{self.suffix}"
             boot = f"boot-{self.boots}"
             self.site.change_node(

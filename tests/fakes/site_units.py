@@ -5,8 +5,11 @@ import hashlib
 from orchestrator.cluster.facts.host_manifests import HOST_MANIFESTS, STATIC_POD_DIRECTORY
 from orchestrator.cluster.facts.kubeadm import STATIC_PODS
 from orchestrator.cluster.facts.services import SERVICES
+from orchestrator.commands.upgrade.kubelet_check_steps import kubelet_check
 from orchestrator.commands.upgrade.services.facts import CHECK_FLAGS, READ_BINARIES
 from orchestrator.commands.upgrade.services.steps import SWITCH
+from orchestrator.maintenance.health.kubelet_crashes import KUBELET_STATE
+from orchestrator.maintenance.packages.sources import SOURCES
 from orchestrator.maintenance.packages.staging_steps import MAKE_DIRECTORY, STAGED
 from tests.fakes.services import section, service_answer
 from tests.fakes.site_parts import HostPart
@@ -33,6 +36,7 @@ class UnitsOnHost(HostPart):
         swap: A swap file that comes back with a boot. The kubelet then fails to start.
         just_restarted: systemd has just restarted that kubelet, and it has not failed again yet.
         rejected_flags: Component -> what its new binary says about the unit's flags.
+        fatal_errors: Version -> the error with which that kubelet exits after each start.
     """
 
     def __init__(self, machine):
@@ -40,7 +44,7 @@ class UnitsOnHost(HostPart):
         self.binaries, self.holds = {}, {}
         self.kubelet_stopped_at, self.swap = None, ""
         self.just_restarted = False
-        self.rejected_flags = {}
+        self.rejected_flags, self.fatal_errors = {}, {}
 
     def answers(self):
         return {
@@ -50,6 +54,8 @@ class UnitsOnHost(HostPart):
                 section("program", w, text=f"path={w}") for w in words if w[:1] == "/"
             ),
             CHECK_FLAGS: lambda component, *_, stdin=None: self.rejected_flags.get(component, ""),
+            **dict.fromkeys(map(kubelet_check, SOURCES.values()), lambda *_: self.rejected_flags.get("kubelet", "")),
+            KUBELET_STATE: self._describe_kubelet,
             STAGED: self._describe_staged,
         }
 
@@ -100,6 +106,17 @@ class UnitsOnHost(HostPart):
             self.machine.start_kubelet()
             for name in tuple(self.machine.manifests):
                 self.machine.start_component(name)
+
+    @property
+    def fatal_error(self):
+        return self.fatal_errors.get(self.machine.running, "")
+
+    def _describe_kubelet(self):
+        if not self.fatal_error:
+            return section("unit", text="ActiveState=active\nSubState=running\nNRestarts=0")
+        log = f'E0104 02:00:00.000000 7 run.go:72] "command failed" err="{self.fatal_error}"'
+        unit = "ActiveState=activating\nSubState=auto-restart\nNRestarts=3"
+        return section("unit", text=unit) + section("log", text=log)
 
     def _print_manifests(self, *_):
         machine = self.machine

@@ -9,7 +9,10 @@ from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_host
 from orchestrator.cluster.facts.kubeadm import parse_preflight
 from orchestrator.cluster.facts.packages import KUBERNETES_BINARIES, parse_available
+from orchestrator.commands.upgrade.kubelet_check_steps import kubelet_check
+from orchestrator.commands.upgrade.services.facts import parse_flag_check
 from orchestrator.kube.versions import parse
+from orchestrator.maintenance.packages.sources import APT
 from tests.fakes import apt_scripts, scripts
 from tests.fakes.apt_scripts import DOWNGRADE, INSTALL, OFFERS, SET_REPOSITORY
 from tests.fakes.apthost import AptHost, package, repository
@@ -308,3 +311,22 @@ def test_another_directory_is_used_if_var_tmp_is_noexec(installed, mirror):
 
     assert there.startswith("/var/tmp/orchestrator.")
     assert hardened.startswith("/var/lib/orchestrator.")
+
+
+@pytest.mark.parametrize("is_prefetched", [True, False])
+def test_new_kubelet_is_asked_without_being_installed(installed, tmp_path, is_prefetched):
+    directory = tmp_path / "both"
+    repository(directory, "1.36")
+    kubelet = '#!/bin/sh\n[ "$1" = --version ] || { echo "Error: no, says 1.37"; exit 1; }\n'
+    with (directory / "Packages").open("a") as index:
+        index.write(package(directory, "kubelet", "1.37.2-1.1", programs={"/usr/bin/kubelet": kubelet}))
+    host = installed(directory)
+    host.program("systemctl", 'echo "ExecStart={ path=/usr/bin/kubelet ; argv[]=/usr/bin/kubelet ; ignore_errors=no }"')
+    if is_prefetched:
+        host.do(apt_scripts.PREFETCH, "1.37", "v1.37.2", "no", "kubelet=1.37.2-*")
+        (directory / "kubelet_1.37.2-1.1_all.deb").unlink()
+
+    [rejected] = parse_flag_check(host.ask("n", kubelet_check(APT), "1.37", "1.37.2-*", "v1.37.2"))
+
+    assert rejected.message == "no, says 1.37"
+    assert look(host).packages["kubelet"].revision == "1.36.3-1.1"

@@ -12,6 +12,8 @@ from lab import rpms
 from lab.rpms import Rpm
 from orchestrator.cluster.facts.kubeadm import parse_preflight
 from orchestrator.cluster.facts.packages import KUBERNETES_BINARIES, parse_available
+from orchestrator.commands.upgrade.kubelet_check_steps import kubelet_check
+from orchestrator.commands.upgrade.services.facts import parse_flag_check
 from orchestrator.engine.plan import Done, Needed
 from orchestrator.errors import CommandFailed
 from orchestrator.maintenance.node_membership.add.steps import PREPARE, SETTINGS, UNDO
@@ -149,6 +151,19 @@ def test_what_was_prefetched_is_installed_without_a_download_and_can_be_downgrad
     assert [path for path in asked if not path.endswith(".key")] == []
     assert (moved, left) == (text.replace("1.36", "1.37"), "")
     assert (new, state(node)) == (({"v1.37.2"}, list(KUBERNETES_BINARIES)), ({"v1.36.3"}, list(KUBERNETES_BINARIES)))
+
+
+@pytest.mark.parametrize("is_prefetched", [True, False])
+def test_new_kubelet_is_asked_without_being_installed(node, is_prefetched):
+    unit = "ExecStart={ path=/usr/bin/kubelet ; argv[]=/usr/bin/kubelet ; ignore_errors=no }"
+    node.machine.do(f"printf '#!/bin/sh\\necho \"{unit}\"\\n' > /usr/local/bin/systemctl; chmod 755 /usr/local/bin/*")
+    if is_prefetched:
+        apply(node, PrefetchPackages(), version="v1.37.2", packages=KUBERNETES_BINARIES, images=False)
+
+    answer = node.ask("n", kubelet_check(DNF), "1.37", "1.37.2-*", "v1.37.2")
+
+    assert parse_flag_check(answer) == ()
+    assert state(node) == ({"v1.36.3"}, list(KUBERNETES_BINARIES))
 
 
 def test_version_locks_follow_the_packages(node):

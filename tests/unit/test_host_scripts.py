@@ -7,6 +7,7 @@ from pathlib import Path
 
 import orchestrator
 from orchestrator.cluster.facts.layout import HostLayout
+from orchestrator.commands.upgrade.kubelet_check_steps import kubelet_check
 from orchestrator.commands.upgrade.steps import INSTALL_RESTART_AND_CLOSE
 from orchestrator.maintenance.packages.sources import INSTALL_AND_RESTART, SOURCES
 from orchestrator.shell import command_line, script
@@ -54,7 +55,7 @@ SEARCH_STRUCTURED_TEXT = {
     "commands/upgrade/try_data/with_live_snapshot.sh",
     "maintenance/backups/drill/read_objects.sh",
     # A word in a temporary copy of a file, for a temporary process.
-    "commands/upgrade/services/check_flags.sh",
+    "commands/upgrade/try_flags.sh",
     "commands/upgrade/try_data/try_data.sh",
     "maintenance/backups/drill/api_server.sh",
     # Only the file's name, or a value that kubectl has read.
@@ -92,6 +93,7 @@ def package_scripts():
     """Python picks the library of these scripts."""
     for source in SOURCES.values():
         yield f"{source.name} preflight", source.preflight.script
+        yield f"{source.name} kubelet check", kubelet_check(source).script
         for entry in ("install.sh", INSTALL_AND_RESTART, INSTALL_RESTART_AND_CLOSE):
             yield f"{source.name} {Path(entry).name}", source.install_script(entry, allow_downgrades=True)
 
@@ -105,6 +107,7 @@ LIBRARIES = {
 NEED_A_SOURCE = {
     *(PACKAGES / name for name in ("install.sh", INSTALL_AND_RESTART, "preflight.sh", "allow_downgrades.sh")),
     Path(INSTALL_RESTART_AND_CLOSE),
+    ROOT / "commands/upgrade/check_kubelet.sh",
 }
 SCRIPTS = dict(package_scripts()) | {
     str(path.relative_to(ROOT)): script(str(path), path.name)

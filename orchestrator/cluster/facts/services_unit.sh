@@ -14,10 +14,11 @@ process_env_and_args() {
   tr '\n\0' ' \n' < "/proc/$1/environ" | sed 's/^/env /'
   tr '\n\0' ' \n' < "/proc/$1/cmdline" | sed -e 1d -e 's/^/arg /'
 }
+unit_env_and_args() { systemctl show --property=Environment,EnvironmentFiles,ExecStart -- "$1" 2> /dev/null | env_and_args; }
 # In the awk program, `split_words` splits text at unquoted spaces, `read_file` loads an EnvironmentFile into `env`, and
 # `expand` replaces `${NAME}`. `\047` is a single quote. Parameters after a wide gap are local variables.
-unit_env_and_args() {
-  systemctl show --property=Environment,EnvironmentFiles,ExecStart -- "$1" 2> /dev/null | awk '
+env_and_args() {
+  awk '
     function split_words(text, words,   at, c, quote, n, open) {
       for (at = 1; at <= length(text); at++) {
         c = substr(text, at, 1)

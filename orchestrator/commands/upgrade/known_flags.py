@@ -25,7 +25,7 @@ def unknown_settings(
     The binary is not asked about the names in `known`.
     """
     questions: dict[str, str] = {}  # an argument for the script -> the flag or the feature gate that it asks about
-    plugins = []
+    plugins: list[str] = []
     for argument in arguments:
         flag, _, value = argument.partition("=")
         if flag.startswith("--") and flag not in known:

@@ -31,6 +31,7 @@ from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.drain_rules.placement import ignores_cordon
 from orchestrator.maintenance.etcd.quorum import wait_until_member_may_restart
 from orchestrator.maintenance.health.etcd import matches_image_tag
+from orchestrator.maintenance.health.kubelet_crashes import KubeletCrashes
 from orchestrator.maintenance.health.leases import LeaseTracker, leader_problems
 from orchestrator.maintenance.packages import steps as packages
 from orchestrator.maintenance.packages.sources import INSTALL_AND_RESTART
@@ -377,13 +378,20 @@ class UpgradeKubelet(Converge):
         servers: dict[str, str] = {}  # control plane node -> the version of an API server that the kubelet may use
         unschedulable: bool = False
         left: list[str] = []  # the pods that a drain would evict
+        crash: str = ""  # why the kubelet that the step has started is not running
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         host = packages.host_facts(reader, step.node)
         pods = classify_pods(reader, step.node, step.params.drain, self.clock.wall()).having(PodAction.EVICT)
         servers = (step.node,) if host.uses_own_api_server else step.params.control_planes
+        state = kubelet_state(reader, step)
+        crashes = self.tools.shared(KubeletCrashes, self.clock)
+        crash = crashes.observe(reader, step) if state.job_succeeded and not state.running else None
+        if crash and crash.is_permanent:
+            raise crash.error(step.node)
         return self.Facts(
-            **msgspec.structs.asdict(kubelet_state(reader, step)),
+            **msgspec.structs.asdict(state),
+            crash=crash.problem if crash else "",
             servers=_server_versions(reader, servers),
             unschedulable=reader.node(step.node).unschedulable,
             left=[verdict.pod.key for verdict in pods if not ignores_cordon(verdict.pod)],
@@ -396,7 +404,7 @@ class UpgradeKubelet(Converge):
         problem = packages.package_problem(facts, tuple(step.params.packages), version, held_packages)
         if not problem and facts.running == str(version) and not facts.replaced:
             return Done(f"{version} is running")
-        work = f"kubelet {facts.running or 'not running'} to {version}"
+        work = facts.crash or f"kubelet {facts.running or 'not running'} to {version}"
         return _check_kubelet_skew(facts, step, version, work) or _check_drained(facts, step, work) or Needed(work)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:

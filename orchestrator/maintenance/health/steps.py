@@ -39,6 +39,7 @@ from orchestrator.maintenance.health.conditions import (
 )
 from orchestrator.maintenance.health.current_problems import find_problems, run_check
 from orchestrator.maintenance.health.excuses import accepted_in, changed_workloads, rollout_fingerprints
+from orchestrator.maintenance.health.kubelet_crashes import KubeletCrash, KubeletCrashes
 from orchestrator.maintenance.health.recurrence import recurring_problems
 from orchestrator.maintenance.health.stopwatches import Stopwatches
 from orchestrator.maintenance.packages.steps import optional_target_version
@@ -97,11 +98,14 @@ class HealthGate(Wait):
         waited_s: float = 0.0
         #: The problems that custom checks had before the run.
         old_problems: OldProblems = msgspec.field(default_factory=OldProblems)
+        #: It explains the problems of the step's node, so it is shown instead of them.
+        kubelet_crash: KubeletCrash | None = None
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
         self._conditions = conditions(self.tools)
         self._custom_checks = self.tools.shared(CheckWatch, self.clock)
+        self._kubelet_crashes = KubeletCrashes(self.clock)
         self._healthy_time = Stopwatches()  # since the API servers have responded without interruption
         self._waiting_time = Stopwatches()  # since the first call of `watch`
 
@@ -127,6 +131,9 @@ class HealthGate(Wait):
             problems += problems_if_temporary(err)
         if problems:
             self._healthy_time.clear(step.id)
+        kubelet_is_unreachable = "kubelet" in observed and bool(observed["kubelet"].error)
+        suspects_kubelet = "node" in chosen and (bool(problems) or kubelet_is_unreachable)
+        kubelet_crash = self._kubelet_crashes.observe(reader, step) if suspects_kubelet else None
         now = self.clock.now()
         return self.Facts(
             problems=problems,
@@ -135,6 +142,7 @@ class HealthGate(Wait):
             healthy_s=self._healthy_time.elapsed_s(step.id, now),
             waited_s=self._waiting_time.elapsed_s(step.id, now),
             old_problems=self._custom_checks.old_problems(step.id),
+            kubelet_crash=kubelet_crash,
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -143,13 +151,14 @@ class HealthGate(Wait):
         if not history.has_started:  # no step has started, so the cluster is not yet in the state that this one checks
             return Needed(self.describe(step))
         baseline = _effective_baseline(facts, step, history)
-        # A control plane node always has to work, because taking down the next one could cost etcd its quorum.
-        if step.node in accepted_in(history) and step.node not in step.params.control_planes:
+        if _may_be_unhealthy(step, history):
             facts = _without_problems_of(step.node, facts)
         problems = facts.problems + self._regressions(facts, baseline, step.node)
         problems += recurring_problems(facts.old_problems, history)
         if problems:
             must_watch_again = api_stable_s > 0
+            if crash := facts.kubelet_crash:
+                return Needed(crash.problem, again=must_watch_again or crash.is_permanent)
             return Needed("; ".join(problems[:MAX_PROBLEMS]), again=must_watch_again)
         if facts.healthy_s < api_stable_s:
             return Needed(f"healthy for {elapsed(facts.healthy_s)} of {elapsed(api_stable_s)}", again=True)
@@ -160,6 +169,7 @@ class HealthGate(Wait):
 
         The comparisons with the baseline are left to `decide`.
         """
+        _raise_if_kubelet_stays_down(step, facts, run)
         if not self._waiting_time.is_running(step.id):
             self._waiting_time.start(step.id, at=self.clock.now())
         if step.params.api_stable_s:
@@ -172,8 +182,9 @@ class HealthGate(Wait):
         problems = ["nothing was checked yet"]
         while run.deadline is None or self.clock.now() < run.deadline:
             run.guard()
+            _raise_if_kubelet_stays_down(step, facts, run)
             if facts.problems:
-                problems = facts.problems
+                problems = [facts.kubelet_crash.problem] if facts.kubelet_crash else facts.problems
             else:
                 problems = self._monitor_api(reader, step)  # blocks for `api_stable_s`
                 if not problems:
@@ -265,11 +276,23 @@ def _effective_baseline(facts: HealthGate.Facts, step: Step[HealthGate.Params], 
     return baseline.without_excused(accepted_in(history), changed_workloads(history, facts.rollout_fingerprints))
 
 
+def _may_be_unhealthy(step: Step[HealthGate.Params], history: History) -> bool:
+    # A control plane node always has to work, because taking down the next one could cost etcd its quorum.
+    return step.node in accepted_in(history) and step.node not in step.params.control_planes
+
+
+def _raise_if_kubelet_stays_down(step: Step[HealthGate.Params], facts: HealthGate.Facts, run: StepContext) -> None:
+    crash = facts.kubelet_crash
+    if crash and crash.is_permanent and not _may_be_unhealthy(step, run.read_history()):
+        is_control_plane = step.node in step.params.control_planes
+        raise crash.error(step.node, recovery_commands(step, run.run_id, control_plane=is_control_plane))
+
+
 def _without_problems_of(node: str, facts: HealthGate.Facts) -> HealthGate.Facts:
     observed = {name: seen for name, seen in facts.observed.items() if name not in _NODE_CONDITIONS}
     # Every message of `leases.node_problem` starts with the node's name.
     problems = [text for text in facts.problems if not text.startswith(f"{node} ")]
-    return msgspec.structs.replace(facts, observed=observed, problems=problems)
+    return msgspec.structs.replace(facts, observed=observed, problems=problems, kubelet_crash=None)
 
 
 def _describe_health(facts: HealthGate.Facts, params: HealthGate.Params, baseline: Baseline) -> str:

@@ -6,7 +6,7 @@ Each has a subdirectory, such as `apt/`, whose scripts have the same names and a
 |-----------------|------|
 | `installed.sh`  | prints installed versions, holds, unfinished work and repositories, for `queries.HOST_VERSIONS` |
 | `offers.sh`     | prints the versions that the repository of a minor version offers |
-| `unpack.sh`     | puts a new kubeadm into a temporary directory, for its preflight checks |
+| `unpack.sh`     | puts a new kubeadm or kubelet into a temporary directory, for its checks |
 | `prefetch.sh`   | downloads packages, and the images of a control plane, while the node is in service |
 | `repository.sh` | changes to the repository of another minor version |
 | `install.sh`    | defines `install_packages`, which upgrades or downgrades, and leaves holds as they were |
@@ -44,7 +44,11 @@ class BinarySource:
     @property
     def preflight(self) -> Query:
         """The query for the preflight of another version's kubeadm, which is not installed."""
-        return define("preflight", script(__file__, f"{self.name}/unpack.sh", "preflight.sh"), 180.0)
+        return define("preflight", self.after_unpack("preflight.sh"), 180.0)
+
+    def after_unpack(self, main_script: str) -> str:
+        """Return a script's text: the functions of this source's `unpack.sh`, then `main_script`, which calls them."""
+        return script(__file__, f"{self.name}/unpack.sh", main_script)
 
     def script(self, name: str) -> str:
         """Return a script of the source, such as `prefetch`."""

@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 
 from orchestrator.cluster.facts.kubeadm import SYSTEM_VERIFICATION, with_version
+from orchestrator.commands.upgrade.kubelet_check_steps import FLAGS_REFUSED, CheckKubelet
 from orchestrator.commands.upgrade.method import Steps, UpgradeMethod
 from orchestrator.commands.upgrade.options import UpgradeOptions
 from orchestrator.commands.upgrade.proxy_steps import KeepProxyServer
@@ -384,7 +385,9 @@ class KubeadmMethod(UpgradeMethod):
                 *maintenance.restore_virtual_ip(name),
             ]
 
+        check = CheckKubelet.Params(version=version, accepted=FLAGS_REFUSED in self.options.accept)
         return [
+            self.build.step(name, check, FETCH_S),
             *os_updates.install_in_service(maintenance, os_work),
             *maintenance.out_of_service(name, while_drained),
             *maintenance.end_node(

@@ -64,6 +64,7 @@ class RefusalKind(StrEnum):
     LIST_ITEM = "item"  # it rejects one item of a list, such as a feature gate
     IGNORED = "ignored"  # it starts, but silently ignores the setting
     OTHER = "other"  # it fails with any other error
+    UNCHECKED = "unchecked"  # it gave no answer
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,6 +9,15 @@ prepare_unpack() { make_sandbox "$1"; with_key "${4:-}"; }
 unpack() {
   sandboxed apt-get update && cd "$dir" && sandboxed apt-get download "kubeadm=$2" && dpkg-deb -x kubeadm_*.deb "$dir/new"
 }
+# `find_kubelet MINOR PATTERN VERSION` sets `$dir`, and `$new` to the kubelet that prefetch.sh has downloaded. A host that
+# empties apt's cache after each installation downloads it again.
+find_kubelet() {
+  make_sandbox "$1"
+  new=$dir/new/usr/bin/kubelet
+  deb=$(find /var/cache/apt/archives/ -maxdepth 1 -name "kubelet_$2.deb" | sort -V | tail -n 1)
+  if [ -n "$deb" ]; then dpkg-deb -x "$deb" "$dir/new"; return; fi
+  sandboxed apt-get update && cd "$dir" && sandboxed apt-get download "kubelet=$2" && dpkg-deb -x kubelet_*.deb "$dir/new"
+}
 # Otherwise, a problem with the kubelet package would only show after the drain. So simulate the installation now, with
 # all of the host's sources and lists, as `install.sh` does.
 simulated() {

@@ -9,12 +9,21 @@ prepare_unpack() {
   link_cache "$dir/cache"
   for id in $(repository_ids); do rm -rf -- "$dir/cache/$id"[-.]*; done
 }
+download_and_extract() {
+  sandboxed all -y -q --setopt='*.gpgcheck=0' install --downloadonly "$1" > "$dir/dnf" 2>&1 ||
+    { without_credentials < "$dir/dnf"; return 1; }
+  file=$(find "$dir/cache" -type f -name "$1.*.rpm" | sed 1q)
+  check_signature "$file" && extract "$file"
+}
 unpack() {
   if rpm -q --quiet "kubeadm-$2"; then mkdir -p "$dir/new/usr/bin"; cp /usr/bin/kubeadm "$dir/new/usr/bin"; return; fi
-  sandboxed all -y -q --setopt='*.gpgcheck=0' install --downloadonly "kubeadm-$2" > "$dir/dnf" 2>&1 ||
-    { without_credentials < "$dir/dnf"; return 1; }
-  file=$(find "$dir/cache" -type f -name "kubeadm-$2.*.rpm" | sed 1q)
-  check_signature "$file" && extract "$file"
+  download_and_extract "kubeadm-$2"
+}
+find_kubelet() {
+  prepare_unpack "$1"
+  new=$dir/new/usr/bin/kubelet
+  file=$(find "$(dnf_cache)/" -name "kubelet-$2.rpm" | sort -V | tail -n 1)
+  if [ -n "$file" ]; then check_signature "$file" && extract "$file"; else download_and_extract "kubelet-$2"; fi
 }
 # Source: dnf(8): with --assumeno, dnf exits with code 1 even if it could install the packages.
 installable() {

@@ -28,10 +28,10 @@ upgrade to v1.37.2
 0 cp: etcd.snapshot, packages.prefetch
 0 a: packages.prefetch
 1 cp: cluster.note, cluster.gate:before, packages.repository, packages.install
-2 cp: kubeadm.upgrade, cluster.gate:followed, addons.probe, \
+2 cp: kubeadm.upgrade, cluster.gate:followed, addons.probe, kubelet.check, \
 node.cordon, node.drain, kubelet.upgrade, cluster.gate:upgraded, node.return, cluster.gate:settled, host.tidy
 2 a: packages.repository, packages.install
-3 a: cluster.note, kubeadm.upgrade, cluster.gate:api-ready, \
+3 a: cluster.note, kubeadm.upgrade, cluster.gate:api-ready, kubelet.check, \
 node.cordon, node.drain, kubelet.upgrade, cluster.gate:upgraded, node.return, \
 cluster.gate:settled, host.tidy
 """
@@ -306,7 +306,7 @@ def test_workers_are_prepared_during_the_previous_node():
     assert others == [f"4 {name}: packages.repository, packages.install" for name in ("a", "b")]
     _, before, own = [line for line in shown(made).splitlines() if " c: " in line]
     assert before == "5 c: packages.repository, packages.install, kubeadm.upgrade"
-    assert own.startswith("6 c: cluster.note, cluster.gate:api-ready, node.cordon, node.drain, kubelet.upgrade, ")
+    assert own.startswith("6 c: cluster.note, cluster.gate:api-ready, kubelet.check, node.cordon, node.drain, ")
     last = made.waves[4].lanes[0]
     assert (last.node, last.steps[0].action) == ("p1", "kubeadm.patches")
     assert {s.params.baseline_step_id for s in last.steps if s.action == "cluster.gate"} == {"3/p1/cluster.note"}
