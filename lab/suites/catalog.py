@@ -127,7 +127,7 @@ SUITES = (
     _on_api("api-etcd", "contents_real decryption_real new_address_real served_real snapshots_real stale_members"),
     _on_api("api-stores", "stores_azure stores_s3 stores_seaweedfs"),
     _on_api("api-lab", "control_planes kubelets simulated_demo"),
-    _on_api("api-versions", "versions"),
+    _on_api("api-versions", "versions oldest_kubeadm"),
     Suite("api-newest", ("tests/contract", "tests/api"), "api and not lab_full", needs_root=False, environment=_NEWEST),
     _on_nodes("exercises", "exercises"),
     _on_nodes("drains", "maintenance unnoticed_drains outages"),
