@@ -134,7 +134,9 @@ LINES: Mapping[str, str | Callable[[Mapping[str, Any]], str]] = {
     "etcd.waiting": "{node}: waiting: {why}",
     "etcd.snapshot": "{node}: snapshot verified ({size_mb:.1f} MB, {keys} keys)",
     "etcd.recovery": "{node}: recovery set encrypted ({size_mb:.1f} MB)",
-    "etcd.drilled": lambda f: f"{f['node']}: {'' if f['ok'] else 'WARNING: the test restore failed: '}{f['result']}",
+    "etcd.drilled": lambda f: (
+        f"{f['node']}: {'' if f['ok'] else 'WARNING: the test restore did not pass: '}{f['result']}"
+    ),
     "etcd.stored": "{node}: stored and verified: {file} at {destination} ({size_mb:.1f} MB)",
     "etcd.removed": "{node}: removed {snapshot} from {destination}: {why}",
     "etcd.defragmented": _defragmented,

@@ -18,7 +18,7 @@ from orchestrator.text import elapsed
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class AgeVerdict:
     """The result for one cluster at one destination."""
 
     destination: str
@@ -28,7 +28,7 @@ class Verdict:
 
 @dataclass(frozen=True, slots=True)
 class AgeCheck:
-    verdicts: tuple[Verdict, ...]
+    verdicts: tuple[AgeVerdict, ...]
     catalogues: tuple[Catalogue, ...]  # including what the downloads have found
     has_ignored_kubeconfig: bool  # no snapshot matches it, so every cluster was checked
     possible_aliases: tuple[ClusterKey, ...]  # not checked, but they may be the kubeconfig's cluster under another CA
@@ -83,17 +83,17 @@ def check_age(
             keys = clusters.current_clusters(copy.record for copy in all_there)
         if not keys:
             whose = " of the kubeconfig's cluster" if all_there else ""
-            verdicts.append(Verdict(destination, None, f"no complete snapshot{whose} found"))
+            verdicts.append(AgeVerdict(destination, None, f"no complete snapshot{whose} found"))
         for key in keys:
             copies = [copy for copy in all_there if key_of(copy.record) == key]
             if all_there and not copies:
-                verdicts.append(Verdict(destination, key, f"no snapshot of the cluster {key} found"))
+                verdicts.append(AgeVerdict(destination, key, f"no snapshot of the cluster {key} found"))
                 continue
             recent = [copy for copy in copies if now - copy.record.at <= max_age_s]
             found = find_unusable(repository, recent) if download else []
             unusable |= {(copy.url, copy.record_file): copy for copy in found}
             problem = "; ".join(copy.problem for copy in found) or _age_problem(copies, max_age_s, now)
-            verdicts.append(Verdict(destination, key, problem))
+            verdicts.append(AgeVerdict(destination, key, problem))
     updated = (
         replace(each, snapshots=tuple(unusable.get((copy.url, copy.record_file), copy) for copy in each.snapshots))
         for each in catalogues

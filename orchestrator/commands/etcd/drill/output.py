@@ -8,7 +8,8 @@ from orchestrator.output.text import columns, count
 
 def drill(result: DrillResult) -> str:
     if result.inconclusive and not result.api_server:  # nothing was measured
-        return f"Test restore of {result.snapshot} on {result.where} COULD NOT RUN."
+        headline = f"Test restore of {result.snapshot} on {result.where} COULD NOT RUN."
+        return "\n".join([headline, *(f"  PROBLEM       {text}" for text in result.wrong)])
     counts = [(name, str(number)) for name, number in result.counts.items()]
     # The hash of the restored keys is compared with that of the member from which the snapshot was taken.
     if result.incomparable or result.member_hash is None:
