@@ -64,7 +64,7 @@ def test_edits_of_coredns_are_found_by_both_kubeadms_and_survive(host):
     unedited = compare(host)
     kubectl(host, "patch", "deployment/coredns", "--type=json", "--patch", json.dumps(EDIT))
     found = compare(host).addons
-    edited = queries.read_addons(host, NODE)["coredns"]
+    edited = queries.read_all_objects(host, NODE)["coredns"]
     host.install(NEW)
     during_a_trial = compare(host).addons
 
@@ -73,7 +73,7 @@ def test_edits_of_coredns_are_found_by_both_kubeadms_and_survive(host):
     assert (unedited.addons.edits, unedited.addons.problem, unedited.rejected_job) == ((), "", "")
     assert unedited.absent_addons == ("kube-proxy",)
     assert describe(found.keepable) == describe(during_a_trial.edits) == EDITS
-    upgraded = queries.read_addons(host, NODE)["coredns"]
+    upgraded = queries.read_all_objects(host, NODE)["coredns"]
     assert all(edit.is_present_in(upgraded) for edit in found.edits)
     assert upgraded["spec"]["template"] != edited["spec"]["template"], f"CoreDNS is that of {OLD}"
 

@@ -75,3 +75,9 @@ def _restore(machine, plan, path):
     if name == "kube-apiserver":
         machine.server_flags = flags
     return name
+
+
+def keep_copies_of_manifests(machine):
+    """Allow a rollback to the present version, as kubeadm's backups do if an upgrade leaves etcd as it is."""
+    copies = {name: version for name, version in machine.manifests.items() if name != "etcd"}
+    machine.kept.append(("2026-11-23-10-00-00", copies, False))

@@ -113,7 +113,7 @@ class FakeSite(FakeCluster):
         super().__init__(clock)
         self.kept = kept
         self.kubernetes = self.addons = version
-        self.edited_addons = {}  # name -> its Deployment or DaemonSet
+        self.edited_addons = {}  # target -> the edited object; empty if it was deleted
         self.stored = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\nkubernetesVersion:\n"
         self.machines, self.spares = {}, {}
         self.members, self.pki, self.leases = Members(self), ClusterPki(self), SiteLeases(self)

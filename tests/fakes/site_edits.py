@@ -7,12 +7,14 @@ import tarfile
 
 import yaml
 
-from orchestrator.maintenance.edits import patches, queries
+from orchestrator.maintenance.edits import comparison_steps, objects, patches, put_back_steps, queries
 from orchestrator.maintenance.edits.steps import SAVE_PATCHES
 from tests.fakes.services import section
-from tests.fakes.site_parts import HostPart
+from tests.fakes.site_parts import HostPart, ScriptFailed
 
+ENDPOINT = "https://api.example.org:6443"
 KUBELET_CONFIGURATION = {"kind": "KubeletConfiguration", "cgroupDriver": "systemd"}
+_ADDONS = ("coredns", "kube-proxy")
 _PATCH_TARGETS = {"coredns": "corednsdeployment"}  # this kubeadm cannot patch kube-proxy
 
 
@@ -23,6 +25,16 @@ def kubeadms_addon(name, version):
     fields = {"f:spec": {"f:template": {"f:spec": {"f:containers": {f'k:{{"name":"{name}"}}': {"f:image": {}}}}}}}
     metadata = {"name": name, "managedFields": [{"manager": "kubeadm", "fieldsV1": fields}]}
     return {"kind": kind, "metadata": metadata, "spec": {"template": template}}
+
+
+def kubeadms_objects(addon, server=ENDPOINT):
+    """Return some of the objects that come with an addon."""
+    if addon == "coredns":
+        spec = {"type": "ClusterIP", "ports": [{"name": "dns", "port": 53}]}
+        return [{"kind": "Service", "metadata": {"name": "kube-dns"}, "spec": spec}]
+    kubeconfig = yaml.safe_dump({"clusters": [{"name": "default", "cluster": {"server": server}}]})
+    data = {"config.conf": "mode: iptables", "kubeconfig.conf": kubeconfig}
+    return [{"kind": "ConfigMap", "metadata": {"name": "kube-proxy"}, "data": data}]
 
 
 def _unpack(content):
@@ -52,6 +64,8 @@ class EditsOnHost(HostPart):
         rejects: Gets the patches, and returns whether its kubeadm fails.
         etcd_variables: The `extraEnvs` of etcd in kubeadm's configuration.
         directories: Those that patches were saved in, which may be empty.
+        edited_units: The packages' systemd files that were edited, and have no copy in /etc.
+        kubelet_flags: Those in kubeadm-flags.env.
     """
 
     def __init__(self, machine):
@@ -60,17 +74,45 @@ class EditsOnHost(HostPart):
         self.ignores_patches = False
         self.rejects = lambda _: False
         self.etcd_variables, self.directories = {}, set()
+        self.edited_units, self.kubelet_flags = [], []
 
     def answers(self):
         return {
             queries.READ_FILES: self._read_files,
-            queries.READ_ADDONS: self._read_addons,
+            queries.READ_OBJECTS: self._read_objects,
+            queries.READ_HOST_SETTINGS: self._read_host_settings,
             queries.RENDER: self._render,
             queries.DRY_RUN: lambda *_, stdin: section("object", text=stdin.read_text()),
         }
 
     def commands(self):
-        return {SAVE_PATCHES: self.save_patches}
+        return {
+            SAVE_PATCHES: self.save_patches,
+            comparison_steps.SAVE_ORIGINALS: self.save_originals,
+            put_back_steps.OVERRIDE_UNITS: self.override_units,
+            put_back_steps.WRITE_OBJECTS: self.write_objects,
+        }
+
+    def save_originals(self, directory, pki, stdin):
+        self.machine.files |= {f"{directory}/{name}": text.encode() for name, text in _unpack(stdin).items()}
+
+    def override_units(self, files, stdin):
+        self.edited_units = [file for file in self.edited_units if file not in files]
+        self.machine.files |= {f"/etc/systemd/{file.partition('/systemd/')[2]}": b"edited" for file in files}
+
+    def write_objects(self, verb, stdin):
+        document = json.loads(stdin)
+        target = objects.target_of(document)
+        if target == objects.PROXY_CONFIG_MAP:
+            [cluster] = yaml.safe_load(document["data"]["kubeconfig.conf"])["clusters"]
+            for machine in self.site.machines.values():
+                machine.proxy_server = cluster["cluster"]["server"]
+            return
+        if target == "kube-proxy" and "restartedAt" in stdin.decode():
+            if error := self.machine.faults.get("proxy_restart"):
+                raise ScriptFailed(error)
+            self.machine.proxy_restarts += 1
+        self.site.edited_addons[target] = document if verb == "replace" else {}
 
     def save_patches(self, directory, stdin):
         self.directories.add(directory)
@@ -88,6 +130,7 @@ class EditsOnHost(HostPart):
 
     def rewrite_addons(self, version, arguments):
         files = self._patches(arguments)
+        self.site.edited_addons = {name: addon for name, addon in self.site.edited_addons.items() if name in _ADDONS}
         for name, addon in self.site.edited_addons.items():
             addon["spec"] = _patched(name, kubeadms_addon(name, version), files)["spec"]
 
@@ -112,18 +155,28 @@ class EditsOnHost(HostPart):
         files |= {f"/etc/kubernetes/manifests/{name}.yaml": machine.manifest(name) for name in machine.manifests}
         if self.etcd_variables:
             files["/etc/kubernetes/manifests/etcd.yaml"] = json.dumps(self._kubeadms_pod("etcd", None))
+        if written := machine.files.pop(queries.KUBELET_CONFIG, None):
+            self.kubelet = {
+                key: value for key, value in yaml.safe_load(written).items() if key not in KUBELET_CONFIGURATION
+            }
         files[queries.KUBELET_CONFIG] = yaml.safe_dump(KUBELET_CONFIGURATION | self.kubelet)
         parts = []
         for wanted in paths:
             found = [path for path in files if f"{path}/".startswith(f"{wanted}/")]
             parts += [section("file", text=f"{path}\n{files[path]}".rstrip("\n")) for path in found]
-            parts += [] if found or wanted in self.directories else [section("missing", wanted)]
+            parts += [] if found or wanted in (*self.directories, *machine.files) else [section("missing", wanted)]
         return "".join(parts)
 
-    def _read_addons(self):
-        addons = {name: kubeadms_addon(name, self.site.addons) for name in ("coredns", "kube-proxy")}
-        addons |= self.site.edited_addons
-        return "".join(section("addon", name, text=json.dumps(addon)) for name, addon in addons.items())
+    def _read_objects(self, _namespace, *references):
+        listed = [kubeadms_addon(name, self.site.addons) for name in _ADDONS]
+        listed += [each for name in _ADDONS for each in kubeadms_objects(name, self.machine.proxy_server)]
+        found = {objects.target_of(each): each for each in listed} | objects.kubeadm_rbac() | self.site.edited_addons
+        items = [each for target, each in found.items() if each and objects.reference_of(target) in references]
+        return section("objects", text=json.dumps({"kind": "List", "items": items}))
+
+    def _read_host_settings(self):
+        flags = section("flags", text=f'KUBELET_KUBEADM_ARGS="{" ".join(self.kubelet_flags)}"')
+        return flags + "".join(section("edited", file, text="0123  -") for file in self.edited_units)
 
     def _render(self, *targets, stdin):
         inputs = _unpack(stdin.read_bytes())
@@ -132,9 +185,11 @@ class EditsOnHost(HostPart):
             return section("failed", targets[0], text="error execution phase")
         version = self.machine.packages["kubeadm"].version
         parts = []
-        for name in (target for target in targets if target in ("coredns", "kube-proxy")):
+        for name in (target for target in targets if target in _ADDONS):
             addon = _patched(name, kubeadms_addon(name, version), files)
-            parts.append(section("addon", name, text=f"---{yaml.safe_dump(addon)}"))
+            parts.append(
+                section("addon", name, text=yaml.safe_dump_all([addon, *kubeadms_objects(name)], explicit_start=True))
+            )
         for name, running in self.machine.manifests.items():
             if ("etcd" if name == "etcd" else "control-plane") in targets:
                 pod = _patched(name, self._kubeadms_pod(name, running), files)

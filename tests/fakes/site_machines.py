@@ -33,7 +33,7 @@ from tests.fakes.hostupdates import FakeSystem
 from tests.fakes.rollbacks import restore_static_pods
 from tests.fakes.scripts import named, unchained
 from tests.fakes.site_address import AddressOnHost
-from tests.fakes.site_edits import EditsOnHost
+from tests.fakes.site_edits import ENDPOINT, EditsOnHost
 from tests.fakes.site_etcd import EtcdOnHost
 from tests.fakes.site_joining import JoiningOnHost
 from tests.fakes.site_own_api import OwnApiOnHost
@@ -47,7 +47,6 @@ from tests.fakes.site_units import UnitsOnHost
 from tests.fakes.static_pods import static_pod
 
 LIST = "/etc/apt/sources.list.d/kubernetes.list"
-ENDPOINT = "https://api.example.org:6443"
 LEFT = "/var/lib/orchestrator"
 MANIFESTS = "/etc/kubernetes/manifests"
 #: The minor in the URL of a repository that is used.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import Any
+from typing import Annotated, Any
 
 import typer
 
@@ -60,6 +60,7 @@ def plan(
     selection: NodeSelection,
     trial: OnTrial = False,
     try_data: TryData = False,
+    diff: Annotated[bool, typer.Option("--diff", help="Also print the changed settings as a unified diff.")] = False,
     machines: MachineFlags,
     drains: DrainFlags,
     fleet_flags: FleetFlags,
@@ -102,6 +103,8 @@ def plan(
     )
     if common.output.for_people:
         say("")
+    if diff and common.output.for_people:
+        show(common.output, {}, f"{prepared.diff or '# no settings are compared'}\n\n", verbatim=True)
     show(common.output, upgrade_output.document(prepared, past_durations), text)
     if prepared.blocking_findings:
         if hint := _resume_hint(app):
@@ -126,7 +129,7 @@ def _past_durations() -> Durations:
 def _apply_command(prepared: PreparedUpgrade, options: UpgradeOptions) -> suggest.Suggestion:
     """Return the `upgrade apply` that carries out this plan: with the same options, and pinned to its version."""
     # Leave out options such as -o and -v.
-    kept = [argument for argument in typed_arguments() if argument.option not in DISPLAY_OPTIONS]
+    kept = [argument for argument in typed_arguments() if argument.option not in (*DISPLAY_OPTIONS, "--diff")]
     args = [word for argument in kept for word in argument.args]
     if prepared.hops and not options.to:  # an upgrade has one hop for each minor version
         final_version = prepared.hops[-1].to

@@ -1,28 +1,34 @@
-"""Read the manual edits of a cluster before an upgrade: static pods, kubelet configurations and addons.
+"""Read the manual edits of a cluster before an upgrade: the files of its nodes, and kubeadm's objects.
 
-A manual edit is a setting that differs from what kubeadm would write. It is keepable if a kubeadm patch can carry it
-over.
+A manual edit is a setting that differs from what kubeadm would write. It is keepable if the upgrade can repeat it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+import itertools
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
+from orchestrator import suggest
+from orchestrator.addresses import is_loopback_url
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, disables, load_yaml_mapping
 from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
 from orchestrator.commands.upgrade.preflight.facts import ADDON_SECTIONS, ClusterEdits, Situation
+from orchestrator.engine import journal, runs
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import FactUnreadable, HostError
 from orchestrator.kube.versions import UpgradePath, Version, parse
-from orchestrator.maintenance.edits import queries, survey
+from orchestrator.maintenance.edits import objects, queries, survey
 from orchestrator.maintenance.edits.patches import PatchFiles
-from orchestrator.maintenance.edits.settings import as_manifest
+from orchestrator.maintenance.edits.put_back_steps import PutBackEdits
+from orchestrator.maintenance.edits.settings import ADDONS, KUBELET, UNITS, Edit, as_manifest
 from orchestrator.maintenance.edits.steps import KeptEdit
 from orchestrator.maintenance.edits.survey import FoundEdits
+from orchestrator.maintenance.edits.unplanned import Setting
+from orchestrator.maintenance.findings import Finding, Severity
 
 #: Source: kubeadm 1.32, `cmd/phases/upgrade/addons.go`. Before, `disabled` had no effect on an upgrade.
 _SKIPS_DISABLED_SINCE = (1, 32)
@@ -55,7 +61,7 @@ def read_edits(
 ) -> ClusterEdits:
     """Compare the hosts that are upgraded with what kubeadm would write.
 
-    If a control plane node is among them, also compare the addons, and give kubeadm's health check Job a dry run.
+    If a control plane node is among them, also compare the objects, and give kubeadm's health check Job a dry run.
     """
     kubelet_config = reader.component_configuration("kubelet")
     by_name = {host.node: host for host in hosts}
@@ -78,7 +84,9 @@ def read_edits(
 def _compare_node(reader: ClusterReader, host: HostFacts, kubelet_config: str, patches_dir: str) -> _ComparedNode:
     try:
         files = queries.read_files(reader, host.node, patches_dir)
-        kubelet_edits = survey.compare_kubelet(files, kubelet_config)
+        settings = queries.read_host_settings(reader, host.node)
+        kubelet_edits = survey.compare_kubelet(files, kubelet_config, settings) | survey.compare_units(settings)
+        kubelet_edits = replace(kubelet_edits, has_resolved_conf=settings.has_resolved_conf)
         if not host.control_plane:
             return _ComparedNode(kubelet_edits)
         kubeadm_version = host.kubeadm
@@ -112,20 +120,29 @@ def _with_addons(
     cluster_configuration_yaml: str,
     upgrade_path: UpgradePath,
 ) -> ClusterEdits:
-    """Add how CoreDNS and kube-proxy differ from what kubeadm would install."""
-    node = reference.host.node
-    addons = queries.read_addons(reader, node)  # None for an absent addon; no key for an unreadable one
+    """Add how CoreDNS, kube-proxy and kubeadm's other objects differ from what it would write."""
+    current = queries.read_all_objects(reader, reference.host.node)
     disabled = {name for name, section in ADDON_SECTIONS.items() if disables(cluster_configuration_yaml, section)}
-    unexpectedly_absent = tuple(name for name, addon in addons.items() if addon is None and name not in disabled)
+    unexpectedly_absent = tuple(name for name in ADDONS if not current[name] and name not in disabled)
 
     # An addon that is disabled for kubeadm may still be installed: Kubespray brings its own CoreDNS.
     untouched = disabled if _kubeadm_skips_disabled_addons(upgrade_path) else set()
-    overwritten = {name: addon for name, addon in addons.items() if addon and name not in untouched}
-    comparison, rejected_by_api_server = survey.compare_addons(reference.kubeadm, overwritten, reference.user_patches)
+    overwritten = [name for name in ADDONS if current[name] and name not in untouched]
+    comparison, rejected = survey.compare_objects(reference.kubeadm, current, overwritten, reference.user_patches)
+    always_kept = tuple(edit for edit in comparison.edits if _is_local_proxy_server(edit))
+    others = replace(comparison, edits=tuple(edit for edit in comparison.edits if edit not in always_kept))
+    return replace(
+        edits, addons=others, always_kept=always_kept, absent_addons=unexpectedly_absent, rejected_addons=rejected
+    )
 
-    if unreadable := sorted(ADDON_SECTIONS.keys() - addons.keys()):
-        comparison = replace(comparison, problem=f"kubectl on {node} cannot read {' and '.join(unreadable)}")
-    return replace(edits, addons=comparison, absent_addons=unexpectedly_absent, rejected_addons=rejected_by_api_server)
+
+def _is_local_proxy_server(edit: Edit) -> bool:
+    """Whether kube-proxy reaches the API through a load balancer on each node, which needs no `--keep-edits`.
+
+    Source: Kubespray, `roles/kubernetes/kubeadm/tasks/main.yml`, points it to loopback after each upgrade: kubeadm's
+    endpoint is only the first control plane node, a single point of failure.
+    """
+    return edit.target == objects.PROXY_CONFIG_MAP and edit.path[-1] == "server" and is_loopback_url(str(edit.value))
 
 
 def _kubeadm_skips_disabled_addons(upgrade_path: UpgradePath) -> bool:
@@ -161,14 +178,43 @@ def newest_pause_tag(images: Iterable[str]) -> str:
     return max(tags, key=lambda tag: parse(tag) or Version(0, 0, 0), default="latest")
 
 
+def edits_not_put_back(server: str) -> Iterator[Finding]:
+    """Find an interrupted upgrade whose kubeadm may have overwritten edits. A new plan would no longer see them."""
+    run_id = runs.resumable("upgrade", server)
+    if not run_id:
+        return
+    run = journal.read(runs.directory(run_id))
+    for kubeadm, step in itertools.pairwise(run.plan.steps()):
+        if step.action == PutBackEdits.name and kubeadm.id in run.history and step.id not in run.done:
+            text = f"run {run_id} stopped before it had put back manual edits, which a new run would lose"
+            remedy = f"resume it: {suggest.orchestrator('resume', run_id)}"
+            yield Finding("EditsNotPutBack", Severity.ERROR, step.node, text, remedy)
+
+
 # ---- apply the edits to the plan ------------------------------------------------------------------------------------
 
 
-def with_edits(node: UpgradeNode, edits: ClusterEdits) -> UpgradeNode:
-    """Add the edits that a node keeps. Any control plane node may be the one that upgrades the addons."""
-    node_edits = edits.nodes[node.name].keepable if node.name in edits.nodes else ()
-    addons = edits.addons.keepable if node.control_plane else ()
-    return replace(node, edits=tuple(map(KeptEdit.of, (*node_edits, *addons))))
+def with_edits(node: UpgradeNode, edits: ClusterEdits, *, keeps_edits: bool) -> UpgradeNode:
+    """Add what a node keeps, and what may change. Any control plane node may be the one that upgrades the addons."""
+    own = edits.nodes.get(node.name)
+    if own is None:
+        return node
+    found = own | edits.addons if node.control_plane else own
+    kept = [*(found.keepable if keeps_edits else ()), *(edits.always_kept if node.control_plane else ())]
+    announced = [Setting(each.target, each.path) for each in (*found.edits, *found.changes) if each not in kept]
+    # The plan has said that it knows nothing about these, or that kubeadm would install them.
+    unknown = [] if KUBELET in own.planned else [KUBELET]
+    if node.control_plane:
+        unknown += edits.rejected_addons
+        unknown += [target for name in edits.absent_addons for target in (name, *objects.ADDON_OBJECTS[name])]
+        unknown += [each for listed in objects.targets_by_namespace().values() for each in listed if found.problem]
+    return replace(
+        node,
+        edits=tuple(KeptEdit.of(edit) for edit in kept if edit.target != UNITS),
+        kept_units=tuple(edit.path[0] for edit in kept if edit.target == UNITS),
+        edited_units=tuple(edit.path[0] for edit in own.edits if edit.target == UNITS),
+        announced=None if own.problem else (*announced, *map(Setting, unknown)),
+    )
 
 
 def next_server_flags(situation: Situation) -> dict[str, tuple[str, ...]]:

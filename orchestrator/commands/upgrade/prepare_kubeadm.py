@@ -14,8 +14,15 @@ from orchestrator.cluster.facts.services import ETCD
 from orchestrator.cluster.unfinished.trial_output import ways_to_end
 from orchestrator.commands.upgrade import kubeadm_cluster, offers
 from orchestrator.commands.upgrade import plan as planner
+from orchestrator.commands.upgrade.changes import changed_settings, unified_diff, version_note
 from orchestrator.commands.upgrade.downtime import restarted_api_nodes
-from orchestrator.commands.upgrade.edits import kept_flags, next_server_flags, read_edits, with_edits
+from orchestrator.commands.upgrade.edits import (
+    edits_not_put_back,
+    kept_flags,
+    next_server_flags,
+    read_edits,
+    with_edits,
+)
 from orchestrator.commands.upgrade.inputs import UpgradeInputs
 from orchestrator.commands.upgrade.kubeadm.plan import KubeadmMethod, KubeadmSetup, UpgradeNode
 from orchestrator.commands.upgrade.kubeadm_cluster import KubeadmCluster
@@ -24,7 +31,6 @@ from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions
 from orchestrator.commands.upgrade.preflight import all_checks
 from orchestrator.commands.upgrade.preflight.facts import ClusterEdits, Situation
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
-from orchestrator.commands.upgrade.proxy_steps import local_proxy_server
 from orchestrator.commands.upgrade.situation import select_hosts
 from orchestrator.commands.upgrade.trial import facts as trials
 from orchestrator.commands.upgrade.trial import record
@@ -84,6 +90,8 @@ def prepare_kubeadm(inputs: UpgradeInputs, requested: UpgradeOptions, selected: 
         addons=scope.outdated_addons,
         next_server_flags=next_server_flags(situation),
         kept_flags=kept_flags(edits) if options.keeps_edits else {},
+        diff=unified_diff(situation),
+        changed_settings=sum(map(len, changed_settings(situation).values())),
     )
 
 
@@ -153,9 +161,8 @@ def _build_plan(
 
     nodes = _nodes_for_plan(options, scope.cluster, scope.path, scope.files, host_updates.tasks)
     setup = KubeadmSetup(
-        [with_edits(node, edits) for node in nodes] if options.keeps_edits else nodes,
+        [with_edits(node, edits, keeps_edits=options.keeps_edits) for node in nodes],
         configuration=scope.cluster.configuration,
-        proxy_server=local_proxy_server(app.reader, scope.cluster.control_plane_hosts[0].node) if scope.path else "",
         replacements=scope.replacements,
         trial_since=running_trial.since if running_trial else app.clock.wall(),
         outdated_addons=scope.outdated_addons is not None,
@@ -248,5 +255,6 @@ def _run_preflight(
     findings = all_checks.findings(situation)
     if options.trial_phase is not TrialPhase.NONE:
         findings = worst_first(trials.findings(options.trial_phase, situation, findings))
-    findings = worst_first([*findings, *scope.key_renewals.notes, *options.safeguards.findings_for(plan)])
+    of_changes = [*version_note(situation), *edits_not_put_back(inputs.app.session.server)]
+    findings = worst_first([*findings, *of_changes, *scope.key_renewals.notes, *options.safeguards.findings_for(plan)])
     return scope.etcd_service.with_external_etcd_findings(inputs.app.reader, plan, findings, inputs.log)

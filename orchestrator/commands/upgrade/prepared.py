@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 
 from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.commands.upgrade.options import TrialPhase
-from orchestrator.commands.upgrade.preflight.edits import KEEP_HINT
+from orchestrator.commands.upgrade.preflight.edits import KEEP_EDITS
 from orchestrator.commands.upgrade.schema import TriedData
 from orchestrator.commands.upgrade.services.facts import HostService
 from orchestrator.commands.upgrade.signing_key.steps import RenewSigningKey
@@ -48,6 +48,8 @@ class PreparedUpgrade:
     next_server_flags: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     #: Component -> the flags that were added to it by hand, and are kept.
     kept_flags: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    diff: str = ""  # what changes in kubeadm's files and objects, as a unified diff
+    changed_settings: int = 0  # how many of those changes the new version does not explain
 
     def with_findings(self, new_findings: Sequence[Finding], accept: Collection[str]) -> PreparedUpgrade:
         """Add the findings of a later check."""
@@ -63,7 +65,7 @@ class PreparedUpgrade:
     @property
     def loses_edits(self) -> bool:
         """Whether the upgrade is blocked by edits that `--keep-edits` would keep."""
-        return any(finding.remedy == KEEP_HINT for finding in self.blocking_findings)
+        return any(KEEP_EDITS in finding.remedy for finding in self.blocking_findings)
 
     @property
     def renews_keys(self) -> bool:

@@ -1,16 +1,10 @@
-"""Restore the API server URL in kube-proxy's kubeconfig after kubeadm has overwritten it.
+"""The step with which 0.3.0 and earlier restored kube-proxy's API server URL, for their journals.
 
-Some clusters run a load balancer for the API on each node, and kube-proxy uses a URL such as https://127.0.0.1:6443.
-An upgrade replaces that with the cluster's endpoint, so the plan records the URL first, and this step puts it back.
-
-Source: kubeadm 1.34, `createKubeProxyConfigMap` rewrites the kubeconfig in each upgrade. Kubespray,
-`roles/kubernetes/kubeadm/tasks/main.yml`, points it to loopback afterwards: its endpoint is only the first control
-plane node, a single point of failure.
+New plans keep that URL like any other edit of an object: see `edits.put_back_steps`.
 """
 
 from __future__ import annotations
 
-from orchestrator.addresses import is_loopback_url
 from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
@@ -28,12 +22,6 @@ class ProxyRestart(StepFacts, frozen=True, kw_only=True):
     """A note in the journal. The ConfigMap does not show whether the restart after its change succeeded."""
 
     is_pending: bool = False
-
-
-def local_proxy_server(reader: ClusterReader, control_plane: str) -> str:
-    """Return the URL at which kube-proxy reaches the API if that is on loopback, else ""."""
-    server = sections(reader.ask(control_plane, READ_PROXY_SERVER)).text("server")
-    return server if is_loopback_url(server) else ""
 
 
 class KeepProxyServer(Converge):

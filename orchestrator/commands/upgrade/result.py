@@ -10,7 +10,7 @@ from orchestrator.commands.upgrade.steps import UpgradeKubelet, UpgradeWithKubea
 from orchestrator.engine import journal, runs
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot, describe_snapshot
-from orchestrator.maintenance.edits import patches
+from orchestrator.maintenance.edits import comparison_steps, patches
 from orchestrator.maintenance.edits.steps import VerifyEdits
 from orchestrator.maintenance.verification.notes import DELETED, noted_nodes
 from orchestrator.output.text import count
@@ -36,7 +36,12 @@ def last_lines(run_id: str, cluster: str, reader: ClusterReader) -> str:
     checked = " Health checks passed." if any(step.action == "cluster.gate" for step in plan.steps()) else ""
     headline = f"{_achievement(run, cluster)} in {elapsed(_working_time_s(run_id=run.run))}.{checked}"
     rows = [("Backup", describe_snapshot(reader, step.params.file)) for step in plan.steps_of(TakeSnapshot.Params)]
-    if any(plan.steps_of(VerifyEdits.Params)):
+    if any(plan.steps_of(comparison_steps.SaveOriginals.Params)):
+        rows.append(("Old files", f"in {comparison_steps.DIRECTORY} on each node"))
+    kept = [edit for step in plan.steps_of(VerifyEdits.Params) for edit in step.params.edits]
+    if kept and not any(patches.has_patch_target(edit.target) for edit in kept):
+        rows.append(("Manual edits", "kept"))
+    elif kept:
         rows.append(("Manual edits", "kept; to keep them in an upgrade with plain kubeadm, add"))
         rows.append(("", f"--patches {patches.SAVED_PATCH_DIR}"))
     if not _upgrades_only_addons(run):

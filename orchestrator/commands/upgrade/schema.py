@@ -63,6 +63,7 @@ class UpgradePlan(Document):
     #: The provider or distribution, if the cluster has to be upgraded with another tool. There are no steps then.
     managed_by: str = ""
     unchecked: list[str] = msgspec.field(default_factory=list)  # With `managedBy`: what could not be checked.
+    diff: str = ""  # What `--diff` prints: the changes to kubeadm's files and objects, without secrets.
 
 
 class FleetUpgradeRow(FleetRow):

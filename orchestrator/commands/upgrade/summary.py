@@ -26,6 +26,8 @@ from orchestrator.commands.upgrade.preflight.edits import KEEP_EDITS
 from orchestrator.commands.upgrade.services import output as services
 from orchestrator.commands.upgrade.trial.plan import previous_minor
 from orchestrator.maintenance.drain_rules.params import AT_RISK
+from orchestrator.maintenance.edits.put_back_steps import OverrideUnits
+from orchestrator.maintenance.edits.settings import UNITS
 from orchestrator.maintenance.edits.steps import VerifyEdits
 from orchestrator.maintenance.findings import (
     Finding,
@@ -151,6 +153,8 @@ def _overview(upgrade: PreparedUpgrade, durations: Durations, cluster: str) -> l
     lines += _soak_lines(upgrade.plan)
     if upgrade.addons:
         lines += _labelled("Add-ons", f"upgraded from {upgrade.addons.listed}")
+    if any(finding.check == "VersionChanges" for finding in upgrade.findings):
+        lines += _labelled("Changes", _changes(upgrade))
     if kept := _kept_edits(upgrade.plan):
         lines += _labelled("Manual edits", f"kept for {', '.join(kept)}")
     if upgrade.phase is TrialPhase.BEGIN and upgrade.hops:
@@ -187,8 +191,17 @@ def _accepted_errors(upgrade: PreparedUpgrade) -> list[str]:
     return accepted
 
 
+def _changes(upgrade: PreparedUpgrade) -> str:
+    if upgrade.changed_settings:
+        return f"the new version's (-v), and {count(upgrade.changed_settings, 'setting')} (upgrade plan --diff)"
+    return "only those of the new version (-v)"
+
+
 def _kept_edits(plan: Plan) -> list[str]:
-    return list(dict.fromkeys(edit.target for step in plan.steps_of(VerifyEdits.Params) for edit in step.params.edits))
+    targets = [edit.target for step in plan.steps_of(VerifyEdits.Params) for edit in step.params.edits]
+    if any(plan.steps_of(OverrideUnits.Params)):
+        targets.append(UNITS)
+    return list(dict.fromkeys(targets))
 
 
 def _title(upgrade: PreparedUpgrade, cluster: str) -> str:

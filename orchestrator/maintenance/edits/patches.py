@@ -23,16 +23,21 @@ from typing import Any, NamedTuple
 import yaml
 
 from orchestrator.cluster.facts.emulation import dump_as_kubeadm
+from orchestrator.cluster.facts.kubeadm import STATIC_PODS
 from orchestrator.maintenance.edits.older_manifests import ETCD_3_5_FLAGS
 from orchestrator.maintenance.edits.settings import (
     COMMAND,
     COREDNS,
+    EXISTENCE,
     KUBE_PROXY,
     KUBELET,
+    YAML_KEYS,
     Document,
     Edit,
     component_index,
+    is_object,
     item_key,
+    with_parsed_data,
 )
 
 #: File name, relative to the directory of patches -> contents.
@@ -63,11 +68,48 @@ def is_generated(name: str) -> bool:
     return f"{_SUFFIX}+" in name
 
 
+def has_patch_target(target: str) -> bool:
+    """Return whether some version of kubeadm can patch a target."""
+    return target in STATIC_PODS or target in _PATCH_TARGETS
+
+
+def is_put_back(target: str) -> bool:
+    """Return whether the edits of a target are repeated after kubeadm, because it may not patch them."""
+    return is_object(target) and target != COREDNS
+
+
+def objects_to_put_back(edits: Sequence[Edit], current: Mapping[str, Document]) -> Iterator[tuple[str, Document]]:
+    """Yield a verb of kubectl and an object for each target that kubeadm has taken an edit from."""
+    lost = [edit for edit in edits if is_object(edit.target) and not edit.is_present_in(current[edit.target])]
+    for target in dict.fromkeys(edit.target for edit in lost):
+        own = [edit for edit in lost if edit.target == target]
+        # Without its version, because controllers keep updating the status of a workload that is being rolled out.
+        document = {**current[target], "metadata": {**current[target]["metadata"], "resourceVersion": ""}}
+        yield ("delete", document) if own[0].path == EXISTENCE else ("replace", _edited_object(own, document))
+
+
+def with_settings(settings: Sequence[Edit], document: Document) -> dict[str, Any]:
+    """Return a copy of a static pod or an object in which these settings have their `value`."""
+    return apply_json_patch(document, _json_patch(settings, document))
+
+
+def _edited_object(edits: Sequence[Edit], current: Document) -> dict[str, Any]:
+    parsed = with_parsed_data(current)
+    edited = with_settings(edits, parsed)
+    for key in edited.get("data", {}).keys() & YAML_KEYS:
+        is_unchanged = edited["data"][key] == parsed.get("data", {}).get(key)
+        if isinstance(edited["data"][key], dict):
+            edited["data"][key] = current["data"][key] if is_unchanged else yaml.safe_dump(edited["data"][key])
+    return edited
+
+
 def patch_files(edits: Iterable[Edit], planned: Mapping[str, Document], user_patches: PatchFiles) -> dict[str, str]:
     """Return the user's patches, followed by those that repeat the edits in kubeadm's `planned` documents."""
     by_target: dict[str, list[Edit]] = {}
     for edit in edits:
-        by_target.setdefault(edit.target, []).append(edit)
+        is_added_after_patches = edit.target == KUBE_PROXY and edit.is_proxy_variable  # see `createKubeProxyAddon`
+        if has_patch_target(edit.target) and not is_added_after_patches:
+            by_target.setdefault(edit.target, []).append(edit)
     files = dict(user_patches)
     for target, its_edits in by_target.items():
         patch: dict[str, Any] | list[Operation]
@@ -103,7 +145,7 @@ def _json_patch(edits: Iterable[Edit], planned: Document) -> list[Operation]:
     document = copy.deepcopy(planned)
     patch: list[Operation] = []
     for edit in edits:
-        if edit.is_present_in(document) or not _is_patchable(edit):
+        if edit.is_present_in(document) or not is_repeatable(edit):
             continue
         operations = list(_set_flag(edit, document) if edit.flag else _set_field(edit, document))
         document = apply_json_patch(document, operations)
@@ -112,7 +154,7 @@ def _json_patch(edits: Iterable[Edit], planned: Document) -> list[Operation]:
     return patch
 
 
-def _is_patchable(edit: Edit) -> bool:
+def is_repeatable(edit: Edit) -> bool:
     """Return False for the component's image and command: keeping those would undo the upgrade."""
     return edit.path != COMMAND and edit.name != "image"
 

@@ -2,7 +2,7 @@
 
 The differences reveal manual edits, which `kubeadm upgrade` would overwrite.
 
-A *target* is a component whose settings kubeadm writes: a static pod, the kubelet or an addon.
+A *target* is a component whose settings kubeadm writes: a static pod, the kubelet, or an object.
 `patches.SAVED_PATCH_DIR` is where this tool saves the patches of an upgrade: the user's own, and generated ones.
 """
 
@@ -24,15 +24,17 @@ from orchestrator.cluster.facts.manifest import Manifest, parse_manifests
 from orchestrator.cluster.facts.sections import Query, Sections, define, sections
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.errors import FactUnreadable
+from orchestrator.kube.flags import parse_flags
 from orchestrator.maintenance.api_port import api_port
-from orchestrator.maintenance.edits import archive, patches
+from orchestrator.maintenance.edits import archive, objects, patches
 from orchestrator.maintenance.edits.patches import PatchFiles
-from orchestrator.maintenance.edits.settings import ADDONS, KUBELET, Document
+from orchestrator.maintenance.edits.settings import ADDONS, KUBECONFIGS, KUBELET, KUBELET_FLAGS, Document
 from orchestrator.shell import script
 from orchestrator.text import without_passwords
 
 READ_FILES = define("kubeadm-files", script(__file__, "read_files.sh"), 30.0)
-READ_ADDONS = define("addons", script(__file__, "read_addons.sh"), 60.0)
+READ_OBJECTS = define("kubeadm-objects", script(__file__, "read_objects.sh"), 60.0)
+READ_HOST_SETTINGS = define("host-settings", script(__file__, "read_host_settings.sh"), 60.0)
 RENDER = define("render", script(__file__, "render.sh"), 120.0)
 DRY_RUN = define("dry-run", script(__file__, "dry_run.sh"), 60.0)
 
@@ -46,8 +48,6 @@ _LOG_LINE = re.compile(r"[IW]\d{4} |To see the stack")
 _MAX_ERROR_LENGTH = 400
 #: What a ClusterConfiguration adds to a static pod. Source: kubeadm.k8s.io/v1beta4, `ControlPlaneComponent`.
 _EXTRAS = ("extraArgs", "extraVolumes", "extraEnvs")
-#: Source: kubeadm 1.34, `phases/addons/dns/manifests.go` and `phases/addons/proxy/manifests.go`.
-_ADDON_KINDS = ("Deployment", "DaemonSet")
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +104,16 @@ def _user_patches(user_patch_dir: str, files: Mapping[str, str]) -> PatchFiles:
 
 def read_file(reader: ClusterReader, node: str, path: str) -> str:
     """Return the text of a YAML or JSON file; "" if there is none."""
-    return _texts_by_path(sections(reader.ask(node, READ_FILES, path))).get(path, "")
+    return read_directory(reader, node, path).get(path, "")
+
+
+def exists(reader: ClusterReader, node: str, path: str) -> bool:
+    return not _is_missing(sections(reader.ask(node, READ_FILES, path)), path)
+
+
+def read_directory(reader: ClusterReader, node: str, path: str) -> dict[str, str]:
+    """Return the texts of the YAML and JSON files below a path."""
+    return _texts_by_path(sections(reader.ask(node, READ_FILES, path)))
 
 
 def _texts_by_path(parts: Sections) -> dict[str, str]:
@@ -127,10 +136,81 @@ def _files_in(directory: str, files: Mapping[str, str]) -> dict[str, str]:
     return {path.removeprefix(prefix): f"{text}\n" for path, text in files.items() if path.startswith(prefix)}
 
 
-def read_addons(reader: ClusterReader, node: str) -> dict[str, Document | None]:
-    """Return the addons by name; None for one that does not exist. Those that cannot be read are left out."""
-    addons = sections(reader.ask(node, READ_ADDONS)).get("addon", ())
-    return {section.fields[0]: json.loads(section.text) if section.text.strip() else None for section in addons}
+@dataclass(frozen=True, slots=True)
+class HostSettings:
+    """What an upgrade changes on a host, or depends on, besides its `NodeFiles`."""
+
+    uses_resolved: bool = False  # systemd-resolved is active
+    has_resolved_conf: bool = True  # its resolv.conf exists
+    kubelet_flags: Mapping[str, str] = field(default_factory=dict)  # those in kubeadm-flags.env, with their dashes
+    instance_config: Document = field(default_factory=dict)  # the settings that kubeadm 1.34 keeps for each node
+    kubeconfigs: Mapping[str, Document] = field(default_factory=dict)  # by file name, without credentials
+    edited_units: Mapping[str, str] = field(default_factory=dict)  # path -> checksum, unless a file in /etc hides it
+
+    @property
+    def documents(self) -> dict[str, Document]:
+        # The edited systemd files are left out: `SaveOriginals` checks them before a package replaces them.
+        return {KUBELET_FLAGS: self.kubelet_flags, KUBECONFIGS: self.kubeconfigs}
+
+
+def read_host_settings(reader: ClusterReader, node: str) -> HostSettings:
+    parts = sections(reader.ask(node, READ_HOST_SETTINGS))
+    arguments = re.search(r'(?m)^KUBELET_KUBEADM_ARGS=["\']?(.*?)["\']?\s*$', parts.text("flags"))
+    kubeconfigs = {each.fields[0]: load_yaml_mapping(each.text) or {} for each in parts.get("kubeconfig", ())}
+    return HostSettings(
+        uses_resolved="resolved" in parts,
+        has_resolved_conf="resolv-conf" in parts,
+        kubelet_flags={f"--{name}": value for name, value in parse_flags(arguments[1].split() if arguments else ())},
+        instance_config=load_yaml_mapping(parts.text("instance")) or {},
+        kubeconfigs={name: _without_users(config) for name, config in kubeconfigs.items()},
+        edited_units={each.fields[0]: each.text.partition(" ")[0] for each in parts.get("edited", ())},
+    )
+
+
+def _without_users(kubeconfig: Document) -> Document:
+    return {key: kubeconfig.get(key) for key in ("clusters", "contexts", "current-context")}
+
+
+def read_all_objects(reader: ClusterReader, node: str) -> dict[str, Document]:
+    """Return the objects that an upgrade writes, by target; an empty document for one that does not exist."""
+    found: dict[str, Document] = {}
+    for namespace, targets in objects.targets_by_namespace().items():
+        parts = sections(reader.ask(node, READ_OBJECTS, namespace, *map(objects.reference_of, targets)))
+        if "objects" not in parts:
+            raise FactUnreadable(
+                f"kubectl on {node} cannot read kubeadm's objects in {namespace}",
+                remedy=f"check on {node}: sudo kubectl --kubeconfig /etc/kubernetes/admin.conf get nodes",
+            )
+        found |= {target: {} for target in targets} | _parse_json_objects(parts.text("objects"))
+    return found
+
+
+def _parse_json_objects(text: str) -> dict[str, Document]:
+    """Parse what kubectl prints for several objects: a List, or one document after another."""
+    found: dict[str, Document] = {}
+    while text := text.lstrip():
+        document, end = json.JSONDecoder().raw_decode(text)
+        text = text[end:]
+        items = document["items"] if document["kind"] == "List" else [document]
+        found |= {objects.target_of(item): item for item in items}
+    return found
+
+
+def dry_run_replace(
+    reader: ClusterReader, node: str, documents: Mapping[str, Document]
+) -> tuple[dict[str, Document], dict[str, str]]:
+    """Return objects as the API server would store them, and why it would reject the others, both by target."""
+    if not documents:
+        return {}, {}
+    items = [{**each, "metadata": {**each["metadata"], "resourceVersion": ""}} for each in documents.values()]
+    listed = json.dumps({"apiVersion": "v1", "kind": "List", "items": items}, default=str)
+    stored = _parse_json_objects(_ask_with_input(reader, node, DRY_RUN, ["replace"], listed.encode()).text("object"))
+    rejected = {}
+    for target, item in zip(documents, items, strict=True):
+        if target not in stored:  # alone, so that the error is its own
+            accepted, rejected[target] = dry_run(reader, node, item, "replace")
+            stored |= {target: accepted} if accepted else {}
+    return stored, {target: why for target, why in rejected.items() if why}
 
 
 def dry_run(reader: ClusterReader, node: str, document: Document, *arguments: str) -> tuple[Document | None, str]:
@@ -156,10 +236,11 @@ class Kubeadm:
     def render(self, targets: Iterable[str], files: PatchFiles, *, extras: bool = True) -> dict[str, Document]:
         """Return what kubeadm would write with these patches. Raise FactUnreadable if it fails.
 
-        Without `extras`, the flags, volumes and variables of the ClusterConfiguration are left out.
+        An addon comes with all its objects. Without `extras`, the flags, volumes and variables of the
+        ClusterConfiguration are left out.
         """
         # render.sh has no phase for the kubelet. `patches.patched_kubelet` computes its configuration instead.
-        targets = [target for target in targets if target != KUBELET]
+        targets = [target for target in targets if target in (*STATIC_PODS, *ADDONS)]
         if not targets:
             return {}
         inputs = {f"patches/{name}": text for name, text in files.items()}
@@ -167,13 +248,16 @@ class Kubeadm:
         phases = dict.fromkeys("control-plane" if target in CONTROL_PLANE else target for target in targets)
         parts = _ask_with_input(self.reader, self.node, RENDER, phases, archive.pack(inputs))
         documents = {name: manifest.document for name, manifest in parse_manifests(parts.get("manifest", ())).items()}
-        documents |= {section.fields[0]: _parse_addon_workload(section.text) for section in parts.get("addon", ())}
+        addon_objects: dict[str, Document] = {}
+        for section in parts.get("addon", ()):
+            addon_objects |= _parse_objects(section.text)
+        documents |= addon_objects
         if "failed" in parts or not all(documents.get(target) for target in targets):
             raise FactUnreadable(
                 f"kubeadm on {self.node} cannot write the new manifests: {_kubeadm_error(parts.text('failed'))}",
                 remedy="fix kubeadm's ClusterConfiguration or the patches",
             )
-        return {target: documents[target] for target in targets}
+        return {target: documents[target] for target in targets} | addon_objects
 
     def has_extras(self, targets: Iterable[str]) -> bool:
         """Return whether the ClusterConfiguration may add something to one of these targets."""
@@ -226,11 +310,11 @@ def _ask_with_input(reader: ClusterReader, node: str, query: Query, args: Iterab
         return sections(reader.ask(node, query, *args, stdin=Path(file.name)))
 
 
-def _parse_addon_workload(printed: str) -> Any:
-    """Return the Deployment or DaemonSet of an addon. kubeadm prints no line break after `---`."""
+def _parse_objects(printed: str) -> dict[str, Document]:
+    """Return the objects of an addon by target. kubeadm prints no line break after `---`."""
     _before_first_document, *texts = re.split(r"^---", printed, flags=re.MULTILINE)
     documents = (load_yaml_mapping(text) or {} for text in texts)
-    return next((document for document in documents if document.get("kind") in _ADDON_KINDS), None)
+    return {objects.target_of(document): document for document in documents if document.get("kind")}
 
 
 def _kubeadm_error(output: str) -> str:

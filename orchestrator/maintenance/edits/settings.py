@@ -1,13 +1,14 @@
-"""Find the manual edits of static pods, kubelet configurations and addons by comparing parsed settings. Pure.
+"""Compare the parsed settings of the files and objects that an upgrade writes. Pure.
 
-A `target` is the component that a document configures, such as `etcd`. Each setting has three values:
+A `target` names such a document: a component such as `etcd`, or an object such as `service/kube-dns`. Each setting has
+three values:
 
     current   what the node or addon has now
     planned   what kubeadm would write, with the cluster's configuration and patches
     default   what kubeadm would write without them
 
 It is a manual edit if `current` differs from both others. If `current` is still the default, only the configuration has
-changed, and the upgrade is meant to apply that.
+changed, and the upgrade applies that change.
 """
 
 from __future__ import annotations
@@ -16,12 +17,12 @@ import hashlib
 import json
 import math
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
 from orchestrator.cluster.facts import emulation
-from orchestrator.cluster.facts.kubeadm import STATIC_PODS
+from orchestrator.cluster.facts.kubeadm import STATIC_PODS, load_yaml_mapping
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.kube.durations import parse_duration
 from orchestrator.kube.flags import parse_flags
@@ -37,27 +38,47 @@ KUBELET = "kubelet"
 COREDNS = "coredns"
 KUBE_PROXY = "kube-proxy"
 ADDONS = (COREDNS, KUBE_PROXY)
+KUBELET_FLAGS = "kubeadm-flags.env"
+KUBECONFIGS = "kubeconfigs"  # without credentials, by file name
+UNITS = "systemd"  # the checksums of the packages' edited systemd files, by path
+#: The path of the setting that an object lacks if it was deleted.
+EXISTENCE = ("kind",)
+RUNTIME_ENDPOINT = ("containerRuntimeEndpoint",)
+RUNTIME_ENDPOINT_FLAG = "--container-runtime-endpoint"
+RESTARTED_AT = "kubectl.kubernetes.io/restartedAt"
+#: The keys of ConfigMaps whose values are YAML documents.
+YAML_KEYS = ("kubelet", "config.conf", "kubeconfig.conf")
 #: The path of the setting that holds the binary in a static pod's command.
 COMMAND = ("command",)
 
 #: etcd reads the `initial-cluster` flags and its name only on its first start, and must never start again with
 #: `force-new-cluster`. Another check covers the data directory. Source: etcd, "Configuration options".
-_IGNORED_ETCD_FLAGS = re.compile(r"--(name|data-dir|force-new-cluster|initial-cluster(-state|-token)?)")
+_ETCD_BOOTSTRAP_FLAGS = re.compile(r"--(name|data-dir|force-new-cluster|initial-cluster(-state|-token)?)")
 _ETCD_DATA = "etcd-data"
-#: kubeadm finds these on each host. Source: kubeadm 1.34, `componentconfigs/kubelet_unix.go` and `postupgrade.go`.
-_IGNORED_KUBELET_KEYS = {"apiVersion", "kind", "containerRuntimeEndpoint"}
-_SYSTEMD_RESOLV_CONF = "/run/systemd/resolve/resolv.conf"
+#: kubeadm mounts those of these CA directories that exist. Source: kubeadm 1.34, `caCertsExtraVolumePaths`.
+_CA_VOLUME = re.compile(r"\[/?(etc.pki(.ca-trust|.tls.certs)?|(etc|usr.share|usr.local.share).ca-certificates)]")
+#: The names of the fields that are durations. Source: the `metav1.Duration` fields of KubeletConfiguration and
+#: KubeProxyConfiguration in 1.37.
+_DURATION_FIELD = re.compile(r"\w*(Frequency|Timeout|Age|Period|PeriodCriticalPods|Interval|TTL|CacheDuration)")
 #: Such as `[HTTP_PROXY]`, which kubeadm passes on from its own environment. Source: kubeadm 1.34, `GetProxyEnvVars`.
 _PROXY_VARIABLE = re.compile(r"\[\w+_proxy]", re.IGNORECASE)
-#: Left by `kubectl rollout restart`, and by this tool's trial of an upgrade with an emulated version.
-_BOOKKEEPING_KEYS = {"kubectl.kubernetes.io/restartedAt", f"--{emulation.FLAG}", f"[{emulation.TRIAL_START_VARIABLE}]"}
+#: Not settings: what kubectl, controllers and kubeadm note in an object, and the marks of a trial upgrade.
+_BOOKKEEPING_KEYS = {
+    RESTARTED_AT,
+    "kubectl.kubernetes.io/last-applied-configuration",
+    "deployment.kubernetes.io/revision",
+    "deprecated.daemonset.template.generation",
+    "kubeadm.kubernetes.io/component-config.hash",
+    f"--{emulation.FLAG}",
+    f"[{emulation.TRIAL_START_VARIABLE}]",
+}
 #: kubeadm leaves these fields out if they are false. Source: Kubernetes' API, core/v1: booleans that are not pointers.
 _FALSE_BY_DEFAULT = {"readOnly", "hostNetwork", "hostPID", "hostIPC", "stdin", "stdinOnce", "tty"}
 #: In these mappings, an empty text is a value.
 _LABELS = {"labels", "annotations", "nodeSelector", "matchLabels"}
 _UNORDERED_FLAGS = {"--feature-gates", "--runtime-config", "--enable-admission-plugins", "--disable-admission-plugins"}
 _TAG_AND_DIGEST = re.compile(r"(:[^:/@]+)?(@.*)?$")
-_FREE_TEXT_KEYS = {"env", "command", "args", "annotations", "httpHeaders", "staticPodURLHeader"}
+_FREE_TEXT_KEYS = {"env", "command", "args", "annotations", "httpHeaders", "staticPodURLHeader", "users"}
 _SECRET_FLAG = re.compile(r"(password|secret|token)$")
 _MAX_VALUE_LENGTH = 200
 
@@ -77,6 +98,10 @@ class Edit:
         return self.path[0] if self.path[0].startswith("--") else ""
 
     @property
+    def is_proxy_variable(self) -> bool:
+        return any(_PROXY_VARIABLE.fullmatch(key) for key in self.path)
+
+    @property
     def digest(self) -> str:
         """Identifies the value without revealing it, because variables and flags may contain secrets."""
         return hashlib.sha256(_canonical_json(self.target, self.path, self.value).encode()).hexdigest()[:16]
@@ -93,7 +118,9 @@ class Edit:
 
 def setting_name(target: str, path: SettingPath) -> str:
     """Return a setting as people write it, such as `volumes[audit]`. The component's own container is implied."""
-    keys = [key for key in path if key not in ("spec", "template")]
+    if path[:2] == ("data", "kubeconfig.conf") and path[-1] == "server":
+        return "server"
+    keys = [key for key in path if key not in ("spec", "template")] or list(path)
     is_inside_own_container = len(keys) > 2 and keys[:2] == ["containers", f"[{target}]"]
     if is_inside_own_container:
         keys = keys[2:]
@@ -105,17 +132,54 @@ def setting_in(target: str, path: SettingPath, document: Document) -> Edit:
     return Edit(target, path, _value_at(_settings(target, document), path))
 
 
+def is_object(target: str) -> bool:
+    """Return whether a target is stored in the cluster, not on a node."""
+    return target in ADDONS or "/" in target
+
+
+def differences(target: str, current: Document, planned: Document) -> list[Edit]:
+    """Return every setting that differs between two documents. An empty document is an object that does not exist."""
+    found = list(_differences(target, (), _settings(target, current), _settings(target, planned)))
+    # Behind a wrapper such as `sh -c`, the flags are unknown, so only the changed command is reported.
+    whole = [edit for edit in found if edit.path == COMMAND or (edit.path == EXISTENCE and is_object(target))]
+    return whole or found
+
+
 def find_edits(target: str, current: Document, planned: Document, default: Document) -> list[Edit]:
     """Return the edits that kubeadm would overwrite with `planned`. `default` is what it writes without any options."""
-    default_settings = _settings(target, default)
-    edits = []
-    for edit in _differences(target, (), _settings(target, current), _settings(target, planned)):
-        default_value = _value_at(default_settings, edit.path)
-        if not _are_equivalent(target, edit.path, edit.value, default_value):
-            edits.append(edit)
-    # Behind a wrapper such as `sh -c`, the flags are unknown, so only the changed command is reported.
-    command_edits = [edit for edit in edits if edit.path == COMMAND]
-    return command_edits or edits
+    found = differences(target, current, planned)
+    return [edit for edit in found if not is_managed_by_kubeadm(edit) and not edit.is_present_in(default)]
+
+
+def find_changes(target: str, current: Document, planned: Document, default: Document) -> list[Edit]:
+    """Return the settings that still have their default, and that kubeadm's configuration or a patch would change."""
+    found = differences(target, current, planned)
+    return [edit for edit in found if not is_managed_by_kubeadm(edit) and edit.is_present_in(default)]
+
+
+def is_managed_by_kubeadm(difference: Edit) -> bool:
+    """Return whether kubeadm is right to write a setting again, so that its old value must not be kept."""
+    key = difference.path[-1]
+    if difference.value is None and _CA_VOLUME.fullmatch(key):
+        return True
+    values = (difference.value, difference.kubeadm_value)
+    is_data_volume = any(isinstance(value, dict) and value.get("name") == _ETCD_DATA for value in values)
+    is_about_data = is_data_volume or f"[{_ETCD_DATA}]" in difference.path
+    return difference.target == "etcd" and (is_about_data or bool(_ETCD_BOOTSTRAP_FLAGS.fullmatch(key)))
+
+
+def leaf_settings(target: str, document: Document) -> Iterator[Edit]:
+    """Yield each single value of a document."""
+    return leaves_of(Edit(target, (), _settings(target, document)))
+
+
+def leaves_of(setting: Edit) -> Iterator[Edit]:
+    """Yield each single value within a setting."""
+    for key, child in _children(setting.value).items():
+        if key not in _BOOKKEEPING_KEYS:
+            yield from leaves_of(Edit(setting.target, (*setting.path, str(key)), child))
+    if setting.value not in (None, {}, []) and not _children(setting.value):
+        yield setting
 
 
 def etcd_variable(flag: str) -> SettingPath:
@@ -171,22 +235,31 @@ def normalized_pod(pod: Document) -> Document:
 
 def _settings(target: str, document: Document) -> Document:
     """Return the parts of a document that an upgrade replaces."""
-    if target == KUBELET:
-        return _kubelet_settings(document)
+    if not document:
+        return {}
     if target in STATIC_PODS:
         return _static_pod_settings(target, document)
-    return _addon_settings(document)
+    if is_object(target):
+        return _object_settings(with_parsed_data(document))
+    return {key: value for key, value in document.items() if key not in ("apiVersion", "kind")}
 
 
-def _kubelet_settings(document: Document) -> Document:
-    uses_systemd_resolved = document.get("resolvConf") == _SYSTEMD_RESOLV_CONF
-    ignored = {*_IGNORED_KUBELET_KEYS, "resolvConf"} if uses_systemd_resolved else _IGNORED_KUBELET_KEYS
-    return {key: value for key, value in document.items() if key not in ignored}
+def with_parsed_data(document: Document) -> dict[str, Any]:
+    """Return an object in which the YAML documents of a ConfigMap are mappings."""
+    data = dict(document.get("data") or {})
+    for key in YAML_KEYS:
+        if isinstance(data.get(key), str):
+            data[key] = load_yaml_mapping(data[key]) or data[key]
+    return {**document, "data": data} if data else dict(document)
 
 
-def _addon_settings(document: Document) -> Document:
-    # kubeadm keeps the number of replicas. Source: kubeadm 1.34, `phases/addons`.
-    return {"spec": {key: value for key, value in document["spec"].items() if key != "replicas"}}
+def _object_settings(document: Document) -> Document:
+    # `secrets` lists a ServiceAccount's generated tokens. kubeadm keeps the replicas. Source: `phases/addons`.
+    settings = {key: value for key, value in document.items() if key not in ("apiVersion", "status", "secrets")}
+    settings["metadata"] = {key: (document.get("metadata") or {}).get(key) or {} for key in ("labels", "annotations")}
+    if "spec" in settings:
+        settings["spec"] = {key: value for key, value in settings["spec"].items() if key != "replicas"}
+    return settings
 
 
 def _static_pod_settings(target: str, document: Document) -> Document:
@@ -214,7 +287,7 @@ def _static_pod_settings(target: str, document: Document) -> Document:
 
 def _differences(target: str, path: SettingPath, current: Any, planned: Any) -> Iterator[Edit]:
     """Yield the smallest settings that differ, with both values. An added item of a list is one setting."""
-    if _is_ignored(target, path, current) or _are_equivalent(target, path, current, planned):
+    if (path and path[-1] in _BOOKKEEPING_KEYS) or _are_equivalent(target, path, current, planned):
         return
     if not _splits_into_children(target, path, current, planned):
         yield Edit(target, path, value=current, kubeadm_value=planned)
@@ -243,30 +316,11 @@ def _is_divisible(target: str, value: Any) -> bool:
     return isinstance(value, dict)
 
 
-def _is_ignored(target: str, path: SettingPath, current_value: Any) -> bool:
-    if not path:
-        return False
-    key = path[-1]
-    if key in _BOOKKEEPING_KEYS or _PROXY_VARIABLE.fullmatch(key):
-        return True
-    if target == "etcd" and _is_ignored_for_etcd(key, current_value):
-        return True
-    # A kubelet setting or a volume that the node lacks is not a manual removal. For example, kubeadm mounts only the CA
-    # directories that exist at the time. Source: kubeadm 1.34, `getHostPathVolumesForTheControlPlane`.
-    is_volume = len(path) > 1 and path[-2] in ("volumes", "volumeMounts")
-    is_missing_on_node = current_value is None
-    return is_missing_on_node and (target == KUBELET or is_volume)
-
-
-def _is_ignored_for_etcd(key: str, value: Any) -> bool:
-    is_data_volume = isinstance(value, dict) and value.get("name") == _ETCD_DATA
-    return is_data_volume or bool(_IGNORED_ETCD_FLAGS.fullmatch(key))
-
-
 def item_key(item: Mapping[str, Any]) -> str:
     """Return what identifies an item of a list: its mount path, its name, or else all that it contains."""
     contents = ",".join(f"{key}={value}" for key, value in sorted(item.items()))
-    return f"[{item.get('mountPath') or item.get('name') or contents}]"
+    name = f"{item['namespace']}/{item.get('name')}" if item.get("namespace") else item.get("name")
+    return f"[{item.get('mountPath') or name or contents}]"
 
 
 def _is_item_key(key: str) -> bool:
@@ -304,7 +358,8 @@ def _normalized(target: str, path: SettingPath, value: Any) -> Any:
     key = path[-1] if path else ""
     if isinstance(value, dict):
         entries = {str(name): _normalized(target, (*path, str(name)), item) for name, item in value.items()}
-        return {name: item for name, item in entries.items() if item is not None} or None
+        settings = {name: item for name, item in entries.items() if name not in _BOOKKEEPING_KEYS}
+        return {name: item for name, item in settings.items() if item is not None} or None
     if isinstance(value, list) and key in _UNORDERED_FLAGS:
         return sorted(item.strip() for listed in value for item in listed.split(","))
     if isinstance(value, list) and any(isinstance(item, dict) for item in value):
@@ -320,10 +375,12 @@ def _normalized_scalar(target: str, path: SettingPath, value: Any) -> Any:
     is_default_false = value is False and path[-1] in _FALSE_BY_DEFAULT
     if is_empty or is_default_false:
         return None
-    may_be_duration = target == KUBELET and isinstance(value, str)
-    seconds = parse_duration(value) if may_be_duration else None
-    if seconds is not None:
-        return seconds or None  # kubeadm writes `0s` for durations that are not set
+    if path and (target == KUBELET or path[:1] == ("data",)):  # the configuration of the kubelet or of kube-proxy
+        is_duration = isinstance(value, str) and _DURATION_FIELD.fullmatch(path[-1])
+        if is_duration and (seconds := parse_duration(value)) is not None:
+            return seconds or None  # kubeadm writes `0s` for durations that are not set
+        if "logging" in path and value in (0, "0"):  # and zeros for these
+            return None
     parent_path = path[:-1]
     is_resource_quantity = parent_path[-2:] in (("resources", "limits"), ("resources", "requests"))
     if is_resource_quantity:
@@ -335,32 +392,46 @@ def _normalized_scalar(target: str, path: SettingPath, value: Any) -> Any:
 # ---- text -----------------------------------------------------------------------------------------------------------
 
 
-def describe(edits: Iterable[Edit]) -> list[str]:
+def describe(edits: Iterable[Edit], describe_one: Callable[[Edit], str] | None = None) -> list[str]:
     """List edits below the names of their targets."""
     by_target: dict[str, list[str]] = {}
     for edit in edits:
-        by_target.setdefault(edit.target, []).append(f"  {describe_edit(edit)}")
+        by_target.setdefault(edit.target, []).append(f"  {(describe_one or describe_edit)(edit)}")
     return [line for target, lines in by_target.items() for line in (target, *lines)]
 
 
 def describe_edit(edit: Edit) -> str:
     """Return a setting with its value. Values that may be secret, or are too long to read, are left out."""
     if edit.value is None:
-        return f"{edit.name} removed"
-    value = _shown(edit, edit.value)
-    kubeadm_value = _shown(edit, edit.kubeadm_value)
+        return "deleted" if edit.path == EXISTENCE else f"{edit.name} removed"
+    value = shown_value(edit, edit.value)
+    kubeadm_value = shown_value(edit, edit.kubeadm_value)
     if not value:
         return edit.name
     text = f"{edit.name}={value}" if edit.flag else f"{edit.name}: {value}"
     return f"{text} (kubeadm: {kubeadm_value})" if kubeadm_value else text
 
 
+def describe_change(change: Edit) -> str:
+    """Return how a setting changes from its `value` to its `kubeadm_value`."""
+    old, new = shown_value(change, change.value), shown_value(change, change.kubeadm_value)
+    if change.path == EXISTENCE:
+        return "created" if change.value is None else "deleted"
+    if change.value is None:
+        return f"{change.name}: added" + (f" as {new}" if new else "")
+    if change.kubeadm_value is None:
+        return f"{change.name}: removed" + (f" (was {old})" if old else "")
+    return f"{change.name}: {old} → {new}" if old and new else f"{change.name}: changed"
+
+
 def _may_be_secret(edit: Edit) -> bool:
-    is_free_text = any(key in _FREE_TEXT_KEYS for key in edit.path)
+    is_other_data = edit.path[0] == "data" and len(edit.path) < 3  # a key of a ConfigMap, not a setting within it
+    is_free_text = is_other_data or edit.target == UNITS or any(key in _FREE_TEXT_KEYS for key in edit.path)
     return is_free_text or _SECRET_FLAG.search(edit.flag) is not None
 
 
-def _shown(edit: Edit, value: Any) -> str:
+def shown_value(edit: Edit, value: Any) -> str:
+    """Return a value of a setting for the screen; "" if it may be secret, or is too long."""
     if value is None or _may_be_secret(edit):
         return ""
     if isinstance(value, list) and not any(isinstance(item, dict | list) for item in value):

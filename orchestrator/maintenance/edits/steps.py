@@ -29,13 +29,16 @@ SAVE_PATCHES = script(__file__, "save_patches.sh")
 class KeptEdit(msgspec.Struct, frozen=True):
     """An edit as a plan stores it. Its value may be a secret, so it stays on the host."""
 
-    target: str  # the component: a static pod, the kubelet or an addon
+    target: str  # a static pod, the kubelet or an object
     path: tuple[str, ...]  # the keys that lead to the setting
     digest: str  # a hash of the value
 
     @classmethod
     def of(cls, edit: Edit) -> KeptEdit:
         return cls(edit.target, edit.path, edit.digest)
+
+    def is_in(self, document: Document) -> bool:
+        return setting_in(self.target, self.path, document).digest == self.digest
 
     def __str__(self) -> str:
         return f"{self.target} {setting_name(self.target, self.path)}"
@@ -127,7 +130,8 @@ def _needed_patches(reader: ClusterReader, step: Step[WritePatches.Params]) -> _
 
     # The plan only has digests, so the values come from the node.
     manual_edits = [setting_in(edit.target, edit.path, documents[edit.target]) for edit in params.edits]
-    if not params.etcd_flags and all(edit.target == KUBELET for edit in manual_edits):
+    patched_targets = {edit.target for edit in manual_edits if patches.has_patch_target(edit.target)}
+    if not params.etcd_flags and patched_targets <= {KUBELET}:
         # The kubelet gets a merge patch, which does not depend on what kubeadm would write.
         patch_files = patches.patch_files(manual_edits, planned={}, user_patches=node_files.user_patches)
         return _Patches(patch_files, saved=patch_files == node_files.saved_patches)
@@ -169,7 +173,7 @@ def _is_set_by_variable(flag: str, manual_edits: Iterable[Edit], unedited_manife
 def _edits_not_matching(edits: Iterable[KeptEdit], documents: Mapping[str, Document]) -> Iterator[str]:
     for edit in edits:
         document = documents.get(edit.target)
-        if document is None or setting_in(edit.target, edit.path, document).digest != edit.digest:
+        if document is None or not edit.is_in(document):
             yield str(edit)
 
 

@@ -1,39 +1,58 @@
-"""Find the manual edits of a node or of the addons, and check that patches can repeat them.
+"""Find the manual edits of a node or of the objects, and check that patches can repeat them.
 
-A *target* is a static pod, the kubelet or an addon. Its `planned` document is what kubeadm would write with the user's
+A *target* is a static pod, the kubelet or an object. Its `planned` document is what kubeadm would write with the user's
 configuration and patches, and its `default` document is what it would write without them.
 """
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
 
 from orchestrator.cluster.facts.kubeadm import load_yaml_mapping
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.errors import FactUnreadable
-from orchestrator.maintenance.edits import patches, queries
+from orchestrator.maintenance.edits import objects, patches, queries
+from orchestrator.maintenance.edits.field_managers import is_set_by_hand
 from orchestrator.maintenance.edits.older_manifests import with_kubeadm_defaults_of
 from orchestrator.maintenance.edits.patches import PatchFiles
-from orchestrator.maintenance.edits.queries import Kubeadm, NodeFiles
-from orchestrator.maintenance.edits.settings import ADDONS, KUBELET, Document, Edit, find_edits
+from orchestrator.maintenance.edits.queries import HostSettings, Kubeadm, NodeFiles
+from orchestrator.maintenance.edits.settings import (
+    COREDNS,
+    KUBE_PROXY,
+    KUBELET,
+    RUNTIME_ENDPOINT,
+    RUNTIME_ENDPOINT_FLAG,
+    UNITS,
+    Document,
+    Edit,
+    component_container,
+    find_changes,
+    find_edits,
+    is_object,
+)
+
+SYSTEMD_RESOLV_CONF = "/run/systemd/resolve/resolv.conf"
 
 
 @dataclass(frozen=True, slots=True)
 class FoundEdits:
-    """How the files of a node, or the addons, differ from what kubeadm would write."""
+    """How the files of a node, or the objects, differ from what kubeadm would write."""
 
     edits: tuple[Edit, ...] = ()  # all that kubeadm would overwrite
-    unkeepable: tuple[Edit, ...] = ()  # those among them that no patch can repeat
+    unkeepable: tuple[Edit, ...] = ()  # those among them that cannot be repeated
+    changes: tuple[Edit, ...] = ()  # unedited settings that kubeadm's configuration or a patch would change
+    current: Mapping[str, Document] = field(default_factory=dict)  # by target
     planned: Mapping[str, Document] = field(default_factory=dict)  # what kubeadm would write, by target
     with_edits: Mapping[str, Document] = field(default_factory=dict)  # what it would write with patches for the edits
+    has_resolved_conf: bool = True  # the node has `SYSTEMD_RESOLV_CONF`
     problem: str = ""  # why the comparison is incomplete
     remedy: str = ""
 
     @property
     def keepable(self) -> tuple[Edit, ...]:
-        """The edits that patches can repeat."""
+        """The edits that an upgrade can repeat."""
         return tuple(edit for edit in self.edits if edit not in self.unkeepable)
 
     def __or__(self, other: FoundEdits) -> FoundEdits:
@@ -41,8 +60,11 @@ class FoundEdits:
         return FoundEdits(
             edits=(*self.edits, *other.edits),
             unkeepable=(*self.unkeepable, *other.unkeepable),
+            changes=(*self.changes, *other.changes),
+            current={**self.current, **other.current},
             planned={**self.planned, **other.planned},
             with_edits={**self.with_edits, **other.with_edits},
+            has_resolved_conf=self.has_resolved_conf and other.has_resolved_conf,
             problem=self.problem or other.problem,
             remedy=self.remedy or other.remedy,
         )
@@ -62,61 +84,117 @@ def compare_static_pods(kubeadm: Kubeadm, files: NodeFiles) -> FoundEdits:
         return FoundEdits(problem=f"{invalid[0]}.yaml is not a valid pod")
     planned, default = _render_planned_and_default(kubeadm, current, files.user_patches)
     edits = []
+    changes = []
     for target, pod in current.items():
         # Remove what differs only between kubeadm versions, so that it does not count as an edit.
         planned_pod = with_kubeadm_defaults_of(planned[target], pod)
         default_pod = with_kubeadm_defaults_of(default[target], pod)
         edits += find_edits(target, pod, planned_pod, default_pod)
-    return _try_patches(kubeadm, FoundEdits(tuple(edits), planned=planned), files.user_patches)
+        changes += find_changes(target, pod, planned_pod, default_pod)
+    found = FoundEdits(tuple(edits), changes=tuple(changes), current=current, planned=planned)
+    return _try_patches(kubeadm, found, files.user_patches)
 
 
-def compare_kubelet(files: NodeFiles, kubelet_config_map: str) -> FoundEdits:
+def compare_kubelet(files: NodeFiles, kubelet_config_map: str, host: HostSettings | None = None) -> FoundEdits:
     """Compare a kubelet's configuration with the ConfigMap, from which kubeadm writes it."""
-    # Source: kubeadm 1.34, `WriteKubeletConfigFiles`.
     default = load_yaml_mapping(kubelet_config_map)
     if files.kubelet is None or not default:
         return FoundEdits()
+    host = host or HostSettings()
     try:
-        planned = patches.patched_kubelet(default, files.user_patches)
+        planned = patches.patched_kubelet(_with_kubeadms_settings(default, host), files.user_patches)
     except ValueError as err:
         return FoundEdits(problem=str(err))
-    edits = tuple(find_edits(KUBELET, files.kubelet, planned, default))
-    with_edits = patches.patched_kubelet(planned, patches.patch_files(edits, planned={}, user_patches={}))
-    return FoundEdits(edits, planned={KUBELET: planned}, with_edits={KUBELET: with_edits})
+    # Source: kubeadm 1.34, `WriteKubeletConfigFiles`: the endpoint moves from the flag to instance-config.yaml, which
+    # is applied after the patches.
+    planned = {**planned, **host.instance_config}
+    has_own_endpoint = files.kubelet.get(RUNTIME_ENDPOINT[0]) and RUNTIME_ENDPOINT_FLAG not in host.kubelet_flags
+
+    def relevant(found: list[Edit]) -> tuple[Edit, ...]:
+        return tuple(each for each in found if has_own_endpoint or each.path != RUNTIME_ENDPOINT)
+
+    edits = relevant(find_edits(KUBELET, files.kubelet, planned, default))
+    return FoundEdits(
+        edits,
+        unkeepable=tuple(edit for edit in edits if edit.path[0] in host.instance_config),
+        changes=relevant(find_changes(KUBELET, files.kubelet, planned, default)),
+        current={KUBELET: files.kubelet},
+        planned={KUBELET: planned},
+        with_edits={KUBELET: patches.patched_kubelet(planned, patches.patch_files(edits, {}, user_patches={}))},
+    )
 
 
-def compare_addons(
-    kubeadm: Kubeadm, current: Mapping[str, Document], user_patches: PatchFiles
+def _with_kubeadms_settings(configuration: Document, host: HostSettings) -> Document:
+    # Source: kubeadm 1.34, `componentconfigs`: `mutateResolverConfig`, and `Default`, which always turns rotation on.
+    result = dict(configuration)
+    if host.uses_resolved and "resolvConf" not in result:
+        result["resolvConf"] = SYSTEMD_RESOLV_CONF
+    if "rotateCertificates" in result:
+        result["rotateCertificates"] = True
+    return result
+
+
+def compare_units(host: HostSettings) -> FoundEdits:
+    """Return the packages' edited systemd files, which the new packages overwrite."""
+    edits = tuple(Edit(UNITS, (path,), checksum, "the package's") for path, checksum in host.edited_units.items())
+    return FoundEdits(edits, current={UNITS: host.edited_units})
+
+
+def compare_objects(
+    kubeadm: Kubeadm, current: Mapping[str, Document], addons: Sequence[str], user_patches: PatchFiles
 ) -> tuple[FoundEdits, dict[str, str]]:
-    """Compare addons. Also return addon name -> why the API server would reject kubeadm's manifest."""
-    planned, default = _render_planned_and_default(kubeadm, current, user_patches)
-    edits = []
-    rejected = {}
-    for name, addon in current.items():
-        normalized_planned, error = _normalize_on_server(kubeadm, planned[name])
-        if normalized_planned is None:
-            rejected[name] = error
-            continue
-        if default[name] == planned[name]:
-            normalized_default = normalized_planned
-        else:
-            accepted_default, _ = _normalize_on_server(kubeadm, default[name])
-            normalized_default = accepted_default or normalized_planned
-        edits += _addon_edits(name, addon, normalized_planned, normalized_default)
-    return _try_patches(kubeadm, FoundEdits(tuple(edits), planned=planned), user_patches), rejected
+    """Compare these addons, and the objects that belong to none. Also return why the API server would reject some."""
+    # The control plane is rendered for its proxy variables.
+    rendered, default = _render_planned_and_default(kubeadm, [*addons, "kube-apiserver"], user_patches)
+    proxies = _proxy_variables(default.pop("kube-apiserver"))
+    rendered = {target: document for target, document in rendered.items() if is_object(target)}
+    planned = objects.with_carried_data(_with_proxies({**rendered, **objects.kubeadm_rbac()}, proxies), current)
+    planned = {target: document for target, document in planned.items() if target in current}
+
+    # The API server fills in omitted fields, as it did for the live objects.
+    existing = {target: document for target, document in planned.items() if current[target]}
+    stored, rejected = queries.dry_run_replace(kubeadm.reader, kubeadm.node, existing)
+    unpatched = {name: default[name] for name in addons if default[name] != rendered[name]}
+    stored_default, _ = queries.dry_run_replace(kubeadm.reader, kubeadm.node, _with_proxies(unpatched, proxies))
+    edits: list[Edit] = []
+    changes: list[Edit] = []
+    for target in (target for target in planned if target not in rejected):
+        new = stored.get(target, planned[target])
+        edits += find_edits(target, current[target], new, stored_default.get(target, new))
+        changes += find_changes(target, current[target], new, stored_default.get(target, new))
+    found = FoundEdits(
+        _without_old_templates(edits, current), changes=tuple(changes), current=current, planned=rendered
+    )
+    return _try_patches(kubeadm, found, user_patches), rejected
 
 
-def _normalize_on_server(kubeadm: Kubeadm, manifest: Document) -> tuple[Document | None, str]:
-    """Have the API server fill in omitted fields, as it did for the live addon. If it refuses, return None and why."""
-    return queries.dry_run(kubeadm.reader, kubeadm.node, manifest, "replace")
+def _proxy_variables(pod: Document) -> list[Document]:
+    return [each for each in component_container(pod).get("env") or () if each["name"].lower().endswith("_proxy")]
 
 
-def _addon_edits(name: str, addon: Document, planned: Document, default: Document) -> list[Edit]:
-    differences = find_edits(name, addon, planned, default)
-    is_other_version = any(edit.name == "image" for edit in differences)
-    if is_other_version:  # then it also differs wherever kubeadm's template has changed
-        return [edit for edit in differences if _is_set_by_hand(edit, addon)]
-    return differences
+def _with_proxies(documents: Mapping[str, Document], proxies: Sequence[Document]) -> dict[str, Document]:
+    """Add the variables that kubeadm gives to kube-proxy, but does not print. Source: 1.34, `createKubeProxyAddon`."""
+    result = dict(documents)
+    if KUBE_PROXY in result and proxies:
+        result[KUBE_PROXY] = copy.deepcopy(result[KUBE_PROXY])
+        container = result[KUBE_PROXY]["spec"]["template"]["spec"]["containers"][0]
+        container["env"] = [*container.get("env", ()), *proxies]
+    return result
+
+
+def _without_old_templates(edits: Sequence[Edit], current: Mapping[str, Document]) -> tuple[Edit, ...]:
+    """An addon of another version also differs wherever kubeadm's template has changed. Those are not edits."""
+    other_version = {edit.target for edit in edits if edit.name == "image"}
+    if COREDNS in other_version:
+        other_version.add(objects.COREDNS_ROLE)
+    return tuple(
+        edit
+        for edit in edits
+        if edit.target not in other_version
+        or edit.is_proxy_variable
+        or not current[edit.target]
+        or is_set_by_hand(edit, current[edit.target])
+    )
 
 
 def render_with_patches(
@@ -124,14 +202,17 @@ def render_with_patches(
 ) -> tuple[dict[str, Document], list[Edit]]:
     """Have kubeadm apply patches. Return its documents, and the edits that they lack."""
     rendered = kubeadm.render(dict.fromkeys(edit.target for edit in edits), files)
-    checkable = [edit for edit in edits if edit.target != KUBELET]  # `render` leaves out the kubelet
-    return rendered, [edit for edit in checkable if not edit.is_present_in(rendered[edit.target])]
+    checkable = [edit for edit in edits if edit.target in rendered and not patches.is_put_back(edit.target)]
+    dropped = [edit for edit in checkable if not edit.is_present_in(rendered[edit.target])]
+    return rendered, dropped + [e for e in edits if patches.is_put_back(e.target) and not patches.is_repeatable(e)]
 
 
 def read_documents(reader: ClusterReader, node: str, files: NodeFiles, targets: Iterable[str]) -> dict[str, Document]:
-    """Return a node's documents, and the addons if they are among the targets."""
-    addons = queries.read_addons(reader, node) if set(targets) & set(ADDONS) else {}
-    return files.documents | {name: addon for name, addon in addons.items() if addon}
+    """Return a node's documents, and the objects if one is among the targets and they can be read."""
+    try:
+        return files.documents | (queries.read_all_objects(reader, node) if any(map(is_object, targets)) else {})
+    except FactUnreadable:
+        return files.documents
 
 
 def _render_planned_and_default(
@@ -175,25 +256,3 @@ class _PatchTester:
             self.kubeadm.render([edit.target], self.user_patches)  # raises if kubeadm also fails without the edit
             return True
         return False
-
-
-def _is_set_by_hand(edit: Edit, addon: Document) -> bool:
-    """Return whether a field manager other than kubeadm owns the edited setting."""
-    entries = (entry for entry in addon["metadata"].get("managedFields") or () if entry.get("manager") != "kubeadm")
-    return any(_owns(entry["fieldsV1"], edit.path) for entry in entries if entry.get("fieldsV1"))
-
-
-def _owns(fields: Mapping[str, Any], path: Sequence[str]) -> bool:
-    # Source: Kubernetes' documentation, "Server-Side Apply": `f:NAME` is a field, `k:{…}` an item of a list, and a
-    # field without children is owned as a whole.
-    if not path or not fields:
-        return True
-    first, *rest = path
-    if not first.startswith("["):
-        keys = [f"f:{first}"]
-    elif any(key.startswith('k:{"name":') for key in fields):
-        item_name = first[1:-1]
-        keys = [f'k:{{"name":"{item_name}"}}']
-    else:  # mounts and ports are not keyed by name, so any item may be the one
-        keys = [key for key in fields if key.startswith("k:")]
-    return any(_owns(fields[key], rest) for key in keys if key in fields)

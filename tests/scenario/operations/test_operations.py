@@ -127,7 +127,7 @@ def test_operation_that_is_killed_at_any_journal_write_is_resumed(undisturbed, n
 def test_every_kind_of_step_runs_in_some_operation(undisturbed):
     executed = {kind for name in OPERATIONS for kind in undisturbed(name).executed}
 
-    assert sorted(action_types().keys() - executed) == []
+    assert sorted(action_types().keys() - executed) == ["kubeadm.proxy_server"]  # only in journals of earlier releases
 
 
 def test_no_step_depends_on_what_its_first_probe_saw(undisturbed):

@@ -10,6 +10,7 @@ from orchestrator.errors import Paused
 from tests.fakes import openpgp
 from tests.fakes.crash import Crash, Life
 from tests.fakes.pki import DAY_S, NOW
+from tests.fakes.rollbacks import keep_copies_of_manifests
 from tests.fakes.site_edits import edit_by_hand, has_edits
 from tests.fakes.site_probes import KubeProxy, add_dns
 from tests.fakes.site_units import ELF
@@ -17,6 +18,7 @@ from tests.scenario.operations.operation import NEW, OLD, ONE, THREE, Operation,
 
 UPGRADE, TRIAL = "upgrade apply --to 1.37 --yes", "upgrade apply --trial --yes"
 KEYRING, PROXY_SERVER = "/etc/apt/keyrings/k.gpg", "https://127.0.0.1:6443"
+DROP_IN = "/usr/lib/systemd/system/kubelet.service.d/10-kubeadm.conf"
 
 
 def versions(site):
@@ -39,6 +41,22 @@ def let_the_key_expire_and_edit_kube_proxy(simulation):
 def has_a_renewed_key_and_its_edit(site):
     expiries = [parse_keys(machine.files[KEYRING])[0].expires for machine in site.machines.values()]
     return min(expiries) > NOW + 700 * DAY_S and site.machines["cp-1"].proxy_server == PROXY_SERVER
+
+
+def edit_a_unit_and_more(simulation):
+    edit_by_hand(simulation.site)
+    simulation.site.machines["cp-1"].edits.edited_units = [DROP_IN]
+
+
+def overwrite_a_kubelet_setting(simulation):
+    plane = simulation.site.machines["cp-1"]
+    plane.edits.kubelet = {"maxPods": 200}
+    keep_copies_of_manifests(plane)
+    simulation.run(f"{UPGRADE} cp-1 --accept KubeletSettings")
+
+
+def has_its_kubelet_setting_back(site):
+    return versions(site) == {(OLD, OLD)} and site.machines["cp-1"].edits.kubelet == {"maxPods": 200}
 
 
 def add_addons(simulation):
@@ -96,9 +114,7 @@ def has_a_new_worker(site):
 
 REPLACE = f"{UPGRADE} --strategy replace --create-machine create-machine --destroy-machine destroy-machine"
 OPERATIONS = {
-    "upgrade that keeps edits": Operation(
-        f"{UPGRADE} --keep-edits", has_edits, lambda s: edit_by_hand(s.site), NEW, ONE
-    ),
+    "upgrade that keeps edits": Operation(f"{UPGRADE} --keep-edits", has_edits, edit_a_unit_and_more, NEW, ONE),
     "upgrade": Operation(UPGRADE, is_upgraded, add_addons, NEW, ONE),
     "upgrade of an edited cluster": Operation(
         UPGRADE, has_a_renewed_key_and_its_edit, let_the_key_expire_and_edit_kube_proxy, NEW, ONE
@@ -117,6 +133,9 @@ OPERATIONS = {
     "trial": Operation(TRIAL, lambda site: versions(site) == {(NEW, "1.36")}, version=None, site=ONE),
     "rollback of a trial": Operation(
         "upgrade rollback --yes", lambda site: versions(site) == {(OLD, OLD)}, runs(TRIAL), None, ONE
+    ),
+    "rollback of a node": Operation(
+        "upgrade rollback cp-1 --yes", has_its_kubelet_setting_back, overwrite_a_kubelet_setting, None, ONE
     ),
     "undo of a rollback": Operation(
         "undo {run} --yes", lambda site: versions(site) == {(NEW, "1.36")}, start_a_rollback, None, ONE

@@ -19,16 +19,17 @@ from orchestrator.cluster.facts.kubeadm import SYSTEM_VERIFICATION, with_version
 from orchestrator.commands.upgrade.kubelet_check_steps import FLAGS_REFUSED, CheckKubelet
 from orchestrator.commands.upgrade.method import Steps, UpgradeMethod
 from orchestrator.commands.upgrade.options import UpgradeOptions
-from orchestrator.commands.upgrade.proxy_steps import KeepProxyServer
 from orchestrator.commands.upgrade.steps import UpgradeKubelet, UpgradeWithKubeadm
 from orchestrator.commands.upgrade.timeouts import FETCH_S, FILE_S, KUBEADM_EXTRA_S, PACKAGE_S, SNAPSHOT_S
-from orchestrator.engine.plan import PlanBuilder, Step
+from orchestrator.engine.plan import PlanBuilder, Step, StepParams
 from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import Stage, Version, minor
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.drain_rules.params import DrainParams
-from orchestrator.maintenance.edits import patches
+from orchestrator.maintenance.edits import comparison_steps, patches
+from orchestrator.maintenance.edits.put_back_steps import OverrideUnits, PutBackEdits
 from orchestrator.maintenance.edits.steps import KeptEdit, VerifyEdits, WritePatches
+from orchestrator.maintenance.edits.unplanned import Setting
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.host_updates import plan as os_updates
 from orchestrator.maintenance.host_updates.plan import HostTask
@@ -61,7 +62,10 @@ class UpgradeNode:
     is_container: bool = False
     #: Version -> the binaries and images that a host without packages gets from this machine.
     files: Mapping[Version, StageFiles.Params] = field(default_factory=dict)
-    edits: tuple[KeptEdit, ...] = ()  # the manual edits to keep; on a control plane node, also those of the addons
+    edits: tuple[KeptEdit, ...] = ()  # the manual edits to keep; on a control plane node, also those of the objects
+    edited_units: tuple[str, ...] = ()  # the packages' systemd files that were edited
+    kept_units: tuple[str, ...] = ()  # those among them to keep
+    announced: tuple[Setting, ...] | None = None  # the settings that the plan lets change; None if it could not compare
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +74,6 @@ class KubeadmSetup:
 
     nodes: Sequence[UpgradeNode]  # workers are upgraded in this order
     configuration: str = ""  # kubeadm's ClusterConfiguration, as YAML
-    proxy_server: str = ""  # kube-proxy's API server URL, if that is on loopback
     replacements: tuple[Replacement, ...] = ()  # the workers that are replaced instead of upgraded
     trial_since: float | None = None  # when the trial began
     outdated_addons: bool = False  # kube-proxy or CoreDNS is older than the control plane, as after a restore
@@ -236,11 +239,16 @@ class KubeadmMethod(UpgradeMethod):
         return steps + self.maintenance.begin_node(node.name)
 
     def install_kubeadm_once(self, node: UpgradeNode, to: Version) -> Steps:
-        """Install the new kubeadm, unless an earlier wave does."""
+        """Save the node's files and install the new kubeadm, unless an earlier wave does."""
         if node.name in self._planned.installed_on:
             return []
         self._planned.installed_on.add(node.name)
-        steps: Steps = []
+        save = comparison_steps.SaveOriginals.Params(
+            directory=self._originals(to), known_units=node.edited_units, announced=node.announced
+        )
+        steps: Steps = [self.build.step(node.name, save, FILE_S)]
+        if node.kept_units:
+            steps.append(self.build.step(node.name, OverrideUnits.Params(files=node.kept_units), FILE_S))
         if node.uses_packages:
             steps.append(self.build.step(node.name, SetPackageRepository.Params(minor=minor(to)), FILE_S))
         steps.append(
@@ -270,9 +278,22 @@ class KubeadmMethod(UpgradeMethod):
         steps.append(self.build.step(node.name, self.kubeadm_params(node, to), timeout_s))
         if node.control_plane:
             self._planned.upgrade_step_ids[node.name] = steps[-1].id
+        return steps + self._restore_and_verify(node, to)
+
+    def _restore_and_verify(self, node: UpgradeNode, to: Version) -> Steps:
+        """After kubeadm, repeat the edits that it could not keep, and check that nothing else has changed."""
+        directory = self._originals(to)
+        params: list[StepParams] = []
+        if overwritten := tuple(edit for edit in node.edits if patches.is_put_back(edit.target)):
+            params.append(PutBackEdits.Params(edits=overwritten, directory=directory))
         if node.edits:
-            steps.append(self.build.step(node.name, VerifyEdits.Params(edits=node.edits), FILE_S))
-        return steps
+            params.append(VerifyEdits.Params(edits=node.edits))
+        if node.announced is not None:
+            params.append(comparison_steps.CompareWithOriginals.Params(directory=directory, version=str(to)))
+        return [self.build.step(node.name, each, FILE_S) for each in params]
+
+    def _originals(self, to: Version) -> str:
+        return f"{comparison_steps.DIRECTORY}/{self.options.name}-{to}"
 
     def etcd_flags(self, node: UpgradeNode) -> tuple[str, ...]:
         """Return the flags that the node's etcd needs in addition to kubeadm's."""
@@ -285,7 +306,8 @@ class KubeadmMethod(UpgradeMethod):
     def _writes_patches(self, node: UpgradeNode) -> bool:
         # Patches that an earlier upgrade generated were made for its version, so they have to be written again.
         reuses_generated_patches = self.options.patches == patches.SAVED_PATCH_DIR
-        return bool(node.edits or self.etcd_flags(node)) or reuses_generated_patches
+        has_patches = any(patches.has_patch_target(edit.target) for edit in node.edits)
+        return has_patches or bool(self.etcd_flags(node)) or reuses_generated_patches
 
     def kubeadm_params(self, node: UpgradeNode, to: Version) -> UpgradeWithKubeadm.Params:
         """Return how kubeadm upgrades the node. The first control plane node gets `apply`, all others `node`."""
@@ -329,10 +351,8 @@ class KubeadmMethod(UpgradeMethod):
 
     def _wait_for_control_plane(self, node: UpgradeNode, to: Version) -> Steps:
         """Wait until the cluster has recovered from the restart of the node's static pods."""
-        name, version = node.name, str(to)
+        version = str(to)
         steps: Steps = []
-        if self.setup.proxy_server:
-            steps.append(self.build.step(name, KeepProxyServer.Params(server=self.setup.proxy_server), FILE_S))
         if self._defers_kubelets():  # otherwise, `_check_new_kubelet` has these checks before the next node starts
             checks = ("components", "api", "etcd")
             steps.append(self._gate(node, "static-pods", checks=checks, version=version, api_must_stay_up=True))

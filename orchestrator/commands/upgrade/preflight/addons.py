@@ -8,6 +8,7 @@ configuration disables it. `situation.edits` has the facts for both cases.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from orchestrator.commands.upgrade.preflight.facts import ADDON_SECTIONS, Situation
 from orchestrator.commands.upgrade.preflight.settings import EDIT_KUBEADM_CONFIG
@@ -18,7 +19,12 @@ def addons(situation: Situation) -> Iterator[Finding]:
     """Find addons that the upgrade would install, and objects that the API server rejects."""
     edits = situation.edits
     for name, reason in edits.rejected_addons.items():
-        yield _refused("AddonRefused", f"the new {name}", reason)
+        finding = _refused("AddonRefused", f"the new {name}", reason)
+        if name == "service/kube-dns" and "may not change" in reason:
+            # Source: kubeadm 1.34, `GetDNSIP`. It always uses the tenth address of the Service range.
+            remedy = "to upgrade CoreDNS yourself, add `dns: {disabled: true}` to the ClusterConfiguration:"
+            finding = replace(finding, remedy=f"{remedy}\n{EDIT_KUBEADM_CONFIG}")
+        yield finding
     # Source: kubeadm 1.33 to 1.37, `cmd/phases/upgrade/addons.go`. 1.31 skipped an addon without a ConfigMap.
     for name in edits.absent_addons:
         text = f"the cluster has no {name}, and kubeadm would install it alongside its replacement"

@@ -29,15 +29,14 @@ _CHECKS = (
 #: The checks whose errors `--accept` can override. docs/reference/checks.md describes them.
 ACCEPTABLE = (
     "AddonRefused", "AddonReturns", "CertificatesUnread", "CgroupV1", "ClockSkew", "ClusterConfiguration", "CreateJob",
-    "DataRefused", "DataUnreadable", "DiskSpace", "EditedAddons", "EditedManifests",
-    "EtcdHealth", "EtcdMemberUnknown", "EtcdPinned",
-    "EtcdQuorum", "EtcdSize", "EtcdUnknown", "EtcdV2", "EtcdVersion", "FlagsRefused",
-    "FstabDevice", "HealthCheck", "Hostname", "ImagesUnknown", "KubeadmPreflight", "KubeletConfig",
-    "LockedFeatureGates", "ManifestsNotCompared", "MountedByHand", "NoService", "NodesReady", "NotEnabled",
-    "NotPackaged", "OtherAuthority", "PackageLock", "Packaged", "ProgramUnknown", "RebootDaemonAtWork", "RemovedApis",
-    "RemovedFeatureGates", "RemovedFlags", "Repository", "ServiceDown", "SharedProgram", "ShutdownBlocked",
-    "ShutdownPlanned", "Skew", "StrayManifest", "SwapOn", "SwapReturns", "SystemVerification", "UnfinishedPackages",
-    "UnitChanged", "UnreadableObjects", "WouldNotStart",
+    "DataRefused", "DataUnreadable", "DiskSpace", "EditedAddons", "EditedManifests", "EditedUnits", "EditsNotPutBack",
+    "EtcdHealth", "EtcdMemberUnknown", "EtcdPinned", "EtcdQuorum", "EtcdSize", "EtcdUnknown", "EtcdV2", "EtcdVersion",
+    "FlagsRefused", "FstabDevice", "HealthCheck", "Hostname", "ImagesUnknown", "KubeadmPreflight", "KubeletConfig",
+    "KubeletSettings", "LockedFeatureGates", "ManifestsNotCompared", "MountedByHand", "NewAddress", "NewProxy",
+    "NoService", "NodesReady", "NotEnabled", "NotPackaged", "OtherAuthority", "PackageLock", "Packaged",
+    "ProgramUnknown", "RebootDaemonAtWork", "RemovedApis", "RemovedFeatureGates", "RemovedFlags", "Repository",
+    "ServiceDown", "SharedProgram", "ShutdownBlocked", "ShutdownPlanned", "Skew", "StrayManifest", "SwapOn",
+    "SwapReturns", "SystemVerification", "UnfinishedPackages", "UnitChanged", "UnreadableObjects", "WouldNotStart",
 )  # fmt: skip
 _OWN_CHECK_NAMES = (*ACCEPTABLE, *safeguards.ACCEPTABLE, AT_RISK)
 

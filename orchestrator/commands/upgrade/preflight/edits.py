@@ -1,11 +1,12 @@
 """Preflight checks of manual edits: which ones the upgrade keeps, which it would lose, and which it must not. Pure.
 
 A manual edit is a setting that differs from what kubeadm would write; its `target` is its component. It is keepable if
-a kubeadm patch can carry it over. `where` is a node's name, or `CLUSTER` for the addons.
+the upgrade can repeat it. `where` is a node's name, or `CLUSTER` for objects.
 """
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -15,20 +16,25 @@ from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.commands.upgrade.preflight.settings import EDIT_KUBEADM_CONFIG
+from orchestrator.maintenance.edits.objects import PROXY_CONFIG_MAP
 from orchestrator.maintenance.edits.settings import (
-    ADDONS,
-    KUBE_PROXY,
     KUBELET,
+    UNITS,
     Edit,
     as_manifest,
     describe,
+    describe_change,
     describe_edit,
+    is_object,
 )
+from orchestrator.maintenance.edits.survey import SYSTEMD_RESOLV_CONF
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.output.text import count
 
 KEEP_EDITS = "--keep-edits"
 KEEP_HINT = f"to keep them, add {KEEP_EDITS}"
+#: Such as `--advertise-address`, `--etcd-servers`, `--initial-advertise-peer-urls` and `clusterDNS`.
+_ADDRESS_SETTING = re.compile(r"(address|servers|urls|endpoint|cidr|ip-range|clusterDNS)$", re.IGNORECASE)
 _ENCRYPTION = "encryption-provider-config"
 #: Component -> the flags that say where its data is stored, or how. Source: their `--help`.
 _DATA_FLAGS = {
@@ -39,7 +45,7 @@ _DATA_FLAGS = {
 
 def manual_edits(situation: Situation) -> Iterator[Finding]:
     """List the edits that the upgrade keeps, and those that it would lose."""
-    comparisons = {**situation.edits.nodes, CLUSTER: situation.edits.addons}
+    comparisons = situation.edits.by_place
     keepable = {where: comparison.keepable for where, comparison in comparisons.items()}
     unkeepable = {where: comparison.unkeepable for where, comparison in comparisons.items()}
     for where, edits in _split_by_affected_nodes(keepable):
@@ -49,7 +55,7 @@ def manual_edits(situation: Situation) -> Iterator[Finding]:
         else:
             yield from _loss_findings(where, edits, KEEP_HINT)
     for where, edits in _split_by_affected_nodes(unkeepable):
-        yield from _loss_findings(where, edits, _unkeepable_hint(edits), ", which no patch can keep")
+        yield from _loss_findings(where, edits, _unkeepable_hint(edits), ", which cannot be kept")
 
 
 def _split_by_affected_nodes(by_node: Mapping[str, Sequence[Edit]]) -> Iterator[tuple[str, list[Edit]]]:
@@ -70,27 +76,70 @@ def _split_by_affected_nodes(by_node: Mapping[str, Sequence[Edit]]) -> Iterator[
 
 
 def _loss_findings(where: str, edits: Sequence[Edit], remedy: str, remark: str = "") -> Iterator[Finding]:
-    if settings := [describe_edit(edit) for edit in edits if edit.target == KUBELET]:
-        text = f"the upgrade will overwrite this node's own kubelet settings: {', '.join(settings)}"
-        yield Finding("KubeletSettings", Severity.WARNING, where, text, remedy)
-    if others := [edit for edit in edits if edit.target != KUBELET]:
-        check = "EditedAddons" if others[0].target in ADDONS else "EditedManifests"
-        text = f"kubeadm would overwrite {count(len(others), 'manual edit')}{remark}"
-        yield Finding(check, Severity.ERROR, where, text, remedy, "\n".join(describe(others)))
+    by_check: defaultdict[str, list[Edit]] = defaultdict(list)
+    for edit in edits:
+        by_check[_check_of(edit)].append(edit)
+    for check, group in by_check.items():
+        if check == "NewProxy":
+            text = "kubeadm would add proxy variables, from the host's environment or from the API server"
+            hint = f"to leave them out, add {KEEP_EDITS}"
+            yield Finding(check, Severity.ERROR, where, text, hint, "\n".join(describe(group, describe_change)))
+            continue
+        writer = "the new packages" if check == "EditedUnits" else "kubeadm"
+        text = f"{writer} would overwrite {count(len(group), 'manual edit')}{remark}"
+        hint = remedy
+        if any(edit.target == PROXY_CONFIG_MAP and edit.path[-1] == "server" for edit in group):
+            hint += f"\nif kubeadm's address is outdated, fix controlPlaneEndpoint:\n{EDIT_KUBEADM_CONFIG}"
+        yield Finding(check, Severity.ERROR, where, text, hint, "\n".join(describe(group)))
+
+
+def _check_of(edit: Edit) -> str:
+    if edit.is_proxy_variable and edit.value is None:
+        return "NewProxy"
+    if is_object(edit.target):
+        return "EditedAddons"
+    return {KUBELET: "KubeletSettings", UNITS: "EditedUnits"}.get(edit.target, "EditedManifests")
 
 
 def _unkeepable_hint(edits: Sequence[Edit]) -> str:
-    hints = []
     if any(edit.name == "image" for edit in edits):
-        hints.append(f"to use other images, set imageRepository or imageTag:\n{EDIT_KUBEADM_CONFIG}")
-    if any(edit.target == KUBE_PROXY for edit in edits):
-        hints.append("kubeadm before 1.37 cannot patch kube-proxy: repeat your edits after the upgrade")
-    return "\n".join(hints) or "check their spelling, or repeat them after the upgrade"
+        return f"to use other images, set imageRepository or imageTag:\n{EDIT_KUBEADM_CONFIG}"
+    return "check their spelling, or repeat them after the upgrade"
+
+
+def configuration_changes(situation: Situation) -> Iterator[Finding]:
+    """Find the settings that kubeadm's configuration or the patches would change, although nobody has edited them."""
+    for where, comparison in situation.edits.by_place.items():
+        risky = [change for change in comparison.changes if _is_new_address(change) or change.is_proxy_variable]
+        if risky:
+            text = "kubeadm's configuration would give components a new address or proxy"
+            remedy = f"if it is outdated, fix it, or your patches:\n{EDIT_KUBEADM_CONFIG}"
+            detail = "\n".join(describe(risky, describe_change))
+            yield Finding("NewAddress", Severity.ERROR, where, text, remedy, detail)
+        for line in (f"{each.target} {describe_change(each)}" for each in comparison.changes if each not in risky):
+            yield Finding("WillChange", Severity.WARNING, where, line, "")
+
+
+def _is_new_address(change: Edit) -> bool:
+    is_any_address = change.kubeadm_value in (["0.0.0.0"], ["::"])  # noqa: S104  a value of a flag
+    return bool(_ADDRESS_SETTING.search(change.path[-1])) and not is_any_address
+
+
+def missing_resolv_conf(situation: Situation) -> Iterator[Finding]:
+    """Find kubelets that would be told to read a file that their host lacks. They could start no pod."""
+    # Source: Kubernetes 1.34, `pkg/kubelet/network/dns/dns.go`, `getDNSConfig`; kubeadm#3034.
+    for node, comparison in situation.edits.nodes.items():
+        planned = situation.next_documents(node).get(KUBELET, {})
+        if planned.get("resolvConf") == SYSTEMD_RESOLV_CONF and not comparison.has_resolved_conf:
+            text = f"the kubelet would read {SYSTEMD_RESOLV_CONF}, which does not exist, so no pod could start"
+            remove = suggest.kubectl("-n kube-system edit configmap kubelet-config")
+            remedy = f"add {KEEP_EDITS}, or remove resolvConf from the ConfigMap: {remove}"
+            yield Finding("ResolvConf", Severity.FORBIDDEN, node, text, remedy)
 
 
 def not_compared(situation: Situation) -> Iterator[Finding]:
     """Find what could not be checked for edits."""
-    for where, comparison in {**situation.edits.nodes, CLUSTER: situation.edits.addons}.items():
+    for where, comparison in situation.edits.by_place.items():
         if comparison.problem:
             text = f"cannot check for manual edits, which would be lost: {comparison.problem}"
             remedy = comparison.remedy or "fix that, or look for edits yourself: `kubeadm upgrade diff`"
@@ -173,4 +222,4 @@ def _possible_kms_plugins(current: Manifest, planned: Manifest) -> Iterator[str]
 
 
 #: The checks of this module, for `all_checks`.
-CHECKS = (manual_edits, not_compared, data_settings)
+CHECKS = (manual_edits, configuration_changes, missing_resolv_conf, not_compared, data_settings)

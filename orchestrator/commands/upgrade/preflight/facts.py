@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from orchestrator.maintenance.edits.survey import FoundEdits
-from orchestrator.maintenance.findings import Finding
+from orchestrator.maintenance.findings import CLUSTER, Finding
 
 if TYPE_CHECKING:
     from orchestrator.cluster.facts.host import HostFacts
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from orchestrator.kube.model import Budget, FieldManagerUse, Node, Pod, Workload
     from orchestrator.kube.versions import UpgradePath, Version
     from orchestrator.maintenance.drain_rules.filters import Reason
-    from orchestrator.maintenance.edits.settings import Document
+    from orchestrator.maintenance.edits.settings import Document, Edit
     from orchestrator.maintenance.etcd.members import EtcdFacts, Member
     from orchestrator.maintenance.forecast.facts import NodeForecast
 
@@ -30,11 +30,17 @@ class ClusterEdits:
     """How a cluster differs from what kubeadm would write, and which of kubeadm's objects it would not accept."""
 
     nodes: Mapping[str, FoundEdits] = field(default_factory=dict)  # the nodes that are upgraded
-    addons: FoundEdits = field(default_factory=FoundEdits)
+    addons: FoundEdits = field(default_factory=FoundEdits)  # also the objects that belong to no addon
+    always_kept: tuple[Edit, ...] = ()  # the edits of objects that are kept even without `--keep-edits`
     kubelets_compared: bool = True  # false if this user may not read the cluster's kubelet configuration
     absent_addons: tuple[str, ...] = ()  # those that kubeadm would install
-    rejected_addons: Mapping[str, str] = field(default_factory=dict)  # name -> the API server's message
+    rejected_addons: Mapping[str, str] = field(default_factory=dict)  # target -> the API server's message
     rejected_job: str = ""  # the same for kubeadm's health check
+
+    @property
+    def by_place(self) -> dict[str, FoundEdits]:
+        """The comparison of each node, and that of the objects under `CLUSTER`."""
+        return {**self.nodes, CLUSTER: self.addons}
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,8 +1,8 @@
 """Work out the manifest that a static pod gets in a rollback: the older version, with the current settings. Pure.
 
-The current manifest is kept, with three changes:
+The current manifest is kept, with these changes:
 
-- It gets the older image.
+- It gets the older image, and the settings that the upgrade has overwritten.
 - It loses the flag and the environment variable with which a trial emulates the old version.
 - It gets the older kubeadm's defaults (`with_kubeadm_defaults_of`). For example, probes refer to their port by number
   before 1.34.
@@ -10,7 +10,7 @@ The current manifest is kept, with three changes:
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 import yaml
@@ -24,7 +24,8 @@ from orchestrator.maintenance.edits.older_manifests import (
     with_kubeadm_defaults_of,
     with_kubeadm_defaults_of_version,
 )
-from orchestrator.maintenance.edits.settings import component_container, normalized_pod
+from orchestrator.maintenance.edits.patches import with_settings
+from orchestrator.maintenance.edits.settings import Edit, component_container, normalized_pod
 from orchestrator.maintenance.exports.compare import compare_objects
 from orchestrator.text import without_passwords
 
@@ -39,15 +40,16 @@ class OlderManifest:
     changes: tuple[str, ...]  # how its settings differ from kubeadm's backup, one per line; () if there is no backup
 
 
-def with_current_settings(current: str, backup_text: str) -> OlderManifest:
+def with_current_settings(current: str, backup_text: str, overwritten: Sequence[Edit] = ()) -> OlderManifest:
     """Combine the current manifest with kubeadm's backup of the older one. Raise ValueError if one is not a pod.
 
-    If no setting differs, the text is exactly that of the backup.
+    `overwritten` has the old values of the settings that the upgrade itself has changed. If no setting differs,
+    the text is exactly that of the backup.
     """
     pod = _load(current)
     old = _load(backup_text)
     _end_trial(pod)
-    pod = with_kubeadm_defaults_of(pod, old)
+    pod = with_settings(overwritten, with_kubeadm_defaults_of(pod, old))
     container = component_container(pod)
     container["image"] = component_container(old)["image"]
     changes = tuple(_describe_changes(old, pod))

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
 from orchestrator import suggest
 from orchestrator.commands.upgrade.kubeadm.plan import KUBELET_PACKAGES
 from orchestrator.commands.upgrade.rollback.kubeadm_backups import RollbackTarget
+from orchestrator.commands.upgrade.rollback.original_steps import Overwritten
 from orchestrator.commands.upgrade.rollback.steps import DowngradePackages, RestoreKubeadmSettings, RollBackStaticPods
 from orchestrator.commands.upgrade.services.steps import SwitchService
 from orchestrator.commands.upgrade.steps import UpgradeWithKubeadm, is_only_control_plane
@@ -53,6 +54,7 @@ class RollbackRequest:
     ends_trial: bool = False  # only while the API is down: otherwise, a trial has its own rollback plan
     hooks: NodeHooks = NO_HOOKS
     api_address: ApiAddress | None = None
+    overwritten: Overwritten = field(default_factory=Overwritten)
 
 
 def rollback_hint(plan: Plan, history: History, err: Exception) -> str:
@@ -126,6 +128,8 @@ def _downgrade_steps(
         yield step(SetPackageRepository.Params(minor=minor(to)), FILE_S)
     # Move the API's virtual IP, if there is one, to another node until this one is healthy again.
     yield from handover.hand_over(build, node, request.api_address)
+    if request.overwritten.kubelet:
+        yield step(request.overwritten.kubelet, FILE_S)
     kubelet = DowngradePackages.Params(version=version, packages=KUBELET_PACKAGES, control_planes=control_planes)
     yield step(kubelet, PACKAGE_S, id_suffix=":kubelet")
     if manifest_backups:
@@ -151,6 +155,8 @@ def _downgrade_steps(
         rollback=True,
     )
     yield step(gate, GATE_S, id_suffix=":back")
+    if request.overwritten.objects:
+        yield step(request.overwritten.objects, FILE_S)
     yield from handover.take_back(build, node, request.api_address)
     if request.updates_kubeadm_config:
         yield step(RestoreKubeadmSettings.Params(version=version), FILE_S)

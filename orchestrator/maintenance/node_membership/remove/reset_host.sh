@@ -9,6 +9,8 @@
 socket=${1:-}
 
 kubeadm reset --force --cleanup-tmp-dir ${socket:+"--cri-socket=$socket"} || exit
+# These copies contain the same keys and kubeconfigs.
+rm -rf /etc/kubernetes/upgrade-originals
 
 has_other_networks=
 for file in /etc/cni/net.d/*; do

@@ -64,7 +64,7 @@ def test_no_accept_drops_encryption(site, run):
 def test_other_edits_can_be_dropped_on_purpose(site, run):
     site.machines["cp-1"].edits.flags["kube-apiserver"] = SERVER_FLAGS[1:]
 
-    run(f"{APPLY} --accept EditedManifests,EditedAddons")
+    run(f"{APPLY} --accept EditedManifests,EditedAddons,KubeletSettings")
 
     assert site.machines["cp-1"].edits.flags["kube-apiserver"] == ()
 
@@ -203,7 +203,7 @@ def test_data_is_checked_with_the_flags_that_the_new_server_will_have(site, run,
         asked.append(list(flags)) or "@@missing curl\n"
     )
 
-    run(f"upgrade plan --try-data {option} --accept EditedManifests,EditedAddons,RemovedFlags")
+    run(f"upgrade plan --try-data {option} --accept EditedManifests,EditedAddons,KubeletSettings,RemovedFlags")
 
     assert asked == [gates]
 

@@ -77,7 +77,8 @@ def test_two_minors_are_taken_one_after_the_other_on_every_node(root):
     world.start(world.upgrade("1.37.2", "1.38.1"))
 
     assert world.shortcomings("1.38.1") == []
-    assert set(world.machine("node-1").files) == {LIST, f"{LIST}.v1.36.bak", f"{LIST}.v1.37.bak"}
+    sources = {path for path in world.machine("node-1").files if path.startswith("/etc/apt/")}
+    assert sources == {LIST, f"{LIST}.v1.36.bak", f"{LIST}.v1.37.bak"}
     hops = ["packages.install", "kubeadm.upgrade", "kubelet.upgrade"]
     assert [step for step in world.started("node-1") if step != "packages.prefetch"] == hops * 2
 

@@ -16,6 +16,7 @@ from tests.fakes.static_pods import static_pod
 
 SERVER = "kube-apiserver"
 KEYS = "--encryption-provider-config=/etc/enc/keys.yaml"
+ENV = ("spec", "containers", f"[{SERVER}]", "env")
 AUDIT = Edit(SERVER, ("--audit-log-path",), ["/var/log/audit"])
 
 
@@ -33,7 +34,6 @@ def test_edit_is_listed_once_for_all_nodes_that_share_it():
     ("edit", "hint"),
     [
         (Edit("coredns", ("spec", "template", "spec", "containers", "[coredns]", "image"), "mine"), "imageRepository"),
-        (Edit("kube-proxy", ("spec", "minReadySeconds"), 5), "1.37"),
         (Edit("coredns", ("spec", "typo"), 5), "spelling"),
     ],
 )
@@ -41,6 +41,45 @@ def test_edit_that_no_patch_can_keep_blocks_the_upgrade_even_with_keep_edits(edi
     made = situation(edits=ClusterEdits(addons=FoundEdits((edit,), (edit,))), keeps_edits=True)
 
     assert hint in only(made, "EditedAddons").remedy
+
+
+@pytest.mark.parametrize(
+    ("change", "check"),
+    [
+        (Edit(SERVER, ("--advertise-address",), ["198.18.0.11"], ["198.18.0.13"]), "NewAddress"),
+        (Edit(SERVER, (*ENV, "[HTTPS_PROXY]"), None, {"name": "HTTPS_PROXY", "value": "http://p"}), "NewAddress"),
+        (Edit("kube-scheduler", ("--bind-address",), ["127.0.0.1"], ["0.0.0.0"]), "WillChange"),
+        (Edit(SERVER, ("--v",), None, ["2"]), "WillChange"),
+    ],
+)
+def test_change_from_kubeadms_configuration_is_shown_and_a_new_address_is_an_error(change, check):
+    made = situation(edits=ClusterEdits({"cp1": FoundEdits(changes=(change,))}), keeps_edits=True)
+
+    [finding] = found(made)
+
+    assert (finding.check, finding.severity is Severity.ERROR) == (check, check == "NewAddress")
+
+
+def test_proxy_from_the_hosts_environment_is_refused_or_left_out():
+    absent = Edit(SERVER, (*ENV, "[HTTPS_PROXY]"), None, {"name": "HTTPS_PROXY", "value": "http://me:hunter2@p"})
+    made = situation(edits=ClusterEdits({"cp1": FoundEdits((absent,))}))
+
+    assert "hunter2" not in findings_text([only(made, "NewProxy")], ())
+    assert found(replace(made, keeps_edits=True), "NewProxy") == []
+
+
+def test_kubelet_must_not_get_a_resolv_conf_that_its_host_lacks():
+    planned = {KUBELET: {"resolvConf": "/run/systemd/resolve/resolv.conf"}}
+    made = situation(edits=ClusterEdits({"w1": FoundEdits(planned=planned, has_resolved_conf=False)}))
+
+    assert only(made, "ResolvConf").severity is Severity.FORBIDDEN
+    assert found(replace(made, keeps_edits=True), "ResolvConf") == []
+
+
+def test_dns_service_at_another_address_gets_its_own_hint():
+    made = situation(edits=ClusterEdits(rejected_addons={"service/kube-dns": "spec.clusterIPs[0]: may not change"}))
+
+    assert "dns: {disabled: true}" in only(made, "AddonRefused").remedy
 
 
 def test_kubelets_cannot_keep_their_settings_without_the_clusters():
@@ -121,13 +160,13 @@ def test_encryption_has_to_be_in_the_configuration_if_kubeadm_cannot_be_asked():
     assert data_settings(ENCRYPTED, None, configuration=configured) == []
 
 
-def test_kubelets_own_settings_are_only_a_warning():
+def test_kubelets_own_settings_block_the_upgrade():
     made = situation(edits=ClusterEdits({"w1": FoundEdits((Edit(KUBELET, ("maxPods",), 250, 110),))}))
 
-    [warning] = found(made)
+    [finding] = found(made)
 
-    assert (warning.check, warning.severity, warning.where) == ("KubeletSettings", Severity.WARNING, "w1")
-    assert "maxPods: 250 (kubeadm: 110)" in warning.text
+    assert (finding.check, finding.severity, finding.where) == ("KubeletSettings", Severity.ERROR, "w1")
+    assert "maxPods: 250 (kubeadm: 110)" in finding.detail
 
 
 def test_node_that_could_not_be_compared_blocks_the_upgrade():

@@ -6,6 +6,7 @@ import yaml
 from orchestrator.cluster.facts.emulation import dump_as_kubeadm
 from orchestrator.commands.upgrade.rollback.manifests import from_current_manifest, with_current_settings
 from orchestrator.kube.versions import parse
+from orchestrator.maintenance.edits.settings import Edit
 from tests.fakes.situations import plane
 
 ETCD_3_5 = {
@@ -230,3 +231,13 @@ def test_values_that_two_flags_have_swapped_are_changes():
 
     assert "+ --audit-log-maxage=30" in older.changes
     assert older.text != copy
+
+
+def test_setting_that_the_upgrade_has_overwritten_gets_its_old_value_but_a_later_edit_stays():
+    backup = edited(captured("kube-apiserver"), lambda _, container: container["command"].append("--v=4"))
+    current = edited(captured("kube-apiserver"), lambda _, container: container["command"].append("--profiling=false"))
+
+    older = with_current_settings(current, backup, [Edit("kube-apiserver", ("--v",), ["4"])])
+
+    assert {"--v=4", "--profiling=false"} <= set(older.flags)
+    assert older.changes == ("+ --profiling=false",)

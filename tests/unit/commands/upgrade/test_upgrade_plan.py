@@ -27,10 +27,10 @@ SMALL = """\
 upgrade to v1.37.2
 0 cp: etcd.snapshot, packages.prefetch
 0 a: packages.prefetch
-1 cp: cluster.note, cluster.gate:before, packages.repository, packages.install
+1 cp: cluster.note, cluster.gate:before, kubeadm.save, packages.repository, packages.install
 2 cp: kubeadm.upgrade, cluster.gate:followed, addons.probe, kubelet.check, \
 node.cordon, node.drain, kubelet.upgrade, cluster.gate:upgraded, node.return, cluster.gate:settled, host.tidy
-2 a: packages.repository, packages.install
+2 a: kubeadm.save, packages.repository, packages.install
 3 a: cluster.note, kubeadm.upgrade, cluster.gate:api-ready, kubelet.check, \
 node.cordon, node.drain, kubelet.upgrade, cluster.gate:upgraded, node.return, \
 cluster.gate:settled, host.tidy
@@ -303,9 +303,9 @@ def test_workers_are_prepared_during_the_previous_node():
     made = PLANS["three"]
 
     _, *others = [line for line in shown(made).splitlines() if line.startswith("4 ")]
-    assert others == [f"4 {name}: packages.repository, packages.install" for name in ("a", "b")]
+    assert others == [f"4 {name}: kubeadm.save, packages.repository, packages.install" for name in ("a", "b")]
     _, before, own = [line for line in shown(made).splitlines() if " c: " in line]
-    assert before == "5 c: packages.repository, packages.install, kubeadm.upgrade"
+    assert before == "5 c: kubeadm.save, packages.repository, packages.install, kubeadm.upgrade"
     assert own.startswith("6 c: cluster.note, cluster.gate:api-ready, kubelet.check, node.cordon, node.drain, ")
     last = made.waves[4].lanes[0]
     assert (last.node, last.steps[0].action) == ("p1", "kubeadm.patches")
@@ -490,13 +490,6 @@ def test_kubeadm_ignores_system_verification_in_a_container(accept):
     made = plan(planes("cp", is_container=True), V137, accept=accept)
 
     assert [s.params.accept for s in made.steps() if s.action == "kubeadm.upgrade"] == [("SystemVerification",)]
-
-
-def test_kube_proxy_gets_its_local_api_address_back_after_kubeadm():
-    made = plan([*planes("cp"), *workers("a")], V137, proxy_server="https://127.0.0.1:6443")
-
-    steps = [(step.node, step.action) for step in made.steps() if step.action.startswith("kubeadm.")]
-    assert steps == [("cp", "kubeadm.upgrade"), ("cp", "kubeadm.proxy_server"), ("a", "kubeadm.upgrade")]
 
 
 def test_edits_are_patched_before_kubeadm_and_verified_before_the_drain():

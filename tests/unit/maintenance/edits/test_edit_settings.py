@@ -8,7 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestrator.maintenance.edits import patches
-from orchestrator.maintenance.edits.settings import KUBELET, Edit, describe_edit, find_edits
+from orchestrator.maintenance.edits.queries import HostSettings, NodeFiles
+from orchestrator.maintenance.edits.settings import KUBELET, Edit, describe_edit, differences, find_edits
+from orchestrator.maintenance.edits.survey import compare_kubelet
 
 SERVER = "kube-apiserver"
 FLAGS = ["--a=1", "--b=2", "--feature-gates=A=true,B=false"]
@@ -32,7 +34,6 @@ def edits(current, planned=None, target=SERVER):
         pod(image="registry.example:5000/api:v2@sha256:00"),
         pod(resources={}, env=[], stdin=False, workingDir=""),
         pod(*FLAGS, "--emulated-version=1.36", env=[{"name": "ORCHESTRATOR_TRIAL_SINCE", "value": "x"}]),
-        pod(env=[{"name": "HTTPS_PROXY", "value": "http://proxy"}]),
     ],
 )
 def test_other_spelling_of_the_same_settings_is_not_an_edit(spelled):
@@ -61,27 +62,39 @@ def test_etcd_never_keeps_the_flags_of_a_recovery():
     assert edits(current, target="etcd") == ["--wal-dir=/wal"]
 
 
-def test_kubelet_loses_only_what_it_has_and_the_cluster_lacks():
-    cluster = {
-        "maxPods": 110,
-        "imageMinimumGCAge": "5m0s",
-        "syncFrequency": "0s",
-        "new": 1,
-        "featureGates": {"A": True},
-    }
-    node = {
-        "maxPods": 200,
-        "imageMinimumGCAge": "5m",
-        "featureGates": {"A": True, "B": False},
-        "resolvConf": "/run/systemd/resolve/resolv.conf",
-        "containerRuntimeEndpoint": "unix:///run/crio.sock",
-    }
+RESOLVED = "/run/systemd/resolve/resolv.conf"
+CRIO = "unix:///run/crio.sock"
 
-    found = find_edits(KUBELET, node, cluster, cluster)
 
-    assert [describe_edit(edit) for edit in found] == ["maxPods: 200 (kubeadm: 110)", "featureGates.B: false"]
-    after = patches.patched_kubelet(cluster, patches.patch_files(found, {}, {}))
-    assert after == cluster | {"maxPods": 200, "featureGates": {"A": True, "B": False}}
+@pytest.mark.parametrize(
+    ("cluster", "node", "host", "listed"),
+    [
+        ({"maxPods": 110}, {"maxPods": 200}, {}, ["maxPods: 200 (kubeadm: 110)"]),
+        ({"featureGates": {"A": True}}, {"featureGates": {"A": True, "B": False}}, {}, ["featureGates.B: false"]),
+        ({"imageMinimumGCAge": "5m0s", "syncFrequency": "0s"}, {"imageMinimumGCAge": "5m"}, {}, []),
+        ({"logging": {"verbosity": 0, "options": {"text": {"infoBufferSize": "0"}}}}, {}, {}, []),
+        ({}, {"reservedSystemCPUs": "0"}, {}, ["reservedSystemCPUs: 0"]),
+        (
+            {"kubeReserved": {"cpu": "1h"}},
+            {"kubeReserved": {"cpu": "60m"}},
+            {},
+            ["kubeReserved.cpu: 60m (kubeadm: 1h)"],
+        ),
+        ({"reservedSystemCPUs": "0-7"}, {}, {}, ["reservedSystemCPUs removed"]),
+        ({"resolvConf": RESOLVED}, {}, {}, ["resolvConf removed"]),
+        ({}, {"resolvConf": RESOLVED}, {}, [f"resolvConf: {RESOLVED}"]),
+        ({}, {"resolvConf": RESOLVED}, {"uses_resolved": True}, []),
+        ({}, {"containerRuntimeEndpoint": CRIO}, {"instance_config": {"containerRuntimeEndpoint": CRIO}}, []),
+        ({}, {"containerRuntimeEndpoint": CRIO}, {}, [f"containerRuntimeEndpoint: {CRIO}"]),
+    ],
+)
+def test_kubelet_settings_are_compared_in_both_directions_and_kept(cluster, node, host, listed):
+    base = {"cgroupDriver": "systemd"}
+
+    found = compare_kubelet(NodeFiles({}, base | node), yaml.safe_dump(base | cluster), HostSettings(**host))
+
+    assert [describe_edit(edit) for edit in found.edits] == listed
+    assert differences(KUBELET, base | node, found.with_edits[KUBELET]) == []
 
 
 def test_kubelet_patches_apply_in_alphabetical_order_whatever_their_type():

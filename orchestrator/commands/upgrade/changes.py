@@ -1,0 +1,100 @@
+"""Show what an upgrade changes in the files of the nodes and in kubeadm's objects. Pure."""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Iterator, Sequence
+
+from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.maintenance.edits import objects
+from orchestrator.maintenance.edits.settings import (
+    Document,
+    Edit,
+    SettingPath,
+    leaf_settings,
+    leaves_of,
+    shown_value,
+)
+from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.text import names
+
+#: Minor version -> what its kubeadm writes differently from the one before, apart from images.
+#: Source: a comparison of `cmd/kubeadm/app/phases` in each version.
+_NEW_DEFAULTS = {
+    (1, 31): ("the probes of the scheduler and of etcd use /livez and /readyz",),
+    (1, 33): ("kubelet.conf on control plane nodes refers to the node's own API server",),
+    (1, 34): (
+        "the probes of static pods refer to their port by name",
+        "etcd's experimental flags get their new names",
+        "--container-runtime-endpoint moves from kubeadm-flags.env to the kubelet's configuration",
+    ),
+    (1, 35): ("kubeadm-flags.env loses --pod-infra-container-image",),
+    (1, 36): ("the controller manager loses the FlexVolume directory",),
+    (1, 37): ("a ClusterRoleBinding gives the API server access to the kubelets",),
+}
+
+
+def version_changes(situation: Situation) -> list[str]:
+    """Return what the new versions explain. The exact values are only known once their kubeadm is installed."""
+    if not situation.hops:
+        return []
+    lines = []
+    if any(host.control_plane for host in situation.hosts_to_upgrade):
+        components = "the control plane" if situation.skips_etcd else "the control plane, etcd, CoreDNS and kube-proxy"
+        lines.append(f"the images of {components} become those of {situation.target}")
+        if situation.renews_certificates:
+            lines.append("kubeadm renews the certificates of the control plane, also in its kubeconfigs")
+    installed = [host.installed_version for host in situation.hosts_to_upgrade if host.installed_version]
+    oldest = min(installed, default=None)
+    for hop in situation.hops:
+        if oldest is None or oldest.major_minor < hop.to.major_minor:
+            lines += _NEW_DEFAULTS.get(hop.to.major_minor, ())
+    return lines
+
+
+def version_note(situation: Situation) -> Iterator[Finding]:
+    """List the changes that come with the new version."""
+    if lines := version_changes(situation):
+        text = f"changes that come with {situation.target}"
+        yield Finding("VersionChanges", Severity.NOTE, CLUSTER, text, "", "\n".join(lines))
+
+
+def changed_settings(situation: Situation) -> dict[str, list[Edit]]:
+    """Return, by node or for `CLUSTER`, the edits that are not kept, and what kubeadm's configuration changes."""
+    changed = {}
+    for where, found in situation.edits.by_place.items():
+        kept = found.keepable if situation.keeps_edits else ()
+        changed[where] = [each for each in (*found.edits, *found.changes) if each not in kept]
+    return changed
+
+
+def unified_diff(situation: Situation) -> str:
+    """Return the changes with one setting on each line, and without secrets. Nodes with the same ones share a diff."""
+    places_by_diff: dict[tuple[str, tuple[str, ...]], list[str]] = {}
+    for where, changes in changed_settings(situation).items():
+        found = situation.edits.by_place[where]
+        for target in dict.fromkeys(change.target for change in changes):
+            hunks = _hunks(target, found.current[target], [each for each in changes if each.target == target])
+            places_by_diff.setdefault((target, hunks), []).append(where)
+    lines = [f"# {line}" for line in version_changes(situation)]
+    for (target, hunks), places in places_by_diff.items():
+        title = f"{names(places)}: {objects.reference_of(target)}"
+        lines += [f"--- {title}", f"+++ {title}, after the upgrade", *hunks]
+    return "\n".join(lines)
+
+
+def _hunks(target: str, current: Document, changes: Sequence[Edit]) -> tuple[str, ...]:
+    before = {leaf.path: _line(leaf, "***") for leaf in leaf_settings(target, current)}
+    after: dict[SettingPath, str] = dict(before)
+    for change in changes:
+        after = {path: line for path, line in after.items() if path[: len(change.path)] != change.path}
+        new_leaves = leaves_of(Edit(target, change.path, change.kubeadm_value))
+        after |= {leaf.path: _line(leaf, "*** (new value)") for leaf in new_leaves}
+    old_lines, new_lines = ([settings[path] for path in sorted(settings)] for settings in (before, after))
+    _old_name, _new_name, *hunks = [*difflib.unified_diff(old_lines, new_lines, n=1, lineterm="")] or ["", ""]
+    return tuple(hunks)
+
+
+def _line(setting: Edit, if_hidden: str) -> str:
+    value = shown_value(setting, setting.value) or if_hidden
+    return f"{setting.name}={value}" if setting.flag else f"{setting.name}: {value}"

@@ -1,0 +1,96 @@
+"""In a rollback, restore the kubelet settings, systemd files and objects that the upgrade was allowed to overwrite.
+
+Their values come from the copies that the upgrade left on the node. `manifests` does the same for the static pods.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import yaml
+
+from orchestrator.cluster.commands import run_command
+from orchestrator.cluster.facts.services import API_SERVER
+from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
+from orchestrator.engine.actions import Converge, StepContext
+from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
+from orchestrator.kube.versions import Version
+from orchestrator.maintenance.edits import comparison_steps, patches, queries
+from orchestrator.maintenance.edits.put_back_steps import OVERRIDE_UNITS, PutBackEdits
+from orchestrator.maintenance.edits.settings import KUBELET, UNITS, Edit, as_manifest, is_object, setting_in
+from orchestrator.maintenance.edits.steps import KeptEdit
+from orchestrator.shell import invocation
+from orchestrator.text import names
+
+
+class RestoreKubeletFiles(Converge):
+    """Restore settings of the kubelet, which its downgrade then restarts."""
+
+    name = "kubelet.restore_settings"
+    label = "restore kubelet settings"
+
+    class Params(StepParams, frozen=True):
+        directory: str  # of `SaveOriginals`
+        settings: tuple[KeptEdit, ...] = ()
+        units: tuple[str, ...] = ()  # the packages' systemd files that were edited
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        settings: list[str] = []  # those that lack their old value
+        units: list[str] = []  # those that have no copy in /etc
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        kubelet = queries.read_files(reader, step.node).kubelet or {}
+        copies = {unit: f"/etc/systemd/{unit.partition('/systemd/')[2]}" for unit in step.params.units}
+        return self.Facts(
+            settings=[str(setting) for setting in step.params.settings if not setting.is_in(kubelet)],
+            units=[unit for unit, copy in copies.items() if not queries.exists(reader, step.node, copy)],
+        )
+
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
+        missing = [*facts.settings, *facts.units]
+        return Needed(names(missing)) if missing else Done("as before the upgrade")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        directory = step.params.directory
+        run.guard()
+        if facts.units:
+            argv = invocation(OVERRIDE_UNITS, files=[f"{directory}/files{unit}" for unit in facts.units])
+            run_command(writer, step.node, argv, timeout_s=60.0, remedy=f"check {directory} on {step.node}")
+        if facts.settings:
+            before = comparison_steps.read(writer, step.node, directory).documents[KUBELET]
+            old_values = [setting_in(KUBELET, setting.path, before) for setting in step.params.settings]
+            current = queries.read_files(writer, step.node).kubelet or before
+            text = yaml.safe_dump(patches.patched_kubelet(current, patches.patch_files(old_values, {}, {})))
+            writer.host(step.node).write(queries.KUBELET_CONFIG, text.encode(), mode=0o644, owner="", timeout_s=60.0)
+
+
+@dataclass(frozen=True, slots=True)
+class Overwritten:
+    """The steps that restore what an upgrade has overwritten; None where it has overwritten nothing."""
+
+    kubelet: RestoreKubeletFiles.Params | None = None
+    objects: PutBackEdits.Params | None = None
+
+
+def read_overwritten(reader: ClusterReader, node: str, version: Version) -> Overwritten:
+    """Find what the node's last upgrade from this version was announced to change."""
+    for directory, state in comparison_steps.read_all(reader, node).items():
+        server = state.documents.get(API_SERVER)
+        changed = [each for each in state.announced if each.path]
+        if not server or not changed or not as_manifest(API_SERVER, server).image.endswith(f":{version}"):
+            continue
+        old: list[Edit] = [
+            setting_in(each.target, each.path, state.documents[each.target])
+            for each in changed
+            if each.target in state.documents
+        ]
+        settings = tuple(KeptEdit.of(edit) for edit in old if edit.target == KUBELET)
+        units = tuple(each.path[0] for each in changed if each.target == UNITS)
+        objects = tuple(KeptEdit.of(edit) for edit in old if is_object(edit.target) and patches.is_repeatable(edit))
+        return Overwritten(
+            RestoreKubeletFiles.Params(directory=directory, settings=settings, units=units)
+            if settings or units
+            else None,
+            PutBackEdits.Params(edits=objects, directory=directory) if objects else None,
+        )
+    return Overwritten()
