@@ -40,7 +40,7 @@ class ManualEdits:
         """The edits that a new node gets."""
         # Omit ETCD_INITIAL_CLUSTER_STATE: `kubeadm join` sets the flag, and etcd refuses to have both.
         conflicting = etcd_variable("--initial-cluster-state")
-        return tuple(edit for edit in self.comparison.keepable if edit.path != conflicting)
+        return tuple(edit for edit in self.comparison.keepable if edit.path != conflicting and not _is_of_host(edit))
 
     @property
     def warnings(self) -> tuple[str, ...]:
@@ -63,6 +63,12 @@ class ManualEdits:
             _add_cluster_state(planned["etcd"])
         edits = [replace(edit, value=readdressed(edit.value)) for edit in self.kept]
         return patch_files(edits, planned, user_patches={})
+
+
+def _is_of_host(edit: Edit) -> bool:
+    """Whether a patch would refer to list positions that depend on the host's proxies or its CA directories."""
+    is_removed_volume = edit.value is None and bool({"volumes", "volumeMounts"} & set(edit.path))
+    return edit.is_proxy_variable or is_removed_volume
 
 
 def list_edits(edits: tuple[Edit, ...]) -> str:

@@ -42,3 +42,11 @@ def test_joining_member_gets_no_variable_that_conflicts_with_kubeadms_flag():
     edit = Edit("etcd", ("spec", "containers", "[etcd]", "env", f"[{name}]"), {"name": name, "value": "existing"})
 
     assert ManualEdits(FoundEdits((edit,)), "cp-1").kept == ()
+
+
+def test_new_node_does_not_get_edits_that_depend_on_the_environment_of_the_old_one():
+    without_proxy = Edit("kube-apiserver", ("spec", "containers", "[kube-apiserver]", "env", "[HTTPS_PROXY]"), None)
+    without_volume = Edit("kube-apiserver", ("spec", "volumes", "[ca-certs]"), None)
+    flag = Edit("kube-apiserver", ("--v",), ["2"])
+
+    assert ManualEdits(FoundEdits((without_proxy, without_volume, flag)), "cp-1").kept == (flag,)
