@@ -15,7 +15,7 @@ MANIFESTS = "/etc/kubernetes/manifests"
 DROP_IN = "systemd/system/kubelet.service.d/10-kubeadm.conf"
 ANONYMOUS = ("-n", "kube-public", "rolebinding/kubeadm:bootstrap-signer-clusterinfo")
 DNS = ("-n", "kube-system", "service/kube-dns")
-PROXY = "env: [{name: HTTPS_PROXY, value: 'http://127.0.0.1:3128'}, {name: NO_PROXY, value: '*'}]"
+PROXY = "env: [{name: HTTPS_PROXY, value: 'http://127.0.0.1:3128'}, {name: NO_PROXY, value: '198.18.0.0/15'}]"
 
 
 def edit_hosts(site):
@@ -55,6 +55,11 @@ def errors(site):
     return {finding["check"] for finding in findings if finding["severity"] in ("error", "forbidden")}
 
 
+def until_only_edits_block(site, checks):
+    until("the cluster to be healthy", lambda: errors(site) <= checks)
+    assert errors(site) == checks
+
+
 def overwrite_them_and_roll_back(site, checks):
     """kube-proxy gets the dead address, which the run must notice before its first drain."""
     accept = ("--accept", ",".join(checks))
@@ -76,10 +81,10 @@ def test_every_edit_is_refused_restored_or_kept(tmp_path):
         edit_hosts(site)
         edit_objects(site)
         expected = {"EditedAddons", "EditedManifests", "EditedUnits", "KubeletSettings", "NewProxy"}
-        until("only the edits to be reported", lambda: errors(site) == expected)
+        until_only_edits_block(site, expected)
 
         overwrite_them_and_roll_back(site, expected)
-        until("the same edits to be reported", lambda: errors(site) == expected)
+        until_only_edits_block(site, expected)
 
         site.command("upgrade", "apply", "--to", NEW, "--keep-edits", "--no-try-data", "--yes", timeout_s=1800)
 
