@@ -66,6 +66,7 @@ class EditsOnHost(HostPart):
         directories: Those that patches were saved in, which may be empty.
         edited_units: The packages' systemd files that were edited, and have no copy in /etc.
         kubelet_flags: Those in kubeadm-flags.env.
+        reads_objects: Its kubectl works.
     """
 
     def __init__(self, machine):
@@ -75,6 +76,7 @@ class EditsOnHost(HostPart):
         self.rejects = lambda _: False
         self.etcd_variables, self.directories = {}, set()
         self.edited_units, self.kubelet_flags = [], []
+        self.reads_objects = True
 
     def answers(self):
         return {
@@ -168,6 +170,8 @@ class EditsOnHost(HostPart):
         return "".join(parts)
 
     def _read_objects(self, _namespace, *references):
+        if not self.reads_objects:
+            return ""
         listed = [kubeadms_addon(name, self.site.addons) for name in _ADDONS]
         listed += [each for name in _ADDONS for each in kubeadms_objects(name, self.machine.proxy_server)]
         found = {objects.target_of(each): each for each in listed} | objects.kubeadm_rbac() | self.site.edited_addons

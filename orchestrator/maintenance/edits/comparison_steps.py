@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -34,7 +34,9 @@ _STATE_FILE = "compared.json"
 _MAX_SHOWN = 20
 
 
-def read_state(reader: ClusterReader, node: str, kubeadm_version: str) -> ComparedState:
+def read_state(
+    reader: ClusterReader, node: str, kubeadm_version: str, announced: Sequence[Setting] = ()
+) -> ComparedState:
     """Read what a node has now, and what its kubeadm writes by default. A control plane node adds the objects."""
     files = queries.read_files(reader, node)
     documents = files.documents | queries.read_host_settings(reader, node).documents
@@ -42,12 +44,22 @@ def read_state(reader: ClusterReader, node: str, kubeadm_version: str) -> Compar
     if kubelet := load_yaml_mapping(reader.component_configuration("kubelet") or ""):
         defaults[KUBELET] = kubelet
     if "kube-apiserver" in files.manifests:
-        documents |= queries.read_all_objects(reader, node)
+        targets = [target for target in STATIC_PODS if target in documents]
+        if _compares_objects(announced):
+            documents |= queries.read_all_objects(reader, node)
+            targets += [target for target in ADDONS if documents[target]]
+        else:
+            documents |= survey.read_documents(reader, node, files, ADDONS)  # only for the copy
         kubeadm = survey.kubeadm_of(reader, node, kubeadm_version, files)
-        targets = [target for target in (*STATIC_PODS, *ADDONS) if documents.get(target)]
         defaults |= kubeadm.render(targets, files={}, extras=False)
     # As they will be read back: YAML has dates, which JSON lacks.
     return decoder(ComparedState).decode(json.dumps({"documents": documents, "defaults": defaults}, default=str))
+
+
+def _compares_objects(announced: Sequence[Setting]) -> bool:
+    """Return False if the plan could not compare any object, and the operator has accepted that."""
+    targets = (target for listed in objects.targets_by_namespace().values() for target in listed)
+    return not all(Setting(target) in announced for target in targets)
 
 
 def read(reader: ClusterReader, node: str, directory: str) -> ComparedState:
@@ -105,7 +117,7 @@ class SaveOriginals(Converge):
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         state = ComparedState()
         if step.params.announced is not None:
-            state = read_state(writer, step.node, str(host_facts(writer, step.node).kubeadm))
+            state = read_state(writer, step.node, str(host_facts(writer, step.node).kubeadm), step.params.announced)
             state = msgspec.structs.replace(state, announced=step.params.announced)
         files = {_STATE_FILE: msgspec.json.encode(state).decode()}
         if items := [document for target, document in state.documents.items() if is_object(target) and document]:
@@ -137,7 +149,7 @@ class CompareWithOriginals(Wait):
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         before = read(reader, step.node, step.params.directory)
         try:
-            after = read_state(reader, step.node, step.params.version)
+            after = read_state(reader, step.node, step.params.version, before.announced)
         except FactUnreadable as err:
             return self.Facts(problem=str(err))
         return self.Facts(unplanned=list(_describe(find_unplanned(before, after, before.announced))))

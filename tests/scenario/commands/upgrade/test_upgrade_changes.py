@@ -118,3 +118,13 @@ def test_rollback_restores_what_the_upgrade_was_allowed_to_overwrite(site, run):
     assert plane.edits.kubelet == {"maxPods": 200}
     assert DROP_IN.replace("/usr/lib", "/etc") in plane.files
     assert (site.edited_addons[ANONYMOUS], plane.proxy_server) == ({}, BALANCER)
+
+
+def test_objects_that_the_plan_could_not_read_do_not_stop_the_accepted_run(site, run):
+    plane = site.machines["cp-1"]
+    plane.edits.reads_objects = False
+    assert errors(run) == {"ManifestsNotCompared"}
+
+    run(f"{APPLY} --accept ManifestsNotCompared")
+
+    assert plane.running == "1.37.2"
