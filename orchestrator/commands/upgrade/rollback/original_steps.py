@@ -76,9 +76,9 @@ def read_overwritten(reader: ClusterReader, node: str, version: Version) -> Over
     """Find what the node's last upgrade from this version was announced to change."""
     for directory, state in comparison_steps.read_all(reader, node).items():
         server = state.documents.get(API_SERVER)
-        changed = [each for each in state.announced if each.path]
-        if not server or not changed or not as_manifest(API_SERVER, server).image.endswith(f":{version}"):
+        if not server or not as_manifest(API_SERVER, server).image.endswith(f":{version}"):
             continue
+        changed = [each for each in state.announced if each.path]
         old: list[Edit] = [
             setting_in(each.target, each.path, state.documents[each.target])
             for each in changed

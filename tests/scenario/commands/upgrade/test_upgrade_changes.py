@@ -128,3 +128,17 @@ def test_objects_that_the_plan_could_not_read_do_not_stop_the_accepted_run(site,
     run(f"{APPLY} --accept ManifestsNotCompared")
 
     assert plane.running == "1.37.2"
+
+
+def test_rollback_does_not_restore_the_edits_of_an_earlier_upgrade(site, run):
+    plane = site.machines["cp-1"]
+    plane.edits.kubelet = {"maxPods": 200}
+    keep_copies_of_manifests(plane)
+    run("upgrade apply cp-1 --to 1.37 --yes --accept KubeletSettings")
+    run("upgrade rollback cp-1 --yes")
+    plane.edits.kubelet = {}
+    run("upgrade apply cp-1 --to 1.37 --yes")
+
+    run("upgrade rollback cp-1 --yes")
+
+    assert plane.edits.kubelet == {}
