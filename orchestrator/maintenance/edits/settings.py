@@ -177,7 +177,7 @@ def leaves_of(setting: Edit) -> Iterator[Edit]:
     """Yield each single value within a setting."""
     for key, child in _children(setting.value).items():
         if key not in _BOOKKEEPING_KEYS:
-            yield from leaves_of(Edit(setting.target, (*setting.path, str(key)), child))
+            yield from leaves_of(Edit(setting.target, (*setting.path, key), child))
     if setting.value not in (None, {}, []) and not _children(setting.value):
         yield setting
 
@@ -318,7 +318,7 @@ def _is_divisible(target: str, value: Any) -> bool:
 
 def item_key(item: Mapping[str, Any]) -> str:
     """Return what identifies an item of a list: its mount path, its name, or else all that it contains."""
-    contents = ",".join(f"{key}={value}" for key, value in sorted(item.items()))
+    contents = ",".join(f"{key}={value}" for key, value in sorted(_children(item).items()))
     name = f"{item['namespace']}/{item.get('name')}" if item.get("namespace") else item.get("name")
     return f"[{item.get('mountPath') or name or contents}]"
 
@@ -335,7 +335,8 @@ def _children(value: Any) -> Mapping[str, Any]:
     """Return the entries of a mapping, or the items of a list by their keys. Other values have none."""
     if _is_list_of_objects(value):
         return {item_key(item): item for item in value}
-    return value if isinstance(value, dict) else {}
+    # In YAML, a key may be a number.
+    return {str(key): item for key, item in value.items()} if isinstance(value, dict) else {}
 
 
 def _value_at(settings: Document, path: SettingPath) -> Any:

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from orchestrator.maintenance.edits import patches
 from orchestrator.maintenance.edits.queries import HostSettings, NodeFiles
-from orchestrator.maintenance.edits.settings import KUBELET, Edit, describe_edit, differences, find_edits
+from orchestrator.maintenance.edits.settings import KUBELET, Edit, describe_edit, differences, find_edits, leaf_settings
 from orchestrator.maintenance.edits.survey import compare_kubelet
 
 SERVER = "kube-apiserver"
@@ -179,3 +179,14 @@ def test_http_header_values_are_not_shown():
 
     assert edits(kubelet, {"maxPods": 110}, KUBELET) == ["staticPodURLHeader.Authorization"]
     assert edits(with_header("hunter2"), with_header("x")) == ["livenessProbe.httpGet.httpHeaders[Authorization].value"]
+
+
+@pytest.mark.parametrize("text", ["1: x", "qosReserved: {1: x}", "registerWithTaints: [{1: x, key: a}]"])
+def test_key_that_is_not_a_string_is_an_edit_like_any_other(text):
+    current = {"cgroupDriver": "systemd", **yaml.safe_load(text)}
+
+    [edit] = compare_kubelet(NodeFiles({}, current), "cgroupDriver: systemd").edits
+
+    assert describe_edit(edit)
+    assert edit.is_present_in(current)
+    assert len(list(leaf_settings(KUBELET, current))) > 1
