@@ -162,9 +162,7 @@ def compare_objects(
         new = stored.get(target, planned[target])
         edits += find_edits(target, current[target], new, stored_default.get(target, new))
         changes += find_changes(target, current[target], new, stored_default.get(target, new))
-    found = FoundEdits(
-        _without_old_templates(edits, current), changes=tuple(changes), current=current, planned=rendered
-    )
+    found = FoundEdits(without_old_templates(edits, current), changes=tuple(changes), current=current, planned=rendered)
     return _try_patches(kubeadm, found, user_patches), rejected
 
 
@@ -182,9 +180,12 @@ def _with_proxies(documents: Mapping[str, Document], proxies: Sequence[Document]
     return result
 
 
-def _without_old_templates(edits: Sequence[Edit], current: Mapping[str, Document]) -> tuple[Edit, ...]:
+def without_old_templates(edits: Sequence[Edit], current: Mapping[str, Document]) -> tuple[Edit, ...]:
     """An addon of another version also differs wherever kubeadm's template has changed. Those are not edits."""
-    other_version = {edit.target for edit in edits if edit.name == "image"}
+    images = [edit for edit in edits if edit.name == "image"]
+    other_version = {edit.target for edit in images}
+    if any(edit.target == KUBE_PROXY and not is_set_by_hand(edit, current[KUBE_PROXY]) for edit in images):
+        other_version.add(COREDNS)  # kubeadm upgrades both together, but CoreDNS's image may stay the same
     if COREDNS in other_version:
         other_version.add(objects.COREDNS_ROLE)
     return tuple(

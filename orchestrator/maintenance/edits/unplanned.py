@@ -14,6 +14,7 @@ from orchestrator.maintenance.edits.older_manifests import with_kubeadm_defaults
 from orchestrator.maintenance.edits.settings import (
     ADDONS,
     COREDNS,
+    KUBE_PROXY,
     KUBECONFIGS,
     KUBELET,
     KUBELET_FLAGS,
@@ -100,7 +101,9 @@ def _is_usual_for_object(change: Edit, before: ComparedState, after: ComparedSta
     if path[:2] in (("data", "kubelet"), ("data", "config.conf")):  # each version stores the fields that it knows
         return change.value is None or change.kubeadm_value is None or not change.value
     addon = COREDNS if target == objects.COREDNS_ROLE else target
-    if addon in ADDONS and _is_older_than_kubeadm(addon, before):  # then the template that it came from is unknown
+    # CoreDNS's image may be the same in both versions, but kubeadm upgrades it together with kube-proxy.
+    is_older = addon in ADDONS and any(_is_older_than_kubeadm(each, before) for each in (addon, KUBE_PROXY))
+    if is_older and before.documents[target]:  # then the template that it came from is unknown
         return not change.is_proxy_variable and not is_set_by_hand(change, before.documents[target])
     return False
 

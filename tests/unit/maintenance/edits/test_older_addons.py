@@ -1,0 +1,31 @@
+"""Addons that are older than kubeadm, as in a trial: what its templates have changed since is not an edit."""
+
+from orchestrator.maintenance.edits import objects
+from orchestrator.maintenance.edits.settings import differences
+from orchestrator.maintenance.edits.survey import without_old_templates
+from orchestrator.maintenance.edits.unplanned import ComparedState, find_unplanned
+from tests.fakes.site_edits import kubeadms_addon
+
+OLD = {"coredns": kubeadms_addon("coredns", "1.12.0"), "kube-proxy": kubeadms_addon("kube-proxy", "1.33.4")}
+#: With `dns.imageTag` in kubeadm's configuration, only the template of CoreDNS changes.
+NEW = {"coredns": kubeadms_addon("coredns", "1.12.0"), "kube-proxy": kubeadms_addon("kube-proxy", "1.34.3")}
+NEW["coredns"]["spec"]["template"]["spec"]["containers"][0]["ports"] = [{"name": "liveness-probe"}]
+
+
+def test_coredns_with_a_pinned_tag_has_no_edits():
+    found = [each for name in OLD for each in differences(name, OLD[name], NEW[name])]
+
+    assert {each.target for each in found} == set(OLD)
+    assert without_old_templates(found, OLD) == ()
+
+
+def test_coredns_with_a_pinned_tag_does_not_stop_the_run():
+    assert find_unplanned(ComparedState(OLD, NEW), ComparedState(NEW, NEW), ()) == {}
+
+
+def test_role_that_was_deleted_after_the_plan_is_reported():
+    role = {"kind": "ClusterRole", "metadata": {"name": "system:coredns"}}
+    new = NEW | {"coredns": kubeadms_addon("coredns", "1.12.1"), objects.COREDNS_ROLE: role}
+    before = ComparedState(OLD | {objects.COREDNS_ROLE: {}}, new)
+
+    assert list(find_unplanned(before, ComparedState(new, new), ())) == [objects.COREDNS_ROLE]
