@@ -19,18 +19,25 @@ from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.text import names
 
 #: Minor version -> what its kubeadm writes differently from the one before, apart from images.
-#: Source: a comparison of `cmd/kubeadm/app/phases` in each version.
+#: Source: the output of kubeadm 1.31 to 1.34, and kubernetes#124465, #133778, #136423, #138957 and #139777.
 _NEW_DEFAULTS = {
-    (1, 31): ("the probes of the scheduler and of etcd use /livez and /readyz",),
+    (1, 31): ("etcd's probes use /livez and /readyz",),
+    (1, 32): (
+        "the scheduler's probes use /livez and /readyz",
+        "a default Corefile no longer caches the cluster's own domain",
+    ),
     (1, 33): ("kubelet.conf on control plane nodes refers to the node's own API server",),
     (1, 34): (
-        "the probes of static pods refer to their port by name",
+        "the probes of static pods and of CoreDNS refer to their ports by name",
         "etcd's experimental flags get their new names",
         "--container-runtime-endpoint moves from kubeadm-flags.env to the kubelet's configuration",
     ),
     (1, 35): ("kubeadm-flags.env loses --pod-infra-container-image",),
     (1, 36): ("the controller manager loses the FlexVolume directory",),
-    (1, 37): ("a ClusterRoleBinding gives the API server access to the kubelets",),
+    (1, 37): (
+        "a ClusterRoleBinding gives the API server access to the kubelets",
+        "kube-proxy's mode becomes iptables if it is not set",
+    ),
 }
 
 
