@@ -220,7 +220,7 @@ def dry_run(reader: ClusterReader, node: str, document: Document, *arguments: st
         return json.loads(stored), ""
     errors = [line for line in parts.text("errors").splitlines() if not line.startswith("Warning:")]
     words = [word for line in errors for word in line.split()]
-    return None, " ".join(words) or "no response"
+    return None, without_passwords(" ".join(words)) or "no response"
 
 
 @dataclass(frozen=True, slots=True)
