@@ -88,3 +88,18 @@ def test_only_the_newest_recent_log_of_a_component_with_a_manifest_is_read(tmp_p
 )
 def test_api_query_quotes_the_crash(parts, problem):
     assert parse_api(f"@@broken readyz\n connection refused\n{parts}") == (problem, None)
+
+
+@pytest.mark.parametrize(
+    ("log", "error"),
+    [
+        ("I0104 03:06:37.1 1 server.go:1] started", ""),
+        (
+            "E0104 03:06:37.1 1 a.go:1] old\nE0104 03:06:38.1 1 a.go:1] no route\nI0104 03:06:39.1 1 a.go:1] retry",
+            "no route",
+        ),
+        ('E0104 03:06:37.1 1 a.go:1] "Failed to watch" err="dial tcp: refused" type="Node"', "dial tcp: refused"),
+    ],
+)
+def test_last_error_of_a_running_component(log, error):
+    assert pod_logs.last_error(log) == error

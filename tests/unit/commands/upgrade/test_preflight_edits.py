@@ -76,6 +76,15 @@ def test_kubelet_must_not_get_a_resolv_conf_that_its_host_lacks():
     assert found(replace(made, keeps_edits=True), "ResolvConf") == []
 
 
+def test_other_address_for_kube_proxy_may_be_a_stale_endpoint():
+    server = Edit(
+        "configmap/kube-proxy", ("data", "kubeconfig.conf", "clusters", "[default]", "cluster", "server"), "a"
+    )
+    made = situation(edits=ClusterEdits(addons=FoundEdits((server,))))
+
+    assert "controlPlaneEndpoint" in only(made, "EditedAddons").remedy
+
+
 def test_dns_service_at_another_address_gets_its_own_hint():
     made = situation(edits=ClusterEdits(rejected_addons={"service/kube-dns": "spec.clusterIPs[0]: may not change"}))
 

@@ -5,11 +5,14 @@ from dataclasses import replace
 import pytest
 
 from orchestrator.commands.upgrade.rollback.kubeadm_backups import RollbackTarget
+from orchestrator.commands.upgrade.rollback.original_steps import Overwritten, RestoreKubeletFiles
 from orchestrator.commands.upgrade.rollback.plan import RollbackRequest, rollback, rollback_hint, with_upgrade_cleanup
+from orchestrator.commands.upgrade.rollback.steps import DowngradePackages
 from orchestrator.commands.upgrade.rollback.undo import undo
 from orchestrator.engine.plan import Lane, Plan, PlanBuilder, Wave
 from orchestrator.errors import ApiUnreachable, GoalNotReached, LeaseLost, Refused
 from orchestrator.kube.versions import parse
+from orchestrator.maintenance.edits.put_back_steps import PutBackEdits
 from orchestrator.maintenance.rolling.steps import TidyHost
 from tests.fakes import steps
 from tests.fakes.site_world import SiteWorld
@@ -216,3 +219,12 @@ def test_files_of_an_unfinished_upgrade_are_only_removed_from_the_node_that_is_r
     steps = list(with_upgrade_cleanup(plan(), upgrade.plan("upgrade", "upgrade")).steps())
 
     assert [(step.node, step.params.plan) for step in steps[len(own_steps) :]] == cleaned
+
+
+def test_overwritten_settings_return_before_the_kubelet_restarts_and_objects_once_the_api_is_healthy():
+    overwritten = Overwritten(RestoreKubeletFiles.Params(directory="/d"), PutBackEdits.Params(edits=(), directory="/d"))
+
+    actions = [step.action for step in plan(overwritten=overwritten).steps()]
+
+    assert actions[actions.index(RestoreKubeletFiles.name) + 1] == DowngradePackages.name
+    assert actions[actions.index(PutBackEdits.name) - 1] == "cluster.gate"

@@ -501,6 +501,16 @@ def test_edits_are_patched_before_kubeadm_and_verified_before_the_drain():
     assert params(made, "kubeadm.upgrade", "options") == [("cp", (f"--patches={SAVED_PATCH_DIR}",)), ("a", ())]
 
 
+def test_units_are_kept_before_the_packages_and_objects_are_put_back_right_after_kubeadm():
+    edits = (KeptEdit("service/kube-dns", ("spec", "type"), "0"),)
+    edited = UpgradeNode("cp", control_plane=True, edits=edits, kept_units=("kubelet.service",), announced=())
+
+    steps = shown(plan([edited, *workers("a")]))
+
+    assert "kubeadm.save, kubeadm.override_units, packages.repository" in steps
+    assert "cp: kubeadm.upgrade, kubeadm.put_back, kubeadm.edits, kubeadm.compare, cluster.gate" in steps
+
+
 OLD, NEW, MIXED = parse("1.36.3"), V137.to, None
 
 
