@@ -63,7 +63,8 @@ def until_only_edits_block(site, checks):
 def overwrite_them_and_roll_back(site, checks):
     """kube-proxy gets the dead address, which the run must notice before its first drain."""
     accept = ("--accept", ",".join(checks))
-    stopped = site.command("upgrade", "apply", "--to", NEW, *accept, "--no-try-data", "--yes", code=30, timeout_s=1200)
+    apply = ("upgrade", "apply", site.plane, "--to", NEW, "--no-try-data", "--yes")
+    stopped = site.command(*apply, *accept, code=30, timeout_s=1500)
     assert "kube-proxy" in stopped.stderr
     assert not any(cordoned for _, cordoned in site.kubelets().values())
 

@@ -38,6 +38,8 @@ class PutBackEdits(Converge):
     class Params(StepParams, frozen=True):
         edits: tuple[KeptEdit, ...]
         directory: str  # of `SaveOriginals`
+        #: Restart kube-proxy even if nothing is lost. After a restore, its pods may start with a cached ConfigMap.
+        restarts_proxy: bool = False
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         lost: list[str] = []  # the targets that lack an edit
@@ -55,7 +57,7 @@ class PutBackEdits(Converge):
         restart = recorded(history, _note_of(step), _ProxyRestart)
         if facts.problem or not history.has_started:  # in a preview, kubeadm has not run yet
             return Needed(facts.problem or edits)
-        if facts.lost or (restart and restart.is_pending):
+        if facts.lost or (restart.is_pending if restart else step.params.restarts_proxy):
             return Needed(names(facts.lost) if facts.lost else "restart kube-proxy")
         return Done(f"the objects have {edits}")
 

@@ -16,6 +16,7 @@ from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.kube.versions import Version
 from orchestrator.maintenance.edits import comparison_steps, patches, queries
+from orchestrator.maintenance.edits.objects import PROXY_CONFIG_MAP
 from orchestrator.maintenance.edits.put_back_steps import OVERRIDE_UNITS, PutBackEdits
 from orchestrator.maintenance.edits.settings import KUBELET, UNITS, Edit, as_manifest, is_object, setting_in
 from orchestrator.maintenance.edits.steps import KeptEdit
@@ -87,10 +88,12 @@ def read_overwritten(reader: ClusterReader, node: str, version: Version) -> Over
         settings = tuple(KeptEdit.of(edit) for edit in old if edit.target == KUBELET)
         units = tuple(each.path[0] for each in changed if each.target == UNITS)
         objects = tuple(KeptEdit.of(edit) for edit in old if is_object(edit.target) and patches.is_repeatable(edit))
+        has_proxy_edit = any(edit.target == PROXY_CONFIG_MAP for edit in objects)
+        put_back = PutBackEdits.Params(edits=objects, directory=directory, restarts_proxy=has_proxy_edit)
         return Overwritten(
             RestoreKubeletFiles.Params(directory=directory, settings=settings, units=units)
             if settings or units
             else None,
-            PutBackEdits.Params(edits=objects, directory=directory) if objects else None,
+            put_back if objects else None,
         )
     return Overwritten()

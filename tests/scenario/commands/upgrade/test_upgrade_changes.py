@@ -142,3 +142,15 @@ def test_rollback_does_not_restore_the_edits_of_an_earlier_upgrade(site, run):
     run("upgrade rollback cp-1 --yes")
 
     assert plane.edits.kubelet == {}
+
+
+def test_rollback_restarts_kube_proxy_even_if_its_address_is_already_back(site, run):
+    plane = site.machines["cp-1"]
+    plane.proxy_server = BALANCER
+    keep_copies_of_manifests(plane)
+    run("upgrade apply cp-1 --to 1.37 --yes --accept EditedAddons")
+    plane.proxy_server = BALANCER  # as restored data brings it back
+
+    run("upgrade rollback cp-1 --yes")
+
+    assert plane.proxy_restarts == 1
