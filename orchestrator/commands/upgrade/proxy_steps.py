@@ -10,18 +10,13 @@ from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams, recorded
+from orchestrator.maintenance.edits.put_back_steps import ProxyRestart
 from orchestrator.shell import invocation, script
 
 READ_PROXY_SERVER = define("proxy-server", script(__file__, "read_proxy_server.sh"), 30.0)
 SET_PROXY_SERVER = script(__file__, "set_proxy_server.sh")
 
 _RESTART_NOTE = "kube-proxy-restart"
-
-
-class ProxyRestart(StepFacts, frozen=True, kw_only=True):
-    """A note in the journal. The ConfigMap does not show whether the restart after its change succeeded."""
-
-    is_pending: bool = False
 
 
 class KeepProxyServer(Converge):

@@ -23,7 +23,7 @@ OVERRIDE_UNITS = script(__file__, "override_units.sh")
 _RESTART_PATH = ("spec", "template", "metadata", "annotations", RESTARTED_AT)
 
 
-class _ProxyRestart(StepFacts, frozen=True, kw_only=True):
+class ProxyRestart(StepFacts, frozen=True, kw_only=True):
     """A note in the journal. kube-proxy's ConfigMap does not show whether the restart after its change succeeded."""
 
     is_pending: bool = False
@@ -54,7 +54,7 @@ class PutBackEdits(Converge):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         edits = count(len(step.params.edits), "manual edit")
-        restart = recorded(history, _note_of(step), _ProxyRestart)
+        restart = recorded(history, _note_of(step), ProxyRestart)
         if facts.problem or not history.has_started:  # in a preview, kubeadm has not run yet
             return Needed(facts.problem or edits)
         if facts.lost or (restart.is_pending if restart else step.params.restarts_proxy):
@@ -69,13 +69,13 @@ class PutBackEdits(Converge):
         restarts_proxy = any(edit.target == objects.PROXY_CONFIG_MAP for edit in step.params.edits)
         run.guard()
         if restarts_proxy:
-            run.note(_note_of(step), _ProxyRestart(is_pending=True))
+            run.note(_note_of(step), ProxyRestart(is_pending=True))
         self._write(writer, step, edits, current)
         if restarts_proxy:  # it reads its kubeconfig only at its start
             now = f"{datetime.fromtimestamp(self.clock.wall(), UTC):%Y-%m-%dT%H:%M:%SZ}"
             restart = Edit(KUBE_PROXY, _RESTART_PATH, now)
             self._write(writer, step, [restart], queries.read_all_objects(writer, step.node))
-            run.note(_note_of(step), _ProxyRestart(is_pending=False))
+            run.note(_note_of(step), ProxyRestart(is_pending=False))
 
     def _write(
         self, writer: ClusterWriter, step: Step[Params], edits: list[Edit], current: Mapping[str, Document]
