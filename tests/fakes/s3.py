@@ -1,4 +1,4 @@
-"""An S3 server on loopback with one bucket, `b`, in memory. It also stands in for STS, SSO and the instance metadata.
+"""An S3 server on loopback with one bucket, `b`, in memory. It also imitates STS, SSO and the instance metadata.
 
 Source: the API references of Amazon S3, STS and the IAM Identity Center portal; "Instance metadata" for Amazon EC2.
 """
