@@ -14,12 +14,11 @@ from orchestrator.cluster.facts.kubeadm import load_yaml_mapping
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.errors import FactUnreadable
 from orchestrator.maintenance.edits import objects, patches, queries
-from orchestrator.maintenance.edits.field_managers import is_set_by_hand
+from orchestrator.maintenance.edits.older_addons import find_older, is_from_old_template
 from orchestrator.maintenance.edits.older_manifests import with_kubeadm_defaults_of
 from orchestrator.maintenance.edits.patches import PatchFiles
 from orchestrator.maintenance.edits.queries import HostSettings, Kubeadm, NodeFiles
 from orchestrator.maintenance.edits.settings import (
-    COREDNS,
     KUBE_PROXY,
     KUBELET,
     RUNTIME_ENDPOINT,
@@ -182,20 +181,8 @@ def _with_proxies(documents: Mapping[str, Document], proxies: Sequence[Document]
 
 def without_old_templates(edits: Sequence[Edit], current: Mapping[str, Document]) -> tuple[Edit, ...]:
     """An addon of another version also differs wherever kubeadm's template has changed. Those are not edits."""
-    images = [edit for edit in edits if edit.name == "image"]
-    other_version = {edit.target for edit in images}
-    if any(edit.target == KUBE_PROXY and not is_set_by_hand(edit, current[KUBE_PROXY]) for edit in images):
-        other_version.add(COREDNS)  # kubeadm upgrades both together, but CoreDNS's image may stay the same
-    if COREDNS in other_version:
-        other_version.add(objects.COREDNS_ROLE)
-    return tuple(
-        edit
-        for edit in edits
-        if edit.target not in other_version
-        or edit.is_proxy_variable
-        or not current[edit.target]
-        or is_set_by_hand(edit, current[edit.target])
-    )
+    older = find_older(edits, current)
+    return tuple(edit for edit in edits if not is_from_old_template(edit, older, current))
 
 
 def render_with_patches(

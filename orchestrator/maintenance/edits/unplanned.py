@@ -9,12 +9,10 @@ import msgspec
 
 from orchestrator.cluster.facts.kubeadm import STATIC_PODS
 from orchestrator.maintenance.edits import objects
-from orchestrator.maintenance.edits.field_managers import is_set_by_hand
+from orchestrator.maintenance.edits.older_addons import find_older, is_from_old_template
 from orchestrator.maintenance.edits.older_manifests import with_kubeadm_defaults_of
 from orchestrator.maintenance.edits.settings import (
     ADDONS,
-    COREDNS,
-    KUBE_PROXY,
     KUBECONFIGS,
     KUBELET,
     KUBELET_FLAGS,
@@ -25,7 +23,6 @@ from orchestrator.maintenance.edits.settings import (
     differences,
     is_managed_by_kubeadm,
     is_object,
-    setting_in,
 )
 
 #: Source: kubeadm 1.34 moves the first to the kubelet's configuration, and 1.35 removes the second (`postupgrade.go`).
@@ -100,12 +97,7 @@ def _is_usual_for_object(change: Edit, before: ComparedState, after: ComparedSta
         return _is_new_version_of_corefile(before, after)
     if path[:2] in (("data", "kubelet"), ("data", "config.conf")):  # each version stores the fields that it knows
         return change.value is None or change.kubeadm_value is None or not change.value
-    addon = COREDNS if target == objects.COREDNS_ROLE else target
-    # CoreDNS's image may be the same in both versions, but kubeadm upgrades it together with kube-proxy.
-    is_older = addon in ADDONS and any(_is_older_than_kubeadm(each, before) for each in (addon, KUBE_PROXY))
-    if is_older and before.documents[target]:  # then the template that it came from is unknown
-        return not change.is_proxy_variable and not is_set_by_hand(change, before.documents[target])
-    return False
+    return is_from_old_template(change, _older_addons(before), before.documents)
 
 
 def _is_new_version_of_corefile(before: ComparedState, after: ComparedState) -> bool:
@@ -117,9 +109,7 @@ def _is_new_version_of_corefile(before: ComparedState, after: ComparedState) -> 
     return objects.corefile_of(carried.get(objects.COREDNS_CONFIG_MAP, {})) == objects.corefile_of(old)
 
 
-def _is_older_than_kubeadm(addon: str, state: ComparedState) -> bool:
-    live, default = state.documents.get(addon), state.defaults.get(addon)
-    if not live or not default:
-        return False
-    image = ("spec", "template", "spec", "containers", f"[{addon}]", "image")
-    return not setting_in(addon, image, live).is_present_in(default)
+def _older_addons(state: ComparedState) -> set[str]:
+    addons = [addon for addon in ADDONS if state.documents.get(addon) and state.defaults.get(addon)]
+    found = [each for addon in addons for each in differences(addon, state.documents[addon], state.defaults[addon])]
+    return find_older(found, state.documents)

@@ -1,5 +1,7 @@
 """Addons that are older than kubeadm, as in a trial: what its templates have changed since is not an edit."""
 
+import copy
+
 from orchestrator.maintenance.edits import objects
 from orchestrator.maintenance.edits.settings import differences
 from orchestrator.maintenance.edits.survey import without_old_templates
@@ -29,3 +31,15 @@ def test_role_that_was_deleted_after_the_plan_is_reported():
     before = ComparedState(OLD | {objects.COREDNS_ROLE: {}}, new)
 
     assert list(find_unplanned(before, ComparedState(new, new), ())) == [objects.COREDNS_ROLE]
+
+
+def test_image_of_kube_proxy_that_was_set_by_hand_hides_no_change_of_coredns():
+    image = {"f:spec": {"f:template": {"f:spec": {"f:containers": {'k:{"name":"kube-proxy"}': {"f:image": {}}}}}}}
+    current = copy.deepcopy(OLD)
+    current["kube-proxy"]["metadata"]["managedFields"] = [{"manager": "kubectl-set", "fieldsV1": image}]
+    found = [each for name in current for each in differences(name, current[name], NEW[name])]
+
+    edits = without_old_templates(found, current)
+    unplanned = find_unplanned(ComparedState(current, NEW), ComparedState(NEW, NEW), ())
+
+    assert {edit.target for edit in edits} == set(unplanned) == {"coredns", "kube-proxy"}
