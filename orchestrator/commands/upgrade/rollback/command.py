@@ -27,7 +27,6 @@ from orchestrator.commands.upgrade.rollback.checks import (
 )
 from orchestrator.commands.upgrade.rollback.decryption import check_decryption
 from orchestrator.commands.upgrade.rollback.kubeadm_backups import RollbackTarget
-from orchestrator.commands.upgrade.rollback.original_steps import read_overwritten
 from orchestrator.commands.upgrade.rollback.plan import RollbackRequest, rollback, with_upgrade_cleanup
 from orchestrator.commands.upgrade.rollback.restore_point import (
     RestorePoint,
@@ -205,7 +204,7 @@ def _prepare_node(
         node_address=network_address(by_name[node]),
         provider=provider_of(by_name[node]),
         keep_settings=choice.keeps,
-        overwritten=read_overwritten(reader, node, to),
+        overwritten=manifests.originals.overwritten(),
         pulls_images=bool(missing_images) and not api_down,  # kubeadm can only pull them while the API is up
     )
     if request.updates_kubeadm_config and not api_down:

@@ -5,11 +5,14 @@ Their values come from the copies that the upgrade left on the node. `manifests`
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 import yaml
 
 from orchestrator.cluster.commands import run_command
+from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, STATIC_PODS
+from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext
@@ -20,6 +23,7 @@ from orchestrator.maintenance.edits.objects import PROXY_CONFIG_MAP
 from orchestrator.maintenance.edits.put_back_steps import OVERRIDE_UNITS, PutBackEdits
 from orchestrator.maintenance.edits.settings import KUBELET, UNITS, Edit, as_manifest, is_object, setting_in
 from orchestrator.maintenance.edits.steps import KeptEdit
+from orchestrator.maintenance.edits.unplanned import ComparedState
 from orchestrator.shell import invocation
 from orchestrator.text import names
 
@@ -73,14 +77,29 @@ class Overwritten:
     objects: PutBackEdits.Params | None = None
 
 
-def read_overwritten(reader: ClusterReader, node: str, version: Version) -> Overwritten:
-    """Find what the node's last upgrade from this version was announced to change."""
-    for directory, state in comparison_steps.read_all(reader, node).items():
-        server = state.documents.get(API_SERVER)
-        if not server or not as_manifest(API_SERVER, server).image.endswith(f":{version}"):
-            continue
+@dataclass(frozen=True, slots=True)
+class Originals:
+    """The copies that upgrades have left on a node, for a rollback to one version."""
+
+    version: Version  # of Kubernetes, after the rollback
+    by_directory: Mapping[str, ComparedState]  # the newest first
+
+    def overwritten_in(self, backup: Manifest) -> list[Edit]:
+        """Return the settings of kubeadm's backup of a static pod that the upgrade was announced to change."""
+        directory = self._last_saved_with(backup.name, backup.version)
+        if not directory or not backup.container:
+            return []
+        announced = self.by_directory[directory].announced
+        return [setting_in(backup.name, each.path, backup.document) for each in announced if each.target == backup.name]
+
+    def overwritten(self) -> Overwritten:
+        """Return the steps that restore everything else that the upgrade was announced to change."""
+        directory = self._last_saved_with(API_SERVER, self.version)
+        if not directory:
+            return Overwritten()
+        state = self.by_directory[directory]
         changed = [each for each in state.announced if each.path]
-        old: list[Edit] = [
+        old = [
             setting_in(each.target, each.path, state.documents[each.target])
             for each in changed
             if each.target in state.documents
@@ -89,11 +108,20 @@ def read_overwritten(reader: ClusterReader, node: str, version: Version) -> Over
         units = tuple(each.path[0] for each in changed if each.target == UNITS)
         objects = tuple(KeptEdit.of(edit) for edit in old if is_object(edit.target) and patches.is_repeatable(edit))
         has_proxy_edit = any(edit.target == PROXY_CONFIG_MAP for edit in objects)
+        kubelet = RestoreKubeletFiles.Params(directory=directory, settings=settings, units=units)
         put_back = PutBackEdits.Params(edits=objects, directory=directory, restarts_proxy=has_proxy_edit)
-        return Overwritten(
-            RestoreKubeletFiles.Params(directory=directory, settings=settings, units=units)
-            if settings or units
-            else None,
-            put_back if objects else None,
-        )
-    return Overwritten()
+        return Overwritten(kubelet if settings or units else None, put_back if objects else None)
+
+    def _last_saved_with(self, component: str, its_version: Version | None) -> str:
+        """Return the newest copy from before a component was upgraded from this version; "" if there is none.
+
+        An interrupted upgrade leaves a copy for each run, and each run may have replaced other components.
+        """
+        for directory, state in self.by_directory.items():
+            pods = [name for name in STATIC_PODS if state.documents.get(name)]
+            versions = {name: as_manifest(name, state.documents[name]).version for name in pods}
+            # The component's version is not enough, because etcd may keep it through several upgrades.
+            is_of_this_upgrade = any(versions.get(name) == self.version for name in CONTROL_PLANE)
+            if is_of_this_upgrade and component in versions and versions[component] == its_version:
+                return directory
+        return ""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from posixpath import basename
 
 from orchestrator import suggest
@@ -21,11 +21,10 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade.known_flags import unknown_settings
 from orchestrator.commands.upgrade.rollback import manifests
 from orchestrator.commands.upgrade.rollback.manifests import OlderManifest
+from orchestrator.commands.upgrade.rollback.original_steps import Originals
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import Version
 from orchestrator.maintenance.edits import comparison_steps
-from orchestrator.maintenance.edits.settings import Edit, setting_in
-from orchestrator.maintenance.edits.unplanned import ComparedState
 from orchestrator.shell import script
 
 READ_MANIFESTS = define("rollback-manifests", script(__file__, "read_manifests.sh"), 30.0)
@@ -62,7 +61,7 @@ class NodeManifests:
     current: Mapping[str, str]
     backups: Mapping[str, str]  # the manifests that kubeadm saved during the upgrade
     images: frozenset[str]  # on the host; empty if they cannot be listed
-    overwritten: Mapping[str, Sequence[Edit]] = field(default_factory=dict)  # as they were before the upgrade
+    originals: Originals
 
     def manifests_to_generate(self) -> dict[str, OlderManifest]:
         """Return old-version manifests with the current settings, where settings changed or the backup is missing.
@@ -87,9 +86,8 @@ class NodeManifests:
     def _older_manifest(self, name: str) -> OlderManifest:
         """Return a component's manifest with the older version and the current settings."""
         if name in self.backups:
-            return manifests.with_current_settings(
-                self.current[name], self.backups[name], self.overwritten.get(name, ())
-            )
+            overwritten = self.originals.overwritten_in(Manifest(name, self.backups[name]))
+            return manifests.with_current_settings(self.current[name], self.backups[name], overwritten)
         return manifests.from_current_manifest(self.current[name], self.version)
 
     def missing_images(self) -> list[str]:
@@ -111,16 +109,6 @@ def read_etcd_copy(reader: ClusterReader, node: str, *paths: str) -> Manifest:
     return Manifest("etcd", backups[0].text if backups else "")
 
 
-def _overwritten(name: str, backup: str, states: Sequence[ComparedState]) -> list[Edit]:
-    """Return the old values of the settings that were announced to change in the upgrade that made this backup."""
-    old = Manifest(name, backup)
-    for state in states:
-        saved = state.documents.get(name)
-        if saved and old.container and saved == old.document:
-            return [setting_in(name, each.path, saved) for each in state.announced if each.target == name]
-    return []
-
-
 def read_manifests(
     reader: ClusterReader, node: str, version: Version, backup_paths: Sequence[str], without_backup: Sequence[str] = ()
 ) -> NodeManifests:
@@ -133,7 +121,6 @@ def read_manifests(
     backup_texts = manifests_under("copy")
     requested = [basename(path).removesuffix(".yaml") for path in backup_paths]
     with_backup = [name for name in requested if name in backup_texts]
-    states = list(comparison_steps.read_all(reader, node).values())
     return NodeManifests(
         node,
         version,
@@ -141,7 +128,7 @@ def read_manifests(
         current=manifests_under("current"),
         backups=backup_texts,
         images=frozenset(parts.text("images").split()),
-        overwritten={name: _overwritten(name, text, states) for name, text in backup_texts.items()},
+        originals=Originals(version, comparison_steps.read_all(reader, node)),
     )
 
 

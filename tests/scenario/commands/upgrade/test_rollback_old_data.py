@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from orchestrator.commands.upgrade.rollback.decryption import check_decryption
+from orchestrator.commands.upgrade.rollback.original_steps import Originals
 from orchestrator.commands.upgrade.rollback.settings import NodeManifests, SettingsChoice
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import parse
@@ -26,7 +27,8 @@ def check(directory, **keys):
     }
     reader = FakeSite(FakeClock(), directory / "site").reader()
     app = SimpleNamespace(read_client=reader, reader=reader, machines=reader.machines, host=lambda _: hosts.local())
-    manifests = NodeManifests("cp-1", parse("1.36.3"), tuple(server), server, server, frozenset())
+    version = parse("1.36.3")
+    manifests = NodeManifests("cp-1", version, tuple(server), server, server, frozenset(), Originals(version, {}))
     warnings = []
     check_decryption(app, manifests, SettingsChoice(), warnings.append, etcd_data_copy=str(directory / "etcd"))
     return warnings
