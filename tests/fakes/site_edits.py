@@ -130,11 +130,18 @@ class EditsOnHost(HostPart):
     def rewrite_kubelet(self, arguments):
         self.kubelet = patches.patched_kubelet({}, self._patches(arguments))
 
+    def rewrite_rbac(self):
+        """The first control plane node does this, whereas the last one rewrites the addons."""
+        for target in objects.kubeadm_rbac():
+            self.site.edited_addons.pop(target, None)
+
     def rewrite_addons(self, version, arguments):
         files = self._patches(arguments)
-        self.site.edited_addons = {name: addon for name, addon in self.site.edited_addons.items() if name in _ADDONS}
-        for name, addon in self.site.edited_addons.items():
-            addon["spec"] = _patched(name, kubeadms_addon(name, version), files)["spec"]
+        for name, addon in list(self.site.edited_addons.items()):
+            if name in _ADDONS:
+                addon["spec"] = _patched(name, kubeadms_addon(name, version), files)["spec"]
+            elif name not in objects.kubeadm_rbac():
+                del self.site.edited_addons[name]
 
     def _patches(self, arguments):
         directories = [word.removeprefix("--patches=") for word in arguments if word.startswith("--patches=")]

@@ -644,6 +644,7 @@ class FakeMachine:
             self._set_proxy_server(ENDPOINT)
             self.site.rules.look()
         if mode == "apply":
+            self.edits.rewrite_rbac()
             errand.say(f'[upgrade] SUCCESS! A control plane node of your cluster was upgraded to "v{version}".')
         return 0
 

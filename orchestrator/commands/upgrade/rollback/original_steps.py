@@ -19,9 +19,9 @@ from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.kube.versions import Version
 from orchestrator.maintenance.edits import comparison_steps, patches, queries
-from orchestrator.maintenance.edits.objects import PROXY_CONFIG_MAP
+from orchestrator.maintenance.edits.objects import PROXY_CONFIG_MAP, kubeadm_rbac, with_carried_data
 from orchestrator.maintenance.edits.put_back_steps import OVERRIDE_UNITS, PutBackEdits
-from orchestrator.maintenance.edits.settings import KUBELET, UNITS, Edit, as_manifest, is_object, setting_in
+from orchestrator.maintenance.edits.settings import KUBELET, UNITS, Document, Edit, as_manifest, is_object, setting_in
 from orchestrator.maintenance.edits.steps import KeptEdit
 from orchestrator.maintenance.edits.unplanned import ComparedState
 from orchestrator.shell import invocation
@@ -106,7 +106,11 @@ class Originals:
         ]
         settings = tuple(KeptEdit.of(edit) for edit in old if edit.target == KUBELET)
         units = tuple(each.path[0] for each in changed if each.target == UNITS)
-        objects = tuple(KeptEdit.of(edit) for edit in old if is_object(edit.target) and patches.is_repeatable(edit))
+        objects = tuple(
+            KeptEdit.of(edit)
+            for edit in old
+            if is_object(edit.target) and patches.is_repeatable(edit) and not _was_saved_too_late(edit, state)
+        )
         has_proxy_edit = any(edit.target == PROXY_CONFIG_MAP for edit in objects)
         kubelet = RestoreKubeletFiles.Params(directory=directory, settings=settings, units=units)
         put_back = PutBackEdits.Params(edits=objects, directory=directory, restarts_proxy=has_proxy_edit)
@@ -125,3 +129,22 @@ class Originals:
             if is_of_this_upgrade and component in versions and versions[component] == its_version:
                 return directory
         return ""
+
+
+def _was_saved_too_late(setting: Edit, state: ComparedState) -> bool:
+    """Whether a copy has kubeadm's value instead of the edit, because an earlier node had overwritten the object.
+
+    Source: kubeadm 1.31 to 1.37: `upgrade apply` writes the RBAC objects and the kubelet's ConfigMap on the first
+    control plane node. The addons follow on the last one, so every node's copy has their edits.
+    """
+    written = with_carried_data(kubeadm_rbac(), state.documents).get(setting.target)
+    if written is None:
+        return False
+    saved = _without_api_groups(state.documents[setting.target])
+    return setting_in(setting.target, setting.path, saved).is_present_in(written)
+
+
+def _without_api_groups(document: Document) -> Document:
+    """Remove what the API server adds to a binding's subjects. Source: Kubernetes, `SetDefaults_Subject`."""
+    subjects = document.get("subjects") or ()
+    return {**document, "subjects": [{key: each[key] for key in each if key != "apiGroup"} for each in subjects]}

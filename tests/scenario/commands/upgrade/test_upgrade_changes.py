@@ -5,6 +5,7 @@ import json
 import pytest
 
 from orchestrator.maintenance.edits.comparison_steps import DIRECTORY
+from orchestrator.maintenance.edits.objects import kubeadm_rbac
 from tests.fakes.rollbacks import keep_copies_of_manifests
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.fakes.site_edits import kubeadms_objects
@@ -154,3 +155,21 @@ def test_rollback_restarts_kube_proxy_even_if_its_address_is_already_back(site, 
     run("upgrade rollback cp-1 --yes")
 
     assert plane.proxy_restarts == 1
+
+
+def test_rollback_of_a_later_node_keeps_the_rbac_edit_that_an_earlier_one_has_restored(tmp_path, monkeypatch):
+    site = kubeadm_cluster(planes=3, workers=1)
+    run = Simulation(site, tmp_path / "home", monkeypatch)
+    subjects = [{"kind": "Group", "name": "system:authenticated"}]
+    site.edited_addons[ANONYMOUS] = kubeadm_rbac()[ANONYMOUS] | {"subjects": subjects}
+    for plane in site.planes():
+        keep_copies_of_manifests(plane)
+    run("upgrade apply cp-1 cp-2 cp-3 --to 1.37 --yes --accept EditedAddons")
+    assert ANONYMOUS not in site.edited_addons
+
+    has_edit = []
+    for plane in ("cp-1", "cp-2", "cp-3"):
+        run(f"upgrade rollback {plane} --yes")
+        has_edit.append(site.edited_addons.get(ANONYMOUS, {}).get("subjects") == subjects)
+
+    assert has_edit == [False, True, True]  # kubeadm overwrote it on cp-2, which was upgraded first

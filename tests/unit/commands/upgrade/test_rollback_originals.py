@@ -7,6 +7,8 @@ import pytest
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.commands.upgrade.rollback.original_steps import Originals, Overwritten
 from orchestrator.kube.versions import parse
+from orchestrator.maintenance.edits.objects import KUBELET_CONFIG_MAP
+from orchestrator.maintenance.edits.settings import differences
 from orchestrator.maintenance.edits.unplanned import ComparedState, Setting
 
 SERVER, SCHEDULER = "kube-apiserver", "kube-scheduler"
@@ -56,3 +58,32 @@ def test_damaged_backup_has_no_settings_to_restore():
     originals = Originals(parse(OLD), {"/1": saved("--first", etcd="latest")})
 
     assert originals.overwritten_in(Manifest("etcd", "{")) == []
+
+
+RBAC = {"apiGroup": "rbac.authorization.k8s.io"}
+BINDING = {
+    "kind": "ClusterRoleBinding",
+    "metadata": {"name": "kubeadm:node-autoapprove-certificate-rotation"},
+    "subjects": [RBAC | {"kind": "Group", "name": "system:nodes"}],
+}
+CONFIG_MAP = {"kind": "ConfigMap", "metadata": {"name": "kubelet-config"}, "data": {"kubelet": "maxPods: 110"}}
+
+
+@pytest.mark.parametrize(
+    ("target", "kubeadms", "edit"),
+    [
+        (f"clusterrolebinding/{BINDING['metadata']['name']}", BINDING, {"subjects": [RBAC | {"name": "ops"}]}),
+        (f"clusterrolebinding/{BINDING['metadata']['name']}", BINDING, {"subjects": []}),
+        (KUBELET_CONFIG_MAP, CONFIG_MAP, {"metadata": {"labels": {"team": "ops"}}}),
+    ],
+)
+def test_object_is_only_restored_from_a_copy_that_has_its_edit(target, kubeadms, edit):
+    announced = tuple(Setting(target, each.path) for each in differences(target, kubeadms | edit, kubeadms))
+
+    first_node, later_node = (
+        Originals(parse(OLD), {"/1": ComparedState({SERVER: pod(SERVER, OLD), target: document}, announced=announced)})
+        for document in (kubeadms | edit, kubeadms)
+    )
+
+    assert len(first_node.overwritten().objects.edits) == len(announced)
+    assert later_node.overwritten().objects is None
