@@ -11,7 +11,7 @@ from email.message import Message
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qsl, unquote, urlsplit
 
-MODIFIED = "Fri, 01 Jan 2027 00:00:00 GMT"
+MODIFIED, MODIFIED_ISO = "Fri, 01 Jan 2027 00:00:00 GMT", "2027-01-01T00:00:00Z"
 #: The credentials that it issues expire then.
 EXPIRY, EXPIRY_MS = "2100-01-01T00:00:00Z", 4_102_444_800_000
 
@@ -59,7 +59,10 @@ class FakeS3(ThreadingHTTPServer):
         if tls:
             self.socket = tls.wrap_socket(self.socket, server_side=True)
         self.url = f"{'https' if tls else 'http'}://127.0.0.1:{self.server_port}"
+        self.destination = f"s3://b?endpoint={self.url}&region=us-east-1"
         self.objects, self._parts = {}, {}
+        self.archived = set()  # the keys that are listed, but cannot be read
+        self.locked = set()  # the keys that cannot be replaced or deleted
         self.requests = []  # to the bucket
         self.logins = []  # all other requests
         self.refuse = lambda _request: None  # returns a response instead of the usual one
@@ -80,30 +83,44 @@ class FakeS3(ThreadingHTTPServer):
     def _bucket(self, request):
         key = request.path.removeprefix("/b").lstrip("/")
         if "list-type" in request.query:
-            entries = "".join(
-                f"<Contents><Key>{name}</Key><Size>{len(content)}</Size><LastModified>{EXPIRY}</LastModified></Contents>"
-                for name, content in self.objects.items()
-            )
-            return Response(body=f"<ListBucketResult>{entries}</ListBucketResult>")
+            return self._list(request.query.get("prefix", ""))
         if request.method in ("GET", "HEAD"):
-            return self._read(key, request.headers.get("Range"))
+            return self._read(key, request)
+        if key in self.locked:
+            return error(403, "AccessDenied")
         if request.method == "POST":
             return self._start_or_complete(key, request)
         if "partNumber" in request.query:
             self._parts[int(request.query["partNumber"])] = request.body
         elif request.method == "PUT":
-            self.objects[key] = request.body
+            self._store(key, request.body)
         elif "uploadId" not in request.query:
             self.objects.pop(key, None)
         return Response()
 
-    def _read(self, key, wanted):
+    def _list(self, prefix):
+        modified = f"<LastModified>{MODIFIED_ISO}</LastModified>"
+        entries = "".join(
+            f"<Contents><Key>{key}</Key><Size>{len(content)}</Size>{modified}</Contents>"
+            for key, content in sorted(self.objects.items())
+            if key.startswith(prefix)
+        )
+        return Response(body=f"<ListBucketResult>{entries}</ListBucketResult>")
+
+    def _store(self, key, content):
+        self.objects[key] = content
+        self.archived.discard(key)
+
+    def _read(self, key, request):
         if key not in self.objects:
             return error(404, "NoSuchKey")
-        content = self.objects[key]
+        if key in self.archived and request.method == "GET":
+            return error(403, "InvalidObjectState")
+        content, wanted = self.objects[key], request.headers.get("Range")
         if not wanted:
             return Response(body=content)
         first, last = map(int, wanted.removeprefix("bytes=").split("-"))
+        last = min(last, len(content) - 1)
         return Response(206, content[first : last + 1], {"Content-Range": f"bytes {first}-{last}/{len(content)}"})
 
     def _start_or_complete(self, key, request):
@@ -112,7 +129,7 @@ class FakeS3(ThreadingHTTPServer):
             return Response(
                 body="<InitiateMultipartUploadResult><UploadId>1</UploadId></InitiateMultipartUploadResult>"
             )
-        self.objects[key] = b"".join(part for _, part in sorted(self._parts.items()))
+        self._store(key, b"".join(part for _, part in sorted(self._parts.items())))
         return Response(body='<CompleteMultipartUploadResult><ETag>"1"</ETag></CompleteMultipartUploadResult>')
 
 

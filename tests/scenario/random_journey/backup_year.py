@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.fakes.bucket import Bucket
+from tests.fakes.s3 import FakeS3, error
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 
 HOUR_S = 3600
@@ -22,14 +22,14 @@ POLICIES = ("last=1", "last=2", "daily=3,weekly=2", "max-age=10d", "last=3,max-s
 @contextmanager
 def backup_year_of(seed, home):
     """Yield the year of a seed. An error gets a note with the steps and the last screen."""
-    with pytest.MonkeyPatch.context() as environment, Bucket() as bucket:
+    with pytest.MonkeyPatch.context() as environment, FakeS3() as bucket:
         environment.setenv("AWS_ACCESS_KEY_ID", "key")
         environment.setenv("AWS_SECRET_ACCESS_KEY", "secret")
         year = BackupYear(home, bucket, environment, random.Random(seed))
         try:
             yield year
-        except Exception as error:
-            error.add_note("\n".join([year.screen, f"The steps of seed {seed}:", *year.steps]))
+        except Exception as err:
+            err.add_note("\n".join([year.screen, f"The steps of seed {seed}:", *year.steps]))
             raise
 
 
@@ -47,6 +47,8 @@ class Copy:
 class BackupYear:
     def __init__(self, home, bucket, environment, rng):
         self.bucket, self.rng, self._environment = bucket, rng, environment
+        self.is_bucket_denied = False  # as after a key has expired
+        bucket.refuse = lambda _request: self.is_bucket_denied and error(403, "AccessDenied")
         self.disk, self.metrics = home / "disk", home / "etcd.prom"
         self.disk.mkdir()
         self.clusters = {}
@@ -92,7 +94,7 @@ class BackupYear:
         return not is_archived and copy not in self.flipped and copy.name not in self.failed_drills
 
     def is_usable(self, copy):
-        return self.is_good(copy) and not (copy.place == "bucket" and self.bucket.denies_access)
+        return self.is_good(copy) and not (copy.place == "bucket" and self.is_bucket_denied)
 
     def run(self, cluster, line, flag="--from"):
         """Run a command on both destinations. No command may cost a cluster its last good copy at one of them."""
@@ -102,7 +104,7 @@ class BackupYear:
         before = {name: self.copies(name) for name in self.clusters}
         started_at = self.now()
 
-        output = simulation.run(*line.split(), flag, self.disk, flag, self.bucket.url, code=None)
+        output = simulation.run(*line.split(), flag, self.disk, flag, self.bucket.destination, code=None)
 
         self.steps.append(f"{cluster} $ orchestrator {line}  # exit code {output.code}")
         self.screen = output.err + output.out
@@ -148,7 +150,7 @@ class BackupYear:
         line = f"etcd backup -q --scheduled --drill --keep {self.policy} --metrics-file {self.metrics}"
         code = self.run(cluster, line, "--to").code
 
-        must_fail = bool(host.faults) or self.bucket.denies_access
+        must_fail = bool(host.faults) or self.is_bucket_denied
         may_fail = must_fail or self.bucket.locked or self.bucket.archived
         assert may_fail if code else not must_fail, f"the backup exited with {code}"
         assert self._series(but=cluster) == others, "the backup has changed the other cluster's metrics"
@@ -231,12 +233,12 @@ class BackupYear:
 
     def lose_the_bucket_for_days(self, cluster):
         self.steps.append("  the bucket denies access")
-        self.bucket.denies_access = True
+        self.is_bucket_denied = True
         for _ in range(3):
             self.back_up(cluster)
             self.rng.choice((self.monitor, self.restore, self.prune))(cluster)
             self.pass_hours(20)
-        self.bucket.denies_access = False
+        self.is_bucket_denied = False
         self.steps.append("  the bucket is back")
         self.monitor(cluster)
 

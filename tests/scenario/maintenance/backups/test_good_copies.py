@@ -14,9 +14,9 @@ from orchestrator.engine.events import NullSink
 from orchestrator.maintenance.backup_store import catalogue
 from orchestrator.maintenance.backups.max_age import check_age
 from orchestrator.maintenance.backups.repository import Repository
-from tests.fakes.bucket import Bucket
 from tests.fakes.crash import Life
 from tests.fakes.metrics_file import read_backups
+from tests.fakes.s3 import FakeS3
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 
 pytestmark = pytest.mark.slow
@@ -349,7 +349,7 @@ def full_disk():
 def bucket(monkeypatch):
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "key")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
-    with Bucket() as bucket:
+    with FakeS3() as bucket:
         yield bucket
 
 
@@ -366,26 +366,26 @@ def test_directory_on_a_full_disk_can_be_checked_and_pruned(cluster):
 
 def test_bucket_cannot_be_checked_or_pruned_without_room_for_a_download(cluster, bucket):
     for _ in range(2):
-        back_up(cluster, f"--to {bucket.url}")
+        back_up(cluster, f"--to {bucket.destination}")
     before = set(bucket.objects)
 
     with full_disk():
-        checked = cluster.run(f"etcd list --from {bucket.url} --max-age 12h", code=FAILED)
-        cluster.run(f"etcd prune --from {bucket.url} --keep last=1", code=FAILED)
+        checked = cluster.run(f"etcd list --from {bucket.destination} --max-age 12h", code=FAILED)
+        cluster.run(f"etcd prune --from {bucket.destination} --keep last=1", code=FAILED)
 
     assert "--no-download" in checked.err
     assert set(bucket.objects) == before
-    cluster.run(f"etcd list --from {bucket.url} --max-age 12h")
+    cluster.run(f"etcd list --from {bucket.destination} --max-age 12h")
 
 
 def test_prune_keeps_the_newest_snapshot_if_it_cannot_read_it(cluster, bucket):
     for _ in range(3):
-        back_up(cluster, f"--to {bucket.url}")
+        back_up(cluster, f"--to {bucket.destination}")
     _oldest, *newer = sorted(file for file in bucket.objects if file.endswith(".zst"))
     bucket.archived.add(newer[-1])
     cluster.site.pass_days(30)
 
-    cluster.run(f"etcd prune --from {bucket.url} --keep max-age=10d")
+    cluster.run(f"etcd prune --from {bucket.destination} --keep max-age=10d")
 
     assert sorted(file for file in bucket.objects if file.endswith(".zst")) == newer
 
