@@ -38,14 +38,18 @@ ADDON_OBJECTS = {
     ),
 }
 _WORKLOADS = {COREDNS: "deployment/coredns", KUBE_PROXY: "daemonset/kube-proxy"}
-#: kubeadm replaces a Corefile that looks like the default of CoreDNS 1.7 to 1.10, whatever its domain and its upstream
-#: server are. It keeps any other. Source: coredns/corefile-migration 1.0.26, `Default` and `versions.go`.
-_DEFAULT_COREFILE = (
-    r"\.:53 \{", "errors", r"health \{", "lameduck 5s", "ready", r"kubernetes .* \{", "pods insecure",
-    r"fallthrough in-addr\.arpa ip6\.arpa", "ttl 30", "prometheus :9153", r"forward \. \S+( \{)?",
-    "max_concurrent 1000", "cache 30", "loop", "reload", "loadbalance", r"\}",
+#: kubeadm replaces a Corefile that has exactly the lines of an older default, whatever its domain and upstream server
+#: are. It keeps any other. Source: coredns/corefile-migration 1.0.26 to 1.0.34, `Default` and `versions.go`.
+_COMMON_LINES = (
+    ".:53", "errors", "health", "ready", "kubernetes *", "pods insecure", "fallthrough in-addr.arpa ip6.arpa", "ttl 30",
+    "prometheus :9153", "forward . *", "cache 30", "loop", "reload", "loadbalance",
 )  # fmt: skip
-_REQUIRED_IN_DEFAULT = {"errors", "health", "ready", "kubernetes", "prometheus", "forward", "cache", "loop", "reload"}
+_DEFAULT_COREFILES = (
+    sorted(_COMMON_LINES),  # CoreDNS 1.6.2
+    sorted([*_COMMON_LINES, "lameduck 5s"]),  # 1.6.5
+    sorted([*_COMMON_LINES, "lameduck 5s", "max_concurrent 1000"]),  # 1.7.0
+)
+_DOMAINS_OR_UPSTREAM = re.compile(r"(?<=^kubernetes ).+|(?<=^forward \. )\S+$")
 
 
 @cache
@@ -102,15 +106,15 @@ def corefile_of(config_map: Document) -> str:
 
 
 def is_default_corefile(corefile: str) -> bool:
-    lines = _lines(corefile)
-    has_only_defaults = all(any(re.fullmatch(pattern, line) for pattern in _DEFAULT_COREFILE) for line in lines)
-    return has_only_defaults and {line.split()[0] for line in lines} >= _REQUIRED_IN_DEFAULT
+    return sorted(_DOMAINS_OR_UPSTREAM.sub("*", line) for line in _lines(corefile)) in _DEFAULT_COREFILES
 
 
 def _lines(corefile: str) -> list[str]:
-    return [" ".join(words) for line in corefile.splitlines() if (words := line.partition("#")[0].split())]
+    """Return the lines without comments and braces."""
+    lines = (line.partition("#")[0].split() for line in corefile.splitlines())
+    return [text for words in lines if (text := " ".join(word for word in words if word not in ("{", "}")))]
 
 
 def _arguments(corefile: str) -> set[str]:
     """Return the lines with the domains and the upstream server."""
-    return {line.removesuffix(" {") for line in _lines(corefile) if line.startswith(("kubernetes ", "forward "))}
+    return {line for line in _lines(corefile) if line.startswith(("kubernetes ", "forward "))}
