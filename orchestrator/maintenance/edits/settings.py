@@ -78,6 +78,8 @@ _FALSE_BY_DEFAULT = {"readOnly", "hostNetwork", "hostPID", "hostIPC", "stdin", "
 _LABELS = {"labels", "annotations", "nodeSelector", "matchLabels"}
 _UNORDERED_FLAGS = {"--feature-gates", "--runtime-config", "--enable-admission-plugins", "--disable-admission-plugins"}
 _TAG_AND_DIGEST = re.compile(r"(:[^:/@]+)?(@.*)?$")
+#: In the key of a list item that has no name, such as a term of an affinity. It would fill several lines.
+_NESTED_MAPPING = re.compile(r"(?<==)\[?\{.*?}]?(?=,\w+=|]$)")
 _FREE_TEXT_KEYS = {"env", "command", "args", "annotations", "httpHeaders", "staticPodURLHeader", "users"}
 _SECRET_FLAG = re.compile(r"(password|secret|token)$")
 _MAX_VALUE_LENGTH = 200
@@ -124,7 +126,8 @@ def setting_name(target: str, path: SettingPath) -> str:
     is_inside_own_container = len(keys) > 2 and keys[:2] == ["containers", f"[{target}]"]
     if is_inside_own_container:
         keys = keys[2:]
-    return "".join(key if _is_item_key(key) else f".{key}" for key in keys).removeprefix(".")
+    parts = (_NESTED_MAPPING.sub("…", key) if _is_item_key(key) else f".{key}" for key in keys)
+    return "".join(parts).removeprefix(".")
 
 
 def setting_in(target: str, path: SettingPath, document: Document) -> Edit:

@@ -190,3 +190,11 @@ def test_key_that_is_not_a_string_is_an_edit_like_any_other(text):
     assert describe_edit(edit)
     assert edit.is_present_in(current)
     assert len(list(leaf_settings(KUBELET, current))) > 1
+
+
+def test_list_item_without_a_name_is_shown_without_its_nested_settings():
+    term = {"labelSelector": {"matchLabels": {"k8s-app": "kube-dns"}}, "topologyKey": "zone"}
+    current = pod()
+    current["spec"]["topologySpreadConstraints"] = [term]
+
+    assert edits(current) == ["topologySpreadConstraints[labelSelector=…,topologyKey=zone]"]
