@@ -6,6 +6,7 @@ import difflib
 from collections.abc import Iterator, Sequence
 
 from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.kube.versions import Version
 from orchestrator.maintenance.edits import objects
 from orchestrator.maintenance.edits.settings import (
     Document,
@@ -19,7 +20,7 @@ from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.text import names
 
 #: Minor version -> what its kubeadm writes differently from the one before, apart from images.
-#: Source: the output of kubeadm 1.31 to 1.34, and kubernetes#124465, #133778, #136423, #138957 and #139777.
+#: Source: the output of kubeadm 1.31 to 1.34, and kubernetes#124465, #133778, #136423 and #139777.
 _NEW_DEFAULTS = {
     (1, 31): ("etcd's probes use /livez and /readyz",),
     (1, 32): (
@@ -34,11 +35,11 @@ _NEW_DEFAULTS = {
     ),
     (1, 35): ("kubeadm-flags.env loses --pod-infra-container-image",),
     (1, 36): ("the controller manager loses the FlexVolume directory",),
-    (1, 37): (
-        "a ClusterRoleBinding gives the API server access to the kubelets",
-        "kube-proxy's mode becomes iptables if it is not set",
-    ),
+    (1, 37): ("kube-proxy's mode becomes iptables if it is not set",),
 }
+#: Minor version -> its first patch whose kubeadm creates the binding `kubeadm:apiserver-kubelet-client`. Later minor
+#: versions always do. Source: kubernetes#138957, and its cherry picks #138958, #138959, #138960 and #138964.
+_FIRST_PATCH_WITH_BINDING = {(1, 33): 12, (1, 34): 8, (1, 35): 5, (1, 36): 1}
 
 
 def version_changes(situation: Situation) -> list[str]:
@@ -56,7 +57,16 @@ def version_changes(situation: Situation) -> list[str]:
     for hop in situation.hops:
         if oldest is None or oldest.major_minor < hop.to.major_minor:
             lines += _NEW_DEFAULTS.get(hop.to.major_minor, ())
+    had_binding = oldest is not None and _creates_kubelet_client_binding(oldest)
+    if not had_binding and any(_creates_kubelet_client_binding(hop.to) for hop in situation.hops):
+        lines.append("a ClusterRoleBinding gives the API server access to the kubelets")
     return lines
+
+
+def _creates_kubelet_client_binding(version: Version) -> bool:
+    if version.major_minor in _FIRST_PATCH_WITH_BINDING:
+        return version.patch >= _FIRST_PATCH_WITH_BINDING[version.major_minor]
+    return version.major_minor > max(_FIRST_PATCH_WITH_BINDING)
 
 
 def version_note(situation: Situation) -> Iterator[Finding]:
