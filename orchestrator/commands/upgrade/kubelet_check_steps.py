@@ -19,6 +19,7 @@ from orchestrator.maintenance.packages.steps import host_facts, target_version
 
 #: With this name, `--accept` turns a rejection into a warning.
 FLAGS_REFUSED = "FlagsRefused"
+_SUBJECT = "kubelet settings"
 
 
 def kubelet_check(source: BinarySource) -> Query:
@@ -40,7 +41,7 @@ class CheckKubelet(Wait):
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         rejections: tuple[str, ...] = ()  # the kubelet's errors, each with the setting's file if that is known
-        why_unchecked: str = ""
+        unchecked: dict[str, str] = {}  # what -> why; the run's last lines list them
 
     def describe(self, step: Step[Any]) -> str:
         return f"check that kubelet {step.params.version} accepts the node's flags and configuration"
@@ -51,11 +52,12 @@ class CheckKubelet(Wait):
         try:
             answer = reader.ask(step.node, query, minor(version), packages.pattern(version), str(version))
         except (CommandFailed, CommandTimedOut) as err:
-            return self.Facts(why_unchecked=str(err))
+            return self.Facts(unchecked={_SUBJECT: str(err)})
         settings = parse_flag_check(answer)
+        why_unchecked = "; ".join(each.message for each in settings if each.kind == RefusalKind.UNCHECKED)
         return self.Facts(
             rejections=tuple(_quote(each) for each in settings if each.kind != RefusalKind.UNCHECKED),
-            why_unchecked="; ".join(each.message for each in settings if each.kind == RefusalKind.UNCHECKED),
+            unchecked={_SUBJECT: why_unchecked} if why_unchecked else {},
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -70,8 +72,8 @@ class CheckKubelet(Wait):
                 f"fix the setting on {step.node}, then resume the run\n"
                 f"if it is in the kubelet's configuration file, also fix it for the other nodes: {EDIT_KUBELET_CONFIG}",
             )
-        if facts.why_unchecked:
-            return Done("not checked", warning=f"the settings of {kubelet} were not checked: {facts.why_unchecked}")
+        if why := facts.unchecked.get(_SUBJECT):
+            return Done("not checked", warning=f"the settings of {kubelet} were not checked: {why}")
         return Done(f"{kubelet} accepts its flags and configuration")
 
 

@@ -46,6 +46,7 @@ def verification_of(run: Contents) -> VerificationShape | None:
     probes = {node: read_facts(run.history[notes.PROBED + node], NodeProbe) for node in probed_nodes}
     checked += _describe_passed(probes)
     not_checked += _describe_skipped(probes)
+    not_checked += _describe_skipped_by_steps(run)
     if not baseline.probes_enabled:
         not_checked.append("new pods, DNS and Services: probe-pods is off")
     gone = sorted({*notes.noted_nodes(run.history, notes.DELETED), *summary.deleted})
@@ -72,6 +73,17 @@ def _describe_skipped(probes: Mapping[str, NodeProbe]) -> list[str]:
         if probe.not_checked:
             nodes_by_reason.setdefault(probe.not_checked, []).append(node)
     return [f"probe on {names(nodes, max_names=3)}: {reason}" for reason, nodes in nodes_by_reason.items()]
+
+
+def _describe_skipped_by_steps(run: Contents) -> list[str]:
+    """A step lists what it could not check on its node in the field `unchecked` of its facts: what -> why."""
+    nodes_by_check: dict[tuple[str, str], list[str]] = {}
+    for step in run.plan.steps():
+        for what, why in run.history.get(step.id, {}).get("unchecked", {}).items():
+            nodes = nodes_by_check.setdefault((what, why), [])
+            if step.node not in nodes:  # an upgrade has the same step for each minor version
+                nodes.append(step.node)
+    return [f"{what} on {names(nodes, max_names=3)}: {why}" for (what, why), nodes in nodes_by_check.items()]
 
 
 def verification_lines(result: VerificationShape) -> Iterator[str]:

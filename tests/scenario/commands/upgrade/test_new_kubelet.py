@@ -61,7 +61,12 @@ def test_check_that_cannot_run_is_reported_as_not_checked(site, run):
     site.machines["cp-1"].units.rejected_flags["kubelet"] = section("unchecked", text="the binary does not run")
     site.machines["node-1"].answers[kubelet_check(APT)] = fail
 
-    assert one_line(run(APPLY)).count("were not checked") == 2
+    done = run(APPLY)
+
+    assert one_line(done).count("were not checked") == 2
+    summary = " ".join(done.out.partition("Not checked:")[2].split())
+    assert "kubelet settings on cp-1: the binary does not run" in summary
+    assert "kubelet settings on node-1: cannot run binaries" in summary
 
 
 @pytest.mark.parametrize(
