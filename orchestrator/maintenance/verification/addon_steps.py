@@ -21,8 +21,9 @@ from orchestrator.maintenance.probe.facts import SERVICE
 from orchestrator.maintenance.probe.kube_proxy import KUBE_PROXY, Rollout
 from orchestrator.maintenance.probe.prober import sample_of
 from orchestrator.maintenance.verification.facts import Regression
+from orchestrator.maintenance.verification.probing import run_probes
 from orchestrator.maintenance.verification.steps import VerifyingParams
-from orchestrator.maintenance.verification.verifier import Verifier, run_probes
+from orchestrator.maintenance.verification.verifier import Verifier
 from orchestrator.text import elapsed, names
 
 #: kube-proxy is replaced one node at a time, which takes too long in a large cluster. After this time, the nodes that
@@ -70,7 +71,7 @@ class ProbeAddons(RunOnce):
         self, writer: ClusterWriter, verifier: Verifier, run: StepContext, *, waits_for_rollout: bool
     ) -> list[Regression]:
         nodes = [node for node in writer.nodes() if not node.problems]
-        rollout = _read_rollout(writer, [node for node in nodes if verifier.requires(SERVICE, node.name)])
+        rollout = _read_rollout(writer, [node for node in nodes if verifier.probes.requires(SERVICE, node.name)])
         pending = sorted(rollout.pending_nodes)
         if pending and waits_for_rollout:
             return [Regression("", f"waiting for the new kube-proxy on {names(pending, _MAX_NODES)}")]
@@ -81,7 +82,7 @@ class ProbeAddons(RunOnce):
             Regression(pod.node, f"{pod.node}: kube-proxy is not Ready ({pod.waiting_reason_and_message or pod.phase})")
             for pod in stalled
         ]
-        problems += verifier.probe(sample_of(upgraded))
+        problems += verifier.probes.probe(sample_of(upgraded))
         if pending and not problems:
             why = f"not checked: the new kube-proxy on {names(pending, _MAX_NODES)}, which its rollout has not reached"
             run.emit("step.warning", level="warning", why=why)

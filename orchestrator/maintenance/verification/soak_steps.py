@@ -74,7 +74,7 @@ class Soak(RunOnce):
             is_final_check = timer.healthy_s >= soak_s
             if is_final_check or self.clock.now() - probed_at >= PROBE_EVERY_S:
                 probed_at = self.clock.now()
-                verifier.passed_nodes.clear()  # so that the next check probes them again
+                verifier.probes.passed_nodes.clear()  # so that the next check probes them again
             problems = verifier.attempt(lambda: self._problems(writer, step, run, verifier))
 
             now = self.clock.now()
@@ -101,7 +101,7 @@ class Soak(RunOnce):
         decision = self._gate_decision(writer, step, run)
         if not isinstance(decision, Done):
             return [Regression(subject="", text=decision.why)]
-        return verifier.compare() or verifier.probe(nodes_to_probe)
+        return verifier.compare() or verifier.probes.probe(nodes_to_probe)
 
     def _gate_decision(self, writer: ClusterWriter, step: Step[Any], run: StepContext) -> Decision:
         """Evaluate the step's health conditions once, as a `HealthGate` step would."""

@@ -25,8 +25,9 @@ from orchestrator.maintenance.probe.prober import sample_of
 from orchestrator.maintenance.verification import notes
 from orchestrator.maintenance.verification.facts import Regression, crash_looping, merge_baselines
 from orchestrator.maintenance.verification.notes import HealthSummary, NodeProbe, RunBaseline
+from orchestrator.maintenance.verification.probing import run_probes
 from orchestrator.maintenance.verification.reading import check_problems, read_health
-from orchestrator.maintenance.verification.verifier import Verifier, run_probes
+from orchestrator.maintenance.verification.verifier import Verifier
 
 #: To find a node that accepts pods, check this many before listing all nodes.
 _FIRST_NODES = 10
@@ -191,7 +192,7 @@ class ProbeNode(RunOnce):
         verifier = Verifier(writer, run, self.tools)
         if not _has_other_schedulable_node(writer, writer.node(step.node)):
             return  # skip the probe: the pod network's own controllers may be Pending until this node is uncordoned
-        verifier.wait_until_healthy(lambda: verifier.probe([writer.node(step.node)], cordoned=True))
+        verifier.wait_until_healthy(lambda: verifier.probes.probe([writer.node(step.node)], cordoned=True))
 
 
 def _has_other_schedulable_node(reader: ClusterReader, cordoned: Node) -> bool:
@@ -238,14 +239,16 @@ class VerifyCluster(RunOnce):
             latest = recorded(run.read_history(), notes.PROBED + node, NodeProbe)
             has_just_passed = latest is not None and latest.step in step.params.probe_step_ids
             if has_just_passed:
-                verifier.passed_nodes.add(node)
+                verifier.probes.passed_nodes.add(node)
 
         def check() -> list[Regression]:
             problems = []
             if step.params.probes_sample:
-                problems = verifier.probe(sample_of(writer.nodes()))
-            elif unprobed := set(step.params.changed) - verifier.passed_nodes:
-                problems = verifier.probe([node for node in writer.nodes() if node.name in unprobed and node.ready])
+                problems = verifier.probes.probe(sample_of(writer.nodes()))
+            elif unprobed := set(step.params.changed) - verifier.probes.passed_nodes:
+                problems = verifier.probes.probe(
+                    [node for node in writer.nodes() if node.name in unprobed and node.ready]
+                )
             # The probes come first: until a new pod works, the API may still show the state from before a restart.
             return [*problems, *verifier.compare()]
 
