@@ -19,7 +19,7 @@ from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import Accept, Common, Quiet
 from orchestrator.cli.output import discard, say
 from orchestrator.cli.result_lines import ResultDetails
-from orchestrator.cli.roll_settings import roll_settings
+from orchestrator.cli.roll_settings import canary_and_soak_s, roll_settings
 from orchestrator.cluster.connection import DryRun
 from orchestrator.engine import journal, runs
 from orchestrator.errors import BadUsage, HostError
@@ -51,16 +51,16 @@ MaxUnavailable = Annotated[
     ),
 ]  # fmt: skip
 Canary = Annotated[
-    int,
+    int | None,
     typer.Option(
         "--canary", metavar="N", min=0, show_default="none", rich_help_panel=STRATEGY_PANEL,
         help="Finish this many nodes before starting on the rest.",
     ),
 ]  # fmt: skip
 SoakTime = Annotated[
-    str,
+    str | None,
     typer.Option(
-        "--soak", metavar="DURATION", rich_help_panel=STRATEGY_PANEL,
+        "--soak", metavar="DURATION", show_default="none", rich_help_panel=STRATEGY_PANEL,
         help="How long the cluster must stay healthy after the --canary nodes.",
     ),
 ]  # fmt: skip
@@ -76,8 +76,8 @@ class MaintenanceFlags:
     """The options of all three commands."""
 
     max_unavailable: MaxUnavailable = 1
-    canary: Canary = 0
-    soak: SoakTime = "0"
+    canary: Canary = None
+    soak: SoakTime = None
     reboot_timeout: RebootTimeout = "20m"
     accept: Accept = None
     metrics_file: MetricsFile = None
@@ -130,13 +130,13 @@ def maintain_hosts(
 ) -> None:
     """Build the plan, confirm it, and run it. Without packages or a command, nodes are only rebooted."""
     node_selection.check()
-    soak_s = duration(flags.soak, "--soak")
-    if soak_s and not flags.canary:
+    health_settings = roll_settings()
+    canary, soak_s = canary_and_soak_s(health_settings, flags.canary, flags.soak)
+    if flags.soak and soak_s and not canary:
         raise BadUsage("--soak requires --canary", remedy="choose how many nodes go first", with_flags=("--canary 1",))
     accept = _parse_accept(flags.accept)
     wording = _wording_for(host_options)
     node_hooks = read_hooks(hook_flags)
-    health_settings = roll_settings()
     reboot_timeout_s = _parse_reboot_timeout(flags.reboot_timeout)
     params_of_drains = drain_params(drain_flags)
     drain_timeout_s = duration(drain_flags.drain_timeout, "--drain-timeout") or None  # 0 means no timeout
@@ -158,7 +158,7 @@ def maintain_hosts(
         machines=strategy.machines,
         files=strategy.binary_sources,
         accept=accept,
-        canary=flags.canary,
+        canary=canary,
         soak_s=soak_s,
         hooks=node_hooks,
         settings=health_settings,

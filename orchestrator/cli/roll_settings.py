@@ -1,7 +1,7 @@
 """Load the `RollSettings`: the user's health checks, and the timeouts and delays of node-by-node maintenance.
 
-They have no flags. The settings file supplies them, and so can a playbook, which passes its own to each of its commands
-as JSON in the environment variable FROM_PLAYBOOK.
+The settings file supplies them, and so can a playbook, which passes its own to each of its commands as JSON in the
+environment variable FROM_PLAYBOOK. Only `canary` and `soak` have flags.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import msgspec
 from orchestrator.cli import command_line
 from orchestrator.decoding import decoder
 from orchestrator.errors import BadUsage
+from orchestrator.kube.durations import duration
 from orchestrator.maintenance.custom_checks.settings import CHECKS, FROM_PLAYBOOK, RollSettings, defaults
 
 
@@ -34,6 +35,12 @@ def roll_settings_of(path: Path | None) -> RollSettings:
     from orchestrator.cli import settings_file  # noqa: PLC0415  slow to import
 
     return _with_file(settings_file.read_settings(path)) if path else roll_settings()
+
+
+def canary_and_soak_s(settings: RollSettings, canary: int | None, soak: str | None) -> tuple[int, float]:
+    """Return the values of `--canary` and `--soak`, or the settings for those that were not given."""
+    soak_s = (settings.soak_s or 0.0) if soak is None else duration(soak, "--soak")
+    return settings.canary_count if canary is None else canary, soak_s
 
 
 def _with_file(values: Mapping[str, Any]) -> RollSettings:

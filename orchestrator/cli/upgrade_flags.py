@@ -58,16 +58,16 @@ MaxUnavailable = Annotated[
     ),
 ]  # fmt: skip
 Canary = Annotated[
-    int,
+    int | None,
     typer.Option(
         "--canary", metavar="N", min=0, show_default="none", rich_help_panel=STRATEGY,
         help="Finish this many workers before starting on the rest.",
     ),
 ]  # fmt: skip
 SoakTime = Annotated[
-    str,
+    str | None,
     typer.Option(
-        "--soak", metavar="DURATION", rich_help_panel=STRATEGY,
+        "--soak", metavar="DURATION", show_default="none", rich_help_panel=STRATEGY,
         help="How long the cluster must stay healthy before the first worker, and again after the --canary workers.",
     ),
 ]  # fmt: skip
@@ -152,8 +152,8 @@ class UpgradeFlags(HookFlags):
     strategy: Strategy = "rolling"
     workers: WorkersWhen = "each-hop"
     max_unavailable: MaxUnavailable = 1
-    canary: Canary = 0
-    soak: SoakTime = "0"
+    canary: Canary = None
+    soak: SoakTime = None
     pause_after: PauseAfter = ""
     os_packages: OsPackages = ""
     reboot: Reboot = None

@@ -126,6 +126,8 @@ def _rolling_rows(file_values: Mapping[str, Any], path: Path) -> Iterator[_Setti
         "recovery-timeout", elapsed(effective.recovery_timeout_s or 0), in_file=from_file.recovery_timeout_s is not None
     )
     yield row("probe-pods", str(effective.probe_pods).lower(), in_file=from_file.probe_pods is not None)
+    yield row("canary", str(effective.canary_count), in_file=from_file.canary is not None)
+    yield row("soak", elapsed(effective.soak_s or 0), in_file=from_file.soak_s is not None)
 
 
 def _on_one_line(value: int | str | list[str]) -> str:

@@ -59,6 +59,9 @@
 #recovery-timeout: 10m
 ## Try each node with a temporary pod and Service before it gets workloads again.
 #probe-pods: true
+## Finish this many nodes first, and continue only after the cluster has stayed healthy for this long.
+#canary: 1
+#soak: 10m
 
 #backup:
 ## Where `etcd backup` stores snapshots, and where the other commands look for them. Do not put passwords here.

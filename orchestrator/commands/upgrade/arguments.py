@@ -12,7 +12,7 @@ from orchestrator.cli.drain_flags import DrainFlags, drain_params
 from orchestrator.cli.hook_flags import read_hooks
 from orchestrator.cli.machine_flags import MachineFlags, read_machines
 from orchestrator.cli.node_selection import NodeSelection
-from orchestrator.cli.roll_settings import roll_settings
+from orchestrator.cli.roll_settings import canary_and_soak_s, roll_settings
 from orchestrator.cli.upgrade_flags import UpgradeFlags
 from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions, check_strategy_and_pause, workers_mode
 from orchestrator.commands.upgrade.preflight.all_checks import accepted_checks
@@ -43,7 +43,7 @@ def plan_or_apply_options(
         return select_nodes(app, options, selection)
     _refuse_flags_in_trial(flags, options, selection)
     selection.refuse_empty_option()
-    return replace(options, trial_phase=TrialPhase.BEGIN)
+    return replace(options, trial_phase=TrialPhase.BEGIN, canary=0, soak_s=0.0)  # their settings apply to the finish
 
 
 def _refuse_flags_in_trial(flags: UpgradeFlags, options: UpgradeOptions, selection: NodeSelection) -> None:
@@ -52,8 +52,8 @@ def _refuse_flags_in_trial(flags: UpgradeFlags, options: UpgradeOptions, selecti
     node_only_arguments = [
         ("--nodes", bool(options.nodes)),
         ("a node name", bool(selection.nodes)),
-        ("--canary", bool(options.canary)),
-        ("--soak", bool(options.soak_s)),
+        ("--canary", bool(flags.canary)),
+        ("--soak", bool(flags.soak and options.soak_s)),
         ("--selector", bool(selection.selector)),
         ("--skip-node", bool(selection.skip_nodes)),
         (host_update_flag, bool(options.host_updates)),
@@ -109,6 +109,8 @@ def options_from_flags(
     if kubeadm_timeout_s < MIN_KUBEADM_TIMEOUT_S:
         text = f'--kubeadm-timeout "{flags.kubeadm_timeout}" is too short: kubeadm needs several minutes'
         raise BadUsage(text, remedy="use 5m or more, or the default of 30m")
+    settings = roll_settings()
+    canary, soak_s = canary_and_soak_s(settings, flags.canary, flags.soak)
     return UpgradeOptions(
         name=runs.plan_name("upgrade", app.clock.wall()),
         owner=app.owner,
@@ -120,8 +122,8 @@ def options_from_flags(
         strategy=flags.strategy,
         workers=workers_mode(flags.workers),
         max_unavailable=flags.max_unavailable,
-        canary=flags.canary,
-        soak_s=duration(flags.soak, "--soak"),
+        canary=canary,
+        soak_s=soak_s,
         drain_params=drain_params(drains),
         drain_timeout_s=duration(drains.drain_timeout, "--drain-timeout") or None,  # 0 means no limit
         pause_after=flags.pause_after,
@@ -133,7 +135,7 @@ def options_from_flags(
         close_connections=flags.close_connections,
         host_updates=_host_options(flags),
         hooks=read_hooks(flags),
-        settings=roll_settings(),
+        settings=settings,
         machines=machines,
     )
 

@@ -25,7 +25,7 @@ from orchestrator.commands.upgrade.preflight.all_checks import MAY_HIDE_NEWER_VE
 from orchestrator.commands.upgrade.preflight.edits import KEEP_EDITS
 from orchestrator.commands.upgrade.services import output as services
 from orchestrator.commands.upgrade.trial.plan import previous_minor
-from orchestrator.maintenance.drain_rules.params import AT_RISK
+from orchestrator.maintenance.drain_rules.params import AT_RISK, DrainParams
 from orchestrator.maintenance.edits.put_back_steps import OverrideUnits
 from orchestrator.maintenance.edits.settings import UNITS
 from orchestrator.maintenance.edits.steps import VerifyEdits
@@ -150,7 +150,7 @@ def _overview(upgrade: PreparedUpgrade, durations: Durations, cluster: str) -> l
         lines += _labelled("DATA LOSS", f"in the emptyDir volumes of {count(len(losing), 'workload')} (EmptyDirData)")
     for label, text in safeguards.describe(upgrade.plan).items():
         lines += _labelled(label, text)
-    lines += _soak_lines(upgrade.plan)
+    lines += _soak_lines(upgrade)
     if upgrade.addons:
         lines += _labelled("Add-ons", f"upgraded from {upgrade.addons.listed}")
     if any(finding.check == "VersionChanges" for finding in upgrade.findings):
@@ -169,11 +169,14 @@ def _overview(upgrade: PreparedUpgrade, durations: Durations, cluster: str) -> l
     return lines
 
 
-def _soak_lines(plan: Plan) -> list[str]:
+def _soak_lines(upgrade: PreparedUpgrade) -> list[str]:
     """Describe how long each soak lasts, and what it follows: a canary node, or the control plane."""
-    soaks = list(plan.steps_of(Soak.Params))
+    soaks = list(upgrade.plan.steps_of(Soak.Params))
     if not soaks:
-        return []
+        drained = {step.node for step in upgrade.plan.steps_of(DrainParams)}
+        workers = drained.difference(upgrade.plan.control_planes)
+        has_later_workers = len(workers) > 1 and upgrade.strategy != "all-at-once"
+        return _labelled("Soak", "none; to watch the first worker, add --canary 1 --soak 10m") if has_later_workers else []
     subjects = []
     for step in soaks:
         is_canary_soak = "node" in step.params.checks

@@ -38,7 +38,7 @@ class CheckKey(NamedTuple):
     """A key of a check."""
 
     field: str  # in `HealthCheck`
-    type: str  # `text`, `list`, `boolean` or `duration`
+    type: str  # `text`, `list`, `boolean`, `count` or `duration`
     kind: str  # the kind of check that has this key, or `_ANY_KIND`
     about: str  # its description in the JSON Schema
     validate: Callable[[str], object] = str  # raises ValueError or BadUsage for an invalid value; `str` accepts all
@@ -235,6 +235,10 @@ class CheckReader:
             raise ValueError("it has no value")
         if key.type == "duration":
             return duration(text, name)
+        if key.type == "count":
+            if not (text.isascii() and text.isdigit()):
+                raise ValueError("write a whole number, such as 1")
+            return int(text)
         if key.type == "boolean":
             if text.lower() not in BOOLEANS:
                 raise ValueError("write true or false")

@@ -40,6 +40,10 @@ _SCALARS = {
     "probe-pods": CheckKey(
         field="probe_pods", type="boolean", kind="", about="Whether runs try nodes with a temporary pod and Service."
     ),
+    "canary": CheckKey(field="canary", type="count", kind="", about="How many nodes are finished before the rest."),
+    "soak": CheckKey(
+        field="soak_s", type="duration", kind="", about="How long the cluster must stay healthy after the canary nodes."
+    ),
 }
 KEYS = (CHECKS, *_SCALARS)
 
@@ -52,6 +56,8 @@ class RollSettings(msgspec.Struct, frozen=True, omit_defaults=True):
     balancer_delay_s: float | None = None
     recovery_timeout_s: float | None = None
     probe_pods: bool | None = None
+    canary: int | None = None
+    soak_s: float | None = None
 
     def overridden_by(self, other: RollSettings) -> RollSettings:
         """Return the settings of both. A check of `other` replaces the one with the same name."""
@@ -59,6 +65,13 @@ class RollSettings(msgspec.Struct, frozen=True, omit_defaults=True):
         checks_by_name = {check.name: check for check in (*self.checks, *other.checks)}
         values["checks"] = tuple(checks_by_name.values())
         return msgspec.structs.replace(self, **values)
+
+    @property
+    def canary_count(self) -> int:
+        """How many nodes go first. Unless `canary` says otherwise, a soak follows the first one."""
+        if self.canary is not None:
+            return self.canary
+        return 1 if self.soak_s else 0
 
     @property
     def enabled_checks(self) -> tuple[HealthCheck, ...]:
@@ -92,6 +105,6 @@ def defaults() -> RollSettings:
 
 def schema() -> Mapping[str, Any]:
     """Return the JSON Schema of each key."""
-    types = {"duration": ["string", "number"], "boolean": "boolean"}
+    types = {"duration": ["string", "number"], "boolean": "boolean", "count": "integer"}
     scalars = {name: {"type": types[key.type], "description": key.about} for name, key in _SCALARS.items()}
     return {CHECKS: file.schema(), **scalars}

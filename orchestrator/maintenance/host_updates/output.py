@@ -204,9 +204,11 @@ def _pace(todo: Sequence[HostTask], options: SystemOptions, strategy: str) -> li
         lines.append(f"Up to {options.max_unavailable} workers at a time, control plane nodes one at a time.")
     elif len(todo) > 1:
         lines.append("One node at a time.")
-    if options.soak_s and options.canary < len(todo):
+    if options.soak_s and 0 < options.canary < len(todo):
         first = count(options.canary, "canary node")
         lines.append(f"After {first}, the cluster must stay healthy for {elapsed(options.soak_s)}.")
+    elif len(todo) > 1 and strategy != "all-at-once":
+        lines.append("No soak. To watch the first node before the rest, add --canary 1 --soak 10m.")
     return lines
 
 
