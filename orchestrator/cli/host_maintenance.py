@@ -24,6 +24,7 @@ from orchestrator.cluster.connection import DryRun
 from orchestrator.engine import journal, runs
 from orchestrator.errors import BadUsage, HostError
 from orchestrator.kube.durations import duration
+from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot, describe_snapshot, read_record
 from orchestrator.maintenance.drain_rules.params import AT_RISK
 from orchestrator.maintenance.findings import finding_list, refuse_unaccepted
 from orchestrator.maintenance.forecast.command import precheck
@@ -67,6 +68,9 @@ SoakTime = Annotated[
 RebootTimeout = Annotated[
     str, typer.Option("--reboot-timeout", metavar="DURATION", help="How long to wait for a node after its reboot.")
 ]
+Snapshot = Annotated[
+    bool, typer.Option("--snapshot/--no-snapshot", help="Back up etcd before its only member reboots.")
+]
 #: A shorter timeout is most likely a typo.
 SHORTEST_REBOOT_S = 60.0
 
@@ -79,6 +83,7 @@ class MaintenanceFlags:
     canary: Canary = None
     soak: SoakTime = None
     reboot_timeout: RebootTimeout = "20m"
+    snapshot: Snapshot = True
     accept: Accept = None
     metrics_file: MetricsFile = None
     quiet: Quiet = False
@@ -157,6 +162,7 @@ def maintain_hosts(
         strategy=strategy.name,
         machines=strategy.machines,
         files=strategy.binary_sources,
+        takes_snapshot=flags.snapshot,
         accept=accept,
         canary=canary,
         soak_s=soak_s,
@@ -263,7 +269,7 @@ def result_text(app: App, work: HostWork, outcome: RunOutcome, command: HostComm
         return f"Nothing to do on {names(list(work.updates_by_host))}: {state}.{perform.result_suffix(app)}"
     if not outcome.run:
         return ""
-    return _finished_run_text(work, outcome, outcome.took_s)
+    return _finished_run_text(app, work, outcome, outcome.took_s)
 
 
 def _why_nothing_to_do(work: HostWork, command: HostCommand | None) -> str:
@@ -274,15 +280,21 @@ def _why_nothing_to_do(work: HostWork, command: HostCommand | None) -> str:
     return "already up to date" if checked_for_updates else "no reboot is pending"
 
 
-def resumed_result(_app: App, outcome: RunOutcome, *, shown: bool) -> ResultDetails:
+def resumed_result(app: App, outcome: RunOutcome, *, shown: bool) -> ResultDetails:
     """Return the last lines of a resumed run, if `resume` will show them."""
-    text = _finished_run_text(work_of(outcome.plan), outcome, took_s=None) if shown else ""
+    text = _finished_run_text(app, work_of(outcome.plan), outcome, took_s=None) if shown else ""
     return ResultDetails(json_fields={}, text=text)
 
 
-def _finished_run_text(work: HostWork, outcome: RunOutcome, took_s: float | None) -> str:
+def _finished_run_text(app: App, work: HostWork, outcome: RunOutcome, took_s: float | None) -> str:
     applied = journal.read(runs.directory(outcome.run)).history
     deleted_nodes = noted_nodes(applied, DELETED)
     work = replace(work, tasks=tuple(task for task in work.tasks if task.name not in deleted_nodes))
     rebooted = {step.node for step in outcome.plan.steps_of(Reboot.Params) if step.id in applied}
-    return f"{host_output.result(work, rebooted, took_s)}\nReport: {perform.report_command(outcome)}"
+    backups = [
+        f"Backup: {describe_snapshot(app.reader, step.params.file)}"
+        for step in outcome.plan.steps_of(TakeSnapshot.Params)
+        if read_record(app.reader.local_path(step.params.file))  # the step may have been skipped, or have failed
+    ]
+    report = f"Report: {perform.report_command(outcome)}"
+    return "\n".join([host_output.result(work, rebooted, took_s), *backups, report])

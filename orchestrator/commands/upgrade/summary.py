@@ -176,7 +176,8 @@ def _soak_lines(upgrade: PreparedUpgrade) -> list[str]:
         drained = {step.node for step in upgrade.plan.steps_of(DrainParams)}
         workers = drained.difference(upgrade.plan.control_planes)
         has_later_workers = len(workers) > 1 and upgrade.strategy != "all-at-once"
-        return _labelled("Soak", "none; to watch the first worker, add --canary 1 --soak 10m") if has_later_workers else []
+        text = "none; to watch the first worker, add --canary 1 --soak 10m"
+        return _labelled("Soak", text) if has_later_workers else []
     subjects = []
     for step in soaks:
         is_canary_soak = "node" in step.params.checks

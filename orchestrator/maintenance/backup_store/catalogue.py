@@ -47,7 +47,7 @@ class StoredSnapshot:
     @property
     def is_plain_file(self) -> bool:
         """Whether the user chose its file name, with `--to FILE.db`."""
-        is_named_after_its_run = self.record.reason in ("pre-upgrade", "pre-restore", "pre-replace")
+        is_named_after_its_run = self.record.reason in ("pre-upgrade", "pre-restore", "pre-replace", records.PRE_REBOOT)
         return not is_named_after_its_run and self.record_file != self.record.name + records.RECORD_SUFFIX
 
     def is_copy_of(self, record: Record) -> bool:

@@ -25,7 +25,8 @@ RECOVERY_SUFFIX = ".recovery.tar"
 #: The suffixes of stored files: plain, compressed, encrypted, both.
 ENDINGS = ("", ".zst", ".age", ".zst.age")
 #: Why a snapshot was taken. Those that begin with `pre-` are kept until their run has completed.
-REASONS = ("manual", "scheduled", "pre-upgrade", "pre-restore", "pre-replace", "pre-stop")
+PRE_REBOOT = "pre-reboot"
+REASONS = ("manual", "scheduled", "pre-upgrade", "pre-restore", "pre-replace", "pre-stop", PRE_REBOOT)
 
 #: `CLUSTER-TIME-rREVISION`, such as `prod-20261218T015824Z-r4711`.
 _NAME = re.compile(r"[a-z0-9](?:[a-z0-9.-]{0,80}[a-z0-9])?-[0-9]{8}T[0-9]{6}Z-r[0-9]+")

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import msgspec
 
+from orchestrator import suggest
 from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.sections import define
@@ -30,14 +31,24 @@ from orchestrator.engine.plan import (
     StepParams,
     Wave,
 )
-from orchestrator.errors import FactUnreadable, HostError, HostUnreachable, OrchestratorError, Refused
-from orchestrator.maintenance.backup_store import records
+from orchestrator.errors import (
+    BackupError,
+    FactUnreadable,
+    HostError,
+    HostUnreachable,
+    Interrupted,
+    LeaseLost,
+    OrchestratorError,
+    Refused,
+)
+from orchestrator.maintenance.backup_store import pruning, records
 from orchestrator.maintenance.backup_store.destinations.directory import DirectoryStore
 from orchestrator.maintenance.backup_store.encryption import pack
 from orchestrator.maintenance.backup_store.keys import resolve_recipients
 from orchestrator.maintenance.backup_store.records import Record, RecordedHost
 from orchestrator.maintenance.backups.snapshot_keys import check_keys, find_api_server_host
 from orchestrator.maintenance.backups.snapshot_record import build_record
+from orchestrator.maintenance.backups.uploads import delete_expired
 from orchestrator.maintenance.etcd.hosts import EtcdHost, parse_host
 from orchestrator.maintenance.etcd.queries import ETCD_HOST
 from orchestrator.maintenance.etcd.quorum import read_external_members
@@ -136,19 +147,42 @@ class TakeSnapshot(Converge):
         file: str  # the local file of the snapshot
         reason: str  # why it is taken: one of `backup_store.records.REASONS`
         hosts: tuple[RecordedHost, ...] = ()  # for the record
+        #: A failure is only a warning, and the step leaves nothing on the host for a later one to remove.
+        best_effort: bool = False
+        keep: str = ""  # the retention policy that is then applied on this machine, as `--keep` takes it
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         path: str  # the file on this machine
         intact: bool
         #: The keys for which it still has to be encrypted.
         pending_recipients: list[str] = msgspec.field(default_factory=list, name="recipients")
+        failure: str = ""  # why a `best_effort` step has no snapshot
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
         self._verified: dict[Path, tuple[int, ...]] = {}  # the `_file_version` at the time of the verification
+        self._failures: dict[str, str] = {}  # by the ID of a `best_effort` step
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         """Check whether the snapshot is here, is intact, and has a record."""
+        if step.id not in self._failures:
+            with self._tolerating_failure(step):
+                return self._read_snapshot(reader, step)
+        return self.Facts(path="", intact=False, failure=self._failures[step.id])
+
+    @contextmanager
+    def _tolerating_failure(self, step: Step[Params]) -> Iterator[None]:
+        """Record the error of a `best_effort` step instead of raising it, unless the whole run has to stop."""
+        try:
+            yield
+        except (Interrupted, LeaseLost, HostUnreachable):
+            raise
+        except (OrchestratorError, OSError) as err:
+            if not step.params.best_effort:
+                raise
+            self._failures[step.id] = str(err)
+
+    def _read_snapshot(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         path = reader.local_file(step.params.file)
         # Encryption deletes the plain file last, so it has only finished once that file is gone.
         if path is None and (encrypted := encrypted_snapshot(reader, step.params.file)):
@@ -164,11 +198,31 @@ class TakeSnapshot(Converge):
         return self._verified.get(path) == _file_version(path) or is_intact(path)
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
+        if facts.failure:
+            backup = suggest.orchestrator("etcd backup")
+            warning = f"continuing without an etcd snapshot: {facts.failure}. To check that backups work: {backup}"
+            return Done("no snapshot was taken", warning=warning)
         if facts.pending_recipients:
             return Needed(f"save and verify a snapshot, {_encrypted_for(facts.pending_recipients)}")
         return Done(f"verified: {facts.path}") if facts.intact else Needed("save and verify a snapshot")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        with self._tolerating_failure(step):
+            self._take_and_encrypt(writer, step, facts, run)
+        if step.id in self._failures:
+            _delete_local_files(writer, step.params.file)
+        elif step.params.keep:
+            self._delete_older(writer, step, run)
+
+    def _delete_older(self, reader: ClusterReader, step: Step[Params], run: StepContext) -> None:
+        """Apply `keep`. What cannot be deleted now is left to the next run."""
+        path = reader.local_path(step.params.file)
+        store = DirectoryStore(path.parent)
+        with suppress(BackupError, OSError):
+            if record := read_record(path):
+                delete_expired(store, pruning.expired(store, record, step.params.keep, self.clock.wall(), ()), run)
+
+    def _take_and_encrypt(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         if not facts.intact:
             run.guard()
             with _removing_from_host_on_error(writer, step):
@@ -200,7 +254,10 @@ class TakeSnapshot(Converge):
 
         record = build_record(writer, step, etcd_host, api_server_host, snapshot, taken_at, run.run_id)
         # The record comes last: with it, a resumed run would consider the step done, and leave the host's copy.
-        ssh.run(["rm", "-f", "--", remote_path], timeout_s=30.0, repeatable=True)
+        if step.params.best_effort:
+            _delete_from_host(writer, step.node, remote_path)
+        else:
+            ssh.run(["rm", "-f", "--", remote_path], timeout_s=30.0, repeatable=True)
         write_record(local_path, record)
         run.emit(
             "etcd.snapshot",
@@ -272,10 +329,17 @@ def _removing_from_host_on_error(writer: ClusterWriter, step: Step[TakeSnapshot.
         yield
     except HostUnreachable:
         raise
-    except OrchestratorError:
+    except (OrchestratorError, OSError):
         with suppress(OrchestratorError):  # report the first error
             _delete_from_host(writer, step.node, _remote_path(step))
         raise
+
+
+def _delete_local_files(reader: ClusterReader, file: str) -> None:
+    """Delete what a failed snapshot has left on this machine: it may be unencrypted, or fill the disk."""
+    for name in (file, file + _ENCRYPTED_SUFFIX, record_name(file)):
+        with suppress(OSError):
+            reader.local_path(name).unlink()
 
 
 def _files_of(path: str) -> tuple[str, str]:

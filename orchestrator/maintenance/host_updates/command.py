@@ -167,9 +167,19 @@ def _read_selected_work(
         cluster.etcd_leaders,
         replaces_workers=replaces_workers,
     )
-    if rancher.distribution(selected) and len(cluster.control_planes) > 1:
-        return _with_rancher_api_downtime(work, cluster.nodes, cluster.etcd)
-    return work
+    if rancher.distribution(selected):  # k3s and RKE2 take their own snapshots
+        has_several_servers = len(cluster.control_planes) > 1
+        return _with_rancher_api_downtime(work, cluster.nodes, cluster.etcd) if has_several_servers else work
+    return _with_snapshot(work, cluster) if options.takes_snapshot else work
+
+
+def _with_snapshot(work: HostWork, cluster: _Cluster) -> HostWork:
+    """Ask for a snapshot before the only etcd member reboots: if its disk does not come back, there is no copy."""
+    voters = sum(not member.learner for member in cluster.etcd.members)
+    if voters != 1:
+        return work
+    tasks = (replace(task, needs_snapshot=task.etcd_leader and task.may_reboot) for task in work.tasks)
+    return replace(work, tasks=tuple(tasks))
 
 
 def _with_safeguards(

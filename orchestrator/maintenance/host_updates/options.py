@@ -44,3 +44,4 @@ class SystemOptions(MaintenanceOptions):
     reason: str = "operating system updates"  # recorded on the cordons
     host_options: HostOptions = HostOptions()
     files: tuple[str, ...] = ()  # where to find the binaries for the new workers of the `replace` strategy
+    takes_snapshot: bool = True  # before the only etcd member reboots

@@ -110,6 +110,7 @@ def confirmation(
         lines += _reboot_downtime_lines(work, last_durations_s)
     else:
         lines += _api_impact_lines(prepared)
+    lines += [f"etcd is backed up before {task.name} reboots." for task in todo if task.needs_snapshot]
     if any(task.updates for task in todo):
         lines.append("Package updates cannot be undone. To list them, add -v.")
     # A run only starts if the user has accepted all errors.

@@ -24,6 +24,9 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from orchestrator.engine.plan import History, PlanBuilder
+from orchestrator.maintenance.backup_store.records import PRE_REBOOT
+from orchestrator.maintenance.backups.plan import SNAPSHOT_S
+from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.drain import plan as cordons
 from orchestrator.maintenance.host_updates.command_steps import (
     SEND_S,
@@ -56,6 +59,8 @@ if TYPE_CHECKING:
 #: Timeouts in seconds.
 FETCH_S = 1800.0
 INSTALL_S = 3600.0
+#: How many snapshots from before reboots are kept for each cluster.
+KEPT_SNAPSHOTS = 3
 
 #: Whether a host reboots: True, False or `REBOOT_IF_REQUIRED`.
 RebootDecision = bool | None
@@ -73,6 +78,7 @@ class HostTask:
     restarts_node_services: bool = False  # an update restarts the container runtime, the kubelet or the network
     control_plane: bool = False
     etcd_leader: bool = False
+    needs_snapshot: bool = False  # it runs the only etcd member, and may reboot
     command: HostCommand | None = None  # it may restart anything, so `restarts_node_services` is set too
 
     @property
@@ -323,7 +329,20 @@ def _out_of_service(maintenance: MaintenanceSteps, host: HostTask, last_node: st
         )
         yield from maintenance.restore_virtual_ip(node)
 
-    return maintenance.out_of_service(node, work)
+    return [*_snapshot_steps(maintenance, host), *maintenance.out_of_service(node, work)]
+
+
+def _snapshot_steps(maintenance: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:
+    """Back up etcd before the drain, so that the snapshot neither prolongs the downtime nor contains the cordon."""
+    if host.needs_snapshot:
+        params = TakeSnapshot.Params(
+            file=f"{maintenance.options.name}.db",
+            reason=PRE_REBOOT,
+            control_planes=maintenance.control_planes,
+            best_effort=True,
+            keep=f"last={KEPT_SNAPSHOTS}",
+        )
+        yield maintenance.build.step(host.name, params, SNAPSHOT_S)
 
 
 def fetch_steps(maintenance: MaintenanceSteps, host: HostTask) -> Iterator[Step[Any]]:

@@ -58,7 +58,7 @@ class SnapshotShape(Shape):
     #: Cluster, time and revision. The files have this name, except at a `FILE.db` destination.
     name: str
     at: str  # When it was taken.
-    reason: str  # `manual`, `scheduled`, `pre-upgrade`, `pre-restore`, `pre-replace` or `pre-stop`.
+    reason: str  # `manual`, `scheduled`, `pre-upgrade`, `pre-restore`, `pre-replace`, `pre-stop` or `pre-reboot`.
     run: str | None  # The run that took it.
     cluster: str  # The name of the cluster in kubeadm's configuration.
     authority: str  # SHA-256 of the cluster's CA certificate. It distinguishes clusters with the same name.
