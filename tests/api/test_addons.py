@@ -47,6 +47,11 @@ def compare(host):
     return read_edits(host, [facts], host.kubeadm_configuration(), (Stage(parse(NEW), workers=True),), "")
 
 
+def of_coredns(edits):
+    """Only its Deployment exists here, so kubeadm's other objects count as deleted."""
+    return [edit for edit in edits if edit.target == "coredns"]
+
+
 @pytest.fixture
 def host(plane, tmp_path):
     made = KubeadmHost(tmp_path)
@@ -68,13 +73,13 @@ def test_edits_of_coredns_are_found_by_both_kubeadms_and_survive(host):
     host.install(NEW)
     during_a_trial = compare(host).addons
 
-    write_coredns(host, "replace", patches.patch_files(found.edits, during_a_trial.planned, {}))
+    write_coredns(host, "replace", patches.patch_files(of_coredns(found.edits), during_a_trial.planned, {}))
 
-    assert (unedited.addons.edits, unedited.addons.problem, unedited.rejected_job) == ((), "", "")
+    assert (of_coredns(unedited.addons.edits), unedited.addons.problem, unedited.rejected_job) == ([], "", "")
     assert unedited.absent_addons == ("kube-proxy",)
-    assert describe(found.keepable) == describe(during_a_trial.edits) == EDITS
+    assert describe(of_coredns(found.keepable)) == describe(of_coredns(during_a_trial.edits)) == EDITS
     upgraded = queries.read_all_objects(host, NODE)["coredns"]
-    assert all(edit.is_present_in(upgraded) for edit in found.edits)
+    assert all(edit.is_present_in(upgraded) for edit in of_coredns(found.edits))
     assert upgraded["spec"]["template"] != edited["spec"]["template"], f"CoreDNS is that of {OLD}"
 
 

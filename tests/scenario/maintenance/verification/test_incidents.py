@@ -69,7 +69,7 @@ def test_new_kube_proxy_is_tried_on_the_workers_before_any_is_drained(cluster, s
     after_the_new_api_server(site, lambda: site.machines["node-3"].faults.update({"stale-rules": True}))
 
     assert "node-3: a new pod cannot reach a new Service" in error_of(cluster.run(UPGRADE, code=30))
-    assert cordoned(site) == ["cp-1"]
+    assert cordoned(site) == []
 
 
 @pytest.mark.lab_full
