@@ -148,16 +148,16 @@ def differences(target: str, current: Document, planned: Document) -> list[Edit]
     return whole or found
 
 
-def find_edits(target: str, current: Document, planned: Document, default: Document) -> list[Edit]:
-    """Return the edits that kubeadm would overwrite with `planned`. `default` is what it writes without any options."""
-    found = differences(target, current, planned)
-    return [edit for edit in found if not is_managed_by_kubeadm(edit) and not edit.is_present_in(default)]
+def find_overwritten(
+    target: str, current: Document, planned: Document, default: Document
+) -> tuple[list[Edit], list[Edit]]:
+    """Return what kubeadm would overwrite with `planned`: manual edits, and settings that still have their default.
 
-
-def find_changes(target: str, current: Document, planned: Document, default: Document) -> list[Edit]:
-    """Return the settings that still have their default, and that kubeadm's configuration or a patch would change."""
-    found = differences(target, current, planned)
-    return [edit for edit in found if not is_managed_by_kubeadm(edit) and edit.is_present_in(default)]
+    `default` is what kubeadm writes without any options.
+    """
+    found = [each for each in differences(target, current, planned) if not is_managed_by_kubeadm(each)]
+    defaults = [each for each in found if each.is_present_in(default)]
+    return [each for each in found if each not in defaults], defaults
 
 
 def is_managed_by_kubeadm(difference: Edit) -> bool:

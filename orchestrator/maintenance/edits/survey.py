@@ -27,8 +27,7 @@ from orchestrator.maintenance.edits.settings import (
     Document,
     Edit,
     component_container,
-    find_changes,
-    find_edits,
+    find_overwritten,
     is_object,
 )
 
@@ -88,8 +87,9 @@ def compare_static_pods(kubeadm: Kubeadm, files: NodeFiles) -> FoundEdits:
         # Remove what differs only between kubeadm versions, so that it does not count as an edit.
         planned_pod = with_kubeadm_defaults_of(planned[target], pod)
         default_pod = with_kubeadm_defaults_of(default[target], pod)
-        edits += find_edits(target, pod, planned_pod, default_pod)
-        changes += find_changes(target, pod, planned_pod, default_pod)
+        edited, changed = find_overwritten(target, pod, planned_pod, default_pod)
+        edits += edited
+        changes += changed
     found = FoundEdits(tuple(edits), changes=tuple(changes), current=current, planned=planned)
     return _try_patches(kubeadm, found, files.user_patches)
 
@@ -112,11 +112,11 @@ def compare_kubelet(files: NodeFiles, kubelet_config_map: str, host: HostSetting
     def relevant(found: list[Edit]) -> tuple[Edit, ...]:
         return tuple(each for each in found if has_own_endpoint or each.path != RUNTIME_ENDPOINT)
 
-    edits = relevant(find_edits(KUBELET, files.kubelet, planned, default))
+    edits, changes = map(relevant, find_overwritten(KUBELET, files.kubelet, planned, default))
     return FoundEdits(
         edits,
         unkeepable=tuple(edit for edit in edits if edit.path[0] in host.instance_config),
-        changes=relevant(find_changes(KUBELET, files.kubelet, planned, default)),
+        changes=changes,
         current={KUBELET: files.kubelet},
         planned={KUBELET: planned},
         with_edits={KUBELET: patches.patched_kubelet(planned, patches.patch_files(edits, {}, user_patches={}))},
@@ -159,8 +159,9 @@ def compare_objects(
     changes: list[Edit] = []
     for target in (target for target in planned if target not in rejected):
         new = stored.get(target, planned[target])
-        edits += find_edits(target, current[target], new, stored_default.get(target, new))
-        changes += find_changes(target, current[target], new, stored_default.get(target, new))
+        edited, changed = find_overwritten(target, current[target], new, stored_default.get(target, new))
+        edits += edited
+        changes += changed
     found = FoundEdits(without_old_templates(edits, current), changes=tuple(changes), current=current, planned=rendered)
     return _try_patches(kubeadm, found, user_patches), rejected
 

@@ -9,7 +9,14 @@ from hypothesis import strategies as st
 
 from orchestrator.maintenance.edits import patches
 from orchestrator.maintenance.edits.queries import HostSettings, NodeFiles
-from orchestrator.maintenance.edits.settings import KUBELET, Edit, describe_edit, differences, find_edits, leaf_settings
+from orchestrator.maintenance.edits.settings import (
+    KUBELET,
+    Edit,
+    describe_edit,
+    differences,
+    find_overwritten,
+    leaf_settings,
+)
 from orchestrator.maintenance.edits.survey import compare_kubelet
 
 SERVER = "kube-apiserver"
@@ -23,7 +30,7 @@ def pod(*flags, **container):
 
 def edits(current, planned=None, target=SERVER):
     planned = planned or pod()
-    return [describe_edit(edit) for edit in find_edits(target, current, planned, planned)]
+    return [describe_edit(edit) for edit in find_overwritten(target, current, planned, planned)[0]]
 
 
 @pytest.mark.parametrize(
@@ -49,7 +56,7 @@ def test_values_that_may_be_secret_are_not_shown():
 
 
 def test_component_behind_a_wrapper_is_one_edit_that_no_patch_repeats():
-    found = find_edits(SERVER, pod(command=["sh", "-c", f"{SERVER} --a=1"]), pod(), pod())
+    found, _ = find_overwritten(SERVER, pod(command=["sh", "-c", f"{SERVER} --a=1"]), pod(), pod())
 
     assert [edit.name for edit in found] == ["command"]
     assert patches.patch_files(found, {SERVER: pod()}, {}) == {}
@@ -143,7 +150,7 @@ PODS = st.builds(
 @given(current=PODS, old=PODS, new=PODS)
 def test_patch_gives_any_new_manifest_every_edit(current, old, new):
     # A changed field of an item cannot be kept if the new version has no such item. The upgrade refuses then.
-    found = [edit for edit in find_edits(SERVER, current, old, old) if edit.path[-1] != "value"]
+    found = [edit for edit in find_overwritten(SERVER, current, old, old)[0] if edit.path[-1] != "value"]
     untouched = copy.deepcopy(new)
 
     [*text] = patches.patch_files(found, {SERVER: new}, {}).values()
