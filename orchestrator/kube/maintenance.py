@@ -28,8 +28,6 @@ _UNREACHABLE_ERRORS = ("i/o timeout", "no route to host", "host is down", "netwo
 #: The error of a proxy through which API servers reach kubelets. It gives no reason, so it is not a sign of life.
 #: Source: k3s, `pkg/daemons/control/tunnel.go`: 502 if the agent has no tunnel to this server; RKE2 has the same.
 NO_TUNNEL = "proxy error from "
-#: Errors of Go's `crypto/tls` and `crypto/x509`. A kubelet has no serving certificate until its CSR is approved.
-_TLS_ERRORS = ("tls: ", "x509: ")
 _KUBE_SYSTEM = "/api/v1/namespaces/kube-system"
 #: Component -> the ConfigMap with its configuration, and the key in it.
 _CONFIG_MAP_BY_COMPONENT = {"kubelet": ("kubelet-config", "kubelet"), "kube-proxy": ("kube-proxy", "config.conf")}
@@ -109,7 +107,7 @@ class KubeMaintenance(ApiReader):
         return Answer(alive=not is_silent, text=failure or "its kubelet responds to the API server")
 
     def kubelet_failure(self, node: str, *, timeout_s: float = KUBELET_S) -> str:
-        """Return why the API server cannot reach the kubelet; "" if it responds, even with a TLS error.
+        """Return why the API server cannot reach the kubelet; "" if it responds.
 
         Raise ApiUnreachable if the API server itself does not respond, which says nothing about the kubelet.
         """
@@ -126,8 +124,8 @@ class KubeMaintenance(ApiReader):
         api_server_error = read_status(answer.body)
         if api_server_error is None:  # the response is from the kubelet itself
             return ""
-        if any(text in api_server_error.message for text in _TLS_ERRORS):
-            return ""
+        if is_tls_error(api_server_error.message):
+            return api_server_error.message
         # `failure` classifies the 503 for an unreachable kubelet as ApiUnreachable, although the API server responded.
         # It does the same with a 403 while the API server is starting.
         err = self._startup.failure(answer, f"reach the kubelet of {node}")
@@ -267,6 +265,12 @@ def _api_versions_for(resource: str, apis: Iterable[str]) -> Iterator[str]:
         group, version, *limited_to = api.split("/")
         if not limited_to or limited_to == [resource]:
             yield f"{group}/{version}"
+
+
+def is_tls_error(failure: str) -> bool:
+    """Return whether a kubelet accepted the connection, but has no serving certificate that the API server trusts."""
+    # Source: Go, `crypto/tls` and `crypto/x509`: the prefixes of their errors.
+    return "tls: " in failure or "x509: " in failure
 
 
 def server_time(headers: Mapping[str, str], otherwise: float) -> float:

@@ -444,6 +444,8 @@ class FakeSiteView(FakeView):
     def kubelet_failure(self, node):
         with self._asked("kubelet", node):
             machine = self._site.machines[node]
+            if machine.reachable and (why := machine.faults.get("tls")):
+                return f"error trying to reach service: {why}"
             blocked = not machine.reachable or machine.faults.get("network") == "firewall"
             dialed = f"dial tcp {machine.address}:10250: connect: no route to host"
             if machine.suffix:  # k3s and RKE2 have a tunnel

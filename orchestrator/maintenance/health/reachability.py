@@ -17,12 +17,13 @@ from itertools import islice
 
 import msgspec
 
+from orchestrator import suggest
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_connections
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import ApiError, HostError
-from orchestrator.kube.maintenance import NO_TUNNEL
+from orchestrator.kube.maintenance import NO_TUNNEL, is_tls_error
 from orchestrator.kube.model import Pod
 
 #: Workload -> the addresses and ports of one of its pods.
@@ -53,6 +54,8 @@ class KubeletReach(msgspec.Struct, frozen=True):
     result: str | None = msgspec.field(default=None, name="failure")
     #: The error counts even without a baseline: another node's kubelet is reachable, or the check has to be repeated.
     is_error_unexpected: bool = msgspec.field(default=False, name="others")
+    #: Why `kubectl logs` fails although the kubelet is reachable; "" if it works. None if unknown, as in old journals.
+    tls_error: str | None = None
 
     @property
     def is_forbidden(self) -> bool:
@@ -69,10 +72,10 @@ def read_kubelet(reader: ClusterReader, node: str) -> KubeletReach:
     """Read whether the API server reaches the node's kubelet; if not, whether it reaches another one."""
     try:
         error = reader.kubelet_failure(node)
-        if not error:
-            return KubeletReach(CONNECTED)
+        if _is_connected(error):
+            return KubeletReach(CONNECTED, tls_error=error)
         peers = _peer_nodes(reader, node)
-        reaches_peer = bool(peers) and not reader.kubelet_failure(peers[0])
+        reaches_peer = bool(peers) and _is_connected(reader.kubelet_failure(peers[0]))
     except ApiError as err:
         if err.retryable:
             return KubeletReach(str(err), is_error_unexpected=True)
@@ -80,13 +83,33 @@ def read_kubelet(reader: ClusterReader, node: str) -> KubeletReach:
     return KubeletReach(error, is_error_unexpected=reaches_peer)
 
 
+def _is_connected(failure: str) -> bool:
+    return not failure or is_tls_error(failure)
+
+
 def kubelet_problems(node: str, facts: KubeletReach, before: KubeletReach | None) -> Iterator[str]:
-    """Yield why the kubelet is unreachable, if it was reachable `before`. Without a baseline, compare with a peer."""
+    """Yield why the kubelet is unreachable, if it was reachable `before`. Without a baseline, compare with a peer.
+
+    A TLS error only counts if there was none `before`: a new node has no serving certificate until its CSR is approved.
+    """
+    if facts.tls_error and before and before.tls_error == "":
+        yield _describe_tls_error(node, facts.tls_error)
     if not facts.error:
         return
     should_be_reachable = facts.is_error_unexpected if before is None else before.result == CONNECTED
     if should_be_reachable:
         yield _describe_kubelet_error(node, facts.error)
+
+
+def _describe_tls_error(node: str, error: str) -> str:
+    why = error.removeprefix("error trying to reach service: ")
+    # Source: kubelet, `InitializeTLS` and `ListenAndServeKubeletServer`: with `serverTLSBootstrap`, it ends handshakes
+    # with this alert until its CSR is approved. kube-controller-manager never approves serving certificates.
+    if "tls: internal error" in why:
+        cause = f"its kubelet has no serving certificate ({why}); look for a pending CSR: {suggest.kubectl('get csr')}"
+    else:
+        cause = f"the API server rejects its kubelet's serving certificate ({why})"
+    return f"`kubectl logs` no longer works on {node}: {cause}"
 
 
 def _describe_kubelet_error(node: str, error: str) -> str:

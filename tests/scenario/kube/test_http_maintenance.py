@@ -61,8 +61,9 @@ PROXY = "/api/v1/nodes/n1/proxy"
         (said(503, "dial tcp 10.0.0.1:10250: connect: no route to host"), False, "no route to host"),
         (said(503, "dial tcp 10.0.0.1:10250: connect: connection refused"), True, "connection refused"),
         (said(503, "proxy error from 127.0.0.1:6443 while dialing 10.0.0.1:10250, code 502"), False, "code 502"),
+        (said(503, "error trying to reach service: remote error: tls: internal error"), True, "tls"),
     ],
-    ids=["well", "refuses", "timeout", "no route", "no kubelet on a machine that runs", "no tunnel"],
+    ids=["well", "refuses", "timeout", "no route", "no kubelet on a machine that runs", "no tunnel", "no certificate"],
 )
 def test_a_kubelet_is_asked_once_by_the_api_server(server, reader, answer, alive, text):
     server.on("GET", f"{PROXY}/healthz", answer)
@@ -77,14 +78,17 @@ def test_a_kubelet_is_asked_once_by_the_api_server(server, reader, answer, alive
     ("answer", "failure"),
     [
         (page(200, "ok"), ""),
-        (said(503, "error trying to reach service: remote error: tls: internal error"), ""),
-        (said(503, "error trying to reach service: x509: certificate signed by unknown authority"), ""),
+        (said(503, "error trying to reach service: remote error: tls: internal error"), "tls: internal error"),
+        (
+            said(503, "error trying to reach service: x509: certificate signed by unknown authority"),
+            "unknown authority",
+        ),
         (said(503, "dial tcp 10.0.0.1:10250: connect: connection refused"), "connection refused"),
         (said(503, "net/http: TLS handshake timeout"), "TLS handshake timeout"),
     ],
     ids=["well", "no certificate yet", "another authority", "refused", "packets are lost"],
 )
-def test_a_kubelet_whose_certificate_nobody_has_approved_is_reached(server, reader, answer, failure):
+def test_kubelet_failure_quotes_the_api_server(server, reader, answer, failure):
     server.on("GET", f"{PROXY}/healthz", answer)
 
     reported = reader.kubelet_failure("n1")

@@ -2,12 +2,13 @@
 
 from unittest.mock import ANY
 
+import msgspec
 import pytest
 
 from orchestrator.engine.plan import Done, History, Needed
 from orchestrator.errors import ApiNotFound
 from orchestrator.maintenance.health.baseline_steps import KUBELET_CHECK_FORBIDDEN
-from orchestrator.maintenance.health.reachability import MAX_ENDPOINTS, MAX_WORKLOADS
+from orchestrator.maintenance.health.reachability import MAX_ENDPOINTS, MAX_WORKLOADS, KubeletReach, kubelet_problems
 from tests.fakes.mentions import Mentions
 from tests.fakes.site import HOST_RETRY_TIMEOUT_S
 from tests.fakes.site_world import SiteWorld
@@ -235,3 +236,30 @@ def test_missing_kubelet_permission_is_reported_once(world):
 
     assert [KUBELET_CHECK_FORBIDDEN in why for why in reported] == [True, False, True]
     assert gate(world, "node-1", "kubelet").decide() == Done(ANY)
+
+
+NO_CERTIFICATE = "remote error: tls: internal error"
+
+
+@pytest.mark.parametrize(
+    ("error", "cause"), [(NO_CERTIFICATE, "pending CSR"), ("x509: certificate has expired", "has expired")]
+)
+def test_new_tls_error_of_the_kubelet_names_its_cause(world, error, cause):
+    stage = gate(world, "node-1", "kubelet")
+
+    world.machine("node-1").faults["tls"] = error
+
+    assert stage.decide() == Needed(Mentions("kubectl logs", "node-1", cause))
+
+
+@pytest.mark.parametrize("make_gate", [gate, without_baseline])
+def test_tls_error_does_not_count_on_a_new_node_or_if_it_is_old(world, make_gate):
+    world.machine("node-1").faults["tls"] = NO_CERTIFICATE
+
+    assert make_gate(world, "node-1", "kubelet").decide() == Done(ANY)
+
+
+def test_baseline_of_an_old_journal_does_not_show_that_tls_worked():
+    before = msgspec.convert({"failure": "", "others": False}, KubeletReach)
+
+    assert not list(kubelet_problems("node-1", KubeletReach("", tls_error=NO_CERTIFICATE), before))
