@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from lab import images
+from lab.upgrades import application
 
 if TYPE_CHECKING:
     from lab.upgrades.access import Access
@@ -24,6 +25,12 @@ _SHIM = "/usr/bin/containerd-shim-runc-v2"
 #: Source: CNI plugins, host-local: it keeps a file for each address that is in use.
 _ADDRESSES = "/run/cni-addresses/lab"
 _DROP_UDP = "FORWARD -p udp -j DROP"
+_NODE_PORT = 30080
+_DROP_NODE_PORT = f"PREROUTING -i eth0 -p tcp -d $(hostname -I | cut -d' ' -f1) --dport {_NODE_PORT} -j DROP"
+_KUBELET_CONFIG, _KUBELET_FLAGS = "/var/lib/kubelet/config.yaml", "/etc/default/kubelet"
+_RESTART_KUBELET = "systemctl restart kubelet"
+#: It comes before the real one in the kubelet's PATH.
+_MOUNT = "/usr/local/sbin/mount"
 _CORDONED = "kubectl --kubeconfig=/etc/kubernetes/kubelet.conf get node $(hostname) | grep -q SchedulingDisabled"
 
 FAULTS = {
@@ -42,12 +49,45 @@ FAULTS = {
     "crashing_daemon": NodeFault("touch /run/agent/crash", "rm /run/agent/crash"),
     # Nodes share the machine's disk, so only the file system of the pods' logs is full.
     "full_disk": NodeFault("mount -t tmpfs -o size=4k,nr_inodes=1 full /var/log/pods", "umount --lazy /var/log/pods"),
+    "no_serving_certificate": NodeFault(
+        f"echo 'serverTLSBootstrap: true' >> {_KUBELET_CONFIG}; {_RESTART_KUBELET}",
+        f"sed -i /^serverTLSBootstrap:/d {_KUBELET_CONFIG}; {_RESTART_KUBELET}",
+    ),
+    "low_mtu": NodeFault(
+        "cat /sys/class/net/eth0/mtu > /run/lab-mtu; ip link set eth0 mtu 1280",
+        "ip link set eth0 mtu $(cat /run/lab-mtu)",
+    ),
+    "node_port_dropped": NodeFault(f"iptables -t raw -I {_DROP_NODE_PORT}", f"iptables -t raw -D {_DROP_NODE_PORT}"),
+    "too_much_reserved": NodeFault(
+        """most=$(awk '/^MemTotal:/ { printf "%d", $2 * 0.9 }' /proc/meminfo)\n"""
+        f'sed -i "s/^KUBELET_EXTRA_ARGS=/&--system-reserved=memory=${{most}}Ki /" {_KUBELET_FLAGS}; {_RESTART_KUBELET}',
+        f"sed -i 's/--system-reserved=memory=[0-9]*Ki //' {_KUBELET_FLAGS}; {_RESTART_KUBELET}",
+    ),
     "kubelet_dies_later": NodeFault(
         f"systemd-run --quiet --collect --unit=lab-fault sh -c "
         f"'while {_CORDONED}; do sleep 2; done; sleep 20; systemctl stop kubelet'",
         "systemctl stop lab-fault || true; systemctl start kubelet",
     ),
 }
+#: Source: kubernetes#130999: `mount` of util-linux 2.41 rejected the kubelet's bind mount for a subPath.
+NO_SUBPATH_MOUNTS = NodeFault(
+    f"""cat > {_MOUNT} <<'END'
+#!/bin/sh
+case "$*" in *--no-canonicalize*/volume-subpaths/*) echo 'mount: wrong fs type, bad option' >&2; exit 32 ;; esac
+exec /usr/bin/mount "$@"
+END
+chmod 755 {_MOUNT}""",
+    f"rm {_MOUNT}",
+)
+
+
+def expose_application(access: Access) -> None:
+    """Give the lab's application the NodePort that `node_port_dropped` blocks."""
+    ports = [{"port": application.PORT, "nodePort": _NODE_PORT}]
+    spec = {"type": "NodePort", "selector": {"app": application.NAME}, "ports": ports}
+    metadata = {"name": "outside", "namespace": application.NAMESPACE}
+    manifest = {"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec}
+    access.kubectl("apply", "-f", "-", stdin=json.dumps(manifest))
 
 
 def deploy_agent(access: Access) -> None:

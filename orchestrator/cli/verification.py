@@ -85,5 +85,5 @@ def verification_report(run: str, *, only_ignored: bool = False) -> tuple[dict[s
     if result is None:
         return {}, ""
     if only_ignored:
-        result = VerificationShape(checked=[], ignored=result.ignored, not_checked=[])
+        result = VerificationShape(checked=[], ignored=result.ignored, not_checked=[], recovered=[])
     return {"verification": bodies.body(result)}, "\n".join(verification_lines(result))

@@ -13,11 +13,13 @@ from orchestrator.cluster.stores import OpenStore, ReadOnlyStore, Store
 from orchestrator.engine.host import Completed, Host
 from orchestrator.kube.model import (
     Answer,
+    Backend,
     DnsService,
     FieldManagerUse,
     LeaseRenewal,
     LoadBalancer,
     ProbeService,
+    Service,
     WebAnswer,
 )
 from orchestrator.kube.protocols import KubeReader, KubeWriter
@@ -85,8 +87,14 @@ class ProbeObjects(Protocol):
     def create_service(self, owner: str, dns: DnsService) -> ProbeService:
         """Create another Service for the DNS servers, on TCP port 53."""
 
-    def create_pod(self, owner: str, node: str, image: str) -> str:
+    def create_pod(self, owner: str, node: str, image: str, *, with_mount: bool = False) -> str:
         """Create a pod on a node, even a cordoned one, from an image that is already there. Return its UID."""
+
+    def backends(self, service: Service, port_name: str) -> tuple[Backend, ...]:
+        """Return the ready endpoints of one port of a Service."""
+
+    def selecting_policy(self, owner: str) -> str:
+        """Return the kind and name of a network policy that can select this owner's pods; "" if none is known."""
 
     def delete(self, owner: str) -> None:
         """Delete this owner's objects, and any that a killed process left more than ten minutes ago."""

@@ -84,11 +84,11 @@ def _conditions(selector: Selector) -> Iterator[Selector]:
     The whole selector may require labels that only Cilium adds, and would then never match a pod's own labels.
     """
     for key, value in selector.labels.items():
-        yield Selector({_without_source(key): value})
+        yield Selector({without_source(key): value})
     for each in selector.expressions:
-        yield Selector(expressions=(replace(each, key=_without_source(each.key)),))
+        yield Selector(expressions=(replace(each, key=without_source(each.key)),))
 
 
-def _without_source(label_key: str) -> str:
+def without_source(label_key: str) -> str:
     """Remove Cilium's source prefix: `k8s:app` becomes `app`."""
     return label_key.rpartition(":")[2]

@@ -30,6 +30,8 @@ EXCLUSION_ANNOTATION = "kube-orchestrator.io/balancer-exclusion"
 CLUSTER_STOPPED = "kube-orchestrator.io/stopped"
 #: The label of probe pods and their Services. Its value says which step or command has created them.
 PROBE_LABEL = "kube-orchestrator.io/probe"
+#: The name of a probe pod's volume. The errors of the kubelet and the runtime about its mount contain it.
+PROBE_VOLUME = "probe-volume"
 DNS_PORT = 53
 #: The annotation of kured's DaemonSet with the nodes that it drains and reboots. Source: kured, `cmd/kured/main.go`.
 KURED_LOCK = "weave.works/kured-node-lock"
@@ -470,6 +472,16 @@ class Service:
     namespace: str = ""
     name: str = ""
     internal_tcp: bool = True  # it has only TCP ports, and no node port or external address
+    node_ports: Mapping[int, str] = field(default_factory=dict)  # TCP node port -> the name of the Service's port
+
+
+@dataclass(frozen=True, slots=True)
+class Backend:
+    """A ready endpoint of one port of a Service."""
+
+    address: str
+    port: int
+    node: str  # "" if it is not a pod
 
 
 @dataclass(frozen=True, slots=True)

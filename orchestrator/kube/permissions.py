@@ -139,9 +139,18 @@ LEADERS = ("kube-controller-manager", "kube-scheduler")
 #: To check the leaders.
 HEALTH = tuple(rule for name in LEADERS for rule in rules(*LEASE_KIND, "get", namespace=KUBE_SYSTEM, name=name))
 #: To test nodes with a probe pod. Without these, the probe's result is "not checked".
-PROBE = (
+PROBE_OBJECTS = (
     *rules("", "pods", "list create delete", namespace=KUBE_SYSTEM, optional=True),
     *rules("", "services", "list create delete", namespace=KUBE_SYSTEM, optional=True),
+)
+#: For the probes of a run: also to find NodePorts that should respond, and policies that may block a probe pod.
+PROBE = (
+    *PROBE_OBJECTS,
+    *rules("", "services", "list", optional=True),
+    *rules("discovery.k8s.io", "endpointslices", "list", optional=True),
+    *rules("networking.k8s.io", "networkpolicies", "list", optional=True),
+    *rules("cilium.io", "ciliumnetworkpolicies", "list", optional=True),
+    *rules("cilium.io", "ciliumclusterwidenetworkpolicies", "list", optional=True),
 )
 #: To compare workloads with the run's baseline, for commands that do not read them anyway.
 COMPARISON = tuple(replace(rule, optional=True) for rule in (*rules("", "pods", "list"), *CONTROLLERS))

@@ -10,10 +10,12 @@ from collections.abc import Mapping
 from contextlib import suppress
 from datetime import datetime
 from typing import Any
+from urllib.parse import quote
 
 from orchestrator.decoding import decoder
-from orchestrator.errors import ApiForbidden
-from orchestrator.kube.model import DNS_PORT, PROBE_LABEL, DnsService, ProbeService
+from orchestrator.errors import ApiForbidden, ApiNotFound
+from orchestrator.kube import discovery, network_policies, wire
+from orchestrator.kube.model import DNS_PORT, PROBE_LABEL, PROBE_VOLUME, Backend, DnsService, ProbeService, Service
 from orchestrator.kube.objects import ApiObjects
 from orchestrator.kube.workloads import SYSTEM_NAMESPACE
 
@@ -46,7 +48,7 @@ class ApiProbes(ApiObjects):
         created = self._create(_SERVICES, "Service", owner, spec)
         return ProbeService(created["metadata"]["name"], tuple(created["spec"]["clusterIPs"]))
 
-    def create_pod(self, owner: str, node: str, image: str) -> str:
+    def create_pod(self, owner: str, node: str, image: str, *, with_mount: bool = False) -> str:
         """Create a probe pod from an image that is already on the node. Return its UID."""
         # Source: "Pod Security Standards": this passes the level `restricted`. The pause image has this user.
         security = {
@@ -57,6 +59,7 @@ class ApiProbes(ApiObjects):
             "runAsUser": 65535,
             "seccompProfile": {"type": "RuntimeDefault"},
         }
+        container = {"name": "pause", "image": image, "imagePullPolicy": "Never", "securityContext": security}
         spec = {
             "nodeName": node,  # bypasses the scheduler, and so the cordon
             "tolerations": [{"operator": "Exists"}],
@@ -64,9 +67,40 @@ class ApiProbes(ApiObjects):
             "enableServiceLinks": False,
             "activeDeadlineSeconds": LIFETIME_S,
             "terminationGracePeriodSeconds": 0,  # so that it can be deleted even if its kubelet is dead
-            "containers": [{"name": "pause", "image": image, "imagePullPolicy": "Never", "securityContext": security}],
+            "containers": [container],
         }
+        if with_mount:
+            # Source: kubernetes#130999: with util-linux 2.41, only mounts with a `subPath` failed. A downward API
+            # volume needs no other object, and `restricted` allows it.
+            file = {"path": "name", "fieldRef": {"fieldPath": "metadata.name"}}
+            spec["volumes"] = [{"name": PROBE_VOLUME, "downwardAPI": {"items": [file]}}]
+            mount = {"name": PROBE_VOLUME, "mountPath": "/name", "subPath": "name", "readOnly": True}
+            spec["containers"] = [{**container, "volumeMounts": [mount]}]
         return str(self._create(_PODS, "Pod", owner, spec)["metadata"]["uid"])
+
+    def backends(self, service: Service, port_name: str) -> tuple[Backend, ...]:
+        path = f"/apis/discovery.k8s.io/v1/namespaces/{quote(service.namespace)}/endpointslices"
+        query = {"labelSelector": f"kubernetes.io/service-name={service.name}"}
+        slices, _ = self._list(path, wire.EndpointSliceObject, query, f"list endpointslices in {service.namespace}")
+        # Source: discovery.k8s.io/v1: ports have the names of the Service's, and only the first address is used.
+        return tuple(
+            Backend(endpoint.addresses[0], port.port, endpoint.node_name)
+            for each in slices
+            for port in each.ports or ()
+            if port.name == port_name and port.port
+            for endpoint in each.endpoints or ()
+            if endpoint.addresses and endpoint.conditions.ready is not False
+        )
+
+    def selecting_policy(self, owner: str) -> str:
+        for kind in discovery.discover(self, roots=("/apis",)).types:
+            if not network_policies.is_policy(kind.name):
+                continue
+            with suppress(ApiForbidden, ApiNotFound):  # a policy that cannot be read is not known to exist
+                for policy in self.list_objects(kind.path(SYSTEM_NAMESPACE if kind.namespaced else "")):
+                    if network_policies.can_select(kind.group, policy, SYSTEM_NAMESPACE, {PROBE_LABEL: owner}):
+                        return f"{kind.kind} {policy['metadata']['name']}"
+        return ""
 
     def _create(self, path: str, kind: str, owner: str, spec: Mapping[str, Any]) -> dict[str, Any]:
         metadata = {"generateName": "orchestrator-probe-", "labels": {PROBE_LABEL: owner}}

@@ -471,7 +471,9 @@ class DeploymentObject(Wire):
 
 
 class ServicePort(Wire):
+    name: str = ""
     protocol: str = "TCP"
+    node_port: int = 0
 
 
 class ServiceSpec(Wire):
@@ -506,6 +508,7 @@ class ServiceObject(Wire):
             namespace=meta.namespace,
             name=meta.name,
             internal_tcp=spec.is_internal_tcp,
+            node_ports={p.node_port: p.name for p in spec.ports or () if p.node_port and p.protocol == "TCP"},
         )
 
 
@@ -605,8 +608,14 @@ class Endpoint(Wire):
     node_name: str = ""
 
 
+class EndpointPort(Wire):
+    name: str = ""
+    port: int | None = None
+
+
 class EndpointSliceObject(Wire):
     endpoints: list[Endpoint] | None = None
+    ports: list[EndpointPort] | None = None
 
 
 class EventSeries(Wire):

@@ -104,6 +104,7 @@ class VerificationShape(Shape):
     checked: list[str]  # What passed.
     ignored: list[str]  # What is unhealthy but did not stop the run, each with the reason.
     not_checked: list[str]  # What could not be checked, each with the reason.
+    recovered: list[str]  # Probes that failed for a while and then passed, each with its last error.
 
 
 class UpgradeFinding(Shape):

@@ -258,7 +258,7 @@ def test_probe_works_with_its_role_under_restricted_pod_security(world, user):
     world.client.patch(namespace, {"metadata": {"labels": {level: "restricted"}}})
     try:
         assert probes.create_service("first", DnsService({"k8s-app": "kube-dns"}))
-        probes.create_pod("first", "n1", "pause:3.10")
+        probes.create_pod("first", "n1", "pause:3.10", with_mount=True)
         other = probes.create_pod("second", "n2", "pause:3.10")
 
         probes.delete("first")

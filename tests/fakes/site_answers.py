@@ -28,6 +28,7 @@ from tests.fakes.prerequisites import PREREQUISITE_ANSWERS
 from tests.fakes.rollbacks import rollback_answers
 from tests.fakes.services import section
 from tests.fakes.site_machines import LEFT, MANIFESTS, minors_named, snapshot_of
+from tests.fakes.site_probes import node_port_error
 from tests.fakes.unfinished import states_of_machine
 
 #: Of the cluster.
@@ -226,6 +227,8 @@ def _connect(machine, words):
     where = {endpoint: pod for pod in machine.site.pods.values() for endpoint in pod.endpoints}
 
     def error(address, port):
+        if host := next((each for each in machine.site.machines.values() if each.address == address), None):
+            return node_port_error(host, int(port))
         pod = where.get((address, int(port)))
         if pod is None or pod.key in machine.site.silent:
             return "Connection refused"

@@ -1,11 +1,12 @@
 """Probe pods on the simulated cluster.
 
-The faults `network`, `udp`, `stale-rules` and `stale-dns` of a host fail their requests.
+The faults `network`, `udp`, `stale-rules` and `stale-dns` of a host fail their requests. `subpath` fails
+their mount, `mtu-in` and `mtu-out` lose large packets, and `closed-ports` lists NodePorts that its firewall drops.
 """
 
 from orchestrator.errors import ApiForbidden
-from orchestrator.kube.model import PROBE_LABEL, DnsService, ProbeService
-from orchestrator.maintenance.probe.facts import PAUSE_IMAGE, TRY_NETWORK
+from orchestrator.kube.model import PROBE_LABEL, PROBE_VOLUME, Backend, DnsService, ProbeService, Service
+from orchestrator.maintenance.probe.facts import PAUSE_IMAGE, POD_INTERFACE, SEND_PACKETS, TRY_NETWORK
 from orchestrator.maintenance.probe.kube_proxy import GENERATION_LABEL, KUBE_PROXY_LOG, POD_LABELS
 from tests.fakes.services import section
 from tests.fakes.site_parts import HostPart
@@ -24,6 +25,29 @@ def add_dns(site, on=("cp-1",)):
     """Give the cluster CoreDNS and its Service."""
     site.add_service("kube-system", name="kube-dns", **DNS_LABELS)
     return site.add_deployment("kube-system", "coredns", 2, on=on, labels=DNS_LABELS)
+
+
+def add_node_port(site, app, port=30080, *, local=False):
+    """Expose the pods of an application in the namespace default."""
+    service = Service({"app": app}, local, namespace="default", name=app, internal_tcp=False, node_ports={port: ""})
+    site.services.append(("default", service))
+
+
+def _ready_pods(site, service):
+    pods = (pod for pod in site.pods.values() if pod.namespace == service.namespace and pod.ready)
+    return [pod for pod in pods if service.selector.items() <= pod.labels.items() and pod.deleting_since is None]
+
+
+def node_port_error(machine, port):
+    """Return the error of a connection to a port of this host; "" if it succeeds."""
+    site = machine.site
+    service = next((each for _, each in site.services if port in each.node_ports), None)
+    pods = (
+        [pod for pod in _ready_pods(site, service) if not service.local or pod.node == machine.name] if service else []
+    )
+    if port in machine.faults.get("closed-ports", ()) or (service and service.local and not pods):
+        return "no response in 3s"
+    return "" if pods and not any(pod.key in site.silent for pod in pods) else "Connection refused"
 
 
 class KubeProxy:
@@ -63,7 +87,7 @@ class KubeProxy:
         reason = "" if self.starts else "CrashLoopBackOff"
         site.change_pod(pod.key, labels=self._labels(), created=site.wall(), ready=self.starts, waiting_reason=reason)
         if not self.reaches_api:
-            site.machines[pod.node].faults["stale-rules"] = True
+            site.machines[pod.node].faults["stale-rules"] = "no API"
 
 
 def leftovers(site):
@@ -85,19 +109,34 @@ class SiteProbes:
             self._life.effect(("probe_service",), lambda: self._site.probe_services.add(owner))
         return ProbeService("orchestrator-probe", (SERVICE_ADDRESS,))
 
-    def create_pod(self, owner, node, image):
+    def create_pod(self, owner, node, image, *, with_mount=False):
         site = self._site
 
         def create():
             name = f"orchestrator-probe-{site.version}"
             pod = site.add_pod("kube-system", name, node, labels={PROBE_LABEL: owner}, ready=False, grace_s=0)
-            site.after(1.0, lambda: site._become_ready(pod))
+            if with_mount and "subpath" in site.machines[node].faults:
+                error = f'failed to prepare subPath for volumeMount "{PROBE_VOLUME}" of container "pause"'
+                site.change_pod(pod.key, waiting_reason="CreateContainerConfigError", waiting_message=error)
+            else:
+                site.after(1.0, lambda: site._become_ready(pod))
             return pod.uid
 
         with self._asked("create_pod"):
             if why := site.pod_refusals.get("kube-system"):
                 raise ApiForbidden(why, remedy="ask", status=403)
+            if with_mount and "volumes" in site.forbidden:
+                raise ApiForbidden("a policy denies downwardAPI volumes", remedy="ask", status=403)
             return self._life.effect(("probe", node), create)
+
+    def backends(self, service, _port_name):
+        with self._asked("endpoints"):
+            return tuple(Backend(*pod.endpoints[0], pod.node) for pod in _ready_pods(self._site, service))
+
+    def selecting_policy(self, owner):
+        with self._asked("policies"):
+            policies = (each for each in self._site.policies if each.namespace == "kube-system")
+            return next((each.policy for each in policies if each.selector.holds({PROBE_LABEL: owner})), "")
 
     def delete(self, owner):
         with self._asked("delete_probes"):
@@ -111,11 +150,22 @@ class ProbesOnHost(HostPart):
         return {
             PAUSE_IMAGE: lambda _runtime: "@@image\n pause:3.10\n",
             TRY_NETWORK: self._try_network,
+            POD_INTERFACE: lambda _uid: section("mtu", text="1500") + section("addresses", text=self.machine.name),
+            SEND_PACKETS: self._send_packets,
             KUBE_PROXY_LOG: self._kube_proxy_log,
         }
 
     def _kube_proxy_log(self):
-        return section("log", text=WATCH_ERROR if "stale-rules" in self.machine.faults else "")
+        """It only keeps failing if it cannot reach the API. Otherwise the error is an old one."""
+        faults = self.machine.faults
+        timestamp = str(int(self.machine.site.wall())) if faults.get("stale-rules") == "no API" else "0"
+        return section("log", text=WATCH_ERROR.replace("331271", timestamp) if "stale-rules" in faults else "")
+
+    def _send_packets(self, size, node):
+        """A probe pod's address is the name of its node."""
+        faults = self.machine.site.machines[node].faults
+        error = f"no response to a packet of {size} bytes" if "mtu-in" in faults else ""
+        return section("packet", node, text="unreachable" if "network" in faults or "udp" in faults else error)
 
     def _try_network(self, _uid, _retry_timeout_s, *words):
         errors = (self._error(kind, address) for kind, address in zip(words[::3], words[1::3], strict=True))
@@ -123,6 +173,8 @@ class ProbesOnHost(HostPart):
 
     def _error(self, kind, address):
         faults = self.machine.faults
+        if kind == "large" and "mtu-out" in faults:
+            return "no response to a packet of 1500 bytes"
         if kind.startswith("record:") and "stale-dns" in faults:
             return "NXDOMAIN"
         is_stale = address == SERVICE_ADDRESS and "stale-rules" in faults

@@ -6,10 +6,11 @@ import shlex
 
 import pytest
 
-from lab import faults
+from lab import faults, systempackages
 from lab.state import Shape
 from tests.journeys.interruptions import kill, shows
 from tests.journeys.journey import Setup
+from tests.lab.real import lab
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 SETUP = Setup(Shape(1, 2), customized=True)
@@ -20,6 +21,7 @@ STATIC_POD = {
     "spec": {"hostNetwork": True, "containers": [{"name": "edge", "image": "lab/missing", "imagePullPolicy": "Never"}]},
 }
 MANIFEST = "/etc/kubernetes/manifests/edge.json"
+APT_HOOK = "/etc/apt/apt.conf.d/99fault"
 FAULTS = {
     **faults.FAULTS,
     "static_pod_without_image": faults.NodeFault(
@@ -38,6 +40,10 @@ CAUSES = {
     "stale_service_rules": "Service rules may be stale",
     "crashing_daemon": r"agent-\w+ (is not Ready|keeps restarting)",
     "full_disk": "no space left on device",
+    "no_serving_certificate": "kubectl logs.*pending CSR",
+    "low_mtu": "an MTU is wrong .*no response to a packet",
+    "node_port_dropped": "a NodePort no longer responds .*port 30080",
+    "too_much_reserved": "allocatable",
     "kubelet_dies_later": "during the soak .*(not Ready|its lease|port 10250|its kubelet)",
     "static_pod_without_image": "kube-system/edge-.*ErrImageNeverPull",
 }
@@ -45,6 +51,7 @@ CAUSES = {
 
 def probe_the_healthy_cluster(journey):
     faults.deploy_agent(journey.site.access)
+    faults.expose_application(journey.site.access)
     (journey.home / ".config/orchestrator/orchestrator.yaml").write_text("ssh: true\nrecovery-timeout: 20s\n")
 
     assert "pod network, UDP, new Service" in journey.run("orchestrator status --probe").text
@@ -84,7 +91,37 @@ def stage_for(name):
     return stage
 
 
-STAGES = (probe_the_healthy_cluster, undo_a_run_that_was_killed_in_a_probe, *map(stage_for, FAULTS))
+def os_update_breaks_subpath_mounts(journey):
+    """The update needs no reboot, so no node is drained, and no real pod starts."""
+    workers, fault = journey.site.workers, faults.NO_SUBPATH_MOUNTS
+    first, second = workers
+    for host in workers:
+        lab("packages", host, "older")
+        journey.ssh(host, f"printf %s {shlex.quote(fault.cause)} > /root/update")
+        journey.ssh(host, f"""echo 'DPkg::Post-Invoke {{"sh -e /root/update";}};' > {APT_HOOK}""")
+
+    stopped = journey.run(f"orchestrator os-upgrade {first} {second} --packages lab-plain", codes=(30,))
+
+    versions = [journey.ssh(host, "dpkg-query -W -f '${Version}' lab-plain") for host in workers]
+    for host in workers:
+        journey.ssh(host, f"rm {APT_HOOK}")
+    journey.ssh(first, fault.repair)
+    finished = journey.run(stopped.command_after("To continue:"))
+
+    error = " ".join(stopped.text.partition("error:")[2].split())
+    assert versions == [systempackages.NEWER, systempackages.OLDER]
+    assert not journey.cordons
+    assert re.search(f"{first}: a new pod cannot mount .*failed to prepare subPath", error), error
+    assert second not in error
+    assert "Not checked" not in finished.text
+
+
+STAGES = (
+    probe_the_healthy_cluster,
+    undo_a_run_that_was_killed_in_a_probe,
+    *map(stage_for, FAULTS),
+    os_update_breaks_subpath_mounts,
+)
 
 
 def test_stage(travel, stage):

@@ -11,7 +11,7 @@ _LOCK = (
 )
 #: To find API servers that are missing from the endpoints of the `kubernetes` Service.
 _API_SERVERS = need.rules("discovery.k8s.io", "endpointslices", "list", optional=True)
-_PROBE = need.only_with("--probe", *need.PROBE)  # not needed without this flag
+_PROBE = need.only_with("--probe", *need.PROBE_OBJECTS)  # not needed without this flag
 _KUBEADM = need.rules("", "configmaps", "get", name="kubeadm-config", optional=True)
 
 

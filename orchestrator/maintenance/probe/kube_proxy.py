@@ -58,5 +58,10 @@ def rollout_of(daemon_set: Workload, pods: Iterable[Pod], nodes: Collection[str]
 
 def last_error(answer: str) -> str:
     """Return kube-proxy's last error, from the answer to `KUBE_PROXY_LOG`; "" if it has logged none."""
+    return pod_logs.last_error(_URL_QUERY.sub("", last_error_line(answer)))
+
+
+def last_error_line(answer: str) -> str:
+    """Return the log line of `last_error`. It has a timestamp, so it changes while kube-proxy keeps failing."""
     lines = (line for line in sections(answer).text("log").splitlines() if _HARMLESS_ERROR not in line)
-    return pod_logs.last_error(_URL_QUERY.sub("", "\n".join(lines)))
+    return next((line for line in reversed(list(lines)) if pod_logs.last_error(line)), "")

@@ -11,7 +11,7 @@ from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import RunOnce, StepContext
 from orchestrator.engine.plan import Decision, History, Needed, Step, StepFacts
-from orchestrator.errors import ApiForbidden, GoalNotReached, HostError
+from orchestrator.errors import ApiForbidden, GoalNotReached
 from orchestrator.kube.causes import pods_in
 from orchestrator.kube.model import Node
 from orchestrator.kube.workloads import SYSTEM_NAMESPACE
@@ -21,9 +21,9 @@ from orchestrator.maintenance.probe.facts import SERVICE
 from orchestrator.maintenance.probe.kube_proxy import KUBE_PROXY, Rollout
 from orchestrator.maintenance.probe.prober import sample_of
 from orchestrator.maintenance.verification.facts import Regression
-from orchestrator.maintenance.verification.probing import run_probes
+from orchestrator.maintenance.verification.probing import read_kube_proxy_log, run_probes
 from orchestrator.maintenance.verification.steps import VerifyingParams
-from orchestrator.maintenance.verification.verifier import Verifier
+from orchestrator.maintenance.verification.verifier import Verifier, distinct_texts
 from orchestrator.text import elapsed, names
 
 #: kube-proxy is replaced one node at a time, which takes too long in a large cluster. After this time, the nodes that
@@ -104,10 +104,11 @@ def _read_rollout(reader: ClusterReader, nodes: Sequence[Node]) -> Rollout:
 def _failure(reader: ClusterReader, problems: Sequence[Regression], waited_s: float, run: str) -> GoalNotReached:
     """Return the error that stops the run. The subject of each problem is a node."""
     lines = [f"the upgraded addons (kube-proxy, CoreDNS) still do not work after {elapsed(waited_s)}:"]
-    lines += [f"  {each.text}" for each in problems[:_MAX_NODES]]
-    if len(problems) > _MAX_NODES:
-        lines.append(f"  and {len(problems) - _MAX_NODES} more")
-    if quote := _last_error(reader, problems[0].subject):
+    texts = distinct_texts(problems)
+    lines += [f"  {text}" for text in texts[:_MAX_NODES]]
+    if len(texts) > _MAX_NODES:
+        lines.append(f"  and {len(texts) - _MAX_NODES} more")
+    if quote := kube_proxy.last_error(read_kube_proxy_log(reader, problems[0].subject)):
         lines.append(f"kube-proxy's last error on {problems[0].subject}: {quote}")
     hints = [
         "drain no node until this is fixed: Services may not follow their pods",
@@ -116,10 +117,3 @@ def _failure(reader: ClusterReader, problems: Sequence[Regression], waited_s: fl
         f"if the run did not cause it: {suggest.orchestrator('resume', run, '--accept', f'{UNHEALTHY}={KUBE_PROXY}')}",
     ]
     return GoalNotReached("\n".join(lines), remedy="\n".join(hints))
-
-
-def _last_error(reader: ClusterReader, node: str) -> str:
-    try:
-        return kube_proxy.last_error(reader.ask(node, kube_proxy.KUBE_PROXY_LOG))
-    except HostError:
-        return ""

@@ -17,8 +17,9 @@ from orchestrator.maintenance.verification.facts import ClusterHealth
 #: The names of the notes.
 BASELINE = "baseline"
 SUMMARY = "summary"
-#: These two are followed by a node's name.
+#: These are followed by a node's name.
 PROBED = "probed "
+RECOVERED = "recovered "
 DELETED = "deleted "
 
 
@@ -42,6 +43,13 @@ class NodeProbe(StepFacts, frozen=True, kw_only=True):
     step: str = ""
     passed: tuple[str, ...] = ()
     not_checked: str = ""
+
+
+class ProbeRecovery(StepFacts, frozen=True, kw_only=True):
+    """A node's probe has failed for a while, and then passed."""
+
+    failed_s: float = 0.0
+    problem: str = ""  # that of the last failed attempt
 
 
 class HealthSummary(StepFacts, frozen=True, kw_only=True):

@@ -14,10 +14,10 @@ from orchestrator.engine.plan import read_facts, recorded
 from orchestrator.maintenance.custom_checks.model import HealthCheck, check_names
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.verification import notes
-from orchestrator.maintenance.verification.notes import HealthSummary, NodeProbe, RunBaseline
+from orchestrator.maintenance.verification.notes import HealthSummary, NodeProbe, ProbeRecovery, RunBaseline
 from orchestrator.output.run_result import VerificationShape
 from orchestrator.output.text import count, wrap_to_terminal
-from orchestrator.text import names
+from orchestrator.text import elapsed, names
 
 _MAX_LINES = 5
 _LABEL_WIDTH = len("Not checked: ")
@@ -51,7 +51,12 @@ def verification_of(run: Contents) -> VerificationShape | None:
         not_checked.append("new pods, DNS and Services: probe-pods is off")
     gone = sorted({*notes.noted_nodes(run.history, notes.DELETED), *summary.deleted})
     deleted = [f"{node}: deleted during the run" for node in gone]
-    return VerificationShape(checked=checked, ignored=[*deleted, *summary.ignored], not_checked=not_checked)
+    return VerificationShape(
+        checked=checked,
+        ignored=[*deleted, *summary.ignored],
+        not_checked=not_checked,
+        recovered=_describe_recovered(run),
+    )
 
 
 def _user_checks_that_ran(run: Contents, baseline: RunBaseline, summary: HealthSummary) -> tuple[HealthCheck, ...]:
@@ -75,6 +80,18 @@ def _describe_skipped(probes: Mapping[str, NodeProbe]) -> list[str]:
     return [f"probe on {names(nodes, max_names=3)}: {reason}" for reason, nodes in nodes_by_reason.items()]
 
 
+def _describe_recovered(run: Contents) -> list[str]:
+    recoveries_by_problem: dict[str, dict[str, float]] = {}
+    for node in sorted(notes.noted_nodes(run.history, notes.RECOVERED)):
+        recovery = read_facts(run.history[notes.RECOVERED + node], ProbeRecovery)
+        recoveries_by_problem.setdefault(recovery.problem, {})[node] = recovery.failed_s
+    return [
+        f"probe on {names(list(failed_s), max_names=3)}: "
+        f"passed after failing for {elapsed(max(failed_s.values()))}: {problem}"
+        for problem, failed_s in recoveries_by_problem.items()
+    ]
+
+
 def _describe_skipped_by_steps(run: Contents) -> list[str]:
     """A step lists what it could not check on its node in the field `unchecked` of its facts: what -> why."""
     nodes_by_check: dict[tuple[str, str], list[str]] = {}
@@ -90,6 +107,7 @@ def verification_lines(result: VerificationShape) -> Iterator[str]:
     """Format the result for people."""
     for label, items in (
         ("Checked:", result.checked),
+        ("Recovered:", result.recovered),
         ("Ignored:", result.ignored),
         ("Not checked:", result.not_checked),
     ):

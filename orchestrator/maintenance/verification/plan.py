@@ -79,10 +79,11 @@ def _baseline_params(
 ) -> RecordBaseline.Params:
     """Return what to record before the run, so that the cluster checks can compare with it."""
     gates_run_user_checks = any(step.params.custom_checks for step in plan.steps_of(HealthGate.Params))
+    is_verified_later = request.mode is Verification.BY_A_LATER_RUN
     return RecordBaseline.Params(
         probes_enabled=request.probes_enabled,
         nodes_to_probe=_nodes_to_probe_before_run(request.mode, cluster_checks),
-        probes_sample=any(check.probes_sample for check in cluster_checks),
+        probes_sample=is_verified_later or any(check.probes_sample for check in cluster_checks),
         api_may_be_down=request.mode is not Verification.EACH_NODE,
         checks=() if gates_run_user_checks else request.checks,
         displaced=request.displaced,
@@ -97,7 +98,7 @@ def _nodes_to_probe_before_run(
     """Return the nodes that the baseline probes in addition to the sample; None if it probes nothing at all."""
     if mode is Verification.EACH_NODE:
         return tuple(dict.fromkeys(node for check in cluster_checks for node in check.changed))
-    return () if mode is Verification.AT_THE_END else None
+    return None if mode is Verification.AFTER_A_REPAIR else ()
 
 
 def _check_earlier_run(plan: Plan, request: VerificationRequest) -> Iterator[Wave]:

@@ -81,7 +81,8 @@ class Soak(RunOnce):
             if problems:
                 timer.record_failure(now)
                 step_timed_out = run.deadline is not None and now >= run.deadline
-                if step_timed_out or timer.is_recovery_overdue(now, step.params.recovery_s):
+                is_overdue = step_timed_out or timer.is_recovery_overdue(now, step.params.recovery_s)
+                if is_overdue or verifier.probes.is_failure_certain:
                     raise verifier.failure(f"the cluster did not stay healthy during the soak of {step.node}", problems)
             elif is_final_check:
                 return

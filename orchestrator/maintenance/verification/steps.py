@@ -16,7 +16,7 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import RunOnce, StepContext
 from orchestrator.engine.plan import Decision, History, Needed, Step, StepFacts, StepParams, recorded
 from orchestrator.errors import ApiError, ApiForbidden
-from orchestrator.kube.model import Node
+from orchestrator.kube.model import CLUSTER_STOPPED, Node
 from orchestrator.maintenance.custom_checks.ask import validate_and_run
 from orchestrator.maintenance.custom_checks.model import CheckResult, HealthCheck
 from orchestrator.maintenance.health.excuses import InitialRevisions
@@ -63,7 +63,12 @@ class RecordBaseline(RunOnce):
         skipped_nodes: tuple[str, ...] = ()  # they are down, even if the API still shows them and their pods as Ready
 
     def decide(self, facts: StepFacts, step: Step[Params], history: History) -> Decision:
-        probes = step.params.probes_enabled and step.params.nodes_to_probe
+        params = step.params
+        probes = (
+            params.probes_enabled
+            and params.nodes_to_probe is not None
+            and (params.nodes_to_probe or params.probes_sample)
+        )
         return Needed("nodes and workloads" + (", and what a probe pod can reach" if probes else ""))
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: StepFacts, run: StepContext) -> None:
@@ -126,9 +131,11 @@ class RecordBaseline(RunOnce):
         if params.earlier and params.earlier.probes:
             earlier_results = params.earlier.probes
         if not params.probes_enabled or params.nodes_to_probe is None:
-            return earlier_results or None
+            has_tried_a_pod = any(result.passed or result.failed for result in earlier_results.values())
+            return earlier_results if has_tried_a_pod else None
 
-        nodes = writer.nodes()
+        # What fails in a cluster that is half stopped must not be excused when it is started.
+        nodes = [node for node in writer.nodes() if node.name not in params.skipped_nodes and not _is_stopped(node)]
         wanted_names = _nodes_to_probe(nodes, params.nodes_to_probe, with_sample=params.probes_sample)
         reused_results = {name: result for name, result in earlier_results.items() if START in result.passed}
         unprobed = [node for node in nodes if node.name in wanted_names and node.name not in reused_results]
@@ -142,6 +149,10 @@ class RecordBaseline(RunOnce):
 
     def result(self, facts: StepFacts, step: Step[Any]) -> str:
         return "recorded"
+
+
+def _is_stopped(node: Node) -> bool:
+    return any(taint.key == CLUSTER_STOPPED for taint in node.taints)
 
 
 def _nodes_to_probe(nodes: Sequence[Node], requested: Sequence[str], *, with_sample: bool) -> set[str]:

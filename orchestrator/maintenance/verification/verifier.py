@@ -26,6 +26,11 @@ from orchestrator.maintenance.verification.reading import check_problems, read_h
 from orchestrator.text import elapsed
 
 
+def distinct_texts(problems: Sequence[Regression]) -> list[str]:
+    """Return each text once. Nodes that all fail in the same way share one."""
+    return list(dict.fromkeys(each.text for each in problems))
+
+
 class Verifier:
     """The checks of one step. `compare` and `probes.probe` check once; `wait_until_healthy` repeats a check."""
 
@@ -93,15 +98,17 @@ class Verifier:
         except OrchestratorError as err:
             problems = [Regression(subject="", text=text) for text in problems_if_temporary(err)]
         if problems:
-            self._run.emit("gate.waiting", why="; ".join(each.text for each in problems[:MAX_PROBLEMS]))
+            self._run.emit("gate.waiting", why="; ".join(distinct_texts(problems)[:MAX_PROBLEMS]))
         return problems
 
     def wait_until_healthy(self, check: Callable[[], list[Regression]]) -> None:
-        """Repeat a check until it finds nothing. Raise GoalNotReached at the step's deadline."""
+        """Repeat a check until it finds nothing. Raise GoalNotReached at the deadline, or once it cannot pass."""
         clock = self._run.clock
         deadline = self._run.deadline
         while problems := self.attempt(check):
             waited_s = clock.now() - self._began
+            if self.probes.is_failure_certain:
+                raise self.failure(f"a probe has failed in the same way for {elapsed(waited_s)}", problems)
             if deadline is not None and clock.now() >= deadline:
                 raise self.failure(f"the cluster is still not healthy after {elapsed(waited_s)}", problems)
             backoff_s = min(10.0, max(1.0, waited_s / 10))
@@ -117,11 +124,16 @@ class Verifier:
 
     def failure(self, headline: str, problems: Sequence[Regression]) -> GoalNotReached:
         """Return the error that stops the run."""
-        lines = [f"{headline}:", *(f"  {each.text}" for each in problems[:MAX_PROBLEMS])]
-        if len(problems) > MAX_PROBLEMS:
-            lines.append(f"  and {len(problems) - MAX_PROBLEMS} more")
+        problems = self.probes.explain(problems)
+        texts = distinct_texts(problems)
+        shown = texts[:MAX_PROBLEMS]
+        lines = [f"{headline}:", *(f"  {text}" for text in shown)]
+        if len(texts) > MAX_PROBLEMS:
+            lines.append(f"  and {len(texts) - MAX_PROBLEMS} more")
+        if self.probes.last_error:
+            lines.append(self.probes.last_error)
         remedy = "fix that, then resume the run"
-        if subjects := dict.fromkeys(each.subject for each in problems[:MAX_PROBLEMS] if each.subject):
+        if subjects := dict.fromkeys(each.subject for each in problems if each.subject and each.text in shown):
             flags = [arg for subject in subjects for arg in ("--accept", f"{UNHEALTHY}={subject}")]
             remedy += f"\nif the run did not cause it: {suggest.orchestrator('resume', self._run.run_id, *flags)}"
         return GoalNotReached("\n".join(lines), remedy=remedy)

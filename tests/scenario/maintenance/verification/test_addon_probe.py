@@ -23,9 +23,12 @@ def cordoned(site):
 def test_kube_proxy_without_the_api_stops_the_run_before_the_first_drain(cluster, site, proxy):
     """Source: flanksource/karina#392. The old pods still work, so the probe has to wait for the new ones."""
     proxy.reaches_api, proxy.pod_s = False, 20.0
+    cluster.use_settings("recovery-timeout: 10m\n")
 
     failed = cluster.run(UPGRADE, code=30)
 
+    assert "do not work after 2m" in failed.err
+    assert failed.err.partition("error: ")[2].count("on every node") == 1
     assert cordoned(site) == []
     assert leftovers(site) == []
     assert "dial tcp 198.18.0.9:8443" in " ".join(failed.err.split())

@@ -41,3 +41,31 @@ def test_dns_query_is_one_datagram_even_if_a_label_has_ten_letters(code, error):
 
         assert query[12:] == b"\x0akubernetes\x07default\0\0\x01\0\x01"
         assert result.result() == error
+
+
+def test_large_packet_is_a_dns_query_that_fills_the_mtu():
+    with socket.socket(type=socket.SOCK_DGRAM) as server, ThreadPoolExecutor() as pool:
+        server.bind(("127.0.0.1", 0))
+        server.settimeout(30)
+        result = pool.submit(call, "large_packet_error", server, "1450", *WITHOUT_TIMEOUT)
+        query, client = server.recvfrom(9000)
+        server.sendto(query[:12], client)
+
+        assert query[12:] == b"\0\0\x01\0\x01".ljust(1450 - 28 - 12, b"\0")
+        assert result.result() == ""
+
+
+#: Fails a request whose last argument, the size, is large.
+LOSES_LARGE = ("sh", "-c", 'shift 2; for last; do :; done; [ "$last" -lt 1000 ] && exec "$@"', "sh")
+
+
+@pytest.mark.parametrize(
+    ("network", "error"),
+    [(WITHOUT_TIMEOUT, ""), (LOSES_LARGE, "no response to a packet of 1500 bytes"), (("false",), "unreachable")],
+)
+def test_size_is_only_blamed_if_a_small_packet_arrives(network, error):
+    with socket.socket(type=socket.SOCK_DGRAM) as server:
+        server.bind(("127.0.0.1", 0))
+        server.connect(server.getsockname())  # so the kernel refuses packets from any other port
+
+        assert call("large_packet_error", server, "1500", *network) == error

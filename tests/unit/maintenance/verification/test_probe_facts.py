@@ -5,14 +5,21 @@ import pytest
 from orchestrator.kube.model import DnsService, Pod, ProbeService
 from orchestrator.maintenance.probe.facts import (
     DNS,
+    MOUNT,
+    MTU_IN,
+    MTU_OUT,
+    NODE_PORT,
     RECORD,
     START,
     UDP,
     UPSTREAM,
     ProbeResult,
+    fail_alike,
+    inbound_checks,
     network_requests,
     nodes_to_retry,
     parse_network,
+    parse_packets,
     required_checks,
     why_checks_are_skipped,
 )
@@ -26,6 +33,7 @@ def test_each_ip_family_is_tried():
     assert [request.arguments for request in DUAL_STACK if "IPv6" in request.check] == [
         ("tcp", "fd00::2", "5353"),
         ("dns", "fd00::2", "5353"),
+        ("large", "fd00::2", "5353"),
         ("tcp", "fd01::9", "53"),
     ]
 
@@ -76,3 +84,44 @@ def test_every_dns_server_must_know_the_new_service():
     ]
 
     assert parse_network(requests, "@@request 0\n NXDOMAIN\n@@request 1\n \n").failed == {RECORD: "NXDOMAIN"}
+
+
+@pytest.mark.parametrize(("node", "required"), [("b", {START}), ("new", {START, MOUNT, MTU_OUT})])
+def test_checks_that_need_a_baseline_are_only_inferred_for_a_new_node(node, required):
+    before = {"a": ProbeResult(passed=(START, MOUNT, MTU_OUT, NODE_PORT)), "b": ProbeResult(passed=(START,))}
+
+    assert required_checks(before, node) == required
+
+
+def test_full_size_packet_goes_to_one_address_of_each_family():
+    answer = "@@mtu\n 1450\n@@addresses\n 198.19.0.9\n 198.19.0.10\n fd00::9\n"
+
+    assert inbound_checks(answer) == ("1450", {MTU_IN: "198.19.0.9", f"{MTU_IN} (IPv6)": "fd00::9"})
+    assert inbound_checks("@@impossible\n denied\n") == ("", {})
+
+
+@pytest.mark.parametrize(
+    ("answer", "result"),
+    [
+        ("@@packet fd00::9\n \n", ProbeResult(passed=(MTU_IN,))),
+        ("@@packet fd00::9\n lost\n", ProbeResult(failed={MTU_IN: "from cp: lost"})),
+        ("@@packet fd00::9\n unreachable\n", ProbeResult()),
+        ("", ProbeResult()),
+    ],
+)
+def test_pod_that_the_host_cannot_reach_at_all_says_nothing_about_the_mtu(answer, result):
+    assert parse_packets({MTU_IN: "fd00::9"}, "cp", answer) == result
+
+
+def test_failures_are_alike_apart_from_addresses_and_names():
+    first, second, other = (
+        ProbeResult(failed={START: error})
+        for error in (
+            "orchestrator-probe-bcdfg: 198.19.0.1 is taken",
+            "orchestrator-probe-x7k2p: 198.19.1.1 is taken",
+            "no disk",
+        )
+    )
+
+    assert fail_alike([first, second])
+    assert not any(map(fail_alike, ([first], [first, other], [ProbeResult(), ProbeResult()])))

@@ -55,10 +55,11 @@ def test_empty_plan_stays_empty():
     assert verified(Plan("reboot", "reboot", ())).waves == ()
 
 
-def test_run_that_stops_the_cluster_only_records_a_baseline(plan):
+def test_run_that_stops_the_cluster_only_records_a_baseline_and_probes_the_sample(plan):
     first, *rest = verified(plan, Verification.BY_A_LATER_RUN).steps()
 
-    assert (first.action, first.params.nodes_to_probe, rest) == ("cluster.baseline", None, list(plan.steps()))
+    assert (first.action, rest) == ("cluster.baseline", list(plan.steps()))
+    assert (first.params.nodes_to_probe, first.params.probes_sample) == ((), True)
 
 
 def test_run_that_is_verified_at_the_end_only_probes_the_sample_first(plan):
