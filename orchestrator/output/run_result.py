@@ -46,7 +46,8 @@ class StepShape(Shape):
     #: `power.applications`, `power.forget`.
     #: Removing a control plane node that has the site's own files also: `remove.files`.
     #: With a virtual IP for the API: `address.hand_over`, `address.start_keepalived`, `address.disable_keepalived`.
-    #: Verification: `cluster.baseline`, `node.probe`, `addons.probe`, `cluster.verify`, `probe.remove`.
+    #: Verification: `cluster.baseline`, `node.probe`, `addons.probe`, `pods.moved`, `pods.restart`,
+    #: `cluster.verify`, `probe.remove`.
     #: Certificates: `certificates.begin`, `certificates.write`, `certificates.restart`, `certificates.kubeconfig`,
     #: `certificates.gate`, `certificates.publish`, `certificates.tokens`, `certificates.pods`, `certificates.finish`.
     action: str

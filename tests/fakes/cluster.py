@@ -130,6 +130,7 @@ class FakeCluster:
         self.autoscaled = False
         self.balancers = []  # the Services of type LoadBalancer
         self.deschedulers = []
+        self.start_failure = lambda pod: ""  # why the containers of a new pod do not start
         self.operators = []  # functions that run whenever the controllers do
         self.custom = {}  # resource type -> a function that returns its objects
         self.pages = {}  # URL, or NAMESPACE/SERVICE/PATH -> a function that returns its JSON
@@ -563,7 +564,9 @@ class FakeCluster:
         if not there or there.uid != pod.uid or there.deleting_since is not None:
             return
         needs = next((c.needs for c in self._controllers.values() if c.owner == pod.controller), "")
-        if needs and not (needs in self.pods and self._counted(self.pods[needs])):
+        if reason := self.start_failure(there):
+            self._put_pod(replace(there, waiting_reason=reason))
+        elif needs and not (needs in self.pods and self._counted(self.pods[needs])):
             self._put_pod(replace(there, waiting_reason="CrashLoopBackOff"))
             self.after(10.0, lambda: self._become_ready(pod))
         else:
@@ -700,7 +703,7 @@ class FakeView:
         return Workload(
             *names,
             controller.deployment,
-            len(self._cluster.controlled(controller)) if owner.kind == "DaemonSet" else controller.replicas,
+            max(controller.replicas, len(self._cluster.controlled(controller)) * (owner.kind == "DaemonSet")),
             ready,
             selector=selector,
             ordered=ordered,

@@ -114,7 +114,7 @@ class FakeFleet(defaultdict):
     def _open(self, entry):
         yield self[entry.name].identity or entry.name, self[entry.name].records
 
-    def _sample(self, cluster):
+    def _sample(self, cluster, _baseline):
         self.on_sample(cluster.name)
         member = self[cluster.name]
         shop = CheckResult(HealthCheck("shop", command="check"), {"": "down"} if member.is_failing else {})

@@ -19,7 +19,7 @@ from orchestrator.maintenance.health.baseline import (
     unready_daemons,
 )
 from orchestrator.maintenance.health.etcd import find_absent_members
-from orchestrator.maintenance.health.excuses import workload_key
+from orchestrator.maintenance.health.excuses import owner_key, workloads_by_owner
 from orchestrator.maintenance.health.reachability import (
     KubeletReach,
     PodConnections,
@@ -74,13 +74,12 @@ class NoteBaseline(RunOnce):
         budgets = _pdbs_covering(pods, possible_pdbs)
 
         # A pod has an owner, such as a ReplicaSet, which belongs to a workload, such as a Deployment.
-        owners_on_node = _owners_of(pods)
-        workload_by_owner = _workloads_by_owner(owners_on_node, possible_owners)
+        workload_by_owner = workloads_by_owner(pods, possible_owners)
         kubelet, pod_reach = self._check_reach_once(reader, step)
         if kubelet.is_forbidden:
             self._record_forbidden_check(step)
         return Baseline(
-            ready_by_owner=_ready_counts(set(owners_on_node), possible_owners),
+            ready_by_owner=_ready_counts(workload_by_owner, possible_owners),
             workload_by_owner=workload_by_owner,
             ignored_daemon_sets=sorted({owner for owner, _ in unready_daemons(reader, step.node)}),
             ready_by_pdb={budget.key: budget.healthy for budget in budgets},
@@ -124,24 +123,13 @@ def _pdbs_covering(pods: Collection[Pod], budgets: Iterable[Budget]) -> list[Bud
     return [budget for budget in budgets if any(budget.covers(pod) for pod in pods)]
 
 
-def _owners_of(pods: Iterable[Pod]) -> list[str]:
-    return [f"{pod.controller.kind} {pod.namespace}/{pod.controller.name}" for pod in pods if pod.controller]
-
-
 def _ready_counts(owners: Collection[str], possible_owners: Iterable[Workload]) -> dict[str, int]:
     """Return how many Ready pods each of `owners` has, except for DaemonSets and Jobs."""
     return {key: owner.ready for key, owner in replicated_workloads(possible_owners).items() if key in owners}
 
 
 def _covered_workloads(budget: Budget, pods: Iterable[Pod], workload_by_owner: Mapping[str, str]) -> list[str]:
-    owners = _owners_of(pod for pod in pods if budget.covers(pod))
-    return sorted({workload_by_owner[owner] for owner in owners})
-
-
-def _workloads_by_owner(owners: Iterable[str], possible_owners: Iterable[Workload]) -> dict[str, str]:
-    """Map a ReplicaSet to its Deployment, and any other owner to itself. Both are `KIND namespace/name`."""
-    known = {f"{each.kind} {each.namespace}/{each.name}": workload_key(each) for each in possible_owners}
-    return {owner: known.get(owner, owner) for owner in owners}
+    return sorted({workload_by_owner[owner_key(pod)] for pod in pods if pod.controller and budget.covers(pod)})
 
 
 def _absent_etcd_peers(reader: ClusterReader, step: Step[NoteBaseline.Params]) -> list[str]:

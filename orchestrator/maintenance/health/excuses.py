@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from typing import ClassVar
 
 from orchestrator.engine.plan import History, StepFacts, recorded
-from orchestrator.kube.model import Workload
+from orchestrator.kube.model import Pod, Workload
 from orchestrator.kube.workloads import SYSTEM_NAMESPACE
 
 #: The name in `resume --accept Unhealthy=SUBJECT`.
@@ -50,6 +50,17 @@ def workload_key(workload: Workload) -> str:
     """Return `KIND namespace/name`. A ReplicaSet counts as its owner, such as a Deployment."""
     top = workload.controller if workload.kind == "ReplicaSet" and workload.controller else workload
     return f"{top.kind} {workload.namespace}/{top.name}"
+
+
+def owner_key(pod: Pod) -> str:
+    """Return `KIND namespace/name` of a pod's controller; "" without one."""
+    return f"{pod.controller.kind} {pod.namespace}/{pod.controller.name}" if pod.controller else ""
+
+
+def workloads_by_owner(pods: Iterable[Pod], workloads: Iterable[Workload]) -> dict[str, str]:
+    """Map each pod's `owner_key` to a `workload_key`: a ReplicaSet to its Deployment, any other owner to itself."""
+    known = {f"{each.kind} {each.namespace}/{each.name}": workload_key(each) for each in workloads}
+    return {owner: known.get(owner, owner) for owner in map(owner_key, pods) if owner}
 
 
 def subject_of(key: str) -> str:

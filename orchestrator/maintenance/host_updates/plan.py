@@ -7,8 +7,9 @@ A host installs its updates as early as is safe. The first case that applies dec
 1. They restart node services: after its drain (`_out_of_service`).
 2. There is a `--before-node` hook: after the hook, before its drain (`_node_steps`).
 3. It is in the first batch: right after the download (`add_download_wave`).
-4. The previous batch has workers, and is not the first: during that batch (`add_maintenance_waves`).
-5. Otherwise: before its drain (`_node_steps`).
+4. It is in the second batch: once real pods have run on the first, after its drain or a restart of one replica.
+5. The previous batch has workers, and is not the second: during that batch (`add_maintenance_waves`).
+6. Otherwise: before its drain (`_node_steps`).
 
 Each of these functions uses `install_steps`, which adds nothing for a host whose installation is already in the plan.
 So waves must be built in the order in which they run.
@@ -45,6 +46,7 @@ from orchestrator.maintenance.node_membership.add.plan import connection_params
 from orchestrator.maintenance.node_membership.replace.plan import replace_batch
 from orchestrator.maintenance.rolling.plan import GATE_S, QUICK_STEP_S, MaintenanceSteps
 from orchestrator.maintenance.rolling.steps import TidyHost
+from orchestrator.maintenance.verification.real_pod_steps import RestartSpareReplica
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -138,7 +140,7 @@ def build_plan(
     add_maintenance_waves(maintenance, canaries, last_node, new_workers)
     if canaries and others and options.soak_s:
         _add_soak_wave(maintenance, canaries, new_workers)
-    add_maintenance_waves(maintenance, others, last_node, new_workers)
+    add_maintenance_waves(maintenance, others, last_node, new_workers, canaries)
     return maintenance.build.plan(options.kind, _title(queue, options))
 
 
@@ -190,33 +192,55 @@ def add_download_wave(maintenance: MaintenanceSteps, hosts: Sequence[HostTask], 
 
 
 def add_maintenance_waves(
-    maintenance: MaintenanceSteps, hosts: Sequence[HostTask], last_node: str = "", new_workers: NewWorkers | None = None
+    maintenance: MaintenanceSteps,
+    hosts: Sequence[HostTask],
+    last_node: str = "",
+    new_workers: NewWorkers | None = None,
+    canaries: Sequence[HostTask] = (),
 ) -> None:
     """Add workers in batches, and control plane nodes one by one. `last_node` is the last one that is drained.
 
+    The `canaries` are done, and count as the first batch.
+
     To save time, the next batch installs its updates while the current one is out of service, except:
 
-    - during the first batch, so that a bad update reaches no other node
+    - during the first two batches, so that a bad update reaches no other node
     - while a control plane node is down, because etcd may need all other members
     - with a `--before-node` hook, which must precede the installation
     """
     remaining = hosts
-    is_first = True
+    finished = [canaries] if canaries else []
     while batch := _next_batch(maintenance, remaining):
         remaining = remaining[len(batch) :]
         is_worker_batch = not batch[0].control_plane
         if new_workers and is_worker_batch:
             _add_replacement_waves(maintenance, batch, new_workers)
         else:
-            may_install_ahead = is_worker_batch and not is_first and not maintenance.options.hooks.before
+            is_second = len(finished) == 1
+            if is_second and not all(host.needs_drain for host in batch):
+                _add_real_pod_wave(maintenance, finished[0], batch[0])
+            may_install_ahead = is_worker_batch and len(finished) > 1 and not maintenance.options.hooks.before
             installing_ahead = _next_batch(maintenance, remaining) if may_install_ahead else ()
             maintenance.build.wave(
-                *(_node_steps(maintenance, host, last_node) for host in batch),
+                *(_node_steps(maintenance, host, last_node, drains_first=is_second) for host in batch),
                 *(install_in_service(maintenance, host) for host in installing_ahead),
             )
-        is_first = False
+        finished.append(batch)
 
     _add_tidy_wave(maintenance, hosts, new_workers)
+
+
+def _add_real_pod_wave(maintenance: MaintenanceSteps, updated: Sequence[HostTask], following: HostTask) -> None:
+    """Try a real pod on the updated nodes, because no drain will move one there before the next update."""
+    options = maintenance.options
+    params = RestartSpareReplica.Params(
+        changed=tuple(host.name for host in updated),
+        owner=options.owner,
+        stage=0,
+        control_planes=maintenance.control_planes,
+        pod_selector=options.drain_params.pod_selector,
+    )
+    maintenance.build.wave([maintenance.build.step(following.name, params, options.gate_s)])
 
 
 def _add_tidy_wave(maintenance: MaintenanceSteps, hosts: Sequence[HostTask], new_workers: NewWorkers | None) -> None:
@@ -244,14 +268,17 @@ def _next_batch(maintenance: MaintenanceSteps, hosts: Sequence[HostTask]) -> Seq
     return leading_workers or hosts[:1]  # a control plane node is a batch of its own
 
 
-def _node_steps(maintenance: MaintenanceSteps, host: HostTask, last_node: str) -> Iterator[Step[Any]]:
+def _node_steps(
+    maintenance: MaintenanceSteps, host: HostTask, last_node: str, *, drains_first: bool
+) -> Iterator[Step[Any]]:
     """Install the downloaded updates, and reboot. A node is only drained if its pods would be disrupted."""
     node = host.name
     yield maintenance.baseline(node)
     if node in maintenance.control_planes:
         yield _health_gate(maintenance, node, id_suffix="before", checks=("api", "etcd"))
     yield from maintenance.begin_node(node)
-    yield from install_in_service(maintenance, host)  # nothing if an earlier wave installs them
+    if not (drains_first and host.needs_drain):
+        yield from install_in_service(maintenance, host)  # nothing if an earlier wave installs them
     if host.needs_drain:
         yield from _finish_with_drain(maintenance, host, last_node)
     elif host.reboot is REBOOT_IF_REQUIRED:
@@ -312,7 +339,7 @@ def _out_of_service(maintenance: MaintenanceSteps, host: HostTask, last_node: st
                 control_planes=maintenance.control_planes,
             )
             yield maintenance.build.step(node, params, host.command.timeout_s + maintenance.options.reboot_timeout_s)
-        yield from install_steps(maintenance, host)  # only updates that restart node services are left
+        yield from install_steps(maintenance, host)  # unless they were installed in service
         yield from reboot_steps(maintenance, host)
         if host.command and host.command.kubelet_version:
             yield maintenance.build.step(

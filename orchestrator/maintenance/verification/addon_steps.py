@@ -20,7 +20,7 @@ from orchestrator.maintenance.probe import kube_proxy
 from orchestrator.maintenance.probe.facts import SERVICE
 from orchestrator.maintenance.probe.kube_proxy import KUBE_PROXY, Rollout
 from orchestrator.maintenance.probe.prober import sample_of
-from orchestrator.maintenance.verification.facts import Regression
+from orchestrator.maintenance.verification.comparison import Regression
 from orchestrator.maintenance.verification.probing import read_kube_proxy_log, run_probes
 from orchestrator.maintenance.verification.steps import VerifyingParams
 from orchestrator.maintenance.verification.verifier import Verifier, distinct_texts

@@ -23,10 +23,13 @@ from orchestrator.maintenance.stored_runs import validity
 from orchestrator.maintenance.verification import notes
 from orchestrator.maintenance.verification.addon_steps import ProbeAddons
 from orchestrator.maintenance.verification.notes import RunBaseline
+from orchestrator.maintenance.verification.real_pod_steps import AwaitMovedPods, RestartSpareReplica
 from orchestrator.maintenance.verification.soak_steps import Soak
 from orchestrator.maintenance.verification.steps import ProbeNode, VerifyCluster
 
-_CHECK_ACTIONS = frozenset({HealthGate.name, ProbeNode.name, ProbeAddons.name, VerifyCluster.name, Soak.name})
+_CHECK_ACTIONS = frozenset(
+    step.name for step in (HealthGate, ProbeNode, ProbeAddons, AwaitMovedPods, RestartSpareReplica, VerifyCluster, Soak)
+)
 _BASELINE_VALID_S = 24 * 3600.0
 
 
@@ -84,7 +87,8 @@ def inherited_baseline(run: Contents) -> RunBaseline | None:
     changed = notes.changed_nodes(run.history).union(
         step.node for step in begun if step.params.takes_node_out_of_service
     )
-    return replace(baseline, changed_nodes=tuple(sorted(changed))) if baseline else None
+    evicted = notes.evicted_workloads(run.history)
+    return replace(baseline, changed_nodes=tuple(sorted(changed)), evicted=tuple(sorted(evicted))) if baseline else None
 
 
 def refuse_if_unverified(run: Contents) -> None:

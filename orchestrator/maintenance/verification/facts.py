@@ -1,20 +1,18 @@
-"""The health of a whole cluster, and the one comparison of it with a baseline. Pure.
-
-The baseline is the health before the run. A problem stops the run unless it has an excuse, such as being in the
-baseline.
-"""
+"""The health of a whole cluster at one moment. Pure."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 import msgspec
 
 from orchestrator.kube.indexes import by_namespace, having
 from orchestrator.kube.model import CRASH_LOOP_S, IMAGE_ERRORS, START_ERRORS, Node, OwnerRef, Pod, Workload
-from orchestrator.maintenance.health.excuses import rollout_fingerprints, subject_of, workload_key
+from orchestrator.kube.workloads import of_daemon_set
+from orchestrator.maintenance.drain_rules.placement import ignores_cordon
+from orchestrator.maintenance.health.excuses import rollout_fingerprints, workload_key
 
 #: A reboot or an outage of the API may restart a container once. More often than that is a crash loop.
 _HARMLESS_RESTARTS = 1
@@ -23,10 +21,10 @@ STABLE_S = 30.0
 #: Source: the cluster autoscaler and Karpenter set these before they drain a node and delete its machine.
 _REMOVAL_TAINTS = ("ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted")
 _KEEP_PODS_RUNNING = ("ReplicaSet", "StatefulSet", "DaemonSet", "ReplicationController")
-_CRASH_LOOP = "CrashLoopBackOff"
+CRASH_LOOP = "CrashLoopBackOff"
 #: A static pod only counts as failing if the kubelet reports one of these. Source: kubernetes#137309 and #109433: its
 #: mirror pod can stay Pending or Failed while it runs.
-_STATIC_POD_FAILURES = IMAGE_ERRORS | START_ERRORS | {_CRASH_LOOP}
+_STATIC_POD_FAILURES = IMAGE_ERRORS | START_ERRORS | {CRASH_LOOP}
 
 ProblemsByNode = dict[str, dict[str, str]]
 
@@ -35,10 +33,15 @@ class WorkloadHealth(msgspec.Struct, frozen=True, omit_defaults=True):
     """The pods of one workload. Those that keep restarting do not count as Ready."""
 
     ready: int
-    wanted: int
-    revision: str = ""
+    wanted: int  # for an operator's resource, the pods that exist; `expectations.py` adds those that should
+    revision: str = ""  # changes when its owner edits it
     why: str = ""  # what is wrong with one of its pods
-    unschedulable: bool = False  # none of its pods has a node
+    unschedulable: bool = False  # none of its failing pods has a node
+    crashed: bool = False  # one of its pods has crashed
+    ready_since: int = 0  # when the last of its Ready pods became Ready
+    nodes: tuple[str, ...] = ()  # for a DaemonSet, the nodes that have its pod
+    operator_api: str = ""  # for an operator's resource, its `apiVersion`
+    is_unread: bool = False  # that resource could not be read, so it may have been scaled down or deleted
 
 
 class ClusterHealth(msgspec.Struct, frozen=True, kw_only=True):
@@ -49,6 +52,7 @@ class ClusterHealth(msgspec.Struct, frozen=True, kw_only=True):
     daemons: ProblemsByNode = {}  # node -> DaemonSet or static pod -> its problem there
     restarts: dict[str, int] = {}  # UID of a pod -> its restarts, if it has any
     checks: dict[str, str] = {}  # `CHECK: SUBJECT` -> the problem that one of the user's checks reports
+    allocatable: dict[str, dict[str, float]] = {}  # node -> resource -> amount
 
 
 def cluster_health(
@@ -63,6 +67,7 @@ def cluster_health(
         workloads=_workload_health(workloads, lasting_pods, key_by_uid, restarting),
         daemons=_daemon_problems(lasting_pods, key_by_uid, restarting),
         restarts={pod.uid: pod.restarts for pod in pods if pod.restarts},
+        allocatable=_allocatable(nodes),
     )
 
 
@@ -79,15 +84,27 @@ def _workload_health(
     failures = {key_by_uid[workload.uid]: workload.failure for workload in workloads if workload.failure}
     health = {}
     for key, workload_pods in pods_by_workload.items():
-        problems = [problem for pod in workload_pods if (problem := _pod_problem(pod, restarting))]
+        failing = [pod for pod in workload_pods if _pod_problem(pod, restarting)]
         health[key] = WorkloadHealth(
-            ready=len(workload_pods) - len(problems),
+            ready=len(workload_pods) - len(failing),
             wanted=desired.get(key, len(workload_pods)),
             revision=revision_of.get(key, ""),
-            why=problems[0] if problems else failures.get(key, ""),
-            unschedulable=not any(pod.node for pod in workload_pods),
+            why=_pod_problem(failing[0], restarting) if failing else failures.get(key, ""),
+            unschedulable=not any(pod.node for pod in failing or workload_pods),
+            crashed=any(pod.crashed for pod in workload_pods),
+            ready_since=int(max((pod.ready_since or 0 for pod in workload_pods if pod.ready), default=0)),
+            nodes=tuple(sorted({pod.node for pod in workload_pods if pod.node and of_daemon_set(pod)})),
+            operator_api="" if key in desired else _operator_api(workload_pods[0]),
         )
     return health
+
+
+def _operator_api(pod: Pod) -> str:
+    """Return the `apiVersion` of a pod's controller if that is a custom resource; otherwise ""."""
+    api_version = pod.controller.api_version if pod.controller else ""
+    group, _, _ = api_version.rpartition("/")
+    # Source: the group of a CRD must contain a dot. Pods that ignore cordons, such as agents, come and go with nodes.
+    return api_version if "." in group and not ignores_cordon(pod) else ""
 
 
 def _desired_replicas(workloads: Iterable[Workload], key_by_uid: Mapping[str, str]) -> Counter[str]:
@@ -137,7 +154,7 @@ class HealthTracker:
         workloads_in = by_namespace(workloads)
         # `having` filters through an incrementally updated index, instead of testing every object in every round.
         restarting_in = by_namespace(pod for pod in having(pods, _has_crashed) if pod.uid in restarting)
-        total = ClusterHealth(nodes=_node_health(nodes))
+        total = ClusterHealth(nodes=_node_health(nodes), allocatable=_allocatable(nodes))
         namespaces = {}
         for name in sorted(pods_in.keys() | workloads_in.keys()):
             namespace_pods = pods_in.get(name, ())
@@ -168,6 +185,10 @@ def _node_health(nodes: Collection[Node]) -> ProblemsByNode:
     for node in having(nodes, _is_being_removed):
         del health[node.name]
     return health
+
+
+def _allocatable(nodes: Iterable[Node]) -> dict[str, dict[str, float]]:
+    return {node.name: dict(node.allocatable) for node in nodes if node.allocatable}
 
 
 def _has_problems(node: Node) -> bool:
@@ -209,137 +230,3 @@ class RestartWatch:
                 if now - since < STABLE_S:
                     uids.add(pod.uid)
         return uids
-
-
-@dataclass(frozen=True, slots=True)
-class Regression:
-    """Something that is unhealthy now."""
-
-    subject: str  # what `--accept` takes: a node, a workload as `namespace/name`, or a check
-    text: str
-    excuse: str = ""  # why it does not stop the run; "" if it does
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RunScope:
-    """What the run has done so far, and what it was allowed to do."""
-
-    changed_nodes: Collection[str]
-    accepted: Collection[str] = ()
-    displaced: Collection[str] = ()  # workloads for which the forecast found no node
-    #: Whether a workload is excused if its spec has changed during the run.
-    excuses_spec_changes: bool = True
-
-
-_PREEXISTING = "already before the run"
-
-
-def compare(before: ClusterHealth, after: ClusterHealth, scope: RunScope) -> list[Regression]:
-    """Return what is unhealthy, nodes first. Deleted and scaled-to-zero workloads are ignored."""
-    regressions = [
-        *_node_regressions(before, after, scope),
-        *_daemon_regressions(before, after, scope),
-        *_workload_regressions(before, after, scope),
-    ]
-    for key, text in after.checks.items():
-        check_name, _, _ = key.partition(": ")
-        regressions.append(Regression(check_name, text, _PREEXISTING if key in before.checks else ""))
-    return [
-        Regression(each.subject, each.text, "accepted") if each.subject in scope.accepted else each
-        for each in regressions
-    ]
-
-
-def _node_regressions(before: ClusterHealth, after: ClusterHealth, scope: RunScope) -> Iterator[Regression]:
-    for node, problems in after.nodes.items():
-        for condition, text in problems.items():
-            excuse = ""
-            if condition in before.nodes.get(node, ()):
-                excuse = _PREEXISTING
-            elif node not in scope.changed_nodes:
-                excuse = "not changed by this run"
-            yield Regression(node, f"{node} {text}", excuse)
-
-
-def _daemon_regressions(before: ClusterHealth, after: ClusterHealth, scope: RunScope) -> Iterator[Regression]:
-    failing_anywhere = {
-        _key_on_any_node(key, node, problem)
-        for node, problems in before.daemons.items()
-        for key, problem in problems.items()
-    }
-    for node, problems in after.daemons.items():
-        is_gone_or_leaving = node not in after.nodes
-        if node not in scope.changed_nodes or is_gone_or_leaving or node in scope.accepted:
-            continue
-        for key, problem in problems.items():
-            if node in before.nodes:
-                failed_before = key in before.daemons.get(node, ())
-            else:  # a new node has no baseline, so what already failed on any node is excused there
-                failed_before = _key_on_any_node(key, node, problem) in failing_anywhere
-            excuse = _PREEXISTING if failed_before else _spec_change_excuse(key, before, after, scope)
-            yield Regression(subject_of(key), f"{key} fails on {node} ({problem})", excuse)
-
-
-def _key_on_any_node(key: str, node: str, problem: str) -> str:
-    """Remove the node's name from the key of a static pod that cannot start, for example because its image is gone.
-
-    A crashing one keeps it, so that it excuses no other: it may depend on its node, such as on a network interface.
-    """
-    is_unstarted_static_pod = key.startswith("Pod ") and _CRASH_LOOP not in problem
-    return key.removesuffix(f"-{node}") if is_unstarted_static_pod else key
-
-
-def _required_ready(previous: WorkloadHealth, current: WorkloadHealth) -> int:
-    """Return how many pods must be Ready: as many as before, or fewer after a scale-down, but at least one."""
-    return max(1, min(previous.ready, current.wanted))
-
-
-def _workload_regressions(before: ClusterHealth, after: ClusterHealth, scope: RunScope) -> Iterator[Regression]:
-    for key, previous in before.workloads.items():
-        current = after.workloads.get(key)
-        if current is None or not current.wanted or current.ready >= _required_ready(previous, current):
-            continue
-        if not previous.ready:
-            excuse = _PREEXISTING
-        elif current.ready:
-            excuse = "still available"
-        elif current.unschedulable and subject_of(key) in scope.displaced:
-            excuse = "as forecast"
-        else:
-            excuse = _spec_change_excuse(key, before, after, scope)
-        why = f" ({current.why})" if current.why and not excuse else ""
-        yield Regression(subject_of(key), f"{key} has {current.ready} of {current.wanted} pods Ready{why}", excuse)
-
-
-def _spec_change_excuse(key: str, before: ClusterHealth, after: ClusterHealth, scope: RunScope) -> str:
-    if key not in after.workloads:  # a static pod
-        return ""
-    if key not in before.workloads:
-        return "created during the run"
-    changed = before.workloads[key].revision != after.workloads[key].revision
-    return "its spec has changed" if changed and scope.excuses_spec_changes else ""
-
-
-def merge_baselines(current: ClusterHealth, earlier: ClusterHealth) -> ClusterHealth:
-    """Merge an unfinished run's baseline into a new one, so that what broke since is still reported as a regression."""
-    workloads = dict(current.workloads)
-    for key, previous in earlier.workloads.items():
-        if key in workloads and previous.ready > workloads[key].ready:
-            workloads[key] = previous
-    return ClusterHealth(
-        nodes=_preexisting_problems(current.nodes, earlier.nodes, earlier_nodes=earlier.nodes),
-        workloads=workloads,
-        daemons=_preexisting_problems(current.daemons, earlier.daemons, earlier_nodes=earlier.nodes),
-        restarts=earlier.restarts,
-        checks={key: text for key, text in current.checks.items() if key in earlier.checks},
-    )
-
-
-def _preexisting_problems(
-    current: ProblemsByNode, earlier: ProblemsByNode, *, earlier_nodes: Collection[str]
-) -> ProblemsByNode:
-    """Drop the problems that are new since the earlier run. A node that has joined since then keeps all of them."""
-    by_node = dict(current)
-    for node in set(earlier_nodes).intersection(current):
-        by_node[node] = {key: text for key, text in current[node].items() if key in earlier.get(node, ())}
-    return by_node

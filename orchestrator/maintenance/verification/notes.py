@@ -8,15 +8,20 @@ run's `History` whose key is one of the names below instead of a step ID.
 from __future__ import annotations
 
 import msgspec
+from msgspec.structs import replace
 
 from orchestrator.engine.plan import History, StepFacts, recorded
 from orchestrator.maintenance.custom_checks.model import HealthCheck
 from orchestrator.maintenance.probe.facts import ProbeResult
+from orchestrator.maintenance.verification.expectations import updated
 from orchestrator.maintenance.verification.facts import ClusterHealth
 
 #: The names of the notes.
 BASELINE = "baseline"
+RAISED = "raised baseline"
 SUMMARY = "summary"
+#: Followed by the stage of the run and the role of the nodes.
+REAL_PODS = "real pods "
 #: These are followed by a node's name.
 PROBED = "probed "
 RECOVERED = "recovered "
@@ -35,6 +40,13 @@ class RunBaseline(StepFacts, frozen=True, kw_only=True):
     skipped_checks: dict[str, str] = {}  # name of a check -> why it could not be run for the baseline
     displaced: tuple[str, ...] = ()  # workloads for which the forecast found no node
     changed_nodes: tuple[str, ...] = ()  # by the unfinished run that this one follows
+    evicted: tuple[str, ...] = ()  # the workloads that had pods on those nodes
+
+
+class RaisedBaseline(StepFacts, frozen=True, kw_only=True):
+    """The entries of the baseline that have become better during the run."""
+
+    health: ClusterHealth = msgspec.field(default_factory=ClusterHealth)
 
 
 class NodeProbe(StepFacts, frozen=True, kw_only=True):
@@ -52,6 +64,12 @@ class ProbeRecovery(StepFacts, frozen=True, kw_only=True):
     problem: str = ""  # that of the last failed attempt
 
 
+class RealPodProof(StepFacts, frozen=True, kw_only=True):
+    """A changed node on which a new pod of an application has become Ready."""
+
+    node: str = ""
+
+
 class HealthSummary(StepFacts, frozen=True, kw_only=True):
     """The latest comparison that the cluster has passed."""
 
@@ -63,13 +81,24 @@ class HealthSummary(StepFacts, frozen=True, kw_only=True):
 
 
 def baseline_of(history: History) -> RunBaseline | None:
-    """Return the run's baseline. Runs of earlier releases have none."""
-    return recorded(history, BASELINE, RunBaseline)
+    """Return the run's baseline, raised by recoveries. Runs of earlier releases have none."""
+    baseline = recorded(history, BASELINE, RunBaseline)
+    raised = recorded(history, RAISED, RaisedBaseline)
+    if baseline and baseline.health and raised:
+        return replace(baseline, health=updated(baseline.health, raised.health))
+    return baseline
 
 
 def changed_nodes(history: History) -> set[str]:
     """Return the nodes that the run has worked on. The baseline and the facts of each check list some of them."""
     return {node for facts in history.values() for node in facts.get("changed_nodes", ())}
+
+
+def evicted_workloads(history: History) -> set[str]:
+    """Return the workloads that had a pod on a node when its turn came, by `workload_key`."""
+    node_baselines = (facts for step_id, facts in history.items() if step_id.endswith("/cluster.note"))
+    inherited = history.get(BASELINE, {}).get("evicted", ())
+    return {key for facts in node_baselines for key in facts.get("workloads", {}).values()}.union(inherited)
 
 
 def noted_nodes(history: History, prefix: str) -> list[str]:

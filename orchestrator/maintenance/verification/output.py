@@ -14,7 +14,14 @@ from orchestrator.engine.plan import read_facts, recorded
 from orchestrator.maintenance.custom_checks.model import HealthCheck, check_names
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.verification import notes
-from orchestrator.maintenance.verification.notes import HealthSummary, NodeProbe, ProbeRecovery, RunBaseline
+from orchestrator.maintenance.verification.notes import (
+    HealthSummary,
+    NodeProbe,
+    ProbeRecovery,
+    RealPodProof,
+    RunBaseline,
+)
+from orchestrator.maintenance.verification.real_pod_steps import RestartSpareReplica
 from orchestrator.output.run_result import VerificationShape
 from orchestrator.output.text import count, wrap_to_terminal
 from orchestrator.text import elapsed, names
@@ -47,6 +54,11 @@ def verification_of(run: Contents) -> VerificationShape | None:
     checked += _describe_passed(probes)
     not_checked += _describe_skipped(probes)
     not_checked += _describe_skipped_by_steps(run)
+    proofs = (facts for name, facts in run.history.items() if name.startswith(notes.REAL_PODS))
+    if proven := sorted({read_facts(facts, RealPodProof).node for facts in proofs}):
+        checked.append(f"new pods of applications on {names(proven)}")
+    elif any(step.id in run.history for step in run.plan.steps_of(RestartSpareReplica.Params)):
+        not_checked.append("new pods of applications: none has started on an updated node")
     if not baseline.probes_enabled:
         not_checked.append("new pods, DNS and Services: probe-pods is off")
     gone = sorted({*notes.noted_nodes(run.history, notes.DELETED), *summary.deleted})

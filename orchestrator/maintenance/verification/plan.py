@@ -17,11 +17,14 @@ from orchestrator.engine.plan import Lane, Plan, Step, StepParams, Wave
 from orchestrator.features import Verification
 from orchestrator.maintenance.custom_checks.model import HealthCheck
 from orchestrator.maintenance.drain_rules.balancer_steps import RejoinBalancers
-from orchestrator.maintenance.drain_rules.cordon_steps import UncordonAfterMaintenance
+from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, UncordonAfterMaintenance
+from orchestrator.maintenance.drain_rules.params import DrainParams
+from orchestrator.maintenance.health.baseline_steps import NoteBaseline
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.probe.prober import SAMPLE_SIZE
 from orchestrator.maintenance.verification.addon_steps import ProbeAddons
 from orchestrator.maintenance.verification.notes import RunBaseline
+from orchestrator.maintenance.verification.real_pod_steps import AwaitMovedPods, RestartSpareReplica
 from orchestrator.maintenance.verification.soak_steps import Soak
 from orchestrator.maintenance.verification.steps import ProbeNode, RecordBaseline, VerifyCluster
 
@@ -33,6 +36,10 @@ _CHANGE_COMPONENTS = frozenset({"kubeadm.upgrade", "kubeadm.rollback", "kubelet.
 _NODE_READY = "node"
 #: Whichever of these comes first in a lane lets requests or pods reach the node again.
 _BACK_IN_SERVICE = (RejoinBalancers.name, UncordonAfterMaintenance.name)
+#: The steps of a plan that start pods only to try them.
+_TRY_PODS = (ProbeAddons.name, RestartSpareReplica.name)
+#: Moved pods are looked for on this many of the nodes that were changed last.
+_MAX_CHANGED_NODES = 8
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -116,16 +123,62 @@ def _waves_with_checks(plan: Plan, request: VerificationRequest) -> Iterator[Wav
     """Yield the plan's waves with a probe before each uncordon, and a cluster check after each batch of nodes."""
     nodes_by_batch = _nodes_by_batch(plan)
     last_control_plane_batches = _last_control_plane_batches(plan, list(nodes_by_batch))
-    waves = (_with_timeouts_and_probes(wave, request) for wave in plan.waves)
+    waves = (_with_timeouts_and_probes(wave, request) for wave in _with_real_pod_checks(plan, request))
     for number, wave in enumerate(waves):
-        yield wave
+        if wave.lanes:
+            yield wave
         changed = _changed_nodes_to_check(nodes_by_batch, number)
         yield from _cluster_check_after(wave, changed, request, probes_sample=number in last_control_plane_batches)
 
 
+def _with_real_pod_checks(plan: Plan, request: VerificationRequest) -> Iterator[Wave]:
+    """Yield the plan's waves, with a check of the moved pods between each drain and the work that follows it."""
+    nodes_by_batch = _nodes_by_batch(plan)
+    first_batch = next(iter(nodes_by_batch.values()), ())
+    earlier = [node for node in request.earlier.changed_nodes if node not in first_batch] if request.earlier else []
+    if len(nodes_by_batch) < 2 and not earlier:
+        yield from plan.waves
+        return
+    stage, changed_in_stage = 0, set[str]()
+    changed = earlier[-_MAX_CHANGED_NODES:]
+    baselines: dict[str, Step[Any]] = {}  # the latest one of each node, which may be in an earlier wave than its drain
+    for number, wave in enumerate(plan.waves):
+        batch = nodes_by_batch.get(number, ())
+        if changed_in_stage.intersection(batch):  # the next minor version
+            stage, changed_in_stage, changed = stage + 1, set(), []
+        others = tuple(node for node in changed if node not in batch)
+        baselines |= {step.node: step for step in wave.steps() if step.action == NoteBaseline.name}
+        lanes = (_with_moved_pod_check(lane, baselines.get(lane.node), others, stage, request) for lane in wave.lanes)
+        yield Wave(tuple(lanes))
+        changed_in_stage.update(batch)
+        changed = [*others, *batch][-_MAX_CHANGED_NODES:]
+
+
+def _with_moved_pod_check(
+    lane: Lane, baseline: Step[Any] | None, changed: tuple[str, ...], stage: int, request: VerificationRequest
+) -> Lane:
+    by_action = {step.action: step for step in lane.steps}
+    returns_after_a_drain = by_action.keys() >= {Cordon.name, DrainParams.ACTION, UncordonAfterMaintenance.name}
+    if baseline is None or not returns_after_a_drain:
+        return lane
+    drain = by_action[DrainParams.ACTION]
+    params = AwaitMovedPods.Params(
+        changed=changed,
+        owner=by_action[Cordon.name].params.owner,
+        stage=stage,
+        baseline_step_id=baseline.id,
+        control_planes=baseline.params.control_planes,
+        only_if=drain.params.only_if,
+    )
+    steps = list(lane.steps)
+    steps.insert(steps.index(drain) + 1, _step_next_to(drain, params, request))
+    return Lane(lane.node, tuple(steps))
+
+
 def _with_timeouts_and_probes(wave: Wave, request: VerificationRequest) -> Wave:
     lanes = [_with_lane_timeouts(lane, request) for lane in wave.lanes]
-    return Wave(tuple(_with_probe(lane, request) for lane in lanes))
+    probed_lanes = (_with_probe(lane, request) for lane in lanes)
+    return Wave(tuple(lane for lane in probed_lanes if lane.steps))
 
 
 def _changed_nodes_to_check(nodes_by_batch: dict[int, tuple[str, ...]], wave_number: int) -> tuple[str, ...]:
@@ -190,8 +243,8 @@ def _last_control_plane_batches(plan: Plan, batch_numbers: Sequence[int]) -> set
 
 
 def _with_probe(lane: Lane, request: VerificationRequest) -> Lane:
-    """Insert a probe before the step that returns the node to service. If probes are off, remove that of the addons."""
-    steps = [step for step in lane.steps if request.probes_enabled or step.action != ProbeAddons.name]
+    """Insert a probe before the step that returns the node to service. If probes are off, remove the plan's own."""
+    steps = [step for step in lane.steps if request.probes_enabled or step.action not in _TRY_PODS]
     back_in_service = next((step for step in steps if step.action in _BACK_IN_SERVICE), None)
     if back_in_service and request.probes_enabled:
         probe = ProbeNode.Params(only_if=back_in_service.params.only_if)
@@ -209,7 +262,8 @@ def _with_step_timeout(step: Step[Any], request: VerificationRequest) -> Step[An
         params = msgspec.structs.replace(step.params, recovery_s=request.timeout_s)
         # If recovery has no time limit, the soak as a whole cannot have one either.
         return replace(step, params=params, timeout_s=step.timeout_s if request.timeout_s else None)
-    if step.action == ProbeAddons.name or (step.action == HealthGate.name and not step.params.custom_checks):
+    is_own_gate = step.action == HealthGate.name and not step.params.custom_checks
+    if is_own_gate or step.action in _TRY_PODS:
         return replace(step, timeout_s=request.timeout_s)
     return step
 

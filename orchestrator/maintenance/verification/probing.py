@@ -30,7 +30,7 @@ from orchestrator.maintenance.probe.facts import (
 )
 from orchestrator.maintenance.probe.prober import START_S, Prober, sample_of
 from orchestrator.maintenance.verification import notes
-from orchestrator.maintenance.verification.facts import Regression
+from orchestrator.maintenance.verification.comparison import Regression
 from orchestrator.maintenance.verification.notes import NodeProbe, ProbeRecovery, RunBaseline
 from orchestrator.text import names
 

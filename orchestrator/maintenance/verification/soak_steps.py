@@ -16,7 +16,7 @@ from orchestrator.errors import ApiNotFound
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.probe.prober import sample_of
-from orchestrator.maintenance.verification.facts import Regression
+from orchestrator.maintenance.verification.comparison import Regression
 from orchestrator.maintenance.verification.verifier import Verifier
 from orchestrator.text import elapsed
 

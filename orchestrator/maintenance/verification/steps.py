@@ -23,7 +23,9 @@ from orchestrator.maintenance.health.excuses import InitialRevisions
 from orchestrator.maintenance.probe.facts import BASELINE_CHECKS, START, ProbeResult, nodes_to_retry
 from orchestrator.maintenance.probe.prober import sample_of
 from orchestrator.maintenance.verification import notes
-from orchestrator.maintenance.verification.facts import Regression, crash_looping, merge_baselines
+from orchestrator.maintenance.verification.comparison import Regression
+from orchestrator.maintenance.verification.expectations import merge_baselines
+from orchestrator.maintenance.verification.facts import crash_looping
 from orchestrator.maintenance.verification.notes import HealthSummary, NodeProbe, RunBaseline
 from orchestrator.maintenance.verification.probing import run_probes
 from orchestrator.maintenance.verification.reading import check_problems, read_health
@@ -98,10 +100,10 @@ class RecordBaseline(RunOnce):
         checks = tuple(replace(result.check, needs_watchdog=result.has_watchdog) for result in usable_results)
         probes = self._run_probe_pods(writer, params, run)
 
-        changed_nodes: tuple[str, ...] = ()
+        inherited = RunBaseline()
         if params.earlier and params.earlier.health:
             health = merge_baselines(health, params.earlier.health)
-            changed_nodes = params.earlier.changed_nodes
+            inherited = params.earlier
 
         revisions = {key: workload.revision for key, workload in health.workloads.items()}
         run.note(InitialRevisions.NAME, InitialRevisions(revisions=revisions))
@@ -112,7 +114,8 @@ class RecordBaseline(RunOnce):
             probes=probes,
             probes_enabled=params.probes_enabled,
             displaced=params.displaced,
-            changed_nodes=changed_nodes,
+            changed_nodes=inherited.changed_nodes,
+            evicted=inherited.evicted,
         )
 
     def _run_user_checks(self, writer: ClusterWriter, checks: Sequence[HealthCheck]) -> list[CheckResult]:

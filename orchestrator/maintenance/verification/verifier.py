@@ -13,14 +13,17 @@ from msgspec.structs import replace
 from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterWriter
 from orchestrator.engine.actions import StepContext, Tools
+from orchestrator.engine.plan import recorded
 from orchestrator.errors import ApiForbidden, GoalNotReached, OrchestratorError
 from orchestrator.maintenance.custom_checks.ask import run_checks
 from orchestrator.maintenance.health.baseline import problems_if_temporary
 from orchestrator.maintenance.health.excuses import UNHEALTHY, accepted_in
 from orchestrator.maintenance.health.steps import MAX_PROBLEMS
-from orchestrator.maintenance.verification import facts, notes
-from orchestrator.maintenance.verification.facts import HealthTracker, Regression, RestartWatch, RunScope
-from orchestrator.maintenance.verification.notes import HealthSummary, RunBaseline
+from orchestrator.maintenance.verification import notes
+from orchestrator.maintenance.verification.comparison import Regression, RunScope, compare
+from orchestrator.maintenance.verification.expectations import recoveries, updated
+from orchestrator.maintenance.verification.facts import ClusterHealth, HealthTracker, RestartWatch
+from orchestrator.maintenance.verification.notes import HealthSummary, RaisedBaseline, RunBaseline
 from orchestrator.maintenance.verification.probing import NodeProbes
 from orchestrator.maintenance.verification.reading import check_problems, read_health
 from orchestrator.text import elapsed
@@ -57,6 +60,9 @@ class Verifier:
             changed_nodes=notes.changed_nodes(history).union(affected),
             accepted={*accepted_in(history), *skipped_nodes},
             displaced=self.baseline.displaced,
+            evicted=notes.evicted_workloads(history),
+            is_repair=self.baseline.is_repair,
+            skips_nodes=bool(skipped_nodes),
         )
         self.summary = HealthSummary(not_compared=self.baseline.why_unreadable)
         self.probes = NodeProbes(writer, run, self.baseline, self._scope.accepted)
@@ -64,23 +70,17 @@ class Verifier:
     def compare(self) -> list[Regression]:
         """Compare the whole cluster with the baseline, and update `self.summary` with what was compared."""
         before = self.baseline.health
-        clock = self._run.clock
         if before is None:
             return []
         try:
-            current = read_health(
-                self._writer,
-                lambda pods: self._restarts.observe(pods, before, clock.now()),
-                self._tracker,
-                skipped_nodes=self._skipped_nodes,
-            )
+            current = self.read_health(before)
         except ApiForbidden as err:  # another user has resumed the run
             self.summary = HealthSummary(not_compared=str(err))
             return []
         results = run_checks(self._writer, self.baseline.checks)
         check_errors = {f"{r.check.name}: error": f"{r.check.name} {r.failure}" for r in results if r.error}
         current = replace(current, checks=check_problems(results) | check_errors)
-        regressions = facts.compare(before, current, self._scope)
+        regressions = compare(before, current, self._scope)
         deleted_nodes = before.nodes.keys() - current.nodes.keys()
         self.summary = HealthSummary(
             nodes=len(current.nodes),
@@ -88,7 +88,28 @@ class Verifier:
             ignored=tuple(f"{each.text}: {each.excuse}" for each in regressions if each.excuse),
             deleted=tuple(sorted(deleted_nodes.intersection(self._scope.changed_nodes))),
         )
-        return [each for each in regressions if not each.excuse]
+        problems = [each for each in regressions if not each.excuse]
+        if not problems:  # until then, the API may show a state from before a restart
+            self.note_recoveries(before, current)
+        return problems
+
+    def read_health(self, before: ClusterHealth) -> ClusterHealth:
+        """Read the cluster, to compare it with the baseline's health."""
+        return read_health(
+            self._writer,
+            lambda pods: self._restarts.observe(pods, before, self._run.clock.now()),
+            self._tracker,
+            baseline=before,
+            skipped_nodes=self._skipped_nodes,
+        )
+
+    def note_recoveries(self, before: ClusterHealth, current: ClusterHealth) -> None:
+        """Raise the baseline for the rest of the run, so that what has recovered must not break again."""
+        changes = recoveries(before, current, self._run.clock.wall())
+        if changes != ClusterHealth():
+            earlier = recorded(self._run.read_history(), notes.RAISED, RaisedBaseline) or RaisedBaseline()
+            self._run.note(notes.RAISED, RaisedBaseline(health=updated(earlier.health, changes)))
+            self.baseline = replace(self.baseline, health=updated(before, changes))
 
     def attempt(self, check: Callable[[], list[Regression]]) -> list[Regression]:
         """Return what a check finds, and report it. A temporary error counts as a problem."""

@@ -24,7 +24,7 @@ from orchestrator.commands.play.rollout.soak import has_soaked
 from orchestrator.engine import window
 from orchestrator.maintenance.fleet.model import FleetStage
 from orchestrator.maintenance.holds.model import CLUSTER, OperatorDecision, blocking_decision
-from orchestrator.maintenance.verification.facts import merge_baselines
+from orchestrator.maintenance.verification.expectations import merge_baselines
 
 #: Runs in these states need complete earlier stages, approval and an open window, even if they have begun before.
 _STARTABLE = (RunState.PENDING, RunState.PAUSED, RunState.REFUSED)
@@ -235,7 +235,7 @@ class RunAdmission:
         earlier = [self._finished_cluster(other) for other in self._round.clusters_before(name)]
         if why := proof.why_variable_unproven(cluster, record, earlier, self._round.rollout.key):
             return _StartObstacle(why_blocked=why)
-        sample = self._round.sample_health(cluster)
+        sample = self._round.sample_health(cluster, None)
         if not sample.identity:  # the cluster could not be read
             return _StartObstacle(why_blocked=sample.errors[0])
         if why := proof.why_version_unproven(cluster, record, sample.version, earlier):

@@ -6,7 +6,7 @@ those keys to tell new problems from old ones. `accepted` holds the names from `
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -19,7 +19,8 @@ from orchestrator.maintenance.custom_checks.alerts import NO_WATCHDOG
 from orchestrator.maintenance.custom_checks.ask import validate_and_run
 from orchestrator.maintenance.custom_checks.model import MAX_PROBLEMS, CheckResult
 from orchestrator.maintenance.fleet.connection import connected
-from orchestrator.maintenance.verification.facts import ClusterHealth, RunScope, compare, crash_looping
+from orchestrator.maintenance.verification.comparison import RunScope, compare
+from orchestrator.maintenance.verification.facts import ClusterHealth, crash_looping
 from orchestrator.maintenance.verification.reading import check_problems, read_health
 from orchestrator.text import names
 
@@ -117,8 +118,11 @@ def _watchdog_key(check: str) -> str:
     return f"{check}: needs Watchdog"
 
 
-def sample_health(cluster: RolloutCluster) -> HealthSample:
-    """Read the nodes, and run the cluster's health checks."""
+SampleHealth = Callable[[RolloutCluster, ClusterHealth | None], HealthSample]
+
+
+def sample_health(cluster: RolloutCluster, baseline: ClusterHealth | None) -> HealthSample:
+    """Read the nodes and workloads, and run the cluster's health checks. `baseline` is None before the run."""
     try:
         with connected(cluster.entry, RETRY_TIMEOUT_S, tuple(cluster.environment.items())) as connection:
             grace_cutoff = connection.clock.wall() - _JOIN_GRACE_S
@@ -128,7 +132,8 @@ def sample_health(cluster: RolloutCluster) -> HealthSample:
             results = validate_and_run(connection.read_client, cluster.checks, connection.clock.wall)
             health = None
             with suppress(ApiForbidden):
-                health = read_health(connection.read_client, partial(crash_looping, now=connection.clock.wall()))
+                find_restarting = partial(crash_looping, now=connection.clock.wall())
+                health = read_health(connection.read_client, find_restarting, baseline=baseline)
     except OrchestratorError as err:
         return HealthSample(errors=(str(err),))
     problems = {

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Protocol
@@ -12,7 +12,7 @@ from orchestrator.cluster.connection import Connection, ConnectionSettings
 from orchestrator.commands.play.rollout import health
 from orchestrator.commands.play.rollout.local import LocalExecutor
 from orchestrator.commands.play.rollout.member import identity_of
-from orchestrator.commands.play.rollout.model import FleetRollout, RolloutCluster, RunExecutor
+from orchestrator.commands.play.rollout.model import FleetRollout, RunExecutor
 from orchestrator.commands.play.rollout.on_cluster import JobExecutor
 from orchestrator.commands.play.rollout.sharing import OpenCluster
 from orchestrator.engine.clock import Clock, SystemClock
@@ -61,6 +61,6 @@ class RolloutPorts:
     """A rollout's access to the outside world. Tests replace the defaults with fakes."""
 
     make_executor: MakeExecutor = _executor
-    sample_health: Callable[[RolloutCluster], health.HealthSample] = health.sample_health
+    sample_health: health.SampleHealth = health.sample_health
     open_cluster: OpenCluster = _open_cluster
     clock: Clock = field(default_factory=SystemClock)

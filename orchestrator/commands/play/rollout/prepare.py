@@ -136,7 +136,7 @@ def _find_hook_names(flag_defaults: Mapping[str, object], commands: Collection[S
 def plan_clusters(
     clusters: Sequence[RolloutCluster],
     executor: RunExecutor,
-    sample_health: Callable[[RolloutCluster], health.HealthSample],
+    sample_health: health.SampleHealth,
     stop: Stop,
     log: Callable[[str, str], None],
     *,
@@ -152,7 +152,7 @@ def plan_clusters(
     def plan(name: str) -> str:
         if stop.soft:
             return ""  # never used: Interrupted is raised below
-        sample = sample_health(by_name[name])
+        sample = sample_health(by_name[name], None)
         _refuse_unreadable(sample)
         identity = sample.identity
         if sample.problems:

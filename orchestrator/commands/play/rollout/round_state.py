@@ -6,13 +6,13 @@ the finished ones. A call makes one round, or several with `--wait`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import takewhile
 
-from orchestrator.commands.play.rollout.health import HealthSample
-from orchestrator.commands.play.rollout.model import FleetRollout, RolloutCluster
+from orchestrator.commands.play.rollout.health import SampleHealth
+from orchestrator.commands.play.rollout.model import FleetRollout
 from orchestrator.commands.play.rollout.record import ClusterRecord, RecordFile
 from orchestrator.commands.play.rollout.sharing import SharedRecords
 from orchestrator.commands.play.rollout.soak import SoakWatch
@@ -29,7 +29,7 @@ class RoundState:
     rollout: FleetRollout
     file: RecordFile  # the clusters' records, which outlive this process
     shared: SharedRecords  # syncs each record with a copy in its cluster
-    sample_health: Callable[[RolloutCluster], HealthSample]
+    sample_health: SampleHealth
     clock: Clock
     stop: Stop
     journal_location: str  # identifies where this process keeps its journals

@@ -6,14 +6,14 @@ watches it continuously: each call of `play --fleet` takes samples, and a bad on
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import NamedTuple
 
 from orchestrator.accepting import accepted_subjects
 from orchestrator.commands.play.rollout import proof
-from orchestrator.commands.play.rollout.health import HealthSample
+from orchestrator.commands.play.rollout.health import HealthSample, SampleHealth
 from orchestrator.commands.play.rollout.model import UNHEALTHY, FleetRollout, RolloutCluster
 from orchestrator.commands.play.rollout.record import ClusterRecord, RolloutRecord
 from orchestrator.commands.play.rollout.status import RolloutStatus
@@ -21,6 +21,7 @@ from orchestrator.engine.clock import Clock
 from orchestrator.engine.parallel import run_all
 from orchestrator.maintenance.custom_checks.model import MAX_PROBLEMS
 from orchestrator.maintenance.fleet.model import FleetStage
+from orchestrator.maintenance.verification.expectations import recoveries, updated
 from orchestrator.output.text import count
 from orchestrator.text import elapsed, names
 
@@ -63,7 +64,7 @@ class SoakWatch:
     rollout: FleetRollout
     rollout_record: RolloutRecord
     status: RolloutStatus
-    sample_health: Callable[[RolloutCluster], HealthSample]
+    sample_health: SampleHealth
     clock: Clock
     _last_read_monotonic: dict[str, float] = field(default_factory=dict)
 
@@ -131,14 +132,14 @@ class SoakWatch:
         """Look twice before a workload restarts a soak that has begun: its pod may only be restarting."""
         record = self.rollout_record.clusters[name]
         cluster = self.rollout.clusters[name]
-        sample = self.sample_health(cluster)
+        sample = self.sample_health(cluster, record.baseline)
         failures = self._failures(record, sample)
         is_soaking = record.healthy_since is not None
         only_workloads_fail = bool(failures.workloads) and not failures.nodes_and_checks
         if not (is_soaking and only_workloads_fail):
             return sample
         self.clock.sleep(RECHECK_DELAY_S)
-        return self.sample_health(cluster)
+        return self.sample_health(cluster, record.baseline)
 
     def _record_sample(self, name: str, sample: HealthSample) -> None:
         record = self.rollout_record.clusters[name]
@@ -184,6 +185,8 @@ class SoakWatch:
             self.status.unhealthy[name] = failure
         if not sample.errors:  # in an incomplete sample, a problem may only seem to be gone
             record.preexisting_problems = sample.without_recovered(record.preexisting_problems)
+        if record.baseline and sample.health and not failure:
+            record.baseline = updated(record.baseline, recoveries(record.baseline, sample.health, self.clock.wall()))
         return not failure
 
 

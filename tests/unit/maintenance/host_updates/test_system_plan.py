@@ -144,15 +144,15 @@ def test_workers_come_in_groups_then_control_plane_nodes_one_by_one_the_leader_l
     assert waves(subject) == [["node-1", "node-2"], ["node-3"], ["cp-2"], ["cp-3"], ["cp-1"]]
 
 
-def test_next_nodes_install_early_once_the_first_has_passed():
+def test_next_nodes_install_early_once_real_pods_have_run_on_the_first():
     names = ("cp-1", "cp-2")
-    subject = plan(
-        worker(reboot=True), worker("node-2", reboot=True), *(plane(name, reboot=True) for name in names), planes=names
-    )
+    workers = (worker(f"node-{n}", reboot=True) for n in range(1, 4))
+    subject = plan(*workers, *(plane(name, reboot=True) for name in names), planes=names)
 
-    assert work(subject)[1:] == [["node-1"], ["node-2", "cp-1"], ["cp-1"], ["cp-2"]]
-    assert [step.action for step in subject.waves[2].lanes[1].steps] == ["system.install"]
-    assert [steps(subject, node).count("system.install") for node in subject.nodes()] == [1, 1, 1, 1]
+    assert work(subject)[1:] == [["node-1"], ["node-2"], ["node-3", "cp-1"], ["cp-1"], ["cp-2"]]
+    assert [step.action for step in subject.waves[3].lanes[1].steps] == ["system.install"]
+    assert [steps(subject, node).count("system.install") for node in subject.nodes()] == [1] * 5
+    assert steps(subject, "node-2").index("node.drain") < steps(subject, "node-2").index("system.install")
 
 
 def test_updates_that_disrupt_pods_wait_for_the_drain_of_their_own_node():
@@ -190,8 +190,9 @@ def test_packages_are_downloaded_on_all_nodes_first():
 def test_remaining_nodes_wait_for_the_canaries():
     subject = plan(*(worker(f"node-{n}") for n in range(1, 5)), canary=2, soak_s=600.0, max_unavailable=3)
 
-    assert work(subject)[1:] == [["node-1", "node-2"], ["node-1", "node-2"], ["node-3", "node-4"]]
+    assert work(subject)[1:] == [["node-1", "node-2"], ["node-1", "node-2"], ["node-3"], ["node-3", "node-4"]]
     assert "cluster.soak" in steps(subject)
+    assert subject.waves[-3].lanes[0].steps[0].params.changed == ("node-1", "node-2")
 
 
 def test_remaining_nodes_do_not_install_before_the_canaries_are_done():

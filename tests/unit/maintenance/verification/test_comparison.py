@@ -5,18 +5,25 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from orchestrator.kube.model import Node, NodeCondition, OwnerRef, Pod, Taint, Workload
+from orchestrator.kube.model import CRASH_LOOP_S, Node, NodeCondition, OwnerRef, Pod, Taint, Workload
 from orchestrator.maintenance.health import excuses
+from orchestrator.maintenance.verification.comparison import RunScope, compare
+from orchestrator.maintenance.verification.expectations import (
+    DELETED,
+    can_recover,
+    merge_baselines,
+    operators_to_read,
+    recoveries,
+    updated,
+    with_operators,
+)
 from orchestrator.maintenance.verification.facts import (
     STABLE_S,
     ClusterHealth,
     HealthTracker,
     RestartWatch,
-    RunScope,
     cluster_health,
-    compare,
     crash_looping,
-    merge_baselines,
 )
 
 NODE = Node("n1", "", "", unschedulable=False, ready=True)
@@ -99,11 +106,137 @@ def test_daemon_only_counts_on_a_changed_node():
     assert verdicts(health(), now) == [("shop/agent", "created during the run")]
 
 
-def test_daemon_set_without_pods_is_down_unless_it_wants_none():
-    before = health(pod(AGENT), workloads=[AGENT])
+@pytest.mark.parametrize(
+    ("ready", "wanted", "scope", "verdict"),
+    [
+        (5, 10, {}, "still available"),
+        (4, 10, {}, "stops"),
+        (4, 10, {"skips_nodes": True}, "still available"),
+        (4, 8, {}, "still available"),
+        (4, 4, {}, None),
+    ],
+)
+def test_losing_most_pods_is_a_failure(ready, wanted, scope, verdict):
+    before = health(*[pod()] * 10, workloads=[replace(WEB, wanted=10)])
+    now = health(*[pod()] * ready, workloads=[replace(WEB, wanted=wanted)])
 
-    assert verdicts(before, health(workloads=[AGENT])) == [("shop/agent", "stops")]
-    assert verdicts(before, health(workloads=[replace(AGENT, wanted=0)])) == []
+    assert verdicts(before, now, **scope) == ([("shop/web", verdict)] if verdict else [])
+
+
+AGENTS = health(pod(AGENT), pod(AGENT, "n2"), workloads=[AGENT])
+ONE_AGENT = health(pod(AGENT, "n2"), workloads=[AGENT])
+
+
+@pytest.mark.parametrize(
+    ("changes", "scope", "verdict"),
+    [
+        ({}, {}, "stops"),
+        ({}, {"changed_nodes": ["n2"]}, None),
+        ({}, {"accepted": ["n1"]}, None),
+        ({"revision": "2"}, {}, "its spec has changed"),
+        ({"wanted": 1}, {}, "stops"),  # the node has lost a label
+        ({"wanted": 1}, {"is_repair": True}, None),
+        ({"wanted": 1, "revision": "2"}, {"excuses_spec_changes": False}, None),
+    ],
+)
+def test_daemon_set_needs_its_pod_on_each_changed_node(changes, scope, verdict):
+    now = health(pod(AGENT, "n2"), workloads=[replace(AGENT, **changes)])
+
+    found = compare(AGENTS, now, RunScope(**{"changed_nodes": ["n1"]} | scope))
+
+    assert [each.excuse or "stops" for each in found if "has no pod on n1" in each.text] == [verdict] * bool(verdict)
+
+
+def test_missing_daemon_is_remembered_by_the_next_run():
+    assert ("shop/agent", "stops") in verdicts(merge_baselines(ONE_AGENT, AGENTS), ONE_AGENT)
+
+
+KAFKA = "StrimziPodSet shop/kafka"
+
+
+def brokers(ready, failing=0, revision="1", baseline=None):
+    owner = OwnerRef("StrimziPodSet", "kafka", "core.strimzi.io/v1beta2", "set")
+    found = health(*[pod(controller=owner)] * ready, *[pod(controller=owner, ready=False)] * failing)
+    return with_operators(found, baseline, dict.fromkeys(operators_to_read(found, baseline), revision))
+
+
+@pytest.mark.parametrize(
+    ("pods", "revision", "evicted", "verdict"),
+    [
+        ((3, 0), "1", True, None),
+        ((2, 0), "1", True, "stops"),
+        ((2, 1), "", True, "stops"),
+        ((2, 0), "1", False, "still available"),
+        ((1, 0), "1", False, "stops"),
+        ((0, 0), "1", False, "stops"),
+        ((0, 0), "", False, "it cannot be read, and may have been scaled down"),
+        ((0, 0), "", True, "stops"),
+        ((1, 2), "", False, "stops"),
+        ((1, 0), "2", True, None),
+        ((1, 2), "2", True, "its spec has changed"),
+        ((0, 0), DELETED, True, None),
+    ],
+)
+def test_operators_resource_keeps_its_pods_until_its_spec_changes(pods, revision, evicted, verdict):
+    before = brokers(3)
+
+    found = verdicts(before, brokers(*pods, revision, before), evicted=[KAFKA] * evicted)
+
+    assert found == ([("shop/kafka", verdict)] if verdict else [])
+
+
+def test_operators_resource_without_pods_is_remembered_by_the_next_run():
+    assert merge_baselines(brokers(0), brokers(3)).workloads[KAFKA].ready == 3
+
+
+@pytest.mark.parametrize(
+    ("resource", "had", "has", "text", "excuse"),
+    [
+        ("memory", 23.5e9, 1.5e9, "n1: allocatable memory fell from 23.5 GB to 1.5 GB", ""),
+        ("nvidia.com/gpu", 2, None, "n1: allocatable nvidia.com/gpu fell from 2 to 0", ""),
+        ("pods", 200, 110, "n1: allocatable pods fell from 200 to 110", "a smaller loss"),
+        ("memory", 23.5e9, 23.4e9, None, None),
+        ("attachable-volumes-aws-ebs", 25, None, None, None),
+    ],
+)
+def test_allocatable(resource, had, has, text, excuse):
+    before = health(nodes=[replace(NODE, allocatable={"cpu": 2, resource: had})])
+    now = health(nodes=[replace(NODE, allocatable={"cpu": 2} | ({resource: has} if has else {}))])
+
+    found = compare(before, now, RunScope(changed_nodes=["n1"]))
+
+    assert [(each.text, each.excuse) for each in found] == ([(text, excuse)] if text else [])
+    assert verdicts(before, now, changed_nodes=[]) == []
+
+
+CRASHING = health(pod(ready=False, crashed=True), workloads=[WEB])
+FAILING_AGENT = health(pod(AGENT, ready=False), pod(AGENT, "n2"), workloads=[AGENT])
+WITH_GPU = health(nodes=[replace(NODE, allocatable={"gpu": 1})])
+
+
+@pytest.mark.parametrize(
+    ("broken", "recovered", "ready_s", "is_protected"),
+    [
+        (CRASHED, HEALTHY, 0, True),
+        (CRASHED, CRASHED, 0, False),
+        (CRASHING, HEALTHY, 5, False),
+        (CRASHING, HEALTHY, CRASH_LOOP_S, True),
+        (health(nodes=[FULL]), health(), 0, True),
+        (health(nodes=[FULL]), health(nodes=[]), 0, False),
+        (FAILING_AGENT, AGENTS, 0, True),
+        (FAILING_AGENT, ONE_AGENT, 0, False),
+        (health(nodes=[replace(NODE, allocatable={"gpu": 0})]), WITH_GPU, 0, True),
+        (WITH_GPU, WITH_GPU, 0, False),
+    ],
+)
+def test_what_has_recovered_must_not_break_again(broken, recovered, ready_s, is_protected):
+    raised = updated(broken, recoveries(broken, recovered, now=ready_s))
+
+    assert any(verdict == "stops" for _, verdict in verdicts(raised, broken)) is is_protected
+
+
+def test_only_an_unhealthy_baseline_can_recover():
+    assert [can_recover(each) for each in (HEALTHY, CRASHED, health(nodes=[FULL]))] == [False, True, True]
 
 
 @pytest.mark.parametrize("reason", ["CrashLoopBackOff", "ImagePullBackOff", "ErrImagePull", "CreateContainerError"])

@@ -1,14 +1,22 @@
 """Where a plan gets its checks."""
 
+from dataclasses import replace
+from itertools import pairwise
+
 import pytest
 
 from orchestrator.engine.plan import Plan
 from orchestrator.features import Verification
+from orchestrator.maintenance.host_updates.options import SystemOptions
+from orchestrator.maintenance.host_updates.plan import HostTask, build_plan
 from orchestrator.maintenance.verification.notes import RunBaseline
 from orchestrator.maintenance.verification.plan import VerificationRequest, with_verification
+from orchestrator.maintenance.verification.real_pod_steps import AwaitMovedPods
 from orchestrator.maintenance.verification.steps import VerifyCluster
 from tests.fakes.site_world import SiteWorld
+from tests.fakes.world import FLAGS
 
+OPTIONS = SystemOptions(name="update", owner="jo", drain_params=FLAGS, drain_timeout_s=None)
 SHOWN = {"cluster.baseline", "cluster.verify", "cluster.soak", "node.probe", "node.return"}
 
 
@@ -66,3 +74,39 @@ def test_run_that_is_verified_at_the_end_only_probes_the_sample_first(plan):
     first = next(verified(plan, Verification.AT_THE_END).steps())
 
     assert (first.params.nodes_to_probe, first.params.probes_sample) == ((), True)
+
+
+def test_moved_pods_are_checked_between_each_drain_and_its_work(plan):
+    steps = list(verified(plan).steps())
+
+    checks = [(before.action, step.params.changed) for before, step in pairwise(steps) if step.action == "pods.moved"]
+
+    nodes = [step.node for step in steps if step.action == "node.drain"]
+    assert checks == [("node.drain", tuple(nodes[:number])) for number in range(len(nodes))]
+
+
+def test_each_minor_version_needs_its_own_real_pods(plan):
+    twice = replace(plan, waves=plan.waves * 2)
+
+    checks = [step.params for step in verified(twice).steps_of(AwaitMovedPods.Params)]
+
+    assert [check.stage for check in checks if not check.changed] == [0, 1]
+
+
+@pytest.mark.parametrize(("earlier", "changed"), [((), []), (("node-9",), [("node-9",)])])
+def test_single_node_only_waits_for_pods_on_the_nodes_of_an_unfinished_run(earlier, changed):
+    plan = build_plan([HostTask("node-1", reboot=True)], ["cp-1"], OPTIONS)
+
+    result = verified(plan, earlier=RunBaseline(changed_nodes=earlier))
+
+    assert [step.params.changed for step in result.steps_of(AwaitMovedPods.Params)] == changed
+
+
+@pytest.mark.parametrize("probes_enabled", [True, False])
+def test_no_replica_is_restarted_if_probes_are_off(probes_enabled):
+    hosts = [HostTask(name, reboot=False, updates=("curl=8.1",)) for name in ("node-1", "node-2")]
+
+    result = verified(build_plan(hosts, ["cp-1"], OPTIONS), probes_enabled=probes_enabled)
+
+    assert any(step.action == "pods.restart" for step in result.steps()) is probes_enabled
+    assert all(wave.lanes for wave in result.waves)
