@@ -1,4 +1,4 @@
-"""Interpret why the API server refuses to create or change a pod. Pure."""
+"""Interpret the API server's answer to a request that creates or changes a pod. Pure."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 
 from orchestrator.errors import ApiError
+from orchestrator.kube.model import Pod
 from orchestrator.kube.wire import quantity
 from orchestrator.text import without_preamble
 
@@ -47,6 +48,16 @@ class Refusal:
         if self.by is RefusedBy.QUOTA:
             return _is_over_quota(self.message)
         return self.by is not RefusedBy.RBAC  # the controller has its own permissions
+
+
+@dataclass(frozen=True, slots=True)
+class NewPod:
+    """The pod that a controller would create now."""
+
+    pod: Pod | None = None  # None if its template could not be read
+    refusal: Refusal | None = None
+    admitted: bool = False  # `pod` is the result of a dry run. Otherwise, it lacks what admission would add or change
+    claim_templates: tuple[str, ...] = ()  # of a StatefulSet. The first `pod.claims` stand for them
 
 
 def _is_over_quota(message: str) -> bool:

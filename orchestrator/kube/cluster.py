@@ -32,7 +32,7 @@ from orchestrator.kube import (
     wireevictions,
     wirescheduling,
 )
-from orchestrator.kube.admission import Refusal, RefusedBy, read_refusal
+from orchestrator.kube.admission import NewPod, Refusal, RefusedBy, read_refusal
 from orchestrator.kube.indexes import by_namespace
 from orchestrator.kube.model import (
     AUTOSCALER_STATUS,
@@ -43,6 +43,7 @@ from orchestrator.kube.model import (
     REPLACES_ANNOTATION,
     BalancerExclusion,
     Budget,
+    Claim,
     CordonRecord,
     Deployment,
     EvictionRequest,
@@ -68,7 +69,7 @@ from orchestrator.kube.resources import Resource
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.startup import STARTING
 from orchestrator.kube.view import ClusterView, WatchThresholds
-from orchestrator.kube.wirepods import PodObject
+from orchestrator.kube.wirepods import PodObject, read_new_pod
 
 if TYPE_CHECKING:
     from orchestrator.engine.clock import Clock
@@ -318,6 +319,9 @@ class ApiReader(ApiRequester):
     def volumes(self) -> tuple[PersistentVolume, ...]:
         return self._read_all_cached(resources.VOLUMES)
 
+    def claims(self) -> tuple[Claim, ...]:
+        return self._read_all_cached(resources.CLAIMS)
+
     def last_replicas(self) -> Mapping[str, tuple[str, ...]]:
         try:
             return longhorn.last_replicas(
@@ -349,13 +353,15 @@ class ApiReader(ApiRequester):
 
     def check_relabel(self, pod: Pod, labels: Mapping[str, str | None], record: MoveRecord) -> Refusal | None:
         body = {"metadata": _relabel_patch(pod, labels, record)}
-        return self._dry_run("PATCH", evictions.pod_path(pod), body, STRATEGIC_MERGE_PATCH)
+        _, refusal = self._dry_run("PATCH", evictions.pod_path(pod), body, STRATEGIC_MERGE_PATCH)
+        return refusal
 
-    def check_new_pod(self, namespace: str, controller: str, kind: str = "ReplicaSet") -> Refusal | None:
+    def check_new_pod(self, namespace: str, controller: str, kind: str = "ReplicaSet") -> NewPod:
         if (owner := self._controller(namespace, controller, kind)) is None:
-            return None
+            return NewPod()
         pod = owner.new_pod(kind, resources.WORKLOAD_VERSIONS[kind])
-        return self._dry_run("POST", f"/api/v1/namespaces/{quote(namespace)}/pods", pod, "application/json")
+        result, refusal = self._dry_run("POST", f"/api/v1/namespaces/{quote(namespace)}/pods", pod, "application/json")
+        return read_new_pod(owner, result or msgspec.json.encode(pod), refusal, admitted=bool(result))
 
     def creation_failure(self, namespace: str, replica_set: str) -> Refusal | None:
         owner = self._controller(namespace, replica_set, "ReplicaSet")
@@ -371,18 +377,18 @@ class ApiReader(ApiRequester):
             return None
         return matches[0] if matches else None
 
-    def _dry_run(self, method: str, path: str, body: object, content_type: str) -> Refusal | None:
+    def _dry_run(self, method: str, path: str, body: object, content_type: str) -> tuple[bytes, Refusal | None]:
         """Send a change once, with `dryRun=All`: the API server runs admission, and stores nothing.
 
-        Return the refusal, or None if the change is accepted or the result is inconclusive.
+        Return the object that it would store, or else the refusal. If the result is inconclusive, both are empty.
         """
         try:
             answer = self._session.send(
                 method, path, query={"dryRun": "All"}, body=body, content_type=content_type, timeout_s=CHECK_TIMEOUT_S
             )
         except ApiError:
-            return None
-        return _refusal_in(answer) if answer.status >= 400 else None
+            return b"", None
+        return (b"", _refusal_in(answer)) if answer.status >= 400 else (answer.body, None)
 
     def recent_reads(self) -> RecentReads:
         return self._cache.recent_reads()

@@ -32,6 +32,8 @@ CLUSTER_STOPPED = "kube-orchestrator.io/stopped"
 PROBE_LABEL = "kube-orchestrator.io/probe"
 #: The name of a probe pod's volume. The errors of the kubelet and the runtime about its mount contain it.
 PROBE_VOLUME = "probe-volume"
+#: The label of a StatefulSet's pod with the revision of its template.
+REVISION_LABEL = "controller-revision-hash"
 DNS_PORT = 53
 #: The annotation of kured's DaemonSet with the nodes that it drains and reboots. Source: kured, `cmd/kured/main.go`.
 KURED_LOCK = "weave.works/kured-node-lock"
@@ -159,7 +161,11 @@ class Pod:
     pinned: bool = False  # the pod was created with `spec.nodeName`, so no scheduler chose its node
     responders: tuple[str, ...] = ()  # who wants to be asked before an eviction (`spec.evictionResponders`)
     storage: tuple[PodStorage, ...] = ()  # the volumes that it can write to, except emptyDir
-    pre_stop: bool = False  # a container has a preStop hook
+    pre_stop: bool = False  # its default container has a preStop hook
+    #: The numbers and names of its ports, each with whether a preStop hook keeps it open. Empty if all are alike.
+    pre_stop_by_port: tuple[tuple[int | str, bool], ...] = ()
+    gates: tuple[str, ...] = ()  # its scheduling gates
+    spec_changed: bool = False  # its spec has changed since its creation, as in a resize
     completes: bool = False  # its restartPolicy is Never or OnFailure, so it runs to completion
     restarts: int = 0  # the highest restart count of its containers
     readiness_probe: bool = False  # a container has a readiness probe
@@ -435,8 +441,11 @@ class JobRules:
 
     retries_left: int  # how many more of its pods may fail
     limit_description: str  # the rule that sets this number, for display, such as `backoffLimit: 0`
-    on_disruption: str = "Count"  # the action of its `podFailurePolicy` for an evicted pod
+    on_node_loss: str = "Count"  # the action of its `podFailurePolicy` for a pod that reports no exit code
     replaces_early: bool = True  # a new pod starts while the old one is still terminating
+    #: The actions for an evicted pod, and for a deleted one: one for each exit code that a signal causes.
+    on_eviction: tuple[str, ...] = ("Count",)
+    on_deletion: tuple[str, ...] = ("Count",)
 
 
 @dataclass(frozen=True, slots=True)
@@ -473,6 +482,7 @@ class Service:
     name: str = ""
     internal_tcp: bool = True  # it has only TCP ports, and no node port or external address
     node_ports: Mapping[int, str] = field(default_factory=dict)  # TCP node port -> the name of the Service's port
+    target_ports: tuple[int | str, ...] = ()  # the numbers or names of the ports on its pods
 
 
 @dataclass(frozen=True, slots=True)
@@ -553,6 +563,16 @@ class PersistentVolume:
     shared: bool = False  # several nodes can mount it at once
     directory: bool = False  # it is a directory or a disk of a node: `local` or `hostPath`
     attached_as: str = ""  # its name in `Node.attached_volumes`; "" unless it is a CSI volume
+    terminating: bool = False  # it was deleted, and only exists as long as its PVC does
+
+
+@dataclass(frozen=True, slots=True)
+class Claim:
+    """A PersistentVolumeClaim."""
+
+    key: str  # `namespace/name`
+    terminating: bool = False  # it was deleted, and only exists as long as a pod uses it
+    lost: bool = False  # its PersistentVolume no longer exists
 
 
 @dataclass(frozen=True, slots=True)

@@ -63,6 +63,7 @@ FORECAST = (
     *(replace(rule, optional=True) for rule in CONTROLLERS),
     *rules("", "services", "list", optional=True),
     *rules("", "persistentvolumes", "list", optional=True),
+    *rules("", "persistentvolumeclaims", "list", optional=True),
     *rules("", "namespaces", "list", optional=True),
     *rules("admissionregistration.k8s.io", "mutatingwebhookconfigurations", "list", optional=True),
     *rules("admissionregistration.k8s.io", "validatingwebhookconfigurations", "list", optional=True),
@@ -90,6 +91,7 @@ WATCH_CACHE = (
     *rules("", "nodes", "watch", optional=True),
     *rules("", "services", "watch", optional=True),
     *rules("", "persistentvolumes", "watch", optional=True),
+    *rules("", "persistentvolumeclaims", "watch", optional=True),
     *rules("", "namespaces", "watch", optional=True),
     *rules("networking.k8s.io", "networkpolicies", "watch", optional=True),
 )

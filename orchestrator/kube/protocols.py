@@ -14,10 +14,11 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Protocol, Self
 
-from orchestrator.kube.admission import Refusal
+from orchestrator.kube.admission import NewPod, Refusal
 from orchestrator.kube.model import (
     BalancerExclusion,
     Budget,
+    Claim,
     CordonRecord,
     Deployment,
     EvictionRequest,
@@ -132,6 +133,9 @@ class KubeReader(Protocol):
     def volumes(self) -> tuple[PersistentVolume, ...]:
         """List all PersistentVolumes."""
 
+    def claims(self) -> tuple[Claim, ...]:
+        """List all PersistentVolumeClaims."""
+
     def last_replicas(self) -> Mapping[str, tuple[str, ...]]:
         """Return, by node, the Longhorn volumes that block its drain because their last healthy replica is there."""
 
@@ -150,10 +154,10 @@ class KubeReader(Protocol):
     def check_relabel(self, pod: Pod, labels: Mapping[str, str | None], record: MoveRecord) -> Refusal | None:
         """Send `KubeWriter.relabel` as a server-side dry run. Return None if it is allowed, or on no response."""
 
-    def check_new_pod(self, namespace: str, controller: str, kind: str = "ReplicaSet") -> Refusal | None:
+    def check_new_pod(self, namespace: str, controller: str, kind: str = "ReplicaSet") -> NewPod:
         """Dry-run the creation of a pod from the controller's template.
 
-        Return the refusal; None if the pod is allowed, or the server does not respond.
+        If the pod is refused or the server does not respond, the result has the template's pod.
         """
 
     def creation_failure(self, namespace: str, replica_set: str) -> Refusal | None:

@@ -11,7 +11,7 @@ from urllib.parse import quote
 from orchestrator.kube import watch, wire
 from orchestrator.kube.model import PolicySelector, Service
 from orchestrator.kube.wirepods import PodObject
-from orchestrator.kube.wirescheduling import NamedObject, VolumeObject
+from orchestrator.kube.wirescheduling import ClaimObject, NamedObject, VolumeObject
 
 T = TypeVar("T")
 
@@ -74,4 +74,5 @@ DEPLOYMENTS = Resource(workloads_path("Deployment"), wire.DeploymentObject, wire
 SERVICES = Resource("/api/v1/services", wire.ServiceObject, _service_with_selector, "services")
 POLICIES = Resource("/apis/networking.k8s.io/v1/networkpolicies", wire.PolicyObject, _selectors, "networkpolicies")
 VOLUMES = Resource("/api/v1/persistentvolumes", VolumeObject, VolumeObject.fact, "persistentvolumes")
+CLAIMS = Resource("/api/v1/persistentvolumeclaims", ClaimObject, ClaimObject.fact, "persistentvolumeclaims")
 NAMESPACES = Resource("/api/v1/namespaces", NamedObject, _name_and_labels, "namespaces")

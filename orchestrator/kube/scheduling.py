@@ -64,6 +64,7 @@ class Scheduling:
     priority: int = 0
     preempts: bool = True  # the scheduler may delete pods of a lower priority for it
     devices: bool = False  # it claims devices by dynamic resource allocation
+    shares_devices: bool = False  # it refers to a ResourceClaim by name, so its replacement needs the same devices
     #: The pods that the scheduler tries to keep it away from: its preferred anti-affinity, and all its topology spread
     #: constraints, even with `ScheduleAnyway`. Starting a replacement while the old pod runs could worsen that spread.
     avoided_pods: tuple[PodTerm, ...] = ()

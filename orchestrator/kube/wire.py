@@ -25,6 +25,7 @@ from orchestrator.kube.model import (
     CORDON_ANNOTATION,
     EXCLUSION_ANNOTATION,
     KURED_LOCK,
+    REVISION_LABEL,
     BalancerExclusion,
     Budget,
     CordonRecord,
@@ -47,6 +48,8 @@ T = TypeVar("T")
 
 ROLE_PREFIX = "node-role.kubernetes.io/"
 _ANY_NAMESPACE = ""
+#: The exit codes of a container that SIGTERM or SIGKILL has ended.
+_SIGNAL_EXIT_CODES = (143, 137)
 
 
 class Wire(msgspec.Struct, rename="camel"):
@@ -271,21 +274,30 @@ class ConditionPattern(Wire):
     status: str = "True"
 
 
+class ExitCodePattern(Wire):
+    operator: str = ""
+    values: list[int] | None = None
+
+
 class FailureRule(Wire):
     action: str = ""
     on_pod_conditions: list[ConditionPattern] | None = None
+    on_exit_codes: ExitCodePattern | None = None
+
+    def matches(self, exit_code: int | None, *, disrupted: bool) -> bool:
+        """Return whether the rule applies to a pod. `disrupted`: the pod has the condition DisruptionTarget."""
+        if codes := self.on_exit_codes:
+            is_listed = exit_code in (codes.values or ())
+            return exit_code is not None and is_listed == (codes.operator == "In")
+        return disrupted and ConditionPattern(type="DisruptionTarget") in (self.on_pod_conditions or ())
 
 
 class FailurePolicy(Wire):
     rules: list[FailureRule] | None = None
 
-    def action_on_disruption(self) -> str:
-        """Return the action for an evicted pod."""
-        disrupted = ConditionPattern(type="DisruptionTarget", status="True")
-        for rule in self.rules or ():
-            if rule.on_pod_conditions and disrupted in rule.on_pod_conditions:
-                return rule.action
-        return "Count"
+    def action(self, exit_code: int | None, *, disrupted: bool) -> str:
+        """Return the action of the first rule that matches a failed pod."""
+        return next((rule.action for rule in self.rules or () if rule.matches(exit_code, disrupted=disrupted)), "Count")
 
 
 class PartitionedUpdate(Wire):
@@ -320,21 +332,15 @@ class WorkloadSpec(Wire):
         """Return the rules of a Job that has `failed` failed pods."""
         # Source: `pkg/controller/job/job_controller.go`: a deleted pod counts as failed, and the Job fails when more
         # pods have failed than `backoffLimit`. `pod_failure_policy.go`: the first rule that matches decides.
-        action = self.pod_failure_policy.action_on_disruption() if self.pod_failure_policy else "Count"
-        # Whether a new pod starts while the old one is still terminating.
-        replaces_early = self.pod_replacement_policy != "Failed" and self.pod_failure_policy is None
-        if self.backoff_limit_per_index == 0:
-            return JobRules(
-                retries_left=0,
-                limit_description="backoffLimitPerIndex: 0",
-                on_disruption=action,
-                replaces_early=replaces_early,
-            )
+        policy = self.pod_failure_policy or FailurePolicy()
+        fails_index = self.backoff_limit_per_index == 0
         return JobRules(
-            retries_left=self.backoff_limit - failed,
-            limit_description=f"backoffLimit: {self.backoff_limit}",
-            on_disruption=action,
-            replaces_early=replaces_early,
+            retries_left=0 if fails_index else self.backoff_limit - failed,
+            limit_description="backoffLimitPerIndex: 0" if fails_index else f"backoffLimit: {self.backoff_limit}",
+            on_node_loss=policy.action(None, disrupted=True),
+            replaces_early=self.pod_replacement_policy != "Failed" and self.pod_failure_policy is None,
+            on_eviction=tuple(policy.action(code, disrupted=True) for code in _SIGNAL_EXIT_CODES),
+            on_deletion=tuple(policy.action(code, disrupted=False) for code in _SIGNAL_EXIT_CODES),
         )
 
 
@@ -474,6 +480,8 @@ class ServicePort(Wire):
     name: str = ""
     protocol: str = "TCP"
     node_port: int = 0
+    port: int = 0
+    target_port: int | str = 0
 
 
 class ServiceSpec(Wire):
@@ -509,6 +517,7 @@ class ServiceObject(Wire):
             name=meta.name,
             internal_tcp=spec.is_internal_tcp,
             node_ports={p.node_port: p.name for p in spec.ports or () if p.node_port and p.protocol == "TCP"},
+            target_ports=tuple(port.target_port or port.port for port in spec.ports or ()),
         )
 
 
@@ -564,6 +573,11 @@ class ControllerObject(Wire):
     spec: ControllerSpec = msgspec.field(default_factory=ControllerSpec)
     status: WorkloadStatus = msgspec.field(default_factory=WorkloadStatus)
 
+    @property
+    def claim_templates(self) -> tuple[str, ...]:
+        """The names of a StatefulSet's `volumeClaimTemplates`."""
+        return tuple(template.metadata.name for template in self.spec.volume_claim_templates or ())
+
     def new_pod(self, kind: str, api_version: str) -> dict[str, Any]:
         """Return the pod that it would create. Source: `pkg/controller/controller_utils.go`, GetPodFromTemplate."""
         meta = self.metadata
@@ -574,6 +588,8 @@ class ControllerObject(Wire):
             for field in ("labels", "annotations", "finalizers")
             if field in template_metadata
         }
+        if self.status.update_revision:  # only a StatefulSet has one. `matchLabelKeys` may refer to the label
+            copied["labels"] = {**copied.get("labels", {}), REVISION_LABEL: self.status.update_revision}
         metadata = {**copied, "generateName": f"{meta.name}-", "ownerReferences": [owner]}
         return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": self._pod_spec()}
 
@@ -581,7 +597,7 @@ class ControllerObject(Wire):
         # Source: `pkg/controller/statefulset/stateful_set_utils.go`, updateStorage: each claim template becomes a
         # volume, which replaces a volume of the same name. The PVC names are those of the pod with ordinal 0.
         spec: dict[str, Any] = self.spec.template.get("spec", {})
-        claims = [template.metadata.name for template in self.spec.volume_claim_templates or ()]
+        claims = self.claim_templates
         if not claims:
             return spec
         claimed = [

@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 
 from orchestrator.decoding import decoder
+from orchestrator.kube.admission import NewPod, Refusal
 from orchestrator.kube.empty_dirs import content_of
 from orchestrator.kube.model import (
     CRASH_LOOP_S,
@@ -23,7 +24,7 @@ from orchestrator.kube.model import (
 from orchestrator.kube.policy_engines import meshes_of
 from orchestrator.kube.products import manual_step, read_trait_overrides
 from orchestrator.kube.scheduling import HostPort, Scheduling
-from orchestrator.kube.wire import Condition, ObjectMeta, Wire, epoch, quantity, read_move
+from orchestrator.kube.wire import Condition, ControllerObject, ObjectMeta, Wire, epoch, quantity, read_move
 from orchestrator.kube.wirescheduling import NULL, read_scheduling
 from orchestrator.kube.wirevolumes import Volume, VolumeMount
 
@@ -45,9 +46,11 @@ class Resources(Wire):
     """The requests of a container, or of a pod as a whole."""
 
     requests: dict[str, str | float] | None = None
+    limits: dict[str, str | float] | None = None
 
 
 class ContainerPort(Wire):
+    name: str = ""
     container_port: int = 0
     host_port: int = 0
     host_ip: str = msgspec.field(name="hostIP", default="")
@@ -94,6 +97,11 @@ class Container(Wire):
         return self.restart_policy == "Always"
 
     @property
+    def has_pre_stop(self) -> bool:
+        """Whether it has a preStop hook."""
+        return bool(self.lifecycle and self.lifecycle.pre_stop)
+
+    @property
     def mounts(self) -> list[VolumeMount]:
         """The volumes that it mounts."""
         return decoder(list[VolumeMount]).decode(self.volume_mounts) if bytes(self.volume_mounts) != NULL else []
@@ -109,11 +117,18 @@ class Container(Wire):
     @property
     def requests(self) -> dict[str, float]:
         """The requests by resource, in base units such as cores and bytes."""
-        return _amounts(self.resources.requests if self.resources else None)
+        if self.resources is None:
+            return {}
+        # Source: `pkg/apis/core/v1/defaults.go`: a request defaults to the limit in a pod, but not in a template.
+        return _amounts({**(self.resources.limits or {}), **(self.resources.requests or {})})
 
 
 class EvictionResponder(Wire):
     name: str
+
+
+class SchedulingGate(Wire):
+    name: str = ""
 
 
 class PodSpec(Wire):
@@ -135,6 +150,7 @@ class PodSpec(Wire):
     resource_claims: list[dict[str, Any]] | None = None
     eviction_responders: list[EvictionResponder] | None = None
     restart_policy: str = "Always"
+    scheduling_gates: list[SchedulingGate] | None = None
 
     @property
     def all_containers(self) -> tuple[Container, ...]:
@@ -145,6 +161,27 @@ class PodSpec(Wire):
     def containers_and_sidecars(self) -> tuple[Container, ...]:
         """The containers that keep running after the pod has started."""
         return (*(self.containers or ()), *(c for c in self.init_containers or () if c.is_sidecar))
+
+    def default_container(self, annotations: Mapping[str, str]) -> Container:
+        """Return the container that kubectl selects, which is most likely the application."""
+        containers = self.containers or [Container()]
+        name = annotations.get("kubectl.kubernetes.io/default-container")
+        return next((container for container in containers if container.name == name), containers[0])
+
+    def pre_stop_by_port(self) -> tuple[tuple[int | str, bool], ...]:
+        """Return for the number and the name of each port whether a hook keeps it open; nothing if all are alike."""
+        containers = self.containers_and_sidecars
+        if len({container.has_pre_stop for container in containers}) < 2:
+            return ()
+        # Source: "Pod Lifecycle", "Pod shutdown and sidecar containers": a hook delays SIGTERM for its own container,
+        # and a sidecar gets the signal after the last main container has exited.
+        delays_sidecars = any(container.has_pre_stop for container in self.containers or ())
+        ports: list[tuple[int | str, bool]] = []
+        for container in containers:
+            is_delayed = container.has_pre_stop or (container.is_sidecar and delays_sidecars)
+            for port in container.ports or ():
+                ports += [(port.container_port, is_delayed), (port.name, is_delayed)]
+        return tuple(ports)
 
     def container_and_variable_names(self) -> Iterator[str]:
         """Yield the names of its containers and of their environment variables, which are decoded only on demand."""
@@ -191,6 +228,7 @@ class PodSpec(Wire):
             self.priority or 0,
             preempts=self.preemption_policy != "Never",
             devices=bool(self.resource_claims),
+            shares_devices=any(claim.get("resourceClaimName") for claim in self.resource_claims or ()),
         )
 
 
@@ -262,6 +300,7 @@ class PodMeta(ObjectMeta):
     """Metadata of a pod. Its managedFields are long, and rarely have to be decoded."""
 
     managed_fields: msgspec.Raw = _NULL
+    generation: int = 0
 
     @property
     def created_with_node_name(self) -> bool:
@@ -329,7 +368,11 @@ class PodObject(Wire):
             pinned=meta.created_with_node_name,
             responders=tuple(responder.name for responder in self.spec.eviction_responders or ()),
             storage=self.spec.storage(),
-            pre_stop=any(c.lifecycle and c.lifecycle.pre_stop for c in self.spec.all_containers),
+            pre_stop=self.spec.default_container(annotations).has_pre_stop,
+            pre_stop_by_port=self.spec.pre_stop_by_port(),
+            gates=tuple(gate.name for gate in self.spec.scheduling_gates or ()),
+            # Source: "Pods", "Pod generation": since 1.33, which also enables resizing, each change of the spec counts.
+            spec_changed=meta.generation > 1,
             completes=self.spec.restart_policy in ("Never", "OnFailure"),
             restarts=max((c.restart_count for c in status.all_containers), default=0),
             crashed=self._has_crashed(),
@@ -388,6 +431,15 @@ class PodObject(Wire):
                 only_lists_containers = condition.reason.startswith("ContainersNot")
                 return condition.reason, "" if only_lists_containers else condition.message
         return status.reason, status.message
+
+
+def read_new_pod(controller: ControllerObject, manifest: bytes, refusal: Refusal | None, *, admitted: bool) -> NewPod:
+    """Convert the next pod of a controller, given as JSON. One that cannot be decoded is left out."""
+    try:
+        pod = decoder(PodObject).decode(manifest).fact()
+    except msgspec.MsgspecError:
+        return NewPod(refusal=refusal)
+    return NewPod(pod, refusal, admitted, controller.claim_templates)
 
 
 def _why_containers_wait(status: PodStatus) -> WaitingState | None:

@@ -10,7 +10,7 @@ from functools import lru_cache
 import msgspec
 
 from orchestrator.decoding import decoder
-from orchestrator.kube.model import PersistentVolume, Webhook
+from orchestrator.kube.model import Claim, PersistentVolume, Webhook
 from orchestrator.kube.scheduling import DEFAULT_SCHEDULER, NODE_NAME, HostPort, PodTerm, Scheduling, Spread
 from orchestrator.kube.selectors import Requirement, Selector
 from orchestrator.kube.wire import ObjectMeta, SelectorObject, Wire, is_shared
@@ -134,6 +134,7 @@ def read_scheduling(
     *,
     preempts: bool,
     devices: bool,
+    shares_devices: bool,
 ) -> Scheduling:
     """Return a pod's constraints. Cached, since a workload's pods share them.
 
@@ -153,6 +154,7 @@ def read_scheduling(
         priority=priority,
         preempts=preempts,
         devices=devices,
+        shares_devices=shares_devices,
         # Every spread constraint counts here, whether it is DoNotSchedule or ScheduleAnyway.
         avoided_pods=(
             *(each.term() for each in constraints),
@@ -217,6 +219,21 @@ class VolumeObject(Wire):
             directory=bool(spec.local or spec.host_path),
             # Source: `pkg/volume/csi`, GetVolumeName, and GetUniqueVolumeName in `pkg/volume/util`.
             attached_as=f"kubernetes.io/csi/{spec.csi.driver}^{spec.csi.volume_handle}" if spec.csi else "",
+            terminating=self.metadata.deletion_timestamp is not None,
+        )
+
+
+class ClaimObject(Wire):
+    metadata: ObjectMeta
+    status: VolumeStatus = msgspec.field(default_factory=VolumeStatus)
+
+    def fact(self) -> Claim:
+        """Convert to the model."""
+        meta = self.metadata
+        return Claim(
+            f"{meta.namespace}/{meta.name}",
+            terminating=meta.deletion_timestamp is not None,
+            lost=self.status.phase == "Lost",
         )
 
 

@@ -48,8 +48,10 @@ def test_next_pod_of_a_stateful_set_gets_the_volumes_of_its_claim_templates(harn
     admitted = harness.reader.check_new_pod(harness.namespace, "db", "StatefulSet")
     harness.restrict_pods()
 
-    assert admitted is None
-    assert harness.until("the refusal", lambda: harness.reader.check_new_pod(harness.namespace, "db", "StatefulSet"))
+    assert (admitted.admitted, admitted.pod.claims, admitted.claim_templates) == (True, ("data-db-0",), ("data",))
+    assert harness.until(
+        "the refusal", lambda: harness.reader.check_new_pod(harness.namespace, "db", "StatefulSet").refusal
+    )
 
 
 @pytest.mark.parametrize(("limit", "when_deleted"), [(2, {}), (1, {"web": RiskKind.NOT_ADMITTED})])

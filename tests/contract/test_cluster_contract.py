@@ -646,7 +646,7 @@ def test_dry_runs_of_a_move_change_nothing(harness):
     record = MoveRecord(replica_set, {"pod-template-hash": pod.labels["pod-template-hash"]}, 1, "", 0.0)
 
     assert harness.reader.check_relabel(pod, {"pod-template-hash": None}, record) is None
-    assert harness.reader.check_new_pod(pod.namespace, replica_set) is None
+    assert harness.reader.check_new_pod(pod.namespace, replica_set).refusal is None
     assert harness.reader.creation_failure(pod.namespace, replica_set) is None
     assert [each for each in harness.reader.pods() if each.namespace == pod.namespace] == [pod]
 
@@ -658,7 +658,7 @@ def test_a_pod_that_is_not_admitted_is_refused_in_a_dry_run_and_to_its_replica_s
     names = pod.namespace, pod.controller.name
 
     harness.restrict_pods()
-    checked = harness.until("the refusal", lambda: harness.reader.check_new_pod(*names))
+    checked = harness.until("the refusal", lambda: harness.reader.check_new_pod(*names).refusal)
     harness.writer.evict(pod, grace_s=0, timeout_s=30)
     failure = harness.until("the failure", lambda: harness.reader.creation_failure(*names))
 

@@ -15,6 +15,7 @@ CONTROLLERS = (
 )
 FORECAST = (
     *(f"/api/v1/{kind}" for kind in ("replicationcontrollers", "services", "persistentvolumes", "namespaces")),
+    "/api/v1/persistentvolumeclaims",
     *(f"/apis/admissionregistration.k8s.io/v1/{which}webhookconfigurations" for which in ("mutating", "validating")),
 )
 AUTOSCALER = "/api/v1/namespaces/kube-system/configmaps/cluster-autoscaler-status"

@@ -12,10 +12,11 @@ from dataclasses import dataclass, replace
 
 from orchestrator.engine.host import Completed
 from orchestrator.errors import ApiConflict, ApiForbidden, ApiNotFound, ApiUnreachable, Refused
-from orchestrator.kube.admission import Refusal, RefusedBy, read_refusal
+from orchestrator.kube.admission import NewPod, Refusal, RefusedBy, read_refusal
 from orchestrator.kube.model import (
     EXCLUDE_FROM_BALANCERS,
     Budget,
+    Claim,
     Deployment,
     Node,
     OwnerRef,
@@ -123,6 +124,7 @@ class FakeCluster:
         self.fixed_keys = set()  # labels that a policy makes immutable
         self.fixed_labels = set()  # namespaces in which a policy refuses changes of labels
         self.volumes = []
+        self.deleted_claims = set()  # the PVCs that are Terminating, as `namespace/name`
         self.last_replicas = {}
         self.webhooks = []
         self.webhook_services = set()
@@ -738,6 +740,11 @@ class FakeView:
         with self._asked("volumes"):
             return tuple(self._cluster.volumes)
 
+    def claims(self):
+        with self._asked("claims"):
+            used = {f"{pod.namespace}/{name}" for pod in self._cluster.pods.values() for name in pod.claims}
+            return tuple(Claim(key, terminating=key in self._cluster.deleted_claims) for key in sorted(used))
+
     def last_replicas(self):
         with self._asked("last_replicas"):
             return self._cluster.last_replicas
@@ -806,8 +813,8 @@ class FakeView:
     def check_new_pod(self, namespace, controller, kind="ReplicaSet"):
         with self._asked("check_new_pod", f"{namespace}/{controller}"):
             if "create_pod" in self._cluster.forbidden:
-                return Refusal(RefusedBy.RBAC, "no permission for create_pod")
-            return self._cluster.refusal(namespace)
+                return NewPod(refusal=Refusal(RefusedBy.RBAC, "no permission for create_pod"))
+            return NewPod(refusal=self._cluster.refusal(namespace))
 
     def creation_failure(self, namespace, replica_set):
         with self._asked("creation_failure", f"{namespace}/{replica_set}"):

@@ -30,6 +30,7 @@ FEATURE = Feature(
             *need.rules("", "pods", "create", optional=True),  # only for dry runs
             *need.rules("", "services", "list"),
             *need.rules("", "persistentvolumes", "list"),
+            *need.rules("", "persistentvolumeclaims", "list", optional=True),
             *need.rules("admissionregistration.k8s.io", "mutatingwebhookconfigurations", "list"),
             *need.rules("admissionregistration.k8s.io", "validatingwebhookconfigurations", "list"),
             *need.rules("", "configmaps", "get", namespace=need.KUBE_SYSTEM, name="cluster-autoscaler-status"),

@@ -27,10 +27,11 @@ from orchestrator.commands.forecast.saved_objects import (
 from orchestrator.decoding import decoder
 from orchestrator.errors import ApiForbidden, BadUsage
 from orchestrator.kube import wire, wirescheduling
-from orchestrator.kube.admission import Refusal
+from orchestrator.kube.admission import NewPod, Refusal
 from orchestrator.kube.model import (
     AUTOSCALER_STATUS,
     Budget,
+    Claim,
     Deployment,
     EvictionRequest,
     MoveRecord,
@@ -43,7 +44,8 @@ from orchestrator.kube.model import (
     Workload,
 )
 from orchestrator.kube.recent import RecentReads
-from orchestrator.kube.wirepods import PodObject
+from orchestrator.kube.resources import WORKLOAD_VERSIONS
+from orchestrator.kube.wirepods import PodObject, read_new_pod
 
 __all__ = ["ClusterFiles", "read_files"]
 
@@ -145,6 +147,14 @@ class ClusterFiles:
             self._read("PersistentVolume", _CORE_GROUP, wirescheduling.VolumeObject, wirescheduling.VolumeObject.fact)
         )
 
+    def claims(self) -> tuple[Claim, ...] | None:
+        if any(pod.claims for pod in self.pods()):
+            self._require_saved("PersistentVolumeClaim", _CORE_GROUP)
+        elif not self._saved.has(SavedKind("PersistentVolumeClaim", _CORE_GROUP)):
+            return None  # not worth a note, but a PVC that only a template mounts may well exist
+        shape = wirescheduling.ClaimObject
+        return tuple(self._read("PersistentVolumeClaim", _CORE_GROUP, shape, shape.fact))
+
     def last_replicas(self) -> Mapping[str, tuple[str, ...]]:
         raise ApiForbidden("Longhorn's replicas are not read from files", remedy="run the forecast on the cluster")
 
@@ -168,15 +178,22 @@ class ClusterFiles:
         objects = self._read("NetworkPolicy", "networking.k8s.io", wire.PolicyObject, lambda p: [*p.selectors()])
         return tuple(selector for selectors in objects for selector in selectors)
 
-    # The next four need a live cluster, so with files they report no obstacles.
+    def check_new_pod(self, namespace: str, controller: str, kind: str = "ReplicaSet") -> NewPod:
+        api_version = WORKLOAD_VERSIONS[kind]
+        manifest = self._saved.get(SavedKind(kind, api_version.rpartition("/")[0]), namespace, controller)
+        try:
+            owner = decoder(wire.ControllerObject).decode(msgspec.json.encode(manifest))
+            pod = owner.new_pod(kind, api_version)
+        except (msgspec.MsgspecError, TypeError, AttributeError):  # it was not saved, or its template is malformed
+            return NewPod()
+        return read_new_pod(owner, msgspec.json.encode(pod), refusal=None, admitted=False)
+
+    # The next three need a live cluster, so with files they report no obstacles.
 
     def policy_engines(self) -> tuple[str, ...]:
         return ()
 
     def check_relabel(self, pod: Pod, labels: Mapping[str, str | None], record: MoveRecord) -> Refusal | None:
-        return None
-
-    def check_new_pod(self, namespace: str, controller: str, kind: str = "ReplicaSet") -> Refusal | None:
         return None
 
     def eviction_requests(self, node: str) -> tuple[EvictionRequest, ...] | None:

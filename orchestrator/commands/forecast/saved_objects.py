@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from orchestrator import suggest
 from orchestrator.kube.workloads import KNOWN_CONTROLLER_KINDS
 
-_NEEDED = "nodes,ns,all,pdb,pv,netpol,mutatingwebhookconfigurations,validatingwebhookconfigurations"
+_NEEDED = "nodes,ns,all,pdb,pv,pvc,netpol,mutatingwebhookconfigurations,validatingwebhookconfigurations"
 #: The command that prints everything that a forecast needs.
 GET_ALL = suggest.kubectl("get", _NEEDED, "-A", "-o", "json", "--show-managed-fields")
 

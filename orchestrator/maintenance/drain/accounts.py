@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 
 from orchestrator.kube.workloads import ApplicationKey, replicated_application
+from orchestrator.maintenance.drain.turns import Turns
 from orchestrator.maintenance.drain.waits import WAITING_FOR_POD_LIST, waiting_for_new_pod
 from orchestrator.maintenance.drain_rules.budgets import describe_wait
 
 if TYPE_CHECKING:
     from orchestrator.kube.model import Budget, Pod
+    from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
 
 #: How often an eviction is tried although a PDB allows none: the watch may be broken, or its numbers stale.
 TRY_ANYWAY_S = 5.0
@@ -101,6 +103,7 @@ class WorkloadAllowance:
     - If one of them is ready at the start, all pods may leave while it stays ready.
     - Otherwise this acts like a PDB with `maxUnavailable: 50%`: of four pods, two leave and two wait for replacements.
       A single replica does not wait.
+    - In addition, the pods of a StatefulSet leave one at a time (`turns`), as long as they come back.
 
     Nobody asked for this protection, so it ends after `wait_limit_s` without another ready replacement, and at the
     latest at `hard_deadline`.
@@ -119,6 +122,8 @@ class WorkloadAllowance:
     ready_other_uids: set[str] = field(default_factory=set)
     min_ready: int = 0  # how many pods have to stay ready, on all nodes together
     has_expired: bool = False  # the protection has ended
+    turns: Turns | None = None  # None unless its pods leave one at a time
+    started_wall: float = 0.0  # the wall-clock time at which the drain began
 
     @property
     def key(self) -> str:
@@ -135,12 +140,28 @@ class WorkloadAllowance:
         """What pods wait for while no eviction is allowed."""
         if self.other_pods is None:
             return WAITING_FOR_POD_LIST
-        return waiting_for_new_pod([self.identity.name], "the last one")
+        return waiting_for_new_pod([self.identity.name], "the next one" if self._keeps_minimum else "the last one")
 
     @property
     def needs_replacements(self) -> bool:
         """Whether some pods have to wait for replacements."""
-        return self.other_pods is not None and self._count_ready_others() < self.min_ready
+        return self.other_pods is not None and (self._count_ready_others() < self.min_ready or self._awaits_turn)
+
+    @property
+    def _awaits_turn(self) -> bool:
+        return self.turns is not None and bool(self.turns.away)
+
+    @property
+    def _keeps_minimum(self) -> bool:
+        """Whether enough pods stay ready if another one leaves."""
+        return len(self.ready_on_node) + self._count_ready_others() > self.min_ready
+
+    @property
+    def wait_ends_at(self) -> float:
+        """When the current wait ends. The last ready pods wait longer than those that only take turns."""
+        if self.turns and self.other_pods is not None and self._keeps_minimum:
+            return min(self.ends_at, self.turns.gives_up_at)
+        return self.ends_at
 
     @property
     def unready(self) -> tuple[Pod, ...]:
@@ -149,8 +170,8 @@ class WorkloadAllowance:
 
     @property
     def try_anyway_at(self) -> float | None:
-        """When the protection ends; None while another pod may leave."""
-        return None if self.allows_eviction() else self.ends_at
+        """When the current wait ends; None while another pod may leave."""
+        return None if self.allows_eviction() else self.wait_ends_at
 
     def covers(self, pod: Pod) -> bool:
         """Return whether `pod` is one of the pods to evict."""
@@ -162,7 +183,7 @@ class WorkloadAllowance:
             return True
         if self.other_pods is None:
             return False
-        return len(self.ready_on_node) + self._count_ready_others() > self.min_ready
+        return self._keeps_minimum and not self._awaits_turn
 
     def _count_ready_others(self) -> int:
         return len(self.ready_other_uids.difference(self.evicted_uids))
@@ -175,6 +196,11 @@ class WorkloadAllowance:
             self.pod_changed(pod, now, gone=False)
         self.min_ready = self._minimum_ready(filter(self.covers, pods), self.other_pods.values())
         self._extend_deadline(now)
+        if self.turns:
+            # A pod on this node that is not in `uids_to_evict` cannot come back, or leaves in a later group.
+            nodes = {pod.node for pod in pods if self.covers(pod)}
+            members = (pod for pod in pods if replicated_application(pod) == self.identity)
+            self.turns.expect((pod for pod in members if self.covers(pod) or pod.node not in nodes), self.started_wall)
 
     def _minimum_ready(self, pods_to_evict: Iterable[Pod], other_pods: Iterable[Pod]) -> int:
         """Return how many pods have to stay ready: half of them, unless one of the other pods is ready."""
@@ -193,6 +219,8 @@ class WorkloadAllowance:
         is_other_replica = not self.covers(pod) and replicated_application(pod) == self.identity
         if self.other_pods is None or not is_other_replica:
             return
+        if self.turns:
+            self.turns.record(pod, is_gone=gone)
         self.other_pods.pop(pod.uid, None)  # if it is added again below, it moves to the end
         if gone or pod.deleting_since is not None or pod.finished:
             self.ready_other_uids.discard(pod.uid)
@@ -205,12 +233,15 @@ class WorkloadAllowance:
             self._extend_deadline(now)  # another replacement has become ready
 
     def begin_wait(self, now: float) -> float:
-        """Return when the protection ends. That wait has been running since the drain began."""
-        return self.ends_at
+        """Return when the current wait ends. It has been running since the drain began, or last made progress."""
+        if self.turns:
+            self.turns.update_delay(now)
+        return self.wait_ends_at
 
     def on_wait_expired(self, now: float) -> None:
-        """End the protection."""
-        self.has_expired = True
+        """End the protection or, if only a pod has not come back, stop taking turns."""
+        self.turns = None
+        self.has_expired = now >= self.ends_at
 
 
 @dataclass(frozen=True, slots=True)
@@ -221,6 +252,8 @@ class ReplacementWaits:
     wait_limit_s: float = 0.0  # how long a workload waits for its next ready replacement
     hard_deadline: float = math.inf  # when all workloads stop waiting, on the queue's clock; infinity for never
     evicted: Collection[str] = ()  # UIDs of the pods that are evicted from any node; the caller updates them
+    strategies: Mapping[str, EvictionStrategy] = field(default_factory=dict)  # by the key of the pod
+    started_wall: float = 0.0  # the wall-clock time at which the drain began
 
 
 def workload_allowances(
@@ -236,6 +269,7 @@ def workload_allowances(
     for identity, on_node in by_workload.items():
         if any(each.budget.covers(pod) for each in budgets for pod in on_node):
             continue
+        strategy = replacing.strategies.get(on_node[0].key)
         allowance = WorkloadAllowance(
             identity,
             uids_to_evict=frozenset(pod.uid for pod in on_node),
@@ -243,6 +277,8 @@ def workload_allowances(
             hard_deadline=replacing.hard_deadline,
             evicted_uids=replacing.evicted,
             ends_at=min(replacing.hard_deadline, now + replacing.wait_limit_s),
+            turns=Turns(strategy, replacing.evicted) if strategy and strategy.takes_turns else None,
+            started_wall=replacing.started_wall,
         )
         allowances[allowance.key] = allowance
     return allowances

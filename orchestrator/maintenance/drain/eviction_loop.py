@@ -345,10 +345,12 @@ def _replacement_waits(drain: DrainContext) -> ReplacementWaits:
     wait_limit_s = drain.params.replacement_timeout_s
     if not wait_limit_s or drain.params.disable_eviction:
         return ReplacementWaits(replaceable_uids=())
-    # A pod can be replaced if another node can run the new pod, and admission control will not reject it.
+    # A pod can be replaced if another node can run the new pod, and nothing else keeps it from starting.
     replaceable = {
         pod.uid
         for pod in drain.pods
         if drain.strategy(pod).fits_elsewhere and not drain.strategy(pod).replacement_rejected
     }
-    return ReplacementWaits(replaceable, wait_limit_s, drain.waits_end_at, drain.shared.evicted)
+    return ReplacementWaits(
+        replaceable, wait_limit_s, drain.waits_end_at, drain.shared.evicted, drain.strategies, drain.run.clock.wall()
+    )

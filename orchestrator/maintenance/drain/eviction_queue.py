@@ -117,6 +117,9 @@ class _Item:
             self.workload.ready_on_node.add(self.pod.uid)
         else:
             self.workload.ready_on_node.discard(self.pod.uid)
+        if self.workload.turns:
+            is_leaving = self.state in (*_AWAITING_ANSWER, State.TERMINATING)
+            self.workload.turns.record(self.pod, is_leaving=is_leaving, is_gone=self.state is State.GONE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -658,7 +661,7 @@ class _WaitDescriber:
             remedy=next((item.remedy for item in items if item.remedy), ""),
         )
         if allowance := self.workloads.get(key):
-            return replace(waiting, workload_key=key, unready=allowance.unready, until=allowance.ends_at)
+            return replace(waiting, workload_key=key, unready=allowance.unready, until=allowance.wait_ends_at)
         if cause.is_moving:
             return replace(waiting, is_moving=True, unready=self.starting_replacements)
         return waiting

@@ -14,7 +14,7 @@ from orchestrator.kube.indexes import in_namespaces
 from orchestrator.kube.model import Pod
 from orchestrator.kube.scheduling import ZONE
 from orchestrator.kube.workloads import ApplicationKey
-from orchestrator.maintenance.drain.moves.delays import FAILURES, DelayReason, delay_of_pod
+from orchestrator.maintenance.drain.delays import FAILURES, DelayReason, delay_of_pod
 from orchestrator.maintenance.drain.namespaces import pods_in_namespaces
 from orchestrator.maintenance.drain_rules.interrupts import serves_volumes
 from orchestrator.maintenance.drain_rules.moved_pods import is_serving, workload_key_of

@@ -26,15 +26,16 @@ class EvictionStrategy:
 
     # Its replacement
     fits_elsewhere: bool = True  # another node can run its replacement, or an autoscaler may add one
-    #: Its replacement will not be admitted, and the user accepts that: nothing is waited for.
+    #: Its replacement will not be admitted, or cannot start for another known reason: nothing is waited for.
     replacement_rejected: bool = False
+    takes_turns: bool = False  # without a PDB, it waits until the other pods of its StatefulSet are back
+    autoscaled: bool = False  # an autoscaler may add a node for its replacement
 
     # Its move
     moves_first: bool = False  # its replacement starts before the eviction
     move_required: bool = False  # `--move-first always`: it is never evicted before its replacement serves
     obstacle: Obstacle | None = None  # why it does not move first although that would help
     deployment: Deployment | None = None  # its Deployment; None without one, or if relabeling is disabled
-    autoscaled: bool = False  # an autoscaler adds nodes for pending pods
     startup_s: float | None = None  # how long a pod of its workload took to become ready
     #: It is the only backend of a webhook that admits pods, so no others start meanwhile.
     is_sole_webhook_backend: bool = False

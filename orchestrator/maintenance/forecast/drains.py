@@ -44,6 +44,7 @@ _FIELD_DESCRIPTIONS = {
     "deployments": "Deployments",
     "services": "Services",
     "volumes": "PersistentVolumes",
+    "claims": "PersistentVolumeClaims",
     "webhooks": "admission webhooks",
     "namespaces": "namespace labels",
     "last_longhorn_replicas": "Longhorn's replicas",

@@ -64,9 +64,12 @@ def _strategy(
     service_labels = _service_labels_to_change(rules, departures, moves_first=moves_first) if may_relabel else {}
     hands_over_traffic = moves_first or bool(service_labels)  # to its replacement, or to the other backends
     eviction_causes_outage = _plain_eviction_causes_outage(departure, fits_elsewhere=fits_elsewhere)
+    cannot_start = rules.accepts_unmet_prerequisite(pod) or all(each.waits_for for each in departures)
     return EvictionStrategy(
         fits_elsewhere=fits_elsewhere,
-        replacement_rejected=rules.accepts_rejected_replacement(pod),
+        replacement_rejected=cannot_start or rules.accepts_rejected_replacement(pod),
+        takes_turns=rules.takes_turns(pod),
+        autoscaled=autoscaled and not lookup.needs_existing_node(pod),
         move_required=mode is MoveFirst.ALWAYS,
         obstacle=None if moves_in_a_simulation else obstacle_to_moving_first(rules, departure),
         exits_immediately=rules.may_drop_requests_on_exit(pod),
@@ -80,7 +83,6 @@ def _strategy(
         headless=any(service.headless for service in services),
         deployment=lookup.deployment(pod) if may_relabel else None,
         startup_s=lookup.startup_time_s(workload_key_of(pod)) if may_relabel else None,
-        autoscaled=may_relabel and autoscaled,
         accepts_outage=may_relabel and rules.accepts_outage(pod),
     )
 

@@ -14,9 +14,10 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TypeVar
 
-from orchestrator.kube.admission import Refusal
+from orchestrator.kube.admission import NewPod, Refusal
 from orchestrator.kube.model import (
     Budget,
+    Claim,
     Deployment,
     Node,
     PersistentVolume,
@@ -53,6 +54,8 @@ class ClusterFacts:
     refused_moves: Mapping[ApplicationKey, Refusal] = field(default_factory=dict)
     #: Refused dry runs of creating a new pod.
     refused_pods: Mapping[ApplicationKey, Refusal] = field(default_factory=dict)
+    new_pods: Mapping[ApplicationKey, NewPod] = field(default_factory=dict)  # by `new_pods.controller_of`
+    claims: tuple[Claim, ...] | None = None  # None if they were not read
     #: Node -> the Longhorn volumes whose last healthy replica is on it.
     last_longhorn_replicas: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 

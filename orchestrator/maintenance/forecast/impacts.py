@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import cached_property
 
 from orchestrator.kube.admission import RefusedBy
-from orchestrator.kube.model import EmptyDirContent, Pod, Workload
+from orchestrator.kube.model import EmptyDirContent, JobRules, Pod
 from orchestrator.kube.scheduling import DEFAULT_SCHEDULER
 from orchestrator.kube.workloads import ApplicationKey, replicated_application
 from orchestrator.maintenance.drain_rules.classification import runs_job
@@ -23,7 +23,9 @@ from orchestrator.maintenance.forecast.autoscaler import has_autoscaler, may_add
 from orchestrator.maintenance.forecast.facts import PodImpact, Verdict
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.moves import MAX_MESSAGE_LENGTH, MoveRules
+from orchestrator.maintenance.forecast.new_pods import changes_revision, controller_of
 from orchestrator.maintenance.forecast.pdb_impacts import PdbImpactRules, describe_pdb
+from orchestrator.maintenance.forecast.prerequisites import unmet_prerequisite
 from orchestrator.maintenance.forecast.scheduler import Unfit
 from orchestrator.maintenance.forecast.simulations import Departure, Removal
 from orchestrator.maintenance.forecast.verdicts import as_blocked, as_delayed, as_downtime, obstacle_suffix
@@ -66,7 +68,7 @@ def explain_unschedulable(unfit: Unfit) -> tuple[str, str]:
 
 def why_unpredictable(lookup: Lookup, pod: Pod, unfit: Unfit | None) -> str:
     """Describe why the simulations cannot predict whether the pod fits; "" if they can."""
-    rules = pod.scheduling
+    rules = lookup.replacement(pod).scheduling
     seems_to_fit = unfit is None
     if rules.scheduler != DEFAULT_SCHEDULER:
         return f"it uses the custom scheduler {rules.scheduler}"
@@ -76,22 +78,26 @@ def why_unpredictable(lookup: Lookup, pod: Pod, unfit: Unfit | None) -> str:
         return "its volumes could not be read, and may bind it to a node"
     if any(needs_unread_labels(lookup, term.namespace_selector) for term in (*rules.affinity, *rules.anti_affinity)):
         return "its affinity rules depend on namespace labels, which could not be read"
-    if unfit and unfit.preempts:
+    return _why_may_fit_anyway(lookup, pod, unfit) if unfit else ""
+
+
+def _why_may_fit_anyway(lookup: Lookup, pod: Pod, unfit: Unfit) -> str:
+    if unfit.preempts:
         return "it fits only if the scheduler preempts lower-priority pods"
+    # Without a dry run, it is not known what a webhook such as the Vertical Pod Autoscaler's does to the template.
+    new = lookup.facts.new_pods.get(controller_of(pod))
+    has_template_requests = new is not None and not new.admitted and lookup.replacement(pod).requests != pod.requests
+    if unfit.capacity_reasons and has_template_requests and lookup.facts.webhooks:
+        return "its template requests more than any node has free, but a webhook may lower that"
     return ""
 
 
-def why_job_fails(lookup: Lookup, pod: Pod, lost_pods: int, *, evicted: bool) -> str:
-    """Return the rule that fails the pod's Job if it loses this many pods, or ""."""
-    workload = lookup.workload(pod)
-    if workload is None or workload.job is None:
-        return ""
-    # The action of its podFailurePolicy. `Count` uses up one retry for each pod.
-    action = workload.job.on_disruption if evicted else "Count"
+def why_job_fails(job: JobRules, action: str, lost_pods: int) -> str:
+    """Return the rule that fails a Job if it loses this many pods, or "". `action` is that of its podFailurePolicy."""
     if action in ("FailJob", "FailIndex"):
         return f"podFailurePolicy: {action}"
-    runs_out_of_retries = action == "Count" and lost_pods > workload.job.retries_left
-    return workload.job.limit_description if runs_out_of_retries else ""
+    runs_out_of_retries = action == "Count" and lost_pods > job.retries_left  # `Count` uses up one retry for each pod
+    return job.limit_description if runs_out_of_retries else ""
 
 
 def with_side_effects(lookup: Lookup, impact: PodImpact, pod: Pod, *, causes_outage: bool) -> PodImpact:
@@ -102,21 +108,9 @@ def with_side_effects(lookup: Lookup, impact: PodImpact, pod: Pod, *, causes_out
         impact,
         data_paths=tuple(each.path for each in mounts if each.content in lost),
         scratch_paths=tuple(each.path for each in mounts if each.content not in lost),
-        changes_revision=_changes_revision(lookup.workload(pod), pod),
+        changes_revision=changes_revision(lookup.workload(pod), pod),
         manual_step="" if runs_job(pod) else pod.manual_step,
     )
-
-
-def _changes_revision(workload: Workload | None, pod: Pod) -> bool:
-    """Return whether a StatefulSet recreates the pod from a newer template."""
-    if workload is None or workload.kind != "StatefulSet":
-        return False
-    revision = pod.labels.get("controller-revision-hash")
-    is_outdated = bool(revision and workload.revision) and revision != workload.revision
-    # Source: `pkg/controller/statefulset`, newVersionedStatefulSetPod: only ordinals below the partition keep their old
-    # revision.
-    ordinal = pod.name.rpartition("-")[2]
-    return is_outdated and ordinal.isdecimal() and int(ordinal) >= workload.partition
 
 
 def _describe_failed_requests(why_in_service: str) -> str:
@@ -169,6 +163,7 @@ class ImpactRules:
         impacts = []
         for departure in departures:
             impact = self._impact_of_departure(identity, departure, len(departures), startup_time_s)
+            impact = self._with_prerequisites(impact, departure)
             causes_outage = self._causes_outage(departure)
             impacts.append(with_side_effects(self._lookup, impact, departure.pod, causes_outage=causes_outage))
         return impacts
@@ -205,6 +200,9 @@ class ImpactRules:
         """Return the impact on a pod whose replacement goes through the scheduler."""
         if departure.scheduling_failure:
             impact = self._impact_if_pending(impact, departure, departure.scheduling_failure)
+        elif (first := departure.waits_for) and departure.pod.ready:
+            why = f"its StatefulSet creates no new pod while {first.pod.name} is Pending (OrderedReady)"
+            impact = as_downtime(impact, why, others_serve=not departure.all_ready_pods_leave)
         else:
             impact = self._impact_if_schedulable(impact, departure, startup_time_s)
         if self._causes_outage(departure):
@@ -226,6 +224,23 @@ class ImpactRules:
         if not why:
             return impact
         return replace(impact, why=f"{impact.why}; {_describe_failed_requests(why)}", drops_requests=True)
+
+    def _with_prerequisites(self, impact: PodImpact, departure: Departure) -> PodImpact:
+        """Add what the new pod would lack on any node."""
+        unmet = unmet_prerequisite(self._lookup, departure.pod)
+        if unmet is None or departure.removal is Removal.FINISHES:
+            return impact
+        if impact.verdict_to_accept and not unmet.verdict.is_worse_than(impact.verdict_to_accept):
+            return impact
+        return replace(
+            impact,
+            verdict=unmet.verdict,
+            verdict_to_accept=unmet.verdict,
+            why=unmet.why,
+            remedy=unmet.remedy,
+            gap_s=None,
+            is_expected=False,
+        )
 
     def _with_admission(self, impact: PodImpact, pod: Pod) -> PodImpact:
         """Add what the dry run of the new pod has found."""
@@ -263,12 +278,16 @@ class ImpactRules:
 
     def _spares_last_pod(self, departure: Departure) -> bool:
         """Return whether a move, a PDB or the eviction order keeps a Ready pod running until a new one is Ready."""
-        waits_for_new_node = departure.tries_move and self._may_get_new_node(departure.scheduling_failure)
+        waits_for_new_node = self._moves_to_new_node(departure) and self._may_get_new_node(departure.scheduling_failure)
         if departure.moved_first or waits_for_new_node:
             return True
         if departure.budget:
             return departure.budget.needed != 0
         return self._can_evict_in_turns(departure)
+
+    def _moves_to_new_node(self, departure: Departure) -> bool:
+        """Return whether the old pod keeps running while an autoscaler adds a node."""
+        return departure.tries_move and not self._lookup.needs_existing_node(departure.pod)
 
     def _can_evict_in_turns(self, departure: Departure) -> bool:
         """Without a PDB, the drain evicts the last Ready pod after the others are replaced. Return whether it can."""
@@ -295,14 +314,33 @@ class ImpactRules:
             return replace(impact, verdict=Verdict.UNKNOWN, why=why, remedy=_LET_FINISH)
         if "workloads" in self._lookup.facts.unread:
             return replace(impact, verdict=Verdict.UNKNOWN, why="its Job could not be read, and may not allow a retry")
-        if rule := why_job_fails(self._lookup, departure.pod, pod_count, evicted=not self._flags.disable_eviction):
-            why = f"the Job has run for {age}, and fails if this pod is evicted ({rule})"
+        workload = self._lookup.workload(departure.pod)
+        return (
+            self._impact_if_job_fails(impact, departure, workload.job, pod_count) if workload and workload.job else None
+        )
+
+    def _impact_if_job_fails(
+        self, impact: PodImpact, departure: Departure, job: JobRules, pod_count: int
+    ) -> PodImpact | None:
+        """Try the Job's rules for a pod that exits on SIGTERM, and for one that has to be killed."""
+        age = short_duration(self._lookup.facts.now - departure.pod.created)
+        is_deleted = self._flags.disable_eviction or departure.removal is Removal.INTERRUPTED
+        actions = job.on_deletion if is_deleted else job.on_eviction
+        rules = [why_job_fails(job, action, pod_count) for action in actions]
+        if all(rules):
+            why = f"the Job has run for {age}, and fails if this pod is evicted ({rules[0]})"
             return replace(
                 impact, verdict=Verdict.DATA_LOSS, why=why, remedy=_LET_FINISH, verdict_to_accept=Verdict.DATA_LOSS
             )
+        if any(rules):
+            why = f"the Job has run for {age}, and may fail, depending on the pod's exit code ({max(rules)})"
+            return replace(impact, verdict=Verdict.UNKNOWN, why=why, remedy=_LET_FINISH)
         return None
 
     def _impact_if_moved_first(self, impact: PodImpact, pod: Pod) -> PodImpact:
+        if gates := self._lookup.replacement(pod).gates:
+            why = f"its new pod has the scheduling gate {gates[0]}, and may not start until the old one is gone"
+            return replace(impact, verdict=Verdict.UNKNOWN, why=why)
         why_in_service = self._move_rules.why_stays_in_services(pod, moves_first=True, has_other_backend=True)
         why = f"no downtime: {_MOVES_FIRST}"
         if why_in_service:
@@ -335,12 +373,23 @@ class ImpactRules:
                 verdict=Verdict.DOWNTIME,
                 why=f"{which}, so it is down {_describe_gap(startup_time_s)}{obstacle}",
             )
-        rounds = f"; its PDB requires {departure.rounds} rounds" if departure.rounds > 1 else ""
-        return replace(
-            impact,
-            why=f"one pod fewer {_describe_gap(startup_time_s)}{rounds}{obstacle}",
-            is_expected=True,
-        )
+        return replace(impact, why=self._describe_missing_pods(departure, startup_time_s) + obstacle, is_expected=True)
+
+    def _describe_missing_pods(self, departure: Departure, startup_time_s: float | None) -> str:
+        """Describe how many pods are missing at a time, while others keep serving."""
+        at_once = departure.ready_leaving_count
+        pace = ""
+        if departure.budget:
+            at_once = min(at_once, departure.budget.allowed)
+            pace = f"; its PDB requires {departure.rounds} rounds" if departure.rounds > 1 else ""
+        elif at_once > 1 and self._move_rules.takes_turns(departure.pod):
+            pace = f"; {at_once} pods leave one at a time"
+            at_once = 1
+        elif departure.all_ready_pods_leave:  # the drain keeps half of them
+            at_once -= at_once // 2
+        total = len(self._lookup.pods_of(workload_key_of(departure.pod)))
+        missing = f"up to {at_once} of {total} pods are missing" if at_once > 1 else "one pod fewer"
+        return f"{missing} {_describe_gap(startup_time_s)}{pace}"
 
     # ---- pods whose replacement stays Pending ------------------------------------------------------------------------
 
@@ -369,7 +418,8 @@ class ImpactRules:
         self, impact: PodImpact, departure: Departure, why_pending: str, *, others_serve: bool
     ) -> PodImpact:
         """Return a delay if the drain keeps an old pod running until the new node is there; otherwise, downtime."""
-        keeps_old_pod = departure.tries_move or (_is_among_last_ready(departure) and self._spares_last_pod(departure))
+        is_spared = _is_among_last_ready(departure) and self._spares_last_pod(departure)
+        keeps_old_pod = self._moves_to_new_node(departure) or is_spared
         return (
             as_delayed(impact, f"the drain waits for the autoscaler to add a node; {why_pending}")
             if keeps_old_pod
@@ -384,6 +434,7 @@ class ImpactRules:
 
     def _why_bound_to_node(self, pod: Pod, node: str) -> str:
         lookup = self._lookup
+        pod = lookup.replacement(pod)
         if any(lookup.node_storing(volume) == node for volume in lookup.volumes_of(pod)):
             return f"its volume is on {node}"
         operator = lookup.operator(pod)

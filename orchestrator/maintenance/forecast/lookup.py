@@ -15,6 +15,7 @@ from typing import Any, Generic, TypeVar
 from orchestrator.kube.indexes import by_namespace, by_node, grouped, having
 from orchestrator.kube.model import (
     Budget,
+    Claim,
     Deployment,
     Node,
     PersistentVolume,
@@ -25,11 +26,13 @@ from orchestrator.kube.model import (
     Webhook,
     Workload,
 )
-from orchestrator.kube.scheduling import NODE_NAME, PodTerm
+from orchestrator.kube.scheduling import HOSTNAME, NODE_NAME, PodTerm
 from orchestrator.kube.selectors import Selector
-from orchestrator.kube.workloads import KNOWN_CONTROLLER_KINDS, ApplicationKey
+from orchestrator.kube.workloads import KNOWN_CONTROLLER_KINDS, ApplicationKey, of_daemon_set
 from orchestrator.maintenance.drain_rules.moved_pods import deployment_of, original_labels, workload_key_of
+from orchestrator.maintenance.drain_rules.stateful_sets import is_starting, ordinal_of
 from orchestrator.maintenance.forecast.facts import ClusterFacts
+from orchestrator.maintenance.forecast.new_pods import controller_of, replacement_of
 from orchestrator.maintenance.forecast.selector_index import ANY_NAMESPACE, BySelector, possible_matches
 
 T = TypeVar("T")
@@ -46,6 +49,7 @@ _FEW_PODS = 100
 
 # `grouped` finds a cached index by its key function. So key functions are defined at module level, or cached.
 _get_claim = attrgetter("claim")
+_get_key = attrgetter("key")
 _get_is_cordoned = attrgetter("unschedulable")
 _get_namespace_and_name = attrgetter("namespace", "name")
 _get_identity = attrgetter("namespace", "kind", "name")
@@ -208,6 +212,7 @@ class Lookup:
 
         # By a unique key:
         self._volumes_by_pvc = grouped(facts.volumes, _get_claim)
+        self._claims = grouped(facts.claims or (), _get_key)
         self._workloads = grouped(facts.workloads, _get_identity)
         self._deployments = grouped(facts.deployments, _get_namespace_and_name)
 
@@ -221,6 +226,8 @@ class Lookup:
         self._adopters = _selectors_by_namespace(facts.workloads, _adoption_selector)
 
         # Cached results:
+        self._replacements: dict[str, Pod] = {}  # by the key of the old pod
+        self._failed_pods: dict[ApplicationKey, list[Pod]] = {}
         self._node_candidates: dict[str, Sequence[str]] = {}
         self._groups: dict[tuple[str, str, str], PodGroup] = {}
         #: Nodes per topology domain. `Scheduler` stores them here, so that all simulations share them.
@@ -253,6 +260,10 @@ class Lookup:
     def volume(self, namespace: str, claim: str) -> PersistentVolume | None:
         """Return the volume of a PVC, if it is known."""
         return _last_or_none(self._volumes_by_pvc.get(f"{namespace}/{claim}", ()))
+
+    def claim(self, namespace: str, name: str) -> Claim | None:
+        """Return a PVC, if it is known."""
+        return _last_or_none(self._claims.get(f"{namespace}/{name}", ()))
 
     def volumes_of(self, pod: Pod) -> list[PersistentVolume]:
         """Return the volumes of the pod's PVCs, as far as they are known."""
@@ -289,6 +300,29 @@ class Lookup:
     def active_pods(self) -> list[Pod]:
         """The pods that have not finished and are not terminating."""
         return [*filter(_is_active, self.facts.pods)]
+
+    def replacement(self, pod: Pod) -> Pod:
+        """Return the pod with the requirements of the one that would replace it. It keeps its key and its status."""
+        if pod.key not in self._replacements:
+            new = self.facts.new_pods.get(controller_of(pod))
+            self._replacements[pod.key] = replacement_of(pod, new, self.workload(pod)) if new else pod
+        return self._replacements[pod.key]
+
+    def needs_existing_node(self, pod: Pod) -> bool:
+        """Return whether a new node is of no use while the old pod runs: the new one needs a neighbor or a device."""
+        pod = self.replacement(pod)
+        terms = [term for term in pod.scheduling.affinity if term.topology_key == HOSTNAME]
+        neighbors = self.pods_matching_terms(HOSTNAME, terms, pod).pods if terms else ()
+        has_neighbor = any(other.key != pod.key for other in neighbors) and not any(map(of_daemon_set, neighbors))
+        return has_neighbor or pod.scheduling.shares_devices
+
+    def has_pre_stop(self, pod: Pod) -> bool:
+        """Return whether a preStop hook delays the exit of a container that serves one of the pod's Services."""
+        if not pod.pre_stop_by_port:
+            return pod.pre_stop
+        targets = {port for service in self.services_of(pod) for port in service.target_ports}
+        hooks = [has_hook for port, has_hook in pod.pre_stop_by_port if port in targets]
+        return any(hooks) if hooks else pod.pre_stop  # containers need not declare their ports
 
     @cached_property
     def lowest_priority(self) -> int:
@@ -409,6 +443,21 @@ class Lookup:
     def workload(self, pod: Pod) -> Workload | None:
         """Return the Deployment, StatefulSet, Job or the like of the pod; None if there is none, or it was not read."""
         return _last_or_none(self._workloads.get(_get_identity(workload_key_of(pod)), ()))
+
+    def failed_predecessor(self, pod: Pod) -> Pod | None:
+        """Return a pod on another node that keeps the pod's StatefulSet from recreating it; None without one."""
+        # Source: `pkg/controller/statefulset/stateful_set_control.go`, processReplica: with OrderedReady, a pod is
+        # created only while all pods with lower ordinals are ready.
+        # One on the same node is replaced too, and may recover.
+        workload = self.workload(pod)
+        failed = self._failed_pods_of(workload_key_of(pod)) if workload and workload.ordered else ()
+        return next((other for other in failed if ordinal_of(other) < ordinal_of(pod) and other.node != pod.node), None)
+
+    def _failed_pods_of(self, identity: ApplicationKey) -> list[Pod]:
+        if identity not in self._failed_pods:
+            failed = (pod for pod in self.pods_of(identity) if not pod.ready and not is_starting(pod, self.facts.now))
+            self._failed_pods[identity] = sorted(failed, key=ordinal_of)
+        return self._failed_pods[identity]
 
     def deployment(self, pod: Pod) -> Deployment | None:
         """Return how the pod's Deployment replaces pods; None if there is none, or it was not read."""

@@ -34,6 +34,7 @@ from orchestrator.maintenance.drain_rules.params import DrainParams, MoveFirst, 
 from orchestrator.maintenance.drain_rules.placement import tolerates_cordon
 from orchestrator.maintenance.forecast.facts import Verdict
 from orchestrator.maintenance.forecast.lookup import Lookup
+from orchestrator.maintenance.forecast.prerequisites import unmet_prerequisite
 from orchestrator.text import shorten
 
 #: The longest message of the API server in a reason.
@@ -130,6 +131,8 @@ class MoveRules:
         yield from map(Obstacle, self._node_obstacles(pod))
         yield from map(Obstacle, self._selector_obstacles(pod))
         yield from self._admission_obstacles(pod)
+        if unmet := unmet_prerequisite(self._lookup, pod):
+            yield Obstacle(unmet.why)
         yield from (Obstacle(why, overridable=True) for why in self._risks(pod, deployment, new_labels))
         for field, what in _REQUIRED_FACTS.items():
             if field in self._facts.unread:
@@ -225,21 +228,31 @@ class MoveRules:
         refusal = self.refusal_of_new_pod(pod)
         return refusal is not None and refusal.by is RefusedBy.KUBERNETES and self.accepts_outage(pod)
 
-    def accepts_outage(self, pod: Pod) -> bool:
+    def takes_turns(self, pod: Pod) -> bool:
+        """Return whether, without a PDB, the pod's eviction waits until the previous pod of its StatefulSet is back."""
+        may_wait = self._flags.replacement_timeout_s > 0 and not self._flags.disable_eviction
+        return may_wait and workload_key_of(pod).kind == "StatefulSet" and not pod.manual_step
+
+    def accepts_unmet_prerequisite(self, pod: Pod) -> bool:
+        """Return whether the pod's replacement cannot start on any node, and the user accepts that."""
+        unmet = unmet_prerequisite(self._lookup, pod)
+        return unmet is not None and not unmet.comes_back and self.accepts_outage(pod, unmet.verdict)
+
+    def accepts_outage(self, pod: Pod, verdict: Verdict = Verdict.BLOCKED) -> bool:
         """Return whether the user accepts that the pod's workload does not come back."""
         accepted = self._flags.accepted_risks  # verdicts and workloads, from `--accept ApplicationsAtRisk=`
-        return Verdict.BLOCKED in accepted or f"{pod.namespace}/{workload_key_of(pod).name}" in accepted
+        return verdict in accepted or f"{pod.namespace}/{workload_key_of(pod).name}" in accepted
 
     # ---- the labels of Services --------------------------------------------------------------------------------------
 
     def may_drop_requests_on_exit(self, pod: Pod) -> bool:
         """Return whether the pod is in a Service without a preStop hook. False if the flags ask for plain evictions."""
         plain = self._flags.move_first in ("", MoveFirst.NEVER)  # runs of earlier versions have ""
-        return not plain and not pod.pre_stop and bool(self._lookup.services_of(pod))
+        return not plain and not self._lookup.has_pre_stop(pod) and bool(self._lookup.services_of(pod))
 
     def why_stays_in_services(self, pod: Pod, *, moves_first: bool, has_other_backend: bool) -> str:
         """Return why the pod is evicted while in its Services, to follow "it has no preStop hook, and"; else ""."""
-        if pod.pre_stop or not self._lookup.services_of(pod):
+        if self._lookup.has_pre_stop(pod) or not self._lookup.services_of(pod):
             return ""
         supports_relabeling = bool(deployment_of(pod))  # other pods always get the general reason at the end
         labels = self.service_labels(pod)
@@ -255,7 +268,7 @@ class MoveRules:
         if changed := lost_service_labels(pod):
             return ServiceLabels(changed)  # a run that was killed has already changed these
         services = self._lookup.services_of(pod)
-        if pod.pre_stop or not services:
+        if self._lookup.has_pre_stop(pod) or not services:
             return ServiceLabels(to_change={})
         # Source: KEP-1669: with this policy, a node drops connections unless it has a pod, even a terminating one.
         if any(service.local for service in services):

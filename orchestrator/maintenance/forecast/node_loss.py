@@ -33,6 +33,7 @@ from orchestrator.maintenance.forecast.impacts import (
     with_side_effects,
 )
 from orchestrator.maintenance.forecast.lookup import Lookup
+from orchestrator.maintenance.forecast.prerequisites import unmet_storage
 from orchestrator.maintenance.forecast.simulations import Departure, Removal, simulate
 from orchestrator.output.text import short_duration
 
@@ -160,13 +161,19 @@ class _Loss:
         if identity.kind == "Pod":
             return self._impact(pod, Verdict.DATA_LOSS, "it has no controller, so nothing would recreate it")
         lost_pods = sum(other.node in self._lost for other in lookup.pods_of(identity))
-        if rule := why_job_fails(lookup, pod, lost_pods, evicted=True):
+        if workload and workload.job and (rule := why_job_fails(workload.job, workload.job.on_node_loss, lost_pods)):
             return self._impact(pod, Verdict.DATA_LOSS, f"the Job fails without this pod ({rule})")
+        return self._impact_of_volumes(pod) or (None if self._fenced else self._impact_if_stuck(pod))
+
+    def _impact_of_volumes(self, pod: Pod) -> PodImpact | None:
+        lookup = self._lookup
+        if unmet := unmet_storage(lookup, pod):
+            return self._impact(pod, unmet.verdict, unmet.why, unmet.remedy)
         if any(lookup.node_storing(volume) == pod.node for volume in lookup.volumes_of(pod)):
             return self._impact_until_node_returns(
                 pod, Verdict.DOWNTIME, f"its volume is on {pod.node}: this pod is down until the node is back"
             )
-        return None if self._fenced else self._impact_if_stuck(pod)
+        return None
 
     def _impact_if_stuck(self, pod: Pod) -> PodImpact | None:
         why = self._why_stuck(pod)

@@ -14,6 +14,7 @@ from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
 from orchestrator.maintenance.forecast.facts import ClusterFacts
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.moves import MAX_MESSAGE_LENGTH
+from orchestrator.maintenance.forecast.prerequisites import unmet_storage
 from orchestrator.text import names, shorten
 
 K = TypeVar("K")
@@ -28,6 +29,7 @@ class RiskKind(Enum):
     NO_OWNER = auto()  # no controller is known to recreate it
     HOST_PATH = auto()  # its replacement may start on another node, without the data
     EPHEMERAL = auto()  # its generic ephemeral volume is deleted with it
+    NO_VOLUME = auto()  # one of its PVCs or PersistentVolumes was deleted
     NOT_ADMITTED = auto()  # admission or a ResourceQuota refuses its replacement
     NO_NODE = auto()  # no node matches its node selector and its volumes
     QUORUM = auto()  # its StatefulSet may wait for a pod that needs the others to become ready
@@ -118,6 +120,8 @@ def _data_risks(lookup: Lookup, pod: Pod) -> Iterator[Risk]:
     for name in pod.ephemeral_volumes:
         why = f"the data in its ephemeral volume {name} would be deleted"
         yield Risk(pod, RiskKind.EPHEMERAL, "ephemeral volume", why)
+    if unmet := unmet_storage(lookup, pod):
+        yield Risk(pod, RiskKind.NO_VOLUME, "deleted volume", unmet.why)
     if pod.empty_dir:
         yield Risk(pod, RiskKind.EMPTY_DIR, EMPTY_DIR_DATA, "the data in its emptyDir volumes would be deleted")
 
@@ -139,6 +143,7 @@ def _is_node_bound(lookup: Lookup, pod: Pod) -> bool:
 
 def _may_run_on(lookup: Lookup, pod: Pod, node: str) -> bool:
     """Return whether the pod's node selector and volumes allow the node. Taints and free capacity may change."""
+    pod = lookup.replacement(pod)
     mountable = all(lookup.node_matches(volume.node_terms, node) for volume in lookup.volumes_of(pod))
     return mountable and lookup.allows_node(pod, node)
 

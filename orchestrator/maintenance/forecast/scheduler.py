@@ -1,7 +1,7 @@
 """Find a node for a new pod by the filters of kube-scheduler, in a cluster that changes only in memory. Pure.
 
 The filters say where a pod may run. Which of these nodes the real scheduler takes depends on scores and on chance, so
-the caller chooses. A new pod is like the pod that it replaces, and has its key.
+the caller chooses. A new pod has the key of the pod that it replaces.
 
 A "domain" is one value of a topology key, such as a zone. A `Tally` counts pods or nodes in each domain. Its
 `counts` have no entry for an empty domain, so their keys are exactly the occupied domains. A node is "eligible" for a
@@ -150,11 +150,10 @@ class Scheduler:
                 tally.add(node, delta)
 
     def move(self, pod: Pod, to: str) -> None:
-        """Take the pod off its node, and put it on another one; "" for none."""
+        """Take the pod off its node, and put it on another one; "" for none. `pod` may be its replacement."""
         tallies = self._tallies_by_pod.get(pod.key, ())
         if old := self.node_of(pod):
-            _release(self._free_on(old), pod)
-            del self._pods_on(old)[pod.key]
+            _release(self._free_on(old), self._pods_on(old).pop(pod.key))
             for tally in tallies:
                 tally.add(old, -1)
         if to:

@@ -4,7 +4,7 @@ The order of the pods and the choice among nodes that fit are not known beforeha
 each with a different order and choice. Whatever differs between them cannot be predicted.
 
 A pod "moves first" if its replacement starts before its eviction. A "stage" (`NodeStage`) is one wave of the command.
-One `Pod` object stands for both an old pod and its replacement, so `Scheduler.move` is how a pod gets replaced.
+An old pod and its replacement have the same key, so `Scheduler.move` is how a pod gets replaced.
 """
 
 from __future__ import annotations
@@ -19,6 +19,8 @@ from orchestrator.kube.model import Budget, Node, Pod
 from orchestrator.kube.scheduling import HOSTNAME
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.maintenance.drain_rules.moved_pods import is_serving, workload_key_of
+from orchestrator.maintenance.drain_rules.stateful_sets import ordinal_of
+from orchestrator.maintenance.forecast.autoscaler import has_autoscaler, may_add_node
 from orchestrator.maintenance.forecast.facts import ClusterFacts, NodeStage
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.scheduler import PODS, OldPod, Scheduler, Unfit
@@ -68,6 +70,7 @@ class Departure:
     #: Why the replacement that it waits for is Pending: its own or, while its PDB blocks, that of an evicted sibling.
     scheduling_failure: Unfit | None = None
     eventually_scheduled: bool = False  # its new pod has a node, at the latest at the end of the command
+    waits_for: Departure | None = None  # a Pending pod of its StatefulSet, without which its new pod is not created
 
     @property
     def tries_move(self) -> bool:
@@ -122,7 +125,7 @@ def _fit_in_any_order(lookup: Lookup, stages: Sequence[NodeStage], removals: Map
     drains = [stage.drained for stage in stages if stage.drained]
     if len(drains) != 1 or any(stage.replaced for stage in stages):
         return False
-    pods = [pod for node in drains[0] for pod in lookup.pods_on[node] if pod.key in removals]
+    pods = [lookup.replacement(pod) for node in drains[0] for pod in lookup.pods_on[node] if pod.key in removals]
     if any(_has_inter_pod_rules(pod) for pod in pods):
         return False
     # Pods that are not recreated use up their PDB permanently, so only the first ones can be evicted.
@@ -210,6 +213,7 @@ class _Simulation:
             changed = any_scheduled or len(still_waiting) < len(waiting)
             waiting = still_waiting
         self._settle_scheduling_failures(departures, blocked=waiting)
+        self._find_pending_predecessors(departures)
         return departures
 
     def _settle_scheduling_failures(self, departures: Sequence[Departure], blocked: Sequence[Departure]) -> None:
@@ -224,6 +228,22 @@ class _Simulation:
         for departure in blocked:
             if departure.budget:
                 departure.scheduling_failure = failure_by_pdb.get(departure.budget.key, departure.scheduling_failure)
+
+    def _find_pending_predecessors(self, departures: Sequence[Departure]) -> None:
+        """With OrderedReady, a pod is not recreated while one with a lower ordinal is Pending."""
+        first_pending: dict[ApplicationKey, Departure] = {}
+        for each in sorted(self._pending, key=lambda each: ordinal_of(each.pod)):
+            workload = self._lookup.workload(each.pod)
+            if workload and workload.ordered and not self._may_get_new_node(each):
+                first_pending.setdefault(workload_key_of(each.pod), each)
+        for departure in departures if first_pending else ():
+            first = first_pending.get(workload_key_of(departure.pod))
+            if first and ordinal_of(first.pod) < ordinal_of(departure.pod):
+                departure.waits_for = first
+
+    def _may_get_new_node(self, departure: Departure) -> bool:
+        unfit = departure.scheduling_failure
+        return unfit is not None and may_add_node(unfit) and has_autoscaler(self._lookup.facts)
 
     def _departures(self, nodes: Sequence[str]) -> list[Departure]:
         """Return the pods that have to leave these nodes, in the order of this simulation."""
@@ -382,7 +402,7 @@ class _Simulation:
         return scheduled
 
     def _try_to_schedule(self, departure: Departure) -> bool:
-        pod = departure.pod
+        pod = self._lookup.replacement(departure.pod)
         nodes = self._scheduler.feasible_nodes(pod)
         if isinstance(nodes, Unfit):
             departure.scheduling_failure = nodes

@@ -9,18 +9,18 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
-from typing import Any, NamedTuple, Protocol, Self
+from typing import Any, NamedTuple, Protocol, Self, TypeVar
 
 import msgspec
 
 from orchestrator.engine.parallel import attempt_all, run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiForbidden
-from orchestrator.kube.admission import Refusal
+from orchestrator.kube.admission import NewPod, Refusal
 from orchestrator.kube.indexes import on_nodes
 from orchestrator.kube.model import (
     Budget,
+    Claim,
     Deployment,
     EvictionRequest,
     MoveRecord,
@@ -40,7 +40,6 @@ from orchestrator.maintenance.drain_rules.moved_pods import (
     HASH_LABEL,
     is_serving,
     record_of_move,
-    replica_set_of,
     workload_key_of,
 )
 from orchestrator.maintenance.drain_rules.params import DrainParams, MoveFirst
@@ -48,8 +47,11 @@ from orchestrator.maintenance.forecast import drains, replacements
 from orchestrator.maintenance.forecast.facts import ClusterFacts, NodeForecast, NodeStage
 from orchestrator.maintenance.forecast.lookup import Lookup
 from orchestrator.maintenance.forecast.moves import MoveRules
+from orchestrator.maintenance.forecast.new_pods import controller_of
 from orchestrator.maintenance.forecast.plan import drain_stages, stages_of
 from orchestrator.maintenance.forecast.replacements import ReplacementForecast
+
+T = TypeVar("T")
 
 #: At most this many workloads get dry runs, the smallest first. The others get theirs when their node is drained.
 MAX_CHECKED = 200
@@ -68,7 +70,8 @@ class ReplacementSource(Protocol):
     def workloads(self) -> tuple[Workload, ...]: ...
     def deployments(self, namespace: str) -> tuple[Deployment, ...]: ...
     def volumes(self) -> tuple[PersistentVolume, ...]: ...
-    def check_new_pod(self, namespace: str, controller: str, kind: str = "ReplicaSet") -> Refusal | None: ...
+    def claims(self) -> tuple[Claim, ...] | None: ...  # None if files do not show them
+    def check_new_pod(self, namespace: str, controller: str, kind: str = "ReplicaSet") -> NewPod: ...
 
 
 class FactSource(ReplacementSource, Protocol):
@@ -180,12 +183,11 @@ def survey_replacements(
     }
     facts = _read_optional_fields(facts, cache, readers)
     if any(pod.claims for pod in facts.pods):
-        facts = _read_optional_fields(facts, cache, {"volumes": source.volumes})
+        facts = _with_storage(source, cache, facts)
     checked = [
         pod for pod in Lookup(facts).active_pods if pod.node and (replicated_application(pod) or of_daemon_set(pod))
     ]
-    refused = _refusals(checked, partial(_check_new_pod, source), max_workloads=None)
-    return replacements.forecast(replace(facts, refused_pods=refused), rollout=rollout)
+    return replacements.forecast(_with_new_pods(source, facts, checked, limit=None), rollout=rollout)
 
 
 def read_nodes(source: FactSource) -> tuple[Node, ...]:
@@ -196,7 +198,7 @@ def read_nodes(source: FactSource) -> tuple[Node, ...]:
 def read_facts(source: FactSource, now: float, *, drained: Collection[str], removed: bool = False) -> ClusterFacts:
     """Read a cluster. What the user may not read is left out, except pods and PDBs.
 
-    Volumes are read only if pods of the `drained` nodes have PVCs, or if these nodes are `removed`.
+    Volumes and PVCs are read only if pods of the `drained` nodes have PVCs, or if these nodes are `removed`.
     """
     return _read(source.as_of_now(), source.recent_reads(), now, drained, removes_nodes=removed)
 
@@ -225,11 +227,15 @@ def _read(
     facts = _read_optional_fields(facts, cache, readers)
     leaving = on_nodes(pods, drained_nodes)
     if removes_nodes or any(pod.claims for pod in leaving):
-        facts = _read_optional_fields(facts, cache, {"volumes": source.volumes})
+        facts = _with_storage(source, cache, facts)
     drains_longhorn_node = any(map(serves_volumes, leaving))
     if drains_longhorn_node:
         facts = _read_optional_fields(facts, cache, {"last_longhorn_replicas": source.last_replicas})
     return facts
+
+
+def _with_storage(source: ReplacementSource, cache: RecentReads, facts: ClusterFacts) -> ClusterFacts:
+    return _read_optional_fields(facts, cache, {"volumes": source.volumes, "claims": source.claims})
 
 
 def _read_optional_fields(
@@ -256,12 +262,13 @@ def _with_policies_and_dry_runs(
 ) -> ClusterFacts:
     """Add the network policies and the results of dry runs, as far as the pods on the drained nodes need them."""
     pods = [pod for pod in on_nodes(facts.pods, drained_nodes) if is_serving(pod) and _is_replaced_by_controller(pod)]
-    rules = MoveRules(Lookup(facts), flags)
+    lookup = Lookup(facts)
+    rules = MoveRules(lookup, flags)
     movable = [pod for pod in pods if rules.mode(pod) is not MoveFirst.NEVER and not rules.obstacle(pod)]
     if movable:
         facts = _read_optional_fields(facts, cache, {"policies": source.policies})
     # A pod without a preStop hook is also relabeled to leave its Services, and policy engines may rely on those labels.
-    if any(not pod.pre_stop for pod in movable):
+    if any(not lookup.has_pre_stop(pod) for pod in movable):
         # Finding them needs API discovery, which can be unavailable.
         facts = _read_optional_fields(facts, cache, {"policy_engines": source.policy_engines}, ignore_errors=True)
 
@@ -270,8 +277,11 @@ def _with_policies_and_dry_runs(
         remove_hash_label = {HASH_LABEL: None}
         return source.check_relabel(pod, remove_hash_label, placeholder)
 
-    refused_pods = _refusals(pods, partial(_check_new_pod, source))
-    return replace(facts, refused_moves=_refusals(movable, check_relabel), refused_pods=refused_pods)
+    facts = _with_new_pods(source, facts, pods, MAX_CHECKED)
+    if any(new.pod and new.pod.claims for new in facts.new_pods.values()):  # even if no old pod has a PVC
+        facts = _with_storage(source, cache, facts)
+    answers = _check_one_of_each(movable, workload_key_of, check_relabel, MAX_CHECKED)
+    return replace(facts, refused_moves={workload_key_of(pod): refusal for pod, refusal in answers if refusal})
 
 
 def _is_replaced_by_controller(pod: Pod) -> bool:
@@ -279,20 +289,30 @@ def _is_replaced_by_controller(pod: Pod) -> bool:
     return has_left_replica_set or replicated_application(pod) is not None
 
 
-def _check_new_pod(source: ReplacementSource, pod: Pod) -> Refusal | None:
-    """Send the pod that would replace this one as a dry run."""
-    if pod.move_record or pod.controller is None:  # it has left its ReplicaSet
-        return source.check_new_pod(pod.namespace, replica_set_of(pod))
-    return source.check_new_pod(pod.namespace, pod.controller.name, pod.controller.kind)
+def _with_new_pods(
+    source: ReplacementSource, facts: ClusterFacts, pods: Iterable[Pod], limit: int | None
+) -> ClusterFacts:
+    """Add the pods that would replace these, from one dry run for each controller."""
+
+    def check(pod: Pod) -> NewPod:
+        controller = controller_of(pod)
+        return source.check_new_pod(controller.namespace, controller.name, controller.kind)
+
+    answers = _check_one_of_each(pods, controller_of, check, limit)
+    return replace(
+        facts,
+        new_pods={controller_of(pod): new for pod, new in answers},
+        refused_pods={workload_key_of(pod): new.refusal for pod, new in answers if new.refusal},
+    )
 
 
-def _refusals(
-    pods: Iterable[Pod], check: Callable[[Pod], Refusal | None], max_workloads: int | None = MAX_CHECKED
-) -> dict[ApplicationKey, Refusal]:
-    """Check one pod of each workload, for the `max_workloads` smallest ones; None for all."""
-    pods_by_workload: dict[ApplicationKey, list[Pod]] = defaultdict(list)
+def _check_one_of_each(
+    pods: Iterable[Pod], group_of: Callable[[Pod], ApplicationKey], check: Callable[[Pod], T], limit: int | None
+) -> list[tuple[Pod, T]]:
+    """Check one pod of each group, for the `limit` smallest groups; None for all."""
+    groups: dict[ApplicationKey, list[Pod]] = defaultdict(list)
     for pod in pods:
-        pods_by_workload[workload_key_of(pod)].append(pod)
-    checked = sorted(pods_by_workload, key=lambda key: len(pods_by_workload[key]))[:max_workloads]
-    answers = run_all(checked, lambda key: check(pods_by_workload[key][0]), at_once=_CONCURRENT_READS)
-    return {key: refusal for key, refusal in answers.items() if refusal}
+        groups[group_of(pod)].append(pod)
+    checked = sorted(groups, key=lambda key: len(groups[key]))[:limit]
+    answers = run_all(checked, lambda key: check(groups[key][0]), at_once=_CONCURRENT_READS)
+    return [(groups[key][0], answer) for key, answer in answers.items()]

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
-from orchestrator.maintenance.drain.moves.delays import DelayReason, delay_of, max_delay_s
+from orchestrator.maintenance.drain.delays import DelayReason, delay_of, max_delay_s
 
 if TYPE_CHECKING:
     from orchestrator.kube.admission import Refusal

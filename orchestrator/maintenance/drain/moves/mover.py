@@ -23,6 +23,7 @@ from orchestrator.errors import ApiError, OrchestratorError, describe_error
 from orchestrator.kube.admission import Refusal, is_refusal
 from orchestrator.kube.protocols import Denied, Evicted, Gone
 from orchestrator.maintenance.drain.context import DrainContext
+from orchestrator.maintenance.drain.delays import FAILURES, NOT_CREATED, DelayReason
 from orchestrator.maintenance.drain.events import (
     Kept,
     Notify,
@@ -31,7 +32,6 @@ from orchestrator.maintenance.drain.events import (
 from orchestrator.maintenance.drain.eviction_queue import QueueView, State
 from orchestrator.maintenance.drain.explanations import describe_unready
 from orchestrator.maintenance.drain.kept_pods import FailedMove
-from orchestrator.maintenance.drain.moves.delays import FAILURES, NOT_CREATED, DelayReason
 from orchestrator.maintenance.drain.moves.disconnector import Disconnector
 from orchestrator.maintenance.drain.moves.queue import MoveQueue, Overdue, WorkloadKey, workload_key
 from orchestrator.maintenance.drain.namespaces import pods_in_namespaces

@@ -17,7 +17,7 @@ from collections import defaultdict
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from orchestrator.maintenance.drain.moves.delays import FAILURES, NOT_CREATED, DelayReason
+from orchestrator.maintenance.drain.delays import FAILURES, NOT_CREATED, DelayReason
 from orchestrator.maintenance.drain.moves.deployment_moves import IN_PROGRESS, DeploymentMoves, MoveState, MovingPod
 from orchestrator.maintenance.drain_rules.moved_pods import deployment_of, replica_set_of
 

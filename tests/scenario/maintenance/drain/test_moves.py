@@ -31,7 +31,7 @@ def on(cluster, node):
     return sorted(p.name for p in cluster.pods.values() if p.node == node)
 
 
-def least_serving(cluster, app="web"):
+def least_serving(cluster, app="web", replicas=0):
     """The fewest pods that a Service of the workload had at any time since its pods were made."""
     serving, counts = set(), []
     for _, change in cluster.log:
@@ -40,7 +40,7 @@ def least_serving(cluster, app="web"):
             stays = pod.labels.get("app") == app and pod.ready and not change.gone and pod.deleting_since is None
             (serving.add if stays else serving.discard)(pod.uid)
             counts.append(len(serving))
-    return min(counts[counts.index(cluster.deployments["shop", app].replicas) :])
+    return min(counts[counts.index(replicas or cluster.deployments["shop", app].replicas) :])
 
 
 def orphans(cluster):

@@ -398,3 +398,14 @@ def test_pods_whose_turn_does_not_come_in_time_are_evicted(world, cluster):
     world.start(drain("node-1", timeout_s=60.0))
 
     assert on(cluster, "node-1") == []
+
+
+@pytest.mark.parametrize(("min_available", "fewest"), [(None, 5), (3, 3)])
+def test_pods_of_a_stateful_set_leave_one_at_a_time_unless_a_pdb_allows_more(world, cluster, min_available, fewest):
+    cluster.add_controller("StatefulSet", "shop", "web", 6, on=("node-1", "node-2"))
+    if min_available:
+        cluster.add_budget("shop", "web", min_available=min_available, app="web")
+
+    world.start(drain("node-1"))
+
+    assert (least_serving(cluster, replicas=6), warnings(world)) == (fewest, [])

@@ -7,7 +7,7 @@ import pytest
 
 from orchestrator.kube.admission import read_refusal
 from orchestrator.kube.model import Deployment, MoveRecord, OwnerRef, Pod, PodChange
-from orchestrator.maintenance.drain.moves.delays import DelayReason
+from orchestrator.maintenance.drain.delays import DelayReason
 from orchestrator.maintenance.drain.moves.queue import MoveQueue, replaced_pods
 from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
 

@@ -1,4 +1,4 @@
-"""Determine why the replacement of a moving pod is late, how long to wait for it, and what to do then. Pure.
+"""Determine why the replacement of a pod is late, how long to wait for it, and what to do then. Pure.
 
 A drain moves a pod by detaching it from its ReplicaSet, so that the replacement starts while the old pod still serves.
 If the wait runs out for one of the `FAILURES`, an eviction would not help, so the old pod stays on the node.
@@ -33,6 +33,7 @@ class DelayReason(IntEnum):
     STARTING = auto()
     NOT_READY = auto()  # it runs, but its readiness probe fails
     SCHEDULING = auto()  # the scheduler has not decided yet whether a node fits
+    GATED = auto()  # it has a scheduling gate, which a queue such as Kueue may keep until the old pod is gone
     NO_NODE = auto()
     CRASHES = auto()
     CANNOT_START = auto()
@@ -57,6 +58,7 @@ FAILURES = {
 #: because its cause may be a database that is leaving the same node.
 _WAIT_LIMITS_S = {
     DelayReason.SCHEDULING: 60.0,  # the scheduler may be busy, or electing a leader
+    DelayReason.GATED: 15.0,
     DelayReason.NO_NODE: 15.0,
     DelayReason.CRASHES: 60.0,
     DelayReason.CANNOT_START: 30.0,
@@ -70,6 +72,8 @@ _REFUSALS = {RefusedBy.QUOTA: DelayReason.QUOTA, RefusedBy.OUTAGE: DelayReason.W
 
 def delay_of_pod(pod: Pod) -> DelayReason:
     """Return why a pod is not ready."""
+    if pod.gates:
+        return DelayReason.GATED
     if not pod.node:
         return DelayReason.SCHEDULING if pod.waiting_reason in _SCHEDULER_UNDECIDED else DelayReason.NO_NODE
     if pod.waiting_reason in IMAGE_ERRORS:
