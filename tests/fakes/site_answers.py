@@ -114,6 +114,8 @@ def _layout(machine):
 
 def _examine(machine):
     services = "".join(section("service", name) for name in machine.units.binaries)
+    packages = [name for name in machine.system.installed if "containerd" in name]
+    services += "".join(section("containerd-package", text=name) for name in packages)
     return _look(machine) + services + section("disk", "/", text="overlay 100000000000 1 90000000000 1% /")
 
 
@@ -387,7 +389,7 @@ def _etcd_host(machine, wanted=""):
             found += section("tool", name, f"/proc/548/root/usr/local/bin/{name}")
         found += section("status", text=json.dumps([_status(machine, local)]))
         found += section("health", text=json.dumps([_health(machine, local)]))
-        found += section("metrics")
+        found += section("metrics", text=machine.etcd.metrics)
         found += section("defragmented", text=str(machine.etcd.defragmented_at or ""))
     if manifest or service:
         disk = f"/dev/vda 270553174016 53954486272 {machine.free_bytes} 56% /var"

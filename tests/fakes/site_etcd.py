@@ -40,6 +40,12 @@ class Data:
     records: dict[str, str] | None = None  # holds and rollouts, if known
 
 
+def fsync_histogram(fast, slow):
+    """Return the metrics of a member whose WAL fsyncs took up to 16 ms, or longer."""
+    counts = {"0.008": 0, "0.016": fast, "0.032": fast + slow, "+Inf": fast + slow}
+    return "\n".join(f'etcd_disk_wal_fsync_duration_seconds_bucket{{le="{le}"}} {n:g}' for le, n in counts.items())
+
+
 class EtcdOnHost(HostPart):
     """The copies of etcd's data on one host, and the manifests that are not in the kubelet's directory.
 
@@ -52,6 +58,7 @@ class EtcdOnHost(HostPart):
         stray: The live data is that of a new cluster, which etcd started on an empty disk.
         joins: The `--initial-cluster` of an existing cluster, from the manifest or from a drop-in.
         fails_once: The script that fails the next time it runs: `restore`, `swap` or `stop COMPONENT`.
+        metrics: What its member reports about its disk.
     """
 
     def __init__(self, machine):
@@ -62,7 +69,7 @@ class EtcdOnHost(HostPart):
         self.aside, self.moved_by_hand = {}, {}
         self.stray = False
         self.joins = ""
-        self.fails_once = ""
+        self.fails_once = self.metrics = ""
         self.compacted, self.defragmented_at = 1, None
         self._old_is_damaged = False
         self._plan, self._copies_by_plan = "", {}

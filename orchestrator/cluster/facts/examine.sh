@@ -3,6 +3,7 @@
 . ./cluster/facts/layout.sh
 . ./cluster/facts/node.sh
 . ./cluster/facts/manifest_values.sh
+. ./cluster/facts/processes.sh
 set -u
 # with_packages.sh sets this to where the binaries come from: apt, dnf or files.
 source=$ORCHESTRATOR_SOURCE_KIND
@@ -23,6 +24,13 @@ for file in "$kubelet_config" $kubelet_env_files; do
   if [ -f "$file" ]; then heading file "$file"; body < "$file"; fi
 done
 for name in kubectl ctr; do command -v "$name" > /dev/null || heading missing-binary "$name"; done
+# The package that owns the running containerd. dpkg prints `PACKAGE: PATH`.
+for pid in $(services containerd | sed 1q); do
+  program=$(readlink "/proc/$pid/exe"); program=${program% (deleted)}
+  if owner=$(dpkg-query -S "$program" 2> /dev/null || rpm -qf --qf '%{NAME}' "$program" 2> /dev/null); then
+    heading containerd-package; printf '%s\n' "$owner" | sed -n -e '/diversion /d' -e 's/:.*//' -e p | sed 1q | body
+  fi
+done
 ask images ctr --namespace k8s.io images ls -q
 # An upgrade does not change a kubeadm that shadows the package's, or a kubelet that a unit starts from elsewhere.
 [ "$source" != files ] && kubeadm_path=$(command -v kubeadm) && [ -x /usr/bin/kubeadm ] &&

@@ -71,6 +71,7 @@ class HostFacts:
     swap: bool = False
     selinux: bool = False  # SELinux is enabled, even if it is permissive
     cgroup: str = ""  # `v1` or `v2`
+    containerd_package: str = ""  # the package of the running containerd; "" if it was installed without one
     files: Mapping[str, str] = field(default_factory=dict)  # path -> contents of the files that `examine.sh` lists
     images: frozenset[str] = frozenset()  # the images in the container runtime's store
     certificates: tuple[Certificate, ...] = ()
@@ -152,6 +153,7 @@ def parse_host(node: str, answer: str) -> HostFacts:
         swap=bool(text("swap")),
         selinux=bool(text("selinux")),
         cgroup=cgroup_version(text("cgroup")),
+        containerd_package=text("containerd-package"),
         images=frozenset(text("images").split()),
         # Configuration
         manifests=parse_manifests(parts.get("manifest", ())),

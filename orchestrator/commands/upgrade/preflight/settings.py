@@ -193,8 +193,7 @@ def kubelet_requirements(situation: Situation) -> Iterator[Finding]:
             yield _cgroup_v1(situation, host, target)
         if runtime.startswith("containerd://1.") and target.major_minor >= CONTAINERD_1_WARNS:
             text = f"the container runtime is {runtime}, which Kubernetes has deprecated"
-            install = "dnf upgrade" if host.install_method == "dnf" else "apt-get install"
-            remedy = f"upgrade containerd to 2.x, with `{install} containerd.io` or from github.com/containerd"
+            remedy = _containerd_remedy(situation, host.containerd_package)
             yield Finding("Containerd", Severity.WARNING, host.node, text, remedy)
         # Source: CRI-O's README, "Compatibility matrix": its minor versions follow those of Kubernetes.
         cri_o = parse(runtime.removeprefix("cri-o://")) if runtime.startswith("cri-o://") else None
@@ -209,6 +208,20 @@ def cgroup_v1_deprecation(host: HostFacts) -> Finding:
     """Return the warning for a host that uses cgroup v1."""
     text = "the host uses cgroup v1, which Kubernetes has deprecated"
     return Finding("CgroupV1", Severity.WARNING, host.node, text, _cgroup_v2_hint(host))
+
+
+def _containerd_remedy(situation: Situation, package: str) -> str:
+    """Return the command that drains and upgrades all nodes whose containerd 1.x comes from this package."""
+    outdated = {node.name for node in situation.nodes if node.container_runtime.startswith("containerd://1.")}
+    alike = [
+        host.node for host in situation.hosts_to_upgrade if host.node in outdated and host.containerd_package == package
+    ]
+    selection = ["--all"] if len(alike) == len(situation.nodes) else alike
+    if package:
+        command = suggest.orchestrator("os-upgrade", *selection, "--packages", package)
+        return f"if the nodes' repository has {package} 2.x, upgrade to it: {command}"
+    command = suggest.orchestrator("node run", *selection, "--", "./SCRIPT")
+    return f"it is not from a package, so write a script that installs 2.x, and run: {command}"
 
 
 def _cgroup_v1(situation: Situation, host: HostFacts, target: Version) -> Finding:

@@ -104,12 +104,14 @@ def test_hints_for_dnf_hosts_use_dnf():
     assert "dnf makecache" in unusable_repository(host, "1.37", AvailablePackages({}, "no"), Severity.ERROR).remedy
 
 
-def test_a_host_with_dnf_and_an_old_containerd_gets_a_dnf_command():
-    nodes = (node("cp1"), node("w1", container_runtime="containerd://1.6.20"))
+def test_old_containerd_is_upgraded_by_its_package_or_else_by_a_script():
+    nodes = [node(name, container_runtime="containerd://1.6.20") for name in ("cp1", "w1")]
 
-    made = situation(plane(), worker(install_method="dnf"), nodes=nodes)
+    made = situation(plane(), worker(containerd_package="containerd.io"), nodes=nodes)
 
-    assert "dnf upgrade containerd.io" in findings(made, "Containerd")[0].remedy
+    unpackaged, packaged = findings(made, "Containerd")
+    assert unpackaged.remedy.endswith("node run cp1 -- ./SCRIPT")
+    assert packaged.remedy.endswith("os-upgrade w1 --packages containerd.io")
 
 
 def test_a_host_with_dnf_and_cgroup_v1_gets_the_command_for_its_boot_loader():
