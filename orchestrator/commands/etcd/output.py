@@ -49,7 +49,8 @@ def _needs_attention(etcd: Etcd) -> list[str]:
     problems = _problems(etcd)
     if alarms:  # every member repeats an alarm in its health and its errors
         problems = [problem for problem in problems if not _is_alarm(problem)]
-    return [*_unreached(etcd), *alarms, *problems, *_duplicate_manifests(etcd)]
+    slow_disks = [f"{name} has a slow disk: {host.slow_disk}" for name, host in etcd.hosts.items() if host.slow_disk]
+    return [*_unreached(etcd), *alarms, *problems, *slow_disks, *_duplicate_manifests(etcd)]
 
 
 def _is_alarm(problem: str) -> bool:
@@ -252,6 +253,7 @@ class EtcdHostShape(Shape):
     commit_s: float | None
     defragmented: str | None  # When this tool last defragmented the member. Null if it never did.
     certificate_ends: str | None  # When the server certificate expires. Null if this is not known.
+    slow_disk: str  # How the disk's latencies exceed etcd's recommendations. Empty if they do not, or are unknown.
 
 
 class EtcdStatus(Document):

@@ -43,6 +43,7 @@ from orchestrator.kube.versions import (
     minor,
 )
 from orchestrator.maintenance.api_address.survey import find_address
+from orchestrator.maintenance.etcd.disk_check import slow_disk_findings
 from orchestrator.maintenance.etcd.quorum import leader_member_names
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity, worst_first
 from orchestrator.maintenance.host_updates.command import HostWork, read_work, resolve_strategy
@@ -236,11 +237,12 @@ def _read_situation(
     situation = kubeadm_cluster.read_kubeadm_situation(
         inputs.app, plan, inputs.survey, scope.cluster, packages, scope.files, scope.path
     )
+    restarted_nodes = restarted_api_nodes(plan)
     return replace(
         situation,
-        host_findings=inputs.host_findings,
+        host_findings=(*inputs.host_findings, *slow_disk_findings(inputs.app.reader, restarted_nodes)),
         missing_minor=scope.missing_minor,
-        restarts_api=bool(restarted_api_nodes(plan)),
+        restarts_api=bool(restarted_nodes),
         at_once=options.strategy == "all-at-once",
         renews_certificates=options.renews_certificates,
         skips_etcd=options.trial_phase is TrialPhase.BEGIN,

@@ -74,7 +74,7 @@ ask certificate cat "${cert:-$pki/etcd/server.crt}"
 ask addresses ip -o address
 data=$(etcd_setting data-dir)
 is_elf() { [ "$(dd if="$(command -v "$1")" bs=1 skip=1 count=3 2> /dev/null)" = ELF ]; }
-# Fetch etcd's metrics with bash's /dev/tcp, so that the host needs no curl.
+# Fetch etcd's metrics with bash's /dev/tcp, so that kubeadm's hosts need no curl.
 metrics() {
   for url in $(flag listen-metrics-urls | tr , ' '); do
     case $url in http://*) ;; *) continue ;; esac
@@ -82,6 +82,10 @@ metrics() {
     bash -c 'exec 3<> "/dev/tcp/$0/$1" && printf "GET /metrics HTTP/1.0\r\n\r\n" >&3 && timeout 5 cat <&3' \
       "${name%]}" "${address##*:}" && return
   done
+  # Source: etcd, "Monitoring": the client port also serves the metrics.
+  url=$(flag advertise-client-urls | cut -d , -f 1) ca=$(flag trusted-ca-file) crt=$(flag cert-file) key=$(flag key-file)
+  [ -z "$url" ] || curl -q -s --max-time 3 --noproxy '*' ${ca:+--cacert "$root$ca"} ${crt:+--cert "$root$crt"} \
+    ${key:+--key "$root$key"} "$url/metrics"
 }
 
 # ---- etcd as a systemd service. The sections: `lacks` is a missing certificate or key, `needs` lists its configuration
@@ -128,7 +132,7 @@ if [ -n "$pid" ]; then
   ask status etcdctl endpoint status
   ask health etcdctl endpoint health
   heading metrics
-  metrics 2> /dev/null | grep -E '^etcd_disk_(wal_fsync|backend_(commit|defrag))_duration_seconds_(sum|count)' | body
+  metrics 2> /dev/null | grep -E '^etcd_disk_(wal_fsync|backend_(commit|defrag))_duration_seconds_(sum|count|bucket)' | body
 fi
 
 # ---- The data directory.

@@ -19,6 +19,7 @@ from orchestrator.kube.expiry import of_certificate
 from orchestrator.kube.pem import load_certificates
 from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.etcd import members
+from orchestrator.maintenance.etcd.disk_latency import why_disk_is_slow
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberHash, MemberStatus
 from orchestrator.text import names
 
@@ -101,6 +102,7 @@ class EtcdHost:
     #: Mean WAL fsync time and mean commit time since etcd started; None if unknown.
     sync_s: float | None = None
     commit_s: float | None = None
+    slow_disk: str = ""  # how its latencies exceed etcd's recommendations; "" if they do not, or are unknown
     #: When this tool last defragmented the member, in seconds since the epoch; None if never.
     defragmented_at: float | None = None
     defrag_count: int = 0  # how often the member was defragmented since it started, by anybody
@@ -366,6 +368,7 @@ def _with_process_facts(host: EtcdHost, parts: Sections) -> EtcdHost:
         health_check_s=took_s,
         sync_s=_mean(metrics, "etcd_disk_wal_fsync_duration_seconds"),
         commit_s=_mean(metrics, "etcd_disk_backend_commit_duration_seconds"),
+        slow_disk=why_disk_is_slow(text("metrics")),
         defragmented_at=float(stamp) if stamp.isdigit() else None,
         defrag_count=int(metrics.get("etcd_disk_backend_defrag_duration_seconds_count", 0)),
     )

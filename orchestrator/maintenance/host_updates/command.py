@@ -22,6 +22,7 @@ from orchestrator.kube.versions import Version
 from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.api_address.output import reboots_cause_downtime
 from orchestrator.maintenance.api_address.survey import find_address
+from orchestrator.maintenance.etcd.disk_check import slow_disk_findings
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import leading_hosts, read_members
 from orchestrator.maintenance.findings import Finding
@@ -224,6 +225,7 @@ def _run_checks(
 
     findings = list(check_hosts(app, [task.name for task in tasks], options.accept, say, rebooting=rebooting))
     findings += quorum_findings(stopping, cluster.etcd)
+    findings += slow_disk_findings(app.reader, (node.name for node in stopping if node.name in cluster.control_planes))
     findings += options.safeguards.findings_for(plan)
     command = options.host_options.command
     if command and command.kubelet_version:

@@ -37,6 +37,7 @@ from orchestrator.engine.plan import Plan, PlanBuilder
 from orchestrator.errors import FactUnreadable, HostError, OrchestratorError, Refused
 from orchestrator.kube.versions import UpgradePath, Version
 from orchestrator.maintenance.backup_store.records import RecordedHost
+from orchestrator.maintenance.etcd.disk_check import slow_disk_findings
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import first_responding_member_list
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity, worst_first
@@ -209,6 +210,7 @@ class ServiceUpgrade:
         situation = self.read_service_situation(reader, plan, say)
         others = [f for f in kubeadm_findings if f.check not in ("ExternalEtcd", "EtcdHealth", "EtcdAlarm")]
         service_findings = [finding for check in checks.ETCD_CHECKS for finding in check(situation)]
+        service_findings += slow_disk_findings(reader, self.layout.etcd_hosts if plan.waves else ())
         return worst_first([*others, *service_findings, *self.unused_binary_notes()])
 
     def read_service_situation(self, reader: ClusterReader, plan: Plan, say: Callable[[str], None]) -> ServiceSituation:
@@ -323,7 +325,7 @@ def prepare(
         read_situation(app, survey_with_all_clocks, plan, layout.control_planes, current, path),
         upgrading=tuple(name for name in selected if name in layout.nodes),
         etcd=service_upgrade.etcd,
-        host_findings=host_findings,
+        host_findings=(*host_findings, *slow_disk_findings(app.reader, layout.etcd_hosts if plan.waves else ())),
         at_once=options.strategy == "all-at-once",
     )
     return PreparedServices(
