@@ -26,6 +26,7 @@ from orchestrator.cluster.node_lock import (
     hold_api_lock_too,
     restored_since,
 )
+from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine import runs
 from orchestrator.engine.actions import Action, Actions, Tools
 from orchestrator.engine.event_log import EventLog
@@ -35,7 +36,7 @@ from orchestrator.engine.lease import Lease, LeaseRecord, LeaseStore, in_thread
 from orchestrator.engine.plan import Blocked, Decision, Done, Lane, Plan, display_title
 from orchestrator.engine.runner import Preview, execute, preview, with_typed_params
 from orchestrator.engine.stopping import stopping
-from orchestrator.errors import Interrupted, OrchestratorError, Refused
+from orchestrator.errors import ApiUnreachable, Interrupted, LeaseLost, OrchestratorError, Refused
 from orchestrator.features import Assumes, load, run_kind
 from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.protocols import EvictionAnswer
@@ -398,6 +399,7 @@ class App(Connection):
             self._record_availability(plan, sink),
             stopping(lambda stop: self._say(stopping_text(stop))) as stop,
             _adding_error_hint(plan, journal),
+            _explaining_api_outage(self.writer, plan, journal),
             self._deleting_leftover_lease(plan, journal.run),
             self._hold_api_lock_too(plan, journal.run, resumed=resumed),
         ):
@@ -591,6 +593,20 @@ def _adding_error_hint(plan: Plan, journal: Journal) -> Iterator[None]:
         error_hint = run_kind(plan.kind).error_hint
         if error_hint and (hint := load(error_hint)(plan, journal.history, err)):
             err.remedy = f"{err.remedy}\n{hint}"
+        raise
+
+
+@contextlib.contextmanager
+def _explaining_api_outage(reader: ClusterReader, plan: Plan, journal: Journal) -> Iterator[None]:
+    """If a run stops because the API is down, add the errors of the components that crash."""
+    try:
+        yield
+    except (ApiUnreachable, LeaseLost) as err:
+        if isinstance(err, ApiUnreachable) or err.api_was_down:
+            from orchestrator.maintenance.components.crashes import explain_api_outage  # noqa: PLC0415  slow to import
+
+            for cause in explain_api_outage(reader, plan, journal.history):
+                err.add_note(cause)
         raise
 
 

@@ -13,12 +13,18 @@ PAUSE_S = 2.0
 _BACKOFF_DIVISOR = 20
 
 
-def poll_until_resolved(run: StepContext, check: Callable[[], str], timeout_s: float) -> str:
-    """Call `check`, which describes a problem, until it returns "". After `timeout_s`, return the remaining problem."""
+def poll_until_resolved(
+    run: StepContext, check: Callable[[], str], timeout_s: float, *, api_may_be_down: bool = False
+) -> str:
+    """Call `check`, which describes a problem, until it returns "". After `timeout_s`, return the remaining problem.
+
+    With `api_may_be_down`, the wait continues while the run's lock cannot be renewed. `check` must then change nothing.
+    """
     began = run.clock.now()
     end = began + timeout_s
     while (problem := check()) and run.clock.now() < end:
-        run.raise_if_stopping()
+        if run.is_stop_requested() or not api_may_be_down:
+            run.raise_if_stopping()
         run.emit("gate.waiting", why=problem)
         waited_s = run.clock.now() - began
         run.clock.sleep(min(PAUSE_S, max(FIRST_PAUSE_S, waited_s / _BACKOFF_DIVISOR)))

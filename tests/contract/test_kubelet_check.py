@@ -6,7 +6,7 @@ from lab import programs
 from orchestrator.commands.upgrade.kubelet_check_steps import kubelet_check
 from orchestrator.commands.upgrade.services.facts import CHECK_FLAGS, parse_flag_check
 from orchestrator.kube.versions import minor, parse
-from orchestrator.maintenance.health.kubelet_crashes import KUBELET_STATE, parse_failing_kubelet
+from orchestrator.maintenance.components.crashes import COMPONENT_STATE, parse_failures
 from orchestrator.maintenance.packages.sources import FILES
 from tests.fakes.kubeadmhost import NEW, NODE, OLD, KubeadmHost
 
@@ -154,6 +154,6 @@ def test_health_check_quotes_the_error_of_a_kubelet_that_crashes(host, version):
     host.program("journalctl", "cat /run/journal")
     host.write("/run/loaded", "ActiveState=activating\nSubState=auto-restart\nNRestarts=4\n")
 
-    failing = parse_failing_kubelet(host.ask(NODE, KUBELET_STATE))
+    [failing] = [each for each in parse_failures(host.ask(NODE, COMPONENT_STATE)) if each.component == "kubelet"]
 
     assert failing.last_error.startswith("failed to validate kubelet flags: unknown 'kubernetes.io'")

@@ -335,7 +335,7 @@ class FakeMachine:
     def start_component(self, name):
         """Start the process of a service, or of a static pod if the kubelet runs. It may exit again at once."""
         startable = {**self.manifests, **self.units.binaries} if self.units.runs("kubelet") else self.units.binaries
-        if name in self.components or name not in startable:
+        if name in self.components or name not in startable or name in self.units.crash_logs:
             return
         if (name == "kube-apiserver" and self.crash_log) or (name == "etcd" and not self.etcd.starts()):
             return

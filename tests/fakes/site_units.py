@@ -4,11 +4,12 @@ import hashlib
 
 from orchestrator.cluster.facts.host_manifests import HOST_MANIFESTS, STATIC_POD_DIRECTORY
 from orchestrator.cluster.facts.kubeadm import STATIC_PODS
+from orchestrator.cluster.facts.pod_logs import RECENT_LOGS
 from orchestrator.cluster.facts.services import SERVICES
 from orchestrator.commands.upgrade.kubelet_check_steps import kubelet_check
 from orchestrator.commands.upgrade.services.facts import CHECK_FLAGS, READ_BINARIES
 from orchestrator.commands.upgrade.services.steps import SWITCH
-from orchestrator.maintenance.health.kubelet_crashes import KUBELET_STATE
+from orchestrator.maintenance.components.crashes import COMPONENT_STATE
 from orchestrator.maintenance.packages.sources import SOURCES
 from orchestrator.maintenance.packages.staging_steps import MAKE_DIRECTORY, STAGED
 from tests.fakes.services import section, service_answer
@@ -37,6 +38,7 @@ class UnitsOnHost(HostPart):
         just_restarted: systemd has just restarted that kubelet, and it has not failed again yet.
         rejected_flags: Component -> what its new binary says about the unit's flags.
         fatal_errors: Version -> the error with which that kubelet exits after each start.
+        crash_logs: Component -> the log of a unit or a static pod that exits after each start; see `crash`.
     """
 
     def __init__(self, machine):
@@ -45,6 +47,7 @@ class UnitsOnHost(HostPart):
         self.kubelet_stopped_at, self.swap = None, ""
         self.just_restarted = False
         self.rejected_flags, self.fatal_errors = {}, {}
+        self.crash_logs = {}
 
     def answers(self):
         return {
@@ -55,7 +58,8 @@ class UnitsOnHost(HostPart):
             ),
             CHECK_FLAGS: lambda component, *_, stdin=None: self.rejected_flags.get(component, ""),
             **dict.fromkeys(map(kubelet_check, SOURCES.values()), lambda *_: self.rejected_flags.get("kubelet", "")),
-            KUBELET_STATE: self._describe_kubelet,
+            COMPONENT_STATE: self._describe_components,
+            RECENT_LOGS: self._print_pod_logs,
             STAGED: self._describe_staged,
         }
 
@@ -111,12 +115,29 @@ class UnitsOnHost(HostPart):
     def fatal_error(self):
         return self.fatal_errors.get(self.machine.running, "")
 
-    def _describe_kubelet(self):
-        if not self.fatal_error:
-            return section("unit", text="ActiveState=active\nSubState=running\nNRestarts=0")
-        log = f'E0104 02:00:00.000000 7 run.go:72] "command failed" err="{self.fatal_error}"'
-        unit = "ActiveState=activating\nSubState=auto-restart\nNRestarts=3"
-        return section("unit", text=unit) + section("log", text=log)
+    def crash(self, component, log):
+        """Make a component exit with this log after each start, until it is removed from `crash_logs`."""
+        self.crash_logs[component] = log
+        self.machine.stop_component(component)
+
+    @property
+    def _restarts(self):
+        return int(self.site.wall() // 10)
+
+    def _describe_components(self):
+        logs = {name: log for name, log in self.crash_logs.items() if name not in self.machine.manifests}
+        if self.fatal_error:
+            logs["kubelet"] = f'E0104 02:00:00.000000 7 run.go:72] "command failed" err="{self.fatal_error}"'
+        state = f"ActiveState=activating\nSubState=auto-restart\nNRestarts={self._restarts}"
+        units = (section("unit", name, name, text=state) + section("log", name, text=log) for name, log in logs.items())
+        return "".join(units) + self._print_pod_logs()
+
+    def _print_pod_logs(self):
+        return "".join(
+            section("crashed", name, f"/var/log/pods/kube-system_{name}_1/{name}/{self._restarts}.log", text=log)
+            for name, log in self.crash_logs.items()
+            if name in self.machine.manifests
+        )
 
     def _print_manifests(self, *_):
         machine = self.machine

@@ -1,4 +1,4 @@
-"""Quote the logs of static pods that crash or do not become ready. Pure."""
+"""Quote the logs of static pods and units that crash or do not become ready. Pure."""
 
 from __future__ import annotations
 
@@ -13,12 +13,25 @@ from orchestrator.text import shorten, without_passwords
 
 #: The end of the log of each control plane component that has a manifest and no process.
 CRASHES = define("crashes", script(__file__, "crashes.sh"), 30.0)
+#: The end of the last two logs of each control plane component, even if it is running.
+RECENT_LOGS = define("recent logs", script(__file__, "recent_logs.sh"), 30.0)
 _MAX_QUOTE_LENGTH = 300
 
 #: Source: the CRI's log format is `TIME STREAM TAG MESSAGE`. Docker writes JSON with the message in `log`.
 _CRI_PREFIX = re.compile(r"^\S+ std(?:out|err) [FP] ?")
 #: Source: klog's header begins with the severity and the date. etcd logs JSON, with `level` first.
 _ERROR = re.compile(r'[EF]\d{4} |Error: |panic: |fatal error: |\{"level":"(?:fatal|panic)"')
+#: The same for units. Source: in klog's JSON format, only errors lack the field `v`; runtimes and k3s use logrus.
+_UNIT_ERROR = re.compile(rf'{_ERROR.pattern}|\{{"ts":(?!.*"v":\d)|time="[^"]*" level=error ')
+#: The lines with which a process gives up. Source: component-base, `cli/run.go`; Go's runtime and its package `flag`;
+#: the `main` of containerd and etcd (3.4 logs `C |`); systemd, if it cannot execute the binary.
+_FATAL = re.compile(
+    r'F\d{4} |E\d{4} .*\] "command failed"|\{"ts":.*"msg":"command failed"|Error: |panic: |fatal error: '
+    r'|\{"level":"(?:fatal|panic)"|\{"level":"warn".*"msg":"failed to verify flags"|flag provided but not defined'
+    r'|time="[^"]*" level=fatal |containerd: '
+    r"|\S+\.service: Failed at step |[\d-]+ [\d:.]+ C \| "
+)
+_LOGRUS_HEADER = re.compile(r'^time="[^"]*" level=\w+ msg="((?:[^"\\]|\\.)*)"')
 #: Source: kube-apiserver, `storage/cacher`: the cache of a resource whose objects cannot be decrypted or decoded logs
 #: this and tries again. Meanwhile only the check `informer-sync` fails.
 _UNREADABLE = re.compile(r"cacher \([^)]*\): unexpected ListAndWatch error: (.*?)(?:; reinitializing.*)?$")
@@ -43,10 +56,30 @@ def unreadable_objects(parts: Sections) -> list[str]:
 
 def crash_message(log: str) -> str:
     """Return why a component exited, according to the end of its log."""
-    line = _line_with_cause(_log_lines(log))
+    return _quoted(_message_of(_line_with_cause(_log_lines(log))))
+
+
+def fatal_error(log: str, *, shortened: bool = True) -> str:
+    """Return the error with which a process has ended itself; "" if there is none, as after a kill."""
+    message = _message_of(next((line for line in reversed(_log_lines(log)) if _FATAL.match(line)), ""))
+    return _quoted(message) if shortened else message
+
+
+def last_error_line(log: str) -> str:
+    """Return the last line of a unit's log that reports an error, fatal or not; "" if there is none."""
+    return next((line for line in reversed(log.splitlines()) if _UNIT_ERROR.match(line)), "")
+
+
+def fatal_errors(parts: Sections) -> dict[str, str]:
+    """Return the last fatal error of each component in the answer of `RECENT_LOGS`."""
+    return {section.fields[0]: error for section in parts.get("crashed", ()) if (error := fatal_error(section.text))}
+
+
+def _message_of(line: str) -> str:
+    line = _LOGRUS_HEADER.sub(lambda header: header[1].replace('\\"', '"'), line)
     if fields := _json_fields(line):  # etcd logs JSON
         line = ": ".join(str(fields[key]) for key in ("msg", "error", "err") if key in fields)
-    return _quoted(log_message(line))
+    return log_message(line)
 
 
 def last_error(log: str) -> str:

@@ -24,6 +24,7 @@ from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, S
 from orchestrator.errors import ApiError, CommandFailed, CommandTimedOut, CommandVanished, HostError, Refused
 from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.components import static_pods
+from orchestrator.maintenance.components.crashes import NODE_COMPONENTS, CrashWatch
 from orchestrator.maintenance.components.static_pods import StaticPodVersions
 from orchestrator.maintenance.drain_rules.classification import classify_pods
 from orchestrator.maintenance.drain_rules.filters import PodAction
@@ -31,7 +32,6 @@ from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.drain_rules.placement import ignores_cordon
 from orchestrator.maintenance.etcd.quorum import wait_until_member_may_restart
 from orchestrator.maintenance.health.etcd import matches_image_tag
-from orchestrator.maintenance.health.kubelet_crashes import KubeletCrashes
 from orchestrator.maintenance.health.leases import LeaseTracker, leader_problems
 from orchestrator.maintenance.packages import steps as packages
 from orchestrator.maintenance.packages.sources import INSTALL_AND_RESTART
@@ -385,8 +385,8 @@ class UpgradeKubelet(Converge):
         pods = classify_pods(reader, step.node, step.params.drain, self.clock.wall()).having(PodAction.EVICT)
         servers = (step.node,) if host.uses_own_api_server else step.params.control_planes
         state = kubelet_state(reader, step)
-        crashes = self.tools.shared(KubeletCrashes, self.clock)
-        crash = crashes.observe(reader, step) if state.job_succeeded and not state.running else None
+        crashes = self.tools.shared(CrashWatch, self.clock)
+        crash = crashes.observe(reader, step, NODE_COMPONENTS) if state.job_succeeded and not state.running else None
         if crash and crash.is_permanent:
             raise crash.error(step.node)
         return self.Facts(

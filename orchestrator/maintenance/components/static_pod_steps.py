@@ -29,8 +29,9 @@ from orchestrator.engine.plan import (
     StepFacts,
     StepParams,
 )
-from orchestrator.errors import FactUnreadable
+from orchestrator.errors import CommandFailed, FactUnreadable
 from orchestrator.kube.permissions import LEADERS
+from orchestrator.maintenance.components.crashes import NODE_COMPONENTS, read_failures
 from orchestrator.shell import invocation, script
 
 #: Reads the control plane's static pods and etcd's data during a restore. Its arguments are the name of the restore's
@@ -303,7 +304,12 @@ class StartStaticPods(HostStep):
         if stopped_lease_holders and self.releases_leases:
             run.guard()
             self.run_script(writer, step, RELEASE_LEASES, names=stopped_lease_holders)
-        super().apply(writer, step, facts, run)
+        try:
+            super().apply(writer, step, facts, run)
+        except CommandFailed as err:
+            for failure in read_failures(writer, step.node, (*NODE_COMPONENTS, *step.params.names)):
+                err.add_note(failure.describe(step.node))
+            raise
 
 
 def _is_started(name: str, facts: StaticPodFacts) -> bool:

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from orchestrator import suggest
-from orchestrator.cluster.facts import queries
+from orchestrator.cluster.facts import pod_logs, queries
 from orchestrator.cluster.facts.host import HostFacts, parse_outdated_static_pods
 from orchestrator.cluster.facts.kubeadm import (
     BACKUPS,
@@ -18,6 +18,7 @@ from orchestrator.cluster.facts.kubeadm import (
     data_dir_remedy,
     parse_data_dir_mismatch,
 )
+from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader, JobStatus
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Step, StepFacts
@@ -95,9 +96,10 @@ def data_dir_mismatches(
 
 
 def describe_static_pods(reader: ClusterReader, node: str) -> str:
-    """Describe what is running on a control plane node, for an error."""
+    """Describe what is running on a control plane node, and why components have recently exited, for an error."""
     try:
         host = host_facts(reader, node)
+        fatal_errors = pod_logs.fatal_errors(sections(reader.ask(node, pod_logs.RECENT_LOGS)))
     except HostError as err:
         return f"cannot determine what is running on {node}: {err}"
     manifest_versions = _manifest_versions(host)
@@ -111,7 +113,9 @@ def describe_static_pods(reader: ClusterReader, node: str) -> str:
             versions_match = manifest_version.startswith(running_version)
             mismatch_note = "" if versions_match else f" (manifest {manifest_version})"
             pods.append(f"{name} {running_version}{mismatch_note}")
-    return f"current state of {node}: {'; '.join(pods) or 'no static pods'}; kubeadm's backups are in {BACKUPS}"
+    exits = [f"{name} recently exited: {error}" for name, error in fatal_errors.items()]
+    state = f"current state of {node}: {'; '.join(pods) or 'no static pods'}; kubeadm's backups are in {BACKUPS}"
+    return "\n".join([*exits, state])
 
 
 def recovery_commands(step: Step[Any], run: str, *, control_plane: bool) -> str:

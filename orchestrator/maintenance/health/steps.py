@@ -6,7 +6,7 @@ A kubelet that starts for the first time with a new minor version restarts all s
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import partial
 from typing import Any
 
@@ -20,6 +20,13 @@ from orchestrator.engine.actions import StepContext, Tools, Wait
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams, recorded
 from orchestrator.errors import GoalNotReached, OrchestratorError
+from orchestrator.maintenance.components.crashes import (
+    ALL_COMPONENTS,
+    API_COMPONENTS,
+    NODE_COMPONENTS,
+    Crash,
+    CrashWatch,
+)
 from orchestrator.maintenance.components.static_pods import (
     describe_static_pods,
     recovery_commands,
@@ -39,7 +46,6 @@ from orchestrator.maintenance.health.conditions import (
 )
 from orchestrator.maintenance.health.current_problems import find_problems, run_check
 from orchestrator.maintenance.health.excuses import accepted_in, changed_workloads, rollout_fingerprints
-from orchestrator.maintenance.health.kubelet_crashes import KubeletCrash, KubeletCrashes
 from orchestrator.maintenance.health.recurrence import recurring_problems
 from orchestrator.maintenance.health.stopwatches import Stopwatches
 from orchestrator.maintenance.packages.steps import optional_target_version
@@ -98,14 +104,13 @@ class HealthGate(Wait):
         waited_s: float = 0.0
         #: The problems that custom checks had before the run.
         old_problems: OldProblems = msgspec.field(default_factory=OldProblems)
-        #: It explains the problems of the step's node, so it is shown instead of them.
-        kubelet_crash: KubeletCrash | None = None
+        crash: Crash | None = None  # on the step's node; it explains the problems
 
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
         self._conditions = conditions(self.tools)
         self._custom_checks = self.tools.shared(CheckWatch, self.clock)
-        self._kubelet_crashes = KubeletCrashes(self.clock)
+        self._crashes = CrashWatch(self.clock)
         self._healthy_time = Stopwatches()  # since the API servers have responded without interruption
         self._waiting_time = Stopwatches()  # since the first call of `watch`
 
@@ -132,8 +137,8 @@ class HealthGate(Wait):
         if problems:
             self._healthy_time.clear(step.id)
         kubelet_is_unreachable = "kubelet" in observed and bool(observed["kubelet"].error)
-        suspects_kubelet = "node" in chosen and (bool(problems) or kubelet_is_unreachable)
-        kubelet_crash = self._kubelet_crashes.observe(reader, step) if suspects_kubelet else None
+        suspects = _required_components(step, chosen) if problems or kubelet_is_unreachable else ()
+        crash = self._crashes.observe(reader, step, suspects) if suspects else None
         now = self.clock.now()
         return self.Facts(
             problems=problems,
@@ -142,7 +147,7 @@ class HealthGate(Wait):
             healthy_s=self._healthy_time.elapsed_s(step.id, now),
             waited_s=self._waiting_time.elapsed_s(step.id, now),
             old_problems=self._custom_checks.old_problems(step.id),
-            kubelet_crash=kubelet_crash,
+            crash=crash,
         )
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
@@ -157,8 +162,9 @@ class HealthGate(Wait):
         problems += recurring_problems(facts.old_problems, history)
         if problems:
             must_watch_again = api_stable_s > 0
-            if crash := facts.kubelet_crash:
-                return Needed(crash.problem, again=must_watch_again or crash.is_permanent)
+            if facts.crash:
+                problems = facts.crash.explain(problems)
+                must_watch_again |= facts.crash.is_permanent
             return Needed("; ".join(problems[:MAX_PROBLEMS]), again=must_watch_again)
         if facts.healthy_s < api_stable_s:
             return Needed(f"healthy for {elapsed(facts.healthy_s)} of {elapsed(api_stable_s)}", again=True)
@@ -169,7 +175,7 @@ class HealthGate(Wait):
 
         The comparisons with the baseline are left to `decide`.
         """
-        _raise_if_kubelet_stays_down(step, facts, run)
+        _raise_if_crash_is_permanent(step, facts, run)
         if not self._waiting_time.is_running(step.id):
             self._waiting_time.start(step.id, at=self.clock.now())
         if step.params.api_stable_s:
@@ -182,9 +188,9 @@ class HealthGate(Wait):
         problems = ["nothing was checked yet"]
         while run.deadline is None or self.clock.now() < run.deadline:
             run.guard()
-            _raise_if_kubelet_stays_down(step, facts, run)
+            _raise_if_crash_is_permanent(step, facts, run)
             if facts.problems:
-                problems = [facts.kubelet_crash.problem] if facts.kubelet_crash else facts.problems
+                problems = facts.crash.explain(facts.problems) if facts.crash else facts.problems
             else:
                 problems = self._monitor_api(reader, step)  # blocks for `api_stable_s`
                 if not problems:
@@ -270,6 +276,15 @@ def _scope(step: Step[HealthGate.Params]) -> Scope:
     )
 
 
+def _required_components(step: Step[HealthGate.Params], checks: Collection[str]) -> tuple[str, ...]:
+    """Return the components of the step's node without which these checks cannot pass."""
+    if "components" in checks:
+        return ALL_COMPONENTS
+    for_node = NODE_COMPONENTS if "node" in checks else ()
+    for_api = API_COMPONENTS if "api" in checks and step.node in step.params.control_planes else ()
+    return (*for_node, *for_api)
+
+
 def _effective_baseline(facts: HealthGate.Facts, step: Step[HealthGate.Params], history: History) -> Baseline:
     """Return the recorded baseline, without the workloads that the user has accepted or redeployed since."""
     baseline = recorded(history, step.params.baseline_step_id, Baseline) or Baseline()
@@ -281,8 +296,8 @@ def _may_be_unhealthy(step: Step[HealthGate.Params], history: History) -> bool:
     return step.node in accepted_in(history) and step.node not in step.params.control_planes
 
 
-def _raise_if_kubelet_stays_down(step: Step[HealthGate.Params], facts: HealthGate.Facts, run: StepContext) -> None:
-    crash = facts.kubelet_crash
+def _raise_if_crash_is_permanent(step: Step[HealthGate.Params], facts: HealthGate.Facts, run: StepContext) -> None:
+    crash = facts.crash
     if crash and crash.is_permanent and not _may_be_unhealthy(step, run.read_history()):
         is_control_plane = step.node in step.params.control_planes
         raise crash.error(step.node, recovery_commands(step, run.run_id, control_plane=is_control_plane))
@@ -292,7 +307,7 @@ def _without_problems_of(node: str, facts: HealthGate.Facts) -> HealthGate.Facts
     observed = {name: seen for name, seen in facts.observed.items() if name not in _NODE_CONDITIONS}
     # Every message of `leases.node_problem` starts with the node's name.
     problems = [text for text in facts.problems if not text.startswith(f"{node} ")]
-    return msgspec.structs.replace(facts, observed=observed, problems=problems, kubelet_crash=None)
+    return msgspec.structs.replace(facts, observed=observed, problems=problems, crash=None)
 
 
 def _describe_health(facts: HealthGate.Facts, params: HealthGate.Params, baseline: Baseline) -> str:

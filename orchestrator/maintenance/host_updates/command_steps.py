@@ -20,6 +20,7 @@ from orchestrator.engine.host import format_command, plan_directory
 from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import CommandFailed, CommandTimedOut, CommandVanished, HostError, OtherMachine
 from orchestrator.kube import versions
+from orchestrator.maintenance.components.crashes import NODE_COMPONENTS, CrashWatch
 from orchestrator.maintenance.drain_rules.cordon_steps import uncordoned_meanwhile
 from orchestrator.maintenance.etcd.quorum import wait_until_member_may_restart
 from orchestrator.maintenance.host_updates.host_command import LocalFile, has_version
@@ -274,7 +275,13 @@ class AwaitKubeletVersion(Wait):
         wanted = versions.parse(step.params.version)
         if wanted and has_version(facts.version, wanted):
             return Done(f"the kubelet reports {facts.version}")
-        return Needed(f"{step.node} reports kubelet {facts.version}, not {step.params.version}")
+        return Needed(f"{step.node} reports kubelet {facts.version}, not {step.params.version}", again=True)
+
+    def watch(self, reader: ClusterReader, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        """Raise if the kubelet or its runtime keeps crashing."""
+        crash = self.tools.shared(CrashWatch, self.clock).observe(reader, step, NODE_COMPONENTS)
+        if crash and crash.is_permanent:
+            raise crash.error(step.node)
 
 
 class RemoveCommandFiles(Converge):

@@ -29,6 +29,7 @@ from orchestrator.engine.plan import (
     recorded,
 )
 from orchestrator.errors import HostConnectionLost, HostError, OrchestratorError, OtherMachine, Refused
+from orchestrator.maintenance.components.crashes import ALL_COMPONENTS, NODE_COMPONENTS, CrashWatch
 from orchestrator.maintenance.drain_rules.cordon_steps import uncordoned_meanwhile
 from orchestrator.maintenance.etcd.quorum import wait_until_member_may_restart
 from orchestrator.maintenance.health.leases import LeaseTracker, node_problem
@@ -111,6 +112,7 @@ class Reboot(Converge):
     def __init__(self, tools: Tools | None = None) -> None:
         super().__init__(tools)
         self._leases = LeaseTracker(self.clock)
+        self._crashes = CrashWatch(self.clock)
         self._last_seen: dict[str, float] = {}  # node -> when its host last responded
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
@@ -197,14 +199,33 @@ class Reboot(Converge):
         is_reboot_pending = facts.boot == before.boot
         if is_reboot_pending:
             self._reboot(writer, step, run)
+        self._wait_for_node(writer, step, before, run)
+
+    def _wait_for_node(self, writer: ClusterWriter, step: Step[Params], before: Facts, run: StepContext) -> None:
+        """Wait until the node is back, or the step times out. Raise if one of its components keeps crashing."""
+        is_control_plane = step.node in step.params.control_planes
+        components = ALL_COMPONENTS if is_control_plane else NODE_COMPONENTS
+        crash = None
 
         def why_not_back() -> str:
+            nonlocal crash
             drop_cached_facts(writer, step.node)
-            decision = self._compare(before, self.probe(writer, step), step)
-            return "" if isinstance(decision, Done) else decision.why
+            facts = self.probe(writer, step)
+            decision = self._compare(before, facts, step)
+            if isinstance(decision, Done):
+                return ""
+            has_booted = facts.boot not in ("", before.boot)
+            # Until its machine has joined, a kubelet always crashes.
+            is_watched = has_booted and not step.params.before_join
+            crash = self._crashes.observe(writer, step, components) if is_watched else None
+            if crash and crash.is_permanent:
+                raise crash.error(step.node)
+            return "; ".join(crash.explain([decision.why])) if crash else decision.why
 
-        # Wait for the node. After a timeout, the runner's own `probe` and `decide` report why the node is not back.
-        poll_until_resolved(run, why_not_back, step.timeout_s or math.inf)
+        problem = poll_until_resolved(run, why_not_back, step.timeout_s or math.inf, api_may_be_down=is_control_plane)
+        # After a timeout without a crash, the runner's own `probe` and `decide` report why the node is not back.
+        if problem and crash:
+            raise crash.error(step.node)
 
     def _wait_for_host(self, writer: ClusterWriter, step: Step[Params], run: StepContext) -> Facts:
         """Wait until the host responds or the step times out, and return the facts at that time."""

@@ -32,6 +32,7 @@ from orchestrator.engine.plan import (
 from orchestrator.errors import CommandFailed, FactUnreadable, GoalNotReached, HostError, OrchestratorError, Refused
 from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.api_port import api_port
+from orchestrator.maintenance.components.crashes import read_failures
 from orchestrator.maintenance.drain_rules.classification import classify_pods
 from orchestrator.maintenance.drain_rules.filters import PodAction
 from orchestrator.maintenance.drain_rules.params import DrainParams
@@ -287,7 +288,7 @@ def _client_port(service: SystemdService) -> str:
 def _wait_until_ready(reader: ClusterReader, step: Step[SwitchService.Params], run: StepContext) -> None:
     watch = _ReadinessWatch(reader, step)
     if why := poll_until_resolved(run, watch.find_problem, READY_S):
-        raise _not_ready(step, why)
+        raise _not_ready(reader, step, why)
 
 
 class _ReadinessWatch:
@@ -310,7 +311,9 @@ class _ReadinessWatch:
         service = _read_service(self._reader, self._step)
         is_crash_looping = service.restarts >= self._initial_restarts + CRASH_LOOP_RESTARTS
         if is_crash_looping or service.state.startswith(("failed", "inactive")):
-            raise _not_ready(self._step, f"{service.unit} is {service.state}, after {service.restarts} restarts")
+            raise _not_ready(
+                self._reader, self._step, f"{service.unit} is {service.state}, after {service.restarts} restarts"
+            )
         if self._step.params.has_leader_election and service.is_running:
             return self._lease_problem()
         return _readiness_problem(self._reader, self._step, service)
@@ -324,8 +327,10 @@ class _ReadinessWatch:
         return "" if was_renewed else f"no {component} has renewed the lease yet"
 
 
-def _not_ready(step: Step[SwitchService.Params], why: str) -> GoalNotReached:
+def _not_ready(reader: ClusterReader, step: Step[SwitchService.Params], why: str) -> GoalNotReached:
     text = f"{step.node}: {step.params.component} {step.params.version} did not become ready: {why}"
+    for failure in read_failures(reader, step.node, (step.params.component,)):
+        text += f"\n{failure.describe(step.node)}"
     return GoalNotReached(text, remedy=_recovery_hint(step, needs_rollback=True))
 
 

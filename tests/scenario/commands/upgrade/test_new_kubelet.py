@@ -5,7 +5,7 @@ import pytest
 from orchestrator.cluster.facts import queries
 from orchestrator.commands.upgrade.kubelet_check_steps import kubelet_check
 from orchestrator.errors import CommandFailed, GoalNotReached, Refused
-from orchestrator.maintenance.health.kubelet_crashes import GIVE_UP_AFTER_S
+from orchestrator.maintenance.components.crashes import GIVE_UP_AFTER_S
 from orchestrator.maintenance.packages.sources import APT
 from tests.fakes import site_answers
 from tests.fakes.services import section
