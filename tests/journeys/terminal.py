@@ -35,7 +35,7 @@ class Screen:
 
     def command_after(self, label):
         """Return the first command that is printed after a label, such as `To finish:`."""
-        found = re.search(rf"{re.escape(label)}\s*(?:hint:\s*)?(orchestrator .*)", self.text)
+        found = re.search(rf"{re.escape(label)}\s*(?:hint:\s*)?((?:orchestrator|kubectl) .*)", self.text)
         assert found, f"the screen has no command after {label!r}:\n{self.text}"
         return found[1]
 

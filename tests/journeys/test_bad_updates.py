@@ -6,11 +6,11 @@ import shlex
 
 import pytest
 
-from lab import faults, systempackages
+from lab import faults, images, systempackages
 from lab.state import Shape
 from tests.journeys.interruptions import kill, shows
 from tests.journeys.journey import Setup
-from tests.lab.real import lab
+from tests.lab.real import lab, until
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 SETUP = Setup(Shape(1, 2), customized=True)
@@ -21,6 +21,7 @@ STATIC_POD = {
     "spec": {"hostNetwork": True, "containers": [{"name": "edge", "image": "lab/missing", "imagePullPolicy": "Never"}]},
 }
 MANIFEST = "/etc/kubernetes/manifests/edge.json"
+DEVICE = "/run/lab-device"
 APT_HOOK = "/etc/apt/apt.conf.d/99fault"
 FAULTS = {
     **faults.FAULTS,
@@ -116,11 +117,61 @@ def os_update_breaks_subpath_mounts(journey):
     assert "Not checked" not in finished.text
 
 
+def deploy_device_user(journey):
+    """Deploy a StatefulSet whose pod needs a directory of its host. The probe pod needs none."""
+    labels = {"app": "db"}
+    container = {
+        "name": "db",
+        "image": images.TEST_IMAGE,
+        "command": ["/bin/busybox", "sleep", "86400"],
+        "volumeMounts": [{"name": "device", "mountPath": "/device"}],
+    }
+    volume = {"name": "device", "hostPath": {"path": DEVICE, "type": "Directory"}}
+    pod = {"terminationGracePeriodSeconds": 1, "containers": [container], "volumes": [volume]}
+    spec = {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}}
+    manifest = {"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "db"}, "spec": spec}
+    journey.site.access.kubectl("apply", "-f", "-", stdin=json.dumps(manifest))
+
+
+def node_of_ready_db(journey):
+    def node():
+        pods = journey.site.real.read("pods", "-l", "app=db")["items"]
+        ready = [pod for pod in pods if any(each["ready"] for each in pod["status"].get("containerStatuses", ()))]
+        return ready and ready[0]["spec"]["nodeName"]
+
+    until("a Ready pod of db", node)
+    return node()
+
+
+def update_only_breaks_real_pods(journey):
+    for host in journey.site.workers:
+        journey.ssh(host, f"mkdir -p {DEVICE}")
+    deploy_device_user(journey)
+    second = node_of_ready_db(journey)
+    [first] = set(journey.site.workers) - {second}
+
+    stopped = journey.run(f"orchestrator node run {first} {second} --command 'rm -rf {DEVICE}'", codes=(30,))
+
+    is_untouched = journey.ssh(second, f"ls -d {DEVICE} || true") == DEVICE
+    journey.run(stopped.command_after("to bring the pods back:"))
+    good_node = node_of_ready_db(journey)
+    journey.ssh(first, f"mkdir {DEVICE}")
+    journey.run(stopped.command_after("repair and uncordon:"))
+    finished = journey.run(stopped.command_after("To continue:"))
+    journey.site.real.kubectl("delete", "statefulset/db")
+
+    error = " ".join(stopped.text.partition("error:")[2].split())
+    assert (is_untouched, good_node) == (True, second), "the run reached the second worker"
+    assert re.search(f"default/db-0 on {first}: .*{DEVICE} is not a directory", error), error
+    assert f"new pods of applications on {first}" in finished.text
+
+
 STAGES = (
     probe_the_healthy_cluster,
     undo_a_run_that_was_killed_in_a_probe,
     *map(stage_for, FAULTS),
     os_update_breaks_subpath_mounts,
+    update_only_breaks_real_pods,
 )
 
 

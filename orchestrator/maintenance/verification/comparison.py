@@ -36,7 +36,7 @@ class RunScope:
     changed_nodes: Collection[str]
     accepted: Collection[str] = ()
     displaced: Collection[str] = ()  # workloads for which the forecast found no node
-    evicted: Collection[str] = ()  # by `workload_key`, the workloads that had a pod on a node when its turn came
+    evicted: Collection[str] = ()  # by `workload_key`, the workloads whose pods must all come back
     is_repair: bool = False  # the run may have restored older labels and taints
     skips_nodes: bool = False  # the user has declared nodes down, so any workload may have lost most of its pods
     #: Whether a workload is excused if its spec has changed during the run.
@@ -162,8 +162,7 @@ def _workload_regressions(before: ClusterHealth, after: ClusterHealth, scope: Ru
 def _loss_excuse(key: str, previous: WorkloadHealth, current: WorkloadHealth, scope: RunScope) -> str:
     if not previous.ready:
         return _PREEXISTING
-    # Evicted pods must all come back. For Kubernetes' own controllers, the node's health check has waited for that.
-    must_be_whole = bool(previous.operator_api) and key in scope.evicted
+    must_be_whole = key in scope.evicted
     is_smaller_loss = not _lost_most(_required_ready(previous, current), current.ready)
     if current.ready and not must_be_whole and (is_smaller_loss or scope.skips_nodes):
         return _SMALLER_LOSS

@@ -40,7 +40,7 @@ class RunBaseline(StepFacts, frozen=True, kw_only=True):
     skipped_checks: dict[str, str] = {}  # name of a check -> why it could not be run for the baseline
     displaced: tuple[str, ...] = ()  # workloads for which the forecast found no node
     changed_nodes: tuple[str, ...] = ()  # by the unfinished run that this one follows
-    evicted: tuple[str, ...] = ()  # the workloads that had pods on those nodes
+    evicted: tuple[str, ...] = ()  # the workloads whose pods that run has evicted, and that have not recovered
 
 
 class RaisedBaseline(StepFacts, frozen=True, kw_only=True):

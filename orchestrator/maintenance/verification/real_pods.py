@@ -41,10 +41,12 @@ def find_new_pods(
 ) -> NewPods:
     """Sort the pods of these owners. Only the workloads in `expected` count, with their number of Ready pods."""
     owned = [(workload_by_owner.get(owner_key(pod)), pod) for pod in pods if pod.deleting_since is None]
-    live = [(key, pod) for key, pod in owned if key and not pod.finished and not pod.completes]
+    lasting = [(key, pod) for key, pod in owned if key and not pod.completes]
+    live = [(key, pod) for key, pod in lasting if not pod.finished]
     ready = Counter(key for key, pod in live if pod.ready)
     placed = Counter(key for key, pod in live if pod.node or pod.waiting_reason)
-    new = [(key, pod) for key, pod in live if key in expected and pod.node in changed and is_new(pod)]
+    # Source: kubernetes#99482: a pod that the kubelet rejects, as for a missing device, has failed without starting.
+    new = [(key, pod) for key, pod in lasting if key in expected and pod.node in changed and is_new(pod)]
     unready = [(key, pod) for key, pod in new if not pod.ready and ready[key] < expected[key]]
     failing_workloads = {key for key, _ in unready}
     return NewPods(

@@ -100,10 +100,14 @@ class RecordBaseline(RunOnce):
         checks = tuple(replace(result.check, needs_watchdog=result.has_watchdog) for result in usable_results)
         probes = self._run_probe_pods(writer, params, run)
 
-        inherited = RunBaseline()
+        changed_nodes: tuple[str, ...] = ()
+        unrecovered: tuple[str, ...] = ()
         if params.earlier and params.earlier.health:
-            health = merge_baselines(health, params.earlier.health)
-            inherited = params.earlier
+            found, health = health, merge_baselines(health, params.earlier.health)
+            changed_nodes = params.earlier.changed_nodes
+            if params.nodes_to_probe is not None:  # a repair may leave a node out of service
+                evicted = params.earlier.evicted
+                unrecovered = tuple(key for key in evicted if health.workloads.get(key) != found.workloads.get(key))
 
         revisions = {key: workload.revision for key, workload in health.workloads.items()}
         run.note(InitialRevisions.NAME, InitialRevisions(revisions=revisions))
@@ -114,8 +118,8 @@ class RecordBaseline(RunOnce):
             probes=probes,
             probes_enabled=params.probes_enabled,
             displaced=params.displaced,
-            changed_nodes=inherited.changed_nodes,
-            evicted=inherited.evicted,
+            changed_nodes=changed_nodes,
+            evicted=unrecovered,
         )
 
     def _run_user_checks(self, writer: ClusterWriter, checks: Sequence[HealthCheck]) -> list[CheckResult]:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterWriter
 from orchestrator.engine.actions import StepContext, Tools
-from orchestrator.engine.plan import recorded
+from orchestrator.engine.plan import History, recorded
 from orchestrator.errors import ApiForbidden, GoalNotReached, OrchestratorError
 from orchestrator.maintenance.custom_checks.ask import run_checks
 from orchestrator.maintenance.health.baseline import problems_if_temporary
@@ -32,6 +32,16 @@ from orchestrator.text import elapsed
 def distinct_texts(problems: Sequence[Regression]) -> list[str]:
     """Return each text once. Nodes that all fail in the same way share one."""
     return list(dict.fromkeys(each.text for each in problems))
+
+
+def _must_be_whole(baseline: RunBaseline, history: History) -> set[str]:
+    """Return the workloads with evicted pods that no health check of a node has waited for.
+
+    Those checks only know Kubernetes' own controllers, and only the nodes of this run.
+    """
+    workloads = baseline.health.workloads if baseline.health else {}
+    of_operators = (key for key in notes.evicted_workloads(history) if key in workloads and workloads[key].operator_api)
+    return {*of_operators, *baseline.evicted}
 
 
 class Verifier:
@@ -60,7 +70,7 @@ class Verifier:
             changed_nodes=notes.changed_nodes(history).union(affected),
             accepted={*accepted_in(history), *skipped_nodes},
             displaced=self.baseline.displaced,
-            evicted=notes.evicted_workloads(history),
+            evicted=_must_be_whole(self.baseline, history),
             is_repair=self.baseline.is_repair,
             skips_nodes=bool(skipped_nodes),
         )

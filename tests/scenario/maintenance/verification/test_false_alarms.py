@@ -5,6 +5,7 @@ import re
 
 import pytest
 
+from orchestrator.kube.discovery import ResourceType
 from orchestrator.kube.model import OwnerRef
 from tests.fakes.matrix import WHOLE
 from tests.fakes.site_incidents import (
@@ -66,7 +67,54 @@ def restarting_operator(site, _chance, nodes):
     return lambda: None
 
 
-NOISE = (bad_deployment, scale_to_zero, deletion, failing_job, scale_down, restarting_operator)
+def operator_scales_down(site, chance, _nodes):
+    owner = OwnerRef("Cluster", "db", "postgresql.cnpg.io/v1", "uid-db")
+    metadata = {"namespace": "tenant", "name": "db", "uid": owner.uid, "generation": 1}
+    kind = ResourceType("postgresql.cnpg.io", "v1", "clusters", owner.kind, namespaced=True, verbs=frozenset())
+    site.custom[kind] = lambda: [{"metadata": metadata}]
+    names = ["db-1", "db-2", "db-3"]
+
+    def reconcile():
+        for name in names:
+            if f"tenant/{name}" not in site.pods:
+                schedulable = [node.name for node in site.nodes.values() if not node.unschedulable]
+                site.add_pod("tenant", name, chance.choice(schedulable), controller=owner)
+
+    def scale():
+        metadata["generation"] += 1
+        for name in (names.pop(), names.pop()):
+            if f"tenant/{name}" in site.pods:
+                site.remove_pod(f"tenant/{name}")
+
+    reconcile()
+    site.operators.append(reconcile)
+    return scale
+
+
+def old_crash_loop(site, _chance, nodes):
+    """Without a readiness probe, its pods are Ready for a moment after each start."""
+    controller = site.add_deployment("tenant", "broken", 1, on=nodes)
+
+    def flap(is_ready):
+        for pod in site.controlled(controller):
+            state = {"ready": is_ready, "ready_since": site.wall(), "restarts": max(5, pod.restarts + is_ready)}
+            site.change_pod(pod.key, crashed=True, **state)
+        site.after(10 if is_ready else 300, lambda: flap(not is_ready))
+
+    flap(is_ready=True)
+    return lambda: None
+
+
+NOISE = (
+    bad_deployment,
+    scale_to_zero,
+    deletion,
+    failing_job,
+    scale_down,
+    restarting_operator,
+    operator_scales_down,
+    old_crash_loop,
+)
 
 
 @pytest.mark.matrix

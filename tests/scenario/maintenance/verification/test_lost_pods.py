@@ -169,6 +169,17 @@ def test_workload_that_recovers_during_the_run_must_not_break_again(cluster, sit
     assert "shop/cart has 0 of 1" in error_of(cluster.run("reboot node-1 node-2 --yes", code=30))
 
 
+@pytest.mark.lab_full
+def test_new_attempt_does_not_take_a_second_member_down(cluster, site):
+    """Source: strimzi-kafka-operator#1001."""
+    site.add_controller("StatefulSet", "shop", "zookeeper", 3, on=["node-1", "node-2", "cp-1"])
+    fail_where(site, lambda node: True)
+    cluster.run("reboot node-1 node-2 --yes", code=30)
+
+    assert "shop/zookeeper has 2 of 3" in error_of(cluster.run("reboot node-2 --yes", code=30))
+    assert changed_workers(site) == ["node-1"]
+
+
 def test_daemon_set_that_loses_its_pod_on_a_changed_node_stops_the_run(cluster, site):
     csi = site.add_controller("DaemonSet", "storage", "csi", 3)
     site.warnings[csi.owner.uid] = "Error creating: violates PodSecurity"

@@ -34,6 +34,7 @@ def look(*pods):
 
 
 GOOD, BAD, OTHER = pod(ready=True), pod(), pod("other", ready=True)
+REJECTED = replace(BAD, phase="Failed", waiting_reason="UnexpectedAdmissionError")
 
 
 @pytest.mark.parametrize(
@@ -42,6 +43,7 @@ GOOD, BAD, OTHER = pod(ready=True), pod(), pod("other", ready=True)
         ([GOOD, OTHER], NewPods(ready=(GOOD,))),
         ([replace(GOOD, created=1.0), OTHER], NewPods()),
         ([BAD, OTHER], NewPods(unready=(BAD,))),
+        ([REJECTED, OTHER], NewPods(unready=(REJECTED,), is_placing=True)),
         ([BAD, OTHER, OTHER], NewPods()),  # the workload is being scaled up
         ([BAD, pod("other")], NewPods(unready=(BAD,), unready_elsewhere=(pod("other"),))),
         ([pod(deleting_since=1.0), pod(controller=None), OTHER], NewPods(is_placing=True)),
