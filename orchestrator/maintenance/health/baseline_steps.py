@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
@@ -19,7 +20,7 @@ from orchestrator.maintenance.health.baseline import (
     unready_daemons,
 )
 from orchestrator.maintenance.health.etcd import find_absent_members
-from orchestrator.maintenance.health.excuses import owner_key, workloads_by_owner
+from orchestrator.maintenance.health.excuses import crash_looping, owner_key, workloads_by_owner
 from orchestrator.maintenance.health.reachability import (
     KubeletReach,
     PodConnections,
@@ -79,7 +80,7 @@ class NoteBaseline(RunOnce):
         if kubelet.is_forbidden:
             self._record_forbidden_check(step)
         return Baseline(
-            ready_by_owner=_ready_counts(workload_by_owner, possible_owners),
+            ready_by_owner=_ready_counts(pods, possible_owners, self.clock.wall()),
             workload_by_owner=workload_by_owner,
             ignored_daemon_sets=sorted({owner for owner, _ in unready_daemons(reader, step.node)}),
             ready_by_pdb={budget.key: budget.healthy for budget in budgets},
@@ -123,9 +124,13 @@ def _pdbs_covering(pods: Collection[Pod], budgets: Iterable[Budget]) -> list[Bud
     return [budget for budget in budgets if any(budget.covers(pod) for pod in pods)]
 
 
-def _ready_counts(owners: Collection[str], possible_owners: Iterable[Workload]) -> dict[str, int]:
-    """Return how many Ready pods each of `owners` has, except for DaemonSets and Jobs."""
-    return {key: owner.ready for key, owner in replicated_workloads(possible_owners).items() if key in owners}
+def _ready_counts(pods: Collection[Pod], possible_owners: Iterable[Workload], now: float) -> dict[str, int]:
+    """Return how many Ready pods the owners of these pods have, except for DaemonSets and Jobs."""
+    owners = set(map(owner_key, pods))
+    looping = crash_looping(pods, now)
+    between_crashes = Counter(owner_key(pod) for pod in pods if pod.ready and pod.uid in looping)
+    replicated = replicated_workloads(possible_owners)
+    return {key: owner.ready - between_crashes[key] for key, owner in replicated.items() if key in owners}
 
 
 def _covered_workloads(budget: Budget, pods: Iterable[Pod], workload_by_owner: Mapping[str, str]) -> list[str]:

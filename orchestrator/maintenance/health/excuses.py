@@ -1,4 +1,4 @@
-"""What health checks ignore: objects that the user accepted, and workloads redeployed during the run. Pure.
+"""What health checks ignore: accepted objects, old crash loops, and workloads redeployed during the run. Pure.
 
 After changing a node, a run waits until the cluster is as healthy as before. A workload whose own rollout fails would
 block it. So the run's journal has a fingerprint of each workload, which shows which were redeployed.
@@ -10,13 +10,15 @@ from collections.abc import Iterable, Mapping
 from typing import ClassVar
 
 from orchestrator.engine.plan import History, StepFacts, recorded
-from orchestrator.kube.model import Pod, Workload
+from orchestrator.kube.model import CRASH_LOOP_S, Pod, Workload
 from orchestrator.kube.workloads import SYSTEM_NAMESPACE
 
 #: The name in `resume --accept Unhealthy=SUBJECT`.
 UNHEALTHY = "Unhealthy"
 #: The name of the journal note that lists the accepted subjects.
 ACCEPTED = "accepted"
+#: A reboot or an outage of the API may restart a container once. More often than that is a crash loop.
+HARMLESS_RESTARTS = 1
 
 
 class AcceptedSubjects(StepFacts, frozen=True, kw_only=True):
@@ -44,6 +46,12 @@ def changed_workloads(history: History, current: Mapping[str, str]) -> set[str]:
 def accepted_in(history: History) -> tuple[str, ...]:
     """Return the nodes and workloads that the user has accepted for this run."""
     return (recorded(history, ACCEPTED, AcceptedSubjects) or AcceptedSubjects()).subjects
+
+
+def crash_looping(pods: Iterable[Pod], now: float) -> set[str]:
+    """Return the UIDs of the pods that seem to be in a crash loop, judging by one look."""
+    suspects = (pod for pod in pods if pod.crashed and pod.restarts > HARMLESS_RESTARTS)
+    return {pod.uid for pod in suspects if now - (pod.ready_since or 0.0) < CRASH_LOOP_S}
 
 
 def workload_key(workload: Workload) -> str:

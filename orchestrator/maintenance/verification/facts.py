@@ -9,13 +9,11 @@ from dataclasses import dataclass
 import msgspec
 
 from orchestrator.kube.indexes import by_namespace, having
-from orchestrator.kube.model import CRASH_LOOP_S, IMAGE_ERRORS, START_ERRORS, Node, OwnerRef, Pod, Workload
+from orchestrator.kube.model import IMAGE_ERRORS, START_ERRORS, Node, OwnerRef, Pod, Workload
 from orchestrator.kube.workloads import of_daemon_set
 from orchestrator.maintenance.drain_rules.placement import ignores_cordon
-from orchestrator.maintenance.health.excuses import rollout_fingerprints, workload_key
+from orchestrator.maintenance.health.excuses import HARMLESS_RESTARTS, rollout_fingerprints, workload_key
 
-#: A reboot or an outage of the API may restart a container once. More often than that is a crash loop.
-_HARMLESS_RESTARTS = 1
 #: Such a pod counts as healthy once it has run this long. Source: the kubelet's back-off is 10 s, 20 s, and so on.
 STABLE_S = 30.0
 #: Source: the cluster autoscaler and Karpenter set these before they drain a node and delete its machine.
@@ -209,12 +207,6 @@ def _pod_problem(pod: Pod, restarting: Collection[str]) -> str:
     return f"{pod.name} keeps restarting: {pod.restarts} restarts" if pod.uid in restarting else ""
 
 
-def crash_looping(pods: Iterable[Pod], now: float) -> set[str]:
-    """Return the UIDs of the pods that seem to be in a crash loop, judging by one look."""
-    suspects = (pod for pod in pods if pod.crashed and pod.restarts > _HARMLESS_RESTARTS)
-    return {pod.uid for pod in suspects if now - (pod.ready_since or 0.0) < CRASH_LOOP_S}
-
-
 class RestartWatch:
     """Finds pods that keep restarting, by looking repeatedly. This does not depend on the clocks of the nodes."""
 
@@ -225,7 +217,7 @@ class RestartWatch:
         """Return the UIDs of pods that have crashed repeatedly since the baseline, and have not been stable since."""
         uids = set()
         for pod in having(pods, _has_crashed):
-            if pod.restarts - baseline.restarts.get(pod.uid, 0) > _HARMLESS_RESTARTS:
+            if pod.restarts - baseline.restarts.get(pod.uid, 0) > HARMLESS_RESTARTS:
                 since = self._first_seen.setdefault((pod.uid, pod.restarts), now)
                 if now - since < STABLE_S:
                     uids.add(pod.uid)

@@ -19,13 +19,12 @@ from orchestrator.errors import ApiError, ApiForbidden
 from orchestrator.kube.model import CLUSTER_STOPPED, Node
 from orchestrator.maintenance.custom_checks.ask import validate_and_run
 from orchestrator.maintenance.custom_checks.model import CheckResult, HealthCheck
-from orchestrator.maintenance.health.excuses import InitialRevisions
+from orchestrator.maintenance.health.excuses import InitialRevisions, crash_looping
 from orchestrator.maintenance.probe.facts import BASELINE_CHECKS, START, ProbeResult, nodes_to_retry
 from orchestrator.maintenance.probe.prober import sample_of
 from orchestrator.maintenance.verification import notes
 from orchestrator.maintenance.verification.comparison import Regression
 from orchestrator.maintenance.verification.expectations import merge_baselines
-from orchestrator.maintenance.verification.facts import crash_looping
 from orchestrator.maintenance.verification.notes import HealthSummary, NodeProbe, RunBaseline
 from orchestrator.maintenance.verification.probing import run_probes
 from orchestrator.maintenance.verification.reading import check_problems, read_health

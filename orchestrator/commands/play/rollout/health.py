@@ -19,8 +19,9 @@ from orchestrator.maintenance.custom_checks.alerts import NO_WATCHDOG
 from orchestrator.maintenance.custom_checks.ask import validate_and_run
 from orchestrator.maintenance.custom_checks.model import MAX_PROBLEMS, CheckResult
 from orchestrator.maintenance.fleet.connection import connected
+from orchestrator.maintenance.health.excuses import crash_looping
 from orchestrator.maintenance.verification.comparison import RunScope, compare
-from orchestrator.maintenance.verification.facts import ClusterHealth, crash_looping
+from orchestrator.maintenance.verification.facts import ClusterHealth
 from orchestrator.maintenance.verification.reading import check_problems, read_health
 from orchestrator.text import names
 

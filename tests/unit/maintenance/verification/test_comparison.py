@@ -7,6 +7,7 @@ import pytest
 
 from orchestrator.kube.model import CRASH_LOOP_S, Node, NodeCondition, OwnerRef, Pod, Taint, Workload
 from orchestrator.maintenance.health import excuses
+from orchestrator.maintenance.health.excuses import crash_looping
 from orchestrator.maintenance.verification.comparison import RunScope, compare
 from orchestrator.maintenance.verification.expectations import (
     DELETED,
@@ -23,7 +24,6 @@ from orchestrator.maintenance.verification.facts import (
     HealthTracker,
     RestartWatch,
     cluster_health,
-    crash_looping,
 )
 
 NODE = Node("n1", "", "", unschedulable=False, ready=True)
