@@ -56,6 +56,12 @@ def offer_updates(simulation):
     simulation.site.machines["node-1"].system.offered = {"curl": "8.1"}
 
 
+def offer_updates_under_a_deployment(simulation):
+    simulation.site.add_deployment("shop", "worker", 2, on=["node-1", "node-2"])
+    for node in ("node-1", "node-2"):
+        simulation.site.machines[node].system.offered = {"curl": "8.1"}
+
+
 def offer_updates_and_machines(simulation):
     offer_updates(simulation)
     simulation.provide_machines()
@@ -141,6 +147,11 @@ OPERATIONS = {
     ),
     "OS updates": Operation(
         "os-upgrade node-1 --yes", lambda site: site.machines["node-1"].system.installed["curl"] == "8.1", offer_updates
+    ),
+    "OS updates without a drain": Operation(
+        "os-upgrade node-1 node-2 --reboot never --yes",
+        lambda site: site.machines["node-2"].system.installed["curl"] == "8.1",
+        offer_updates_under_a_deployment,
     ),
     "OS updates on a new machine": Operation(
         "os-upgrade node-1 --strategy replace --create-machine create-machine --destroy-machine destroy-machine --yes",

@@ -93,7 +93,7 @@ def operator_scales_down(site, chance, _nodes):
 
 def old_crash_loop(site, _chance, nodes):
     """Without a readiness probe, its pods are Ready for a moment after each start."""
-    controller = site.add_deployment("tenant", "broken", 1, on=nodes)
+    controller = site.add_controller("StatefulSet", "tenant", "broken", 1, on=nodes)
 
     def flap(is_ready):
         for pod in site.controlled(controller):
