@@ -64,6 +64,7 @@ class Scope:
     custom_checks: tuple[HealthCheck, ...] = ()  # the user's checks, and the built-in ones for storage
     disrupted: bool = False  # the node was just out of service
     mirrors_may_lag: bool = False  # static pods have to be current, but not their mirror pods
+    rollback: bool = False  # etcd members may keep a newer version than their peers
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,7 +183,7 @@ def _node_problems(leases: LeaseTracker, reader: ClusterReader, scope: Scope) ->
 
 
 def _etcd_problems(reader: ClusterReader, scope: Scope) -> list[str]:
-    return etcd_problems(reader, scope.node, scope.control_planes, scope.version)
+    return etcd_problems(reader, scope.node, scope.control_planes, None if scope.rollback else scope.version)
 
 
 def _component_problems(reader: ClusterReader, scope: Scope) -> list[str]:

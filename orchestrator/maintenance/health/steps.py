@@ -273,6 +273,7 @@ def _scope(step: Step[HealthGate.Params]) -> Scope:
         custom_checks=params.custom_checks,
         disrupted=params.disrupted,
         mirrors_may_lag=params.mirrors_may_lag,
+        rollback=params.rollback,
     )
 
 
