@@ -187,11 +187,14 @@ class UncordonAfterMaintenance(_UncordonStep):
     class Params(StepParams, frozen=True):
         """The id of the step that cordoned the node, and the owner."""
 
-        cordon_step_id: str = msgspec.field(name="cordon")
+        cordon_step_id: str = msgspec.field(name="cordon")  # "" if the step only removes an inherited cordon
         owner: str
+        inherited_from: str = ""  # a stopped run whose cordon is removed, too
 
     def decide(self, facts: CordonFacts, step: Step[Params], history: History) -> Decision:
         """Leave a cordon that is older than the run, or that somebody took over since."""
+        if facts.unschedulable and facts.run and facts.run == step.params.inherited_from:
+            return Needed(f"cordoned by run {facts.run}")
         cordon_step_id = step.params.cordon_step_id
         if cordon_step_id not in history:
             return _decide_without_own_cordon(facts, cordon_step_id)
@@ -208,6 +211,8 @@ def _decide_without_own_cordon(facts: CordonFacts, cordon_step_id: str) -> Decis
     """Decide about the uncordon of a run that has not cordoned the node, as in a preview."""
     if facts.unschedulable:
         return Done(_STAYS_CORDONED)
+    if not cordon_step_id:
+        return Done("not cordoned")
     # With `unblocked_by`, a preview shows this step as pending: the cordon is still to come.
     return Blocked("not cordoned yet", "resume the run", unblocked_by=cordon_step_id, preview_reason=_SCHEDULABLE)
 
