@@ -115,10 +115,12 @@ class SaveOriginals(Converge):
         return Done(f"in {step.params.directory}") if facts.saved else Needed(f"to {step.params.directory}")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        host = host_facts(writer, step.node)
         state = ComparedState()
         if step.params.announced is not None:
-            state = read_state(writer, step.node, str(host_facts(writer, step.node).kubeadm), step.params.announced)
-            state = msgspec.structs.replace(state, announced=step.params.announced)
+            state = read_state(writer, step.node, str(host.kubeadm), step.params.announced)
+        versions = {"kubelet": str(host.running_kubelet_version or host.kubelet), "kubeadm": str(host.kubeadm)}
+        state = msgspec.structs.replace(state, announced=step.params.announced or (), versions=versions)
         files = {_STATE_FILE: msgspec.json.encode(state).decode()}
         if items := [document for target, document in state.documents.items() if is_object(target) and document]:
             files["objects.json"] = json.dumps({"apiVersion": "v1", "kind": "List", "items": items}, indent=2)

@@ -42,6 +42,7 @@ class ComparedState(msgspec.Struct, frozen=True):
     documents: dict[str, dict[str, Any]] = {}  # by target; empty for an object that does not exist
     defaults: dict[str, dict[str, Any]] = {}  # what the node's kubeadm writes without extra arguments and patches
     announced: tuple[Setting, ...] = ()  # before an upgrade: what its plan lets change
+    versions: dict[str, str] = {}  # before an upgrade: those of `kubelet` and `kubeadm`, for a rollback
 
 
 def find_unplanned(before: ComparedState, after: ComparedState, announced: Sequence[Setting]) -> dict[str, list[Edit]]:
