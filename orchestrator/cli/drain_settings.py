@@ -27,6 +27,11 @@ _STORED_IMPACTS = {"blocked": "never", "data-loss": "lost", "never": "never", "l
 _NAMESPACE_AND_NAME = re.compile(r"[^/\s]+/[^/\s]+")
 
 
+def risk_subject(stored: str) -> str:
+    """Return the SUBJECT that `parse_risk` turns into this stored value."""
+    return next((subject for subject, impact in _STORED_IMPACTS.items() if impact == stored), stored)
+
+
 def parse_risk(subject: str, *, error_prefix: str) -> tuple[str, ...]:
     """Return what runs store for `--accept ApplicationsAtRisk=SUBJECT`, which drains despite a bad forecast.
 

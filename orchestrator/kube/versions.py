@@ -280,7 +280,7 @@ def downgrade_error(current: Version, to: Version) -> Refused:
     return Refused(
         f"cannot downgrade from {current} to {to}: kubeadm does not support downgrades",
         remedy=f"choose {current} or newer ({KUBEADM_UPGRADE})\n"
-        f"to roll back the last upgrade of a control plane node: {suggest.orchestrator('upgrade rollback')}",
+        f"to roll back the last upgrade: {suggest.orchestrator('upgrade rollback')}",
     )
 
 

@@ -195,10 +195,10 @@ def next_commands(run_id: str) -> list[tuple[str, str]]:
     return [(label, str(command)) for label, command in commands]
 
 
-def has_cordoned_nodes(run_id: str, *, apart_from: Collection[str] = ()) -> bool:
+def has_cordoned_nodes(run_id: str) -> bool:
     """Return whether a run has left a node cordoned, according to its journal."""
     contents = journal.read(runs.directory(run_id))
-    return any(cordoned for node, cordoned in _still_cordoned_by_node(contents).items() if node not in apart_from)
+    return any(_still_cordoned_by_node(contents).values())
 
 
 def aligned(commands: Iterable[tuple[str, str]]) -> list[str]:

@@ -36,7 +36,8 @@ class StepShape(Shape):
     #: Before a node of a kubeadm cluster is drained: `kubelet.check`.
     #: With kube-proxy on loopback also: `kubeadm.proxy_server`.
     #: With patches for kubeadm also: `kubeadm.patches`, `kubeadm.edits`. Around kubeadm: `kubeadm.save`,
-    #: `kubeadm.override_units`, `kubeadm.put_back`, `kubeadm.compare`; in a rollback, `kubelet.restore_settings`.
+    #: `kubeadm.override_units`, `kubeadm.put_back`, `kubeadm.compare`; in a rollback, `kubelet.restore_settings`,
+    #: `kubelet.restore_files`, `pods.delete_failing`, `kubeadm.rollback_proxy`.
     #: Trials also: `kubeadm.emulate`, `trial.options`. Undoing a rollback: `kubeadm.reinstate`.
     #: Updates and reboots of hosts also: `system.fetch`, `system.install`, `system.update`, `system.check`,
     #: `system.reboot`, `cluster.soak`. Playbooks: `playbook.command`, `playbook.shell`, `playbook.release`. Restored

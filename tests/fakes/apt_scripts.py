@@ -1,5 +1,6 @@
 """The scripts and queries of hosts with apt, as the steps put them together."""
 
+from orchestrator.commands.upgrade.rollback.steps import DOWNGRADE_AND_RESTART
 from orchestrator.commands.upgrade.steps import INSTALL_RESTART_AND_CLOSE
 from orchestrator.maintenance.packages import sources
 from orchestrator.maintenance.packages.sources import APT
@@ -11,7 +12,7 @@ INSTALL_AND_RESTART, INSTALL_KUBELET = (
     APT.install_script(sources.INSTALL_AND_RESTART),
     APT.install_script(INSTALL_RESTART_AND_CLOSE),
 )
-DOWNGRADE = APT.install_script(sources.INSTALL_AND_RESTART, allow_downgrades=True)
+DOWNGRADE = APT.install_script(DOWNGRADE_AND_RESTART, allow_downgrades=True)
 #: A fake apt-get for which the packages are not downloaded yet.
 NOT_FETCHED = """case "$*" in *" --print-uris "*) echo "'http://a/kubelet.deb' kubelet.deb 9"; exit ;; esac
 """

@@ -77,6 +77,12 @@ def _restore(machine, plan, path):
     return name
 
 
+def keep_backups(*machines):
+    """Give control plane nodes the backups that kubeadm makes when it upgrades them and their etcd."""
+    for machine in machines:
+        machine.kept.append((f"2026-11-23-10-00-{len(machine.kept):02}", dict(machine.manifests), True))
+
+
 def keep_copies_of_manifests(machine):
     """Allow a rollback to the present version, as kubeadm's backups do if an upgrade leaves etcd as it is."""
     copies = {name: version for name, version in machine.manifests.items() if name != "etcd"}

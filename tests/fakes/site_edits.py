@@ -7,6 +7,7 @@ import tarfile
 
 import yaml
 
+from orchestrator.commands.upgrade.rollback import kubelet_steps
 from orchestrator.maintenance.edits import comparison_steps, objects, patches, put_back_steps, queries
 from orchestrator.maintenance.edits.steps import SAVE_PATCHES
 from tests.fakes.services import section
@@ -77,6 +78,7 @@ class EditsOnHost(HostPart):
         self.etcd_variables, self.directories = {}, set()
         self.edited_units, self.kubelet_flags = [], []
         self.reads_objects = True
+        self._copies = {}  # directory -> the kubelet's configuration in it
 
     def answers(self):
         return {
@@ -84,6 +86,7 @@ class EditsOnHost(HostPart):
             queries.READ_OBJECTS: self._read_objects,
             queries.READ_HOST_SETTINGS: self._read_host_settings,
             queries.RENDER: self._render,
+            kubelet_steps.COMPARE_FILES: self._compare_files,
             queries.DRY_RUN: lambda *_, stdin: section("object", text=stdin.read_text()),
         }
 
@@ -93,10 +96,23 @@ class EditsOnHost(HostPart):
             comparison_steps.SAVE_ORIGINALS: self.save_originals,
             put_back_steps.OVERRIDE_UNITS: self.override_units,
             put_back_steps.WRITE_OBJECTS: self.write_objects,
+            kubelet_steps.RESTORE_FILES: self.restore_files,
         }
 
     def save_originals(self, directory, pki, stdin):
         self.machine.files |= {f"{directory}/{name}": text.encode() for name, text in _unpack(stdin).items()}
+        self._copies[f"{directory}/files"] = self._kubelet_config()
+
+    def _kubelet_config(self):
+        return self.machine.settings, dict(self.kubelet)
+
+    def _compare_files(self, copies, *_files):
+        current = self._kubelet_config()
+        return "" if self._copies.get(copies, current) == current else queries.KUBELET_CONFIG
+
+    def restore_files(self, copies, replaced, files, stdin):
+        self._copies.setdefault(replaced, self._kubelet_config())
+        self.machine.settings, self.kubelet = self._copies[copies]
 
     def override_units(self, files, stdin):
         self.edited_units = [file for file in self.edited_units if file not in files]

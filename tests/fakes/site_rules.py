@@ -45,10 +45,12 @@ class Rules:
         self._demand(len(out) <= self.max_unavailable, f"out of service at once: {out}")
 
     def installs(self, machine, names):
-        """kubelet and kubectl are changed only on a drained node."""
+        """kubelet and kubectl are changed only on a drained node, unless its kubelet is down."""
         if not {"kubelet", "kubectl"} & set(names):
             return
         self._demand(self._site.nodes[machine.name].unschedulable, f"{machine.name} takes pods, and its kubelet goes")
+        if machine.units.fatal_error or not self._site.nodes[machine.name].ready:
+            return
         self._demand(not self._site.evictable(machine.name), f"{machine.name} is not drained, and its kubelet goes")
 
     def disturbs(self, machine):

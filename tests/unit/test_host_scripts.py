@@ -8,6 +8,7 @@ from pathlib import Path
 import orchestrator
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.commands.upgrade.kubelet_check_steps import kubelet_check
+from orchestrator.commands.upgrade.rollback.steps import DOWNGRADE_AND_RESTART
 from orchestrator.commands.upgrade.steps import INSTALL_RESTART_AND_CLOSE
 from orchestrator.maintenance.packages.sources import INSTALL_AND_RESTART, SOURCES
 from orchestrator.shell import command_line, script
@@ -94,7 +95,7 @@ def package_scripts():
     for source in SOURCES.values():
         yield f"{source.name} preflight", source.preflight.script
         yield f"{source.name} kubelet check", kubelet_check(source).script
-        for entry in ("install.sh", INSTALL_AND_RESTART, INSTALL_RESTART_AND_CLOSE):
+        for entry in ("install.sh", INSTALL_AND_RESTART, INSTALL_RESTART_AND_CLOSE, DOWNGRADE_AND_RESTART):
             yield f"{source.name} {Path(entry).name}", source.install_script(entry, allow_downgrades=True)
 
 
@@ -107,6 +108,7 @@ LIBRARIES = {
 NEED_A_SOURCE = {
     *(PACKAGES / name for name in ("install.sh", INSTALL_AND_RESTART, "preflight.sh", "allow_downgrades.sh")),
     Path(INSTALL_RESTART_AND_CLOSE),
+    Path(DOWNGRADE_AND_RESTART),
     ROOT / "commands/upgrade/check_kubelet.sh",
 }
 SCRIPTS = dict(package_scripts()) | {

@@ -13,9 +13,7 @@ FEATURE = Feature(
         Command("upgrade plan", "Run the preflight checks and show the plan", "commands.upgrade.cli:plan"),
         Command("upgrade apply", "Upgrade the control plane, then the workers", "commands.upgrade.cli:apply"),
         Command("upgrade finish", "End a trial and complete the upgrade", "commands.upgrade.cli:finish"),
-        Command(
-            "upgrade rollback", "Roll back a trial or a control plane node", "commands.upgrade.rollback.cli:rollback"
-        ),
+        Command("upgrade rollback", "Roll back the last upgrade, or a node", "commands.upgrade.rollback.cli:rollback"),
     ),
     permissions={
         "upgrade": (
@@ -37,7 +35,7 @@ FEATURE = Feature(
             cleanup="maintenance.node_membership.replace.plan:cleanup",
             takes_nodes_out_of_service=True,
             records_all_hosts=True,  # so that later commands can look up the hosts
-            error_hint="commands.upgrade.rollback.plan:rollback_hint",
+            error_hint="commands.upgrade.rollback_hints:rollback_hint",
             result="commands.upgrade.cli:after_resume",
         ),
         "rollback": RunKind(

@@ -7,9 +7,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
-from orchestrator.commands.upgrade.downtime import is_already_upgraded
+from orchestrator.commands.upgrade.downtime import MAX_NAMES, is_already_upgraded
 from orchestrator.maintenance.api_address.steps import HandOverAddress
+from orchestrator.maintenance.packages.steps import PackagesParams
 from orchestrator.maintenance.rolling.durations import restarts_api
+from orchestrator.text import names
 
 if TYPE_CHECKING:
     from orchestrator.engine.plan import Lane, Plan
@@ -30,7 +32,14 @@ _ACTIVITIES = {
     "replace.destroy": "destroy machine",
 }
 #: Actions that concern the whole cluster, whichever node runs them.
-_CLUSTER_ACTIVITIES = {"etcd.snapshot": "Back up etcd", "run.pause": "Pause until you resume the run"}
+_CLUSTER_ACTIVITIES = {
+    "etcd.snapshot": "Back up etcd",
+    "run.pause": "Pause until you resume the run",
+    "kubeadm.rollback_proxy": "Roll back kube-proxy",
+}
+_DOWNGRADE = "packages.downgrade"
+#: The actions that give a host its version, in an upgrade or a rollback.
+_SET_VERSION = ("kubeadm.upgrade", "kubelet.upgrade", _DOWNGRADE)
 
 
 @dataclass(slots=True)
@@ -61,6 +70,15 @@ class _RowKey(NamedTuple):
     is_control_plane: bool
 
 
+def describe_rollback(plan: Plan, cluster: str) -> str:
+    """Return the nodes that a rollback reverts and their versions, as in `node-1, cp-1 in prod to v1.36.3`."""
+    downgrades = [step.with_typed_params(PackagesParams) for step in plan.steps() if step.action == _DOWNGRADE]
+    # Other nodes may only be uncordoned or cleaned up. Services have no packages.
+    nodes = list(dict.fromkeys(step.node for step in downgrades)) or plan.nodes()
+    versions = sorted({step.params.version for step in downgrades}) or [plan.title.rpartition(" ")[2]]
+    return f"{names(nodes, MAX_NAMES)} in {cluster} to {' and '.join(versions)}"
+
+
 def outline_rows(plan: Plan) -> list[OutlineRow]:
     """Group nodes with the same activities, version and role. A cluster-wide activity ends all groups."""
     rows: list[OutlineRow] = []
@@ -89,7 +107,7 @@ def _cluster_rows(lane: Lane) -> list[OutlineRow]:
 
 
 def _target_version(lane: Lane) -> str:
-    return next((s.params.version for s in lane.steps if s.action in ("kubeadm.upgrade", "kubelet.upgrade")), "")
+    return next((s.params.version for s in lane.steps if s.action in _SET_VERSION), "")
 
 
 def _activities(lane: Lane, plan: Plan) -> Iterator[str]:
@@ -97,8 +115,10 @@ def _activities(lane: Lane, plan: Plan) -> Iterator[str]:
         activity = _ACTIVITIES.get(step.action, "")
         if step.action == "kubeadm.upgrade" and restarts_api(step) and not is_already_upgraded(step, plan):
             activity = "upgrade control plane"
-        elif step.action == "packages.downgrade":
+        elif step.action == _DOWNGRADE:
             activity = f"downgrade {step.params.packages[0]}"
+        elif step.action == "node.return" and step.params.inherited_from:
+            activity = "uncordon"
         elif step.action == "service.switch":
             verb = "upgrade" if plan.kind == "upgrade" else "roll back"
             _, _, component = step.id.rpartition(":")

@@ -84,6 +84,14 @@ class PreparedUpgrade:
 
 
 @dataclass(frozen=True, slots=True)
+class Remainder:
+    """A change of an upgrade that its rollback does not revert."""
+
+    text: str  # what stays, and why
+    advice: str = ""  # what the operator can do about it; a line for each choice
+
+
+@dataclass(frozen=True, slots=True)
 class PreparedRollback:
     """The plan of a rollback."""
 
@@ -93,3 +101,4 @@ class PreparedRollback:
     api_address: ApiAddress | None = None  # None unless control plane nodes hold the API's address
     data_dir: str = ""  # etcd's data directory, if its contents are replaced
     findings: tuple[Finding, ...] = ()  # what its drain does to workloads
+    remainders: tuple[Remainder, ...] = ()

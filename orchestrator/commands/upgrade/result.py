@@ -6,7 +6,9 @@ from itertools import pairwise
 from typing import TYPE_CHECKING
 
 from orchestrator import suggest
-from orchestrator.commands.upgrade.steps import UpgradeKubelet, UpgradeWithKubeadm
+from orchestrator.commands.upgrade.outline_rows import describe_rollback
+from orchestrator.commands.upgrade.rollback_hints import rollback_command
+from orchestrator.commands.upgrade.steps import UpgradeWithKubeadm
 from orchestrator.engine import journal, runs
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot, describe_snapshot
@@ -14,7 +16,7 @@ from orchestrator.maintenance.edits import comparison_steps, patches
 from orchestrator.maintenance.edits.steps import VerifyEdits
 from orchestrator.maintenance.verification.notes import DELETED, noted_nodes
 from orchestrator.output.text import count
-from orchestrator.text import elapsed, names
+from orchestrator.text import elapsed
 
 if TYPE_CHECKING:
     from orchestrator.cluster.protocols import ClusterReader
@@ -23,6 +25,8 @@ if TYPE_CHECKING:
 
 #: The key in a run's metadata for the version of the oldest API server before the upgrade. Older runs lack it.
 FROM_VERSION = "from_version"
+#: The key in a rollback's metadata for the lines about what it does not revert.
+NOT_ROLLED_BACK = "not_rolled_back"
 #: The prefix of a rollback's note about an upgrade that it has closed, and whose cordons remain. Its run ID follows.
 NEEDS_UNDO = "needs-undo/"
 #: Actions that give a node its new Kubernetes version.
@@ -52,7 +56,7 @@ def last_lines(run_id: str, cluster: str, reader: ClusterReader) -> str:
     for label, text in rows:
         prefix = f"{label}:" if label else ""
         lines.append(f"{prefix:<{width}} {text}")
-    return "\n".join(lines)
+    return "\n".join([*lines, *run.meta.get(NOT_ROLLED_BACK, ())])
 
 
 def _achievement(run: Contents, cluster: str) -> str:
@@ -60,7 +64,7 @@ def _achievement(run: Contents, cluster: str) -> str:
     to = _target_version(run.plan)
     before = run.meta.get(FROM_VERSION)
     if plan.kind == "rollback":
-        return f"Rolled back {names(plan.nodes(), max_names=3)} in {cluster} to {to}"
+        return f"Rolled back {describe_rollback(plan, cluster)}"
     if not to:
         return f"Updated {count(len(plan.nodes()), 'host')} of {cluster}"
     if _starts_trial(plan):
@@ -85,31 +89,11 @@ def _next_steps(run: Contents) -> list[tuple[str, str]]:
             ("To finish", str(suggest.orchestrator("upgrade finish"))),
             ("To roll back", str(suggest.orchestrator("upgrade rollback"))),
         ]
-    upgraded_control_planes = [
-        step.node for step in plan.steps_of(UpgradeWithKubeadm.Params) if step.node in step.params.control_planes
-    ]
-    if upgraded_control_planes and not _workers_block_rollback(run):
-        node = upgraded_control_planes[0] if len(set(upgraded_control_planes)) == 1 else "NODE"
-        return [("To roll back", str(suggest.orchestrator("upgrade rollback", node)))]
-    guide = suggest.orchestrator("help rollback")
-    if upgraded_control_planes:
-        return [("Rollback", f"downgrade the workers manually first: {guide}")]
+    if any(plan.steps_of(UpgradeWithKubeadm.Params)):
+        return [("To roll back", str(rollback_command(plan)))]
     if any(step.action in _UPGRADING for step in plan.steps()):
-        return [("Rollback", f"see the guide: {guide}")]
+        return [("Rollback", f"see the guide: {suggest.orchestrator('help rollback')}")]
     return []
-
-
-def _workers_block_rollback(run: Contents) -> bool:
-    """Return whether workers got a new minor version. A kubelet must not be newer than its API server."""
-    plan = run.plan
-    before = parse(run.meta.get(FROM_VERSION, ""))
-    to = parse(_target_version(plan))
-    same_minor = before is not None and to is not None and before.major_minor == to.major_minor
-    # When a trial ends, `before` is already the new version, but the workers still had the old one.
-    minor_is_new_to_workers = not same_minor or _ends_trial(plan)
-    upgraded_workers = any(step.node not in step.params.control_planes for step in plan.steps_of(UpgradeKubelet.Params))
-    replaced_workers = any(step.action == "machine.join" for step in plan.steps())
-    return (upgraded_workers or replaced_workers) and minor_is_new_to_workers
 
 
 def _upgrades_only_addons(run: Contents) -> bool:

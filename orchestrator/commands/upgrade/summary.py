@@ -20,7 +20,7 @@ from orchestrator.commands.upgrade.downtime import (
     upgrade_api_downtime,
 )
 from orchestrator.commands.upgrade.options import TrialPhase
-from orchestrator.commands.upgrade.outline_rows import OutlineRow, outline_rows
+from orchestrator.commands.upgrade.outline_rows import OutlineRow, describe_rollback, outline_rows
 from orchestrator.commands.upgrade.preflight.all_checks import MAY_HIDE_NEWER_VERSION
 from orchestrator.commands.upgrade.preflight.edits import KEEP_EDITS
 from orchestrator.commands.upgrade.services import output as services
@@ -101,7 +101,7 @@ def _without_workload_list(finding: Finding) -> Finding:
 def rollback_confirmation(rollback: PreparedRollback, cluster: str, accepted: Collection[str]) -> str:
     """Return what the user confirms before a rollback."""
     plan = rollback.plan
-    title = f"Roll back {names(plan.nodes(), MAX_NAMES)} in {cluster} to {rollback.to}"
+    title = f"Roll back {describe_rollback(plan, cluster)}"
     no_measured_durations: Durations = {}
     lines = [
         *wrap_to_terminal(f"{title} ({estimated_duration(plan, no_measured_durations)})", _HANGING_INDENT),
@@ -114,7 +114,17 @@ def rollback_confirmation(rollback: PreparedRollback, cluster: str, accepted: Co
         lines += _labelled("etcd's data", f"{rollback.data_dir} on {names(plan.nodes())} is moved aside and replaced")
     if accepted:
         lines += _labelled("Accepted", ", ".join(map(shown_name, accepted)))
-    return "\n".join(lines)
+    return "\n".join([*lines, *remainder_lines(rollback)])
+
+
+def remainder_lines(rollback: PreparedRollback) -> list[str]:
+    """List what a rollback does not revert. The advice is not wrapped, because it has commands to paste."""
+    lines = []
+    for remainder in rollback.remainders:
+        first, *details = remainder.text.splitlines()
+        lines += [f"  {line}" for line in wrap_to_terminal(f"- {first}", _HANGING_INDENT)]
+        lines += [f"    {line}" for line in (*details, *remainder.advice.splitlines())]
+    return ["Not rolled back:", *lines] if lines else []
 
 
 def trial_status(upgrade: PreparedUpgrade, now: float) -> list[str]:

@@ -135,11 +135,9 @@ def recovery_commands(step: Step[Any], run: str, *, control_plane: bool) -> str:
 
 def _failed_upgrade_hints(step: Step[Any], run: str, *, control_plane: bool) -> list[str]:
     hints = [_retry_hint(run)]
-    if control_plane:
-        is_only_control_plane = len(step.params.control_planes) == 1
-        note = " (works even while the API server is down)" if is_only_control_plane else ""
-        rollback = suggest.orchestrator("upgrade rollback", step.node)
-        hints.append(f"to roll this node back to its previous version{note}: {rollback}")
+    # The run adds the command that rolls back the whole upgrade, but that needs the API.
+    if control_plane and len(step.params.control_planes) == 1:
+        hints.append(f"if the API server is down, roll back: {suggest.orchestrator('upgrade rollback', step.node)}")
     return hints
 
 

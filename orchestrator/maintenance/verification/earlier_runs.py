@@ -17,6 +17,7 @@ from orchestrator.engine.plan import Plan, StepParams
 from orchestrator.errors import Refused
 from orchestrator.maintenance.custom_checks.model import CheckResult, HealthCheck
 from orchestrator.maintenance.custom_checks.preflight import BROKEN_SINCE_EARLIER_RUN
+from orchestrator.maintenance.drain_rules.cordon_steps import UncordonAfterMaintenance
 from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.stored_runs import validity
@@ -30,6 +31,7 @@ from orchestrator.maintenance.verification.steps import ProbeNode, VerifyCluster
 _CHECK_ACTIONS = frozenset(
     step.name for step in (HealthGate, ProbeNode, ProbeAddons, AwaitMovedPods, RestartSpareReplica, VerifyCluster, Soak)
 )
+_REVERTING_ACTIONS = frozenset({"packages.downgrade", "service.switch"})
 _BASELINE_VALID_S = 24 * 3600.0
 
 
@@ -70,14 +72,19 @@ def unfinished_upgrade(rollback: Plan, app: Connection) -> Contents | None:
     if upgrade is None:
         return None
     stopped_in_verification = bool(_unfinished_actions(upgrade) & {VerifyCluster.name, ProbeAddons.name, Soak.name})
-    if not stopped_in_verification:
+    if not stopped_in_verification and not takes_over_cordons(rollback):
         return None  # a node may still be drained. The rollback keeps its cordon, so some pods may have no node
     baseline = inherited_baseline(upgrade)
     if baseline is None:
         return None
     # A node that stays upgraded may also stay broken.
-    reverts_all_changed_nodes = set(baseline.changed_nodes) <= set(rollback.nodes())
-    return upgrade if reverts_all_changed_nodes else None
+    reverted_nodes = {step.node for step in rollback.steps() if step.action in _REVERTING_ACTIONS}
+    return upgrade if reverted_nodes.issuperset(baseline.changed_nodes) else None
+
+
+def takes_over_cordons(rollback: Plan) -> bool:
+    """Return whether the rollback returns the nodes to service that a stopped run has left cordoned."""
+    return any(step.params.inherited_from for step in rollback.steps_of(UncordonAfterMaintenance.Params))
 
 
 def inherited_baseline(run: Contents) -> RunBaseline | None:

@@ -6,11 +6,11 @@ import pytest
 
 from orchestrator.cluster.facts.openpgp import parse_keys
 from orchestrator.cluster.facts.services import COMPONENTS
-from orchestrator.errors import Paused
+from orchestrator.errors import GoalNotReached, Paused
 from tests.fakes import openpgp
 from tests.fakes.crash import Crash, Life
 from tests.fakes.pki import DAY_S, NOW
-from tests.fakes.rollbacks import keep_copies_of_manifests
+from tests.fakes.rollbacks import keep_backups, keep_copies_of_manifests
 from tests.fakes.site_edits import edit_by_hand, has_edits
 from tests.fakes.site_probes import KubeProxy, add_dns
 from tests.fakes.site_units import ELF
@@ -57,6 +57,31 @@ def overwrite_a_kubelet_setting(simulation):
 
 def has_its_kubelet_setting_back(site):
     return versions(site) == {(OLD, OLD)} and site.machines["cp-1"].edits.kubelet == {"maxPods": 200}
+
+
+def upgrade_with_backups(simulation):
+    keep_backups(*simulation.site.planes())
+    simulation.run(UPGRADE)
+
+
+def upgrade_and_let_a_guarded_pod_fail(simulation):
+    site = simulation.site
+    upgrade_with_backups(simulation)
+    site.add_controller("StatefulSet", "shop", "db", 1, on=["node-1"])
+    site.add_budget("shop", "db", max_unavailable=1, app="db")
+    site.change_pod("shop/db-0", ready=False, waiting_reason="CrashLoopBackOff")
+    site.pass_time(10)
+
+
+def stop_at_a_broken_worker(simulation):
+    keep_backups(*simulation.site.planes())
+    simulation.site.machines["node-1"].units.fatal_errors[NEW] = "failed to run Kubelet"
+    simulation.run(UPGRADE, code=GoalNotReached.exit_code)
+
+
+def is_rolled_back(site):
+    kubelets = {(machine.running, machine.settings) for machine in site.machines.values() if not machine.plane}
+    return versions(site) == kubelets == {(OLD, OLD)}
 
 
 def add_addons(simulation):
@@ -136,6 +161,16 @@ OPERATIONS = {
     ),
     "rollback of a node": Operation(
         "upgrade rollback cp-1 --yes", has_its_kubelet_setting_back, overwrite_a_kubelet_setting, None, ONE
+    ),
+    "rollback of a stopped upgrade": Operation("upgrade rollback --yes", is_rolled_back, stop_at_a_broken_worker, None),
+    "rollback of a finished upgrade": Operation(
+        "upgrade rollback --yes", is_rolled_back, upgrade_with_backups, None, THREE
+    ),
+    "rollback of a worker with a failing pod": Operation(
+        "upgrade rollback node-1 --yes",
+        lambda site: site.machines["node-1"].running == OLD,
+        upgrade_and_let_a_guarded_pod_fail,
+        None,
     ),
     "undo of a rollback": Operation(
         "undo {run} --yes", lambda site: versions(site) == {(NEW, "1.36")}, start_a_rollback, None, ONE

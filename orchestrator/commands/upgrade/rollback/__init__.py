@@ -1,1 +1,1 @@
-"""`upgrade rollback`: return a control plane node to its previous version."""
+"""`upgrade rollback`: return nodes to their previous version."""

@@ -1,8 +1,8 @@
-"""The checks that precede every rollback of a kubeadm control plane node."""
+"""The checks that precede every rollback of a node with kubeadm."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Sequence
 
 from orchestrator import suggest
 from orchestrator.accepting import accept_flag
@@ -11,16 +11,19 @@ from orchestrator.cluster.facts.host import HostFacts, parse_api, parse_host, pa
 from orchestrator.cluster.facts.kubeadm import KubeadmBackup, parse_backups
 from orchestrator.cluster.facts.sections import Query
 from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.engine.parallel import run_all
 from orchestrator.errors import Refused
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version, parse
+from orchestrator.maintenance.components.crashes import NODE_COMPONENTS, read_failures
+from orchestrator.maintenance.packages.steps import host_facts
 from orchestrator.text import names
 
 #: The value of --accept that skips `check_kubectl`.
 MISSING_KUBECTL = "missing-kubectl"
 
 
-def read_control_plane(reader: ClusterReader, node: str, query: Query) -> tuple[HostFacts, tuple[KubeadmBackup, ...]]:
+def read_host(reader: ClusterReader, node: str, query: Query) -> tuple[HostFacts, tuple[KubeadmBackup, ...]]:
     """Return a host's facts and kubeadm's backups. Raise Refused if commands are still running there."""
     answer = reader.ask(node, queries.KUBEADM_BACKUPS)
     if running := parse_running_commands(answer):
@@ -52,6 +55,19 @@ def warn_about_unhealthy_api_servers(
             say(f"warning: after {node} is rolled back, the run will wait for the API server on {other}: {problem}")
 
 
+def with_broken_api_servers_first(reader: ClusterReader, nodes: Sequence[str]) -> list[str]:
+    """Order control plane nodes for a rollback, so that the healthy API servers keep serving."""
+    problems = run_all(nodes, lambda node: parse_api(reader.ask(node, queries.API, queries.CHECK_ONCE))[0])
+    return sorted(nodes, key=lambda node: not problems[node])
+
+
+def is_kubelet_down(reader: ClusterReader, node: Node) -> bool:
+    """Return whether a node's pods could not terminate. Its Node stays Ready for a while after the kubelet exits."""
+    if not node.ready or host_facts(reader, node.name).running_kubelet_version is None:
+        return True
+    return bool(read_failures(reader, node.name, NODE_COMPONENTS))
+
+
 def check_kubelets(nodes: Iterable[Node], to: Version, what: str) -> None:
     """Raise if kubelets of these nodes would be newer than an API server of that version."""
     newer = []
@@ -62,7 +78,8 @@ def check_kubelets(nodes: Iterable[Node], to: Version, what: str) -> None:
     if newer:
         raise Refused(
             f"cannot roll back {what} to {to}: these kubelets would be newer than the API server: {names(newer, 10)}",
-            remedy=f"continue the upgrade instead: {suggest.orchestrator('upgrade apply')}",
+            remedy=f"to roll them back first: {suggest.orchestrator('upgrade rollback')}\n"
+            f"to continue the upgrade instead: {suggest.orchestrator('upgrade apply')}",
         )
 
 

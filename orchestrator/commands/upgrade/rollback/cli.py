@@ -1,7 +1,4 @@
-"""The arguments and flags of `upgrade rollback`.
-
-It rolls back one node, or a trial: an upgrade in which the new control plane still emulates the old version.
-"""
+"""The arguments and flags of `upgrade rollback`."""
 
 from __future__ import annotations
 
@@ -18,6 +15,7 @@ from orchestrator.cli.drain_flags import DrainFlags, drain_params
 from orchestrator.cli.hook_flags import HookFlags, read_hooks
 from orchestrator.cli.options import Accept, Common, complete_nodes
 from orchestrator.cli.output import say
+from orchestrator.cli.roll_settings import roll_settings
 from orchestrator.cli.upgrade_flags import Detour
 from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.upgrade import result, summary
@@ -29,7 +27,7 @@ from orchestrator.maintenance.drain_rules.params import AT_RISK
 
 @command(
     "orchestrator upgrade rollback",
-    "orchestrator upgrade rollback cp-1 --dry-run",
+    "orchestrator upgrade rollback node-1 --dry-run",
     "orchestrator upgrade rollback cp-1 --old-settings",
     ssh=True,
     makes_changes=True,
@@ -39,7 +37,7 @@ def rollback(
         str,
         typer.Argument(
             metavar="NODE",
-            help="A control plane node, or a host with systemd services. Omit it to roll back a whole trial.",
+            help="A node, or a host with systemd services. Omit it to roll back the whole upgrade or trial.",
             autocompletion=complete_nodes,
             show_default=False,
         ),
@@ -59,15 +57,16 @@ def rollback(
     detour: Detour = True,
     common: Common,
 ) -> None:
-    """Roll back a trial, or one control plane node, to the previous version.
+    """Roll back the last upgrade, or one node, to the previous version.
 
-    Only the version changes. Flags and volumes that you have changed since the upgrade are listed and kept.
+    Without a node, this rolls back the workers and then the control plane, one node at a time, and uncordons the nodes
+    that a stopped upgrade has left cordoned. No data is lost. The plan lists what is not rolled back.
 
-    Rolling back a trial restores the old static pods. No node is drained, and no data is lost.
+    Workers get their old kubelet configuration. Static pods keep the flags and volumes that you have changed since the
+    upgrade. Rolling back a trial drains no node.
 
-    Otherwise, this restores the node's kubelet, static pods and kubeadm. With a single etcd member, the older etcd may
-    need its old data, so later changes are lost; you are asked first. If the only API server is down, run this on the
-    machine that started the upgrade.
+    If you name the node of the only etcd member, the older etcd may need its old data, so later changes are lost; you
+    are asked first. If the only API server is down, name its node, on the machine that started the upgrade.
     """
     accepted = accepted_names(accept, rollbacks.ACCEPTABLE, with_subject=(AT_RISK,))
     choice = SettingsChoice(keep_settings, accepted, node)
@@ -83,11 +82,13 @@ def rollback(
         detour=detour if detour_was_given else None,  # None: as the trial was started
         hooks=read_hooks(hooks),
         choice=choice,
+        settings=roll_settings(),
         say=say,
     )
     overview = f"\n{summary.rollback_confirmation(prepared, app.cluster_label, accepted)}\n"
     if app.settings.dry_run is not DryRun.NONE:
         say(overview)
-    outcome = perform.run_plan(app, prepared.plan, summary=overview)
+    metadata = {result.NOT_ROLLED_BACK: summary.remainder_lines(prepared)}
+    outcome = perform.run_plan(app, prepared.plan, summary=overview, metadata=metadata)
     text = result.last_lines(outcome.run, app.cluster_label, app.reader) if outcome.run else ""
     perform.finish(app, outcome, common.output, "rolled back", result_text=text)

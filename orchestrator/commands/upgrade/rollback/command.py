@@ -1,7 +1,7 @@
-"""Prepare the rollback of a control plane node to the version before its last upgrade.
+"""Prepare a rollback to the version before the last upgrade.
 
-Trials (`upgrade apply --trial`) and systemd services have their own rollbacks, to which `prepare` delegates.
-Otherwise, the node gets the manifests that kubeadm backed up during the upgrade; a `RestorePoint` lists them. If the
+`prepare` delegates trials (`upgrade apply --trial`), systemd services, workers and whole upgrades to their own modules.
+A control plane node gets the manifests that kubeadm backed up during the upgrade; a `RestorePoint` lists them. If the
 older etcd cannot read the current data, kubeadm's copy of the data is restored too, and later changes are lost.
 """
 
@@ -18,28 +18,23 @@ from orchestrator.cluster.facts.emulation import configured_trial
 from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.unfinished.check import refuse_unfinished
+from orchestrator.commands.upgrade.kubelet_check_steps import FLAGS_REFUSED
 from orchestrator.commands.upgrade.prepared import PreparedRollback
+from orchestrator.commands.upgrade.rollback import cluster
 from orchestrator.commands.upgrade.rollback import trial as trials
 from orchestrator.commands.upgrade.rollback.checks import (
     MISSING_KUBECTL,
     check_kubectl,
+    check_kubelets,
+    is_kubelet_down,
+    read_host,
     warn_about_unhealthy_api_servers,
 )
-from orchestrator.commands.upgrade.rollback.decryption import check_decryption
+from orchestrator.commands.upgrade.rollback.control_plane import check_and_describe
 from orchestrator.commands.upgrade.rollback.kubeadm_backups import RollbackTarget
 from orchestrator.commands.upgrade.rollback.plan import RollbackRequest, rollback, with_upgrade_cleanup
-from orchestrator.commands.upgrade.rollback.restore_point import (
-    RestorePoint,
-    choose_restore_point,
-    read_host_and_target,
-)
-from orchestrator.commands.upgrade.rollback.settings import (
-    UNKNOWN_FLAGS,
-    SettingsChoice,
-    check_settings,
-    read_etcd_copy,
-    read_manifests,
-)
+from orchestrator.commands.upgrade.rollback.restore_point import RestorePoint, choose_restore_point, choose_target
+from orchestrator.commands.upgrade.rollback.settings import UNKNOWN_FLAGS, SettingsChoice, read_etcd_copy
 from orchestrator.commands.upgrade.services import rollback as services
 from orchestrator.commands.upgrade.trial import record as trial_record
 from orchestrator.engine import runs
@@ -49,6 +44,7 @@ from orchestrator.kube.versions import Version
 from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.api_address.survey import find_address
 from orchestrator.maintenance.backups.decryption import check as decryption
+from orchestrator.maintenance.custom_checks.settings import RollSettings
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.edits.queries import read_file
 from orchestrator.maintenance.etcd.hosts import refuse_foreign_data
@@ -60,15 +56,15 @@ from orchestrator.maintenance.forecast.findings import forecast_findings
 from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.maintenance.verification.earlier_runs import unfinished_run
-from orchestrator.transport.locate import network_address, provider_of
 
 #: The values of --accept.
-ACCEPTABLE = (decryption.ACCEPT, UNKNOWN_FLAGS, MISSING_KUBECTL)
+ACCEPTABLE = (decryption.ACCEPT, UNKNOWN_FLAGS, MISSING_KUBECTL, FLAGS_REFUSED, cluster.OLD_UPGRADE)
 _COMMAND = "upgrade rollback"
 _DEFAULT_CHOICE = SettingsChoice()
+_DEFAULT_SETTINGS = RollSettings()
 
 
-def prepare(
+def prepare(  # noqa: PLR0913  one for each group of flags
     app: Connection,
     node: str,
     *,
@@ -77,9 +73,10 @@ def prepare(
     detour: bool | None = None,
     hooks: NodeHooks = NO_HOOKS,
     choice: SettingsChoice = _DEFAULT_CHOICE,
+    settings: RollSettings = _DEFAULT_SETTINGS,
     say: Callable[[str], None],
 ) -> PreparedRollback:
-    """Check that a node can be rolled back, and build the plan. Without a `node`, roll back the whole trial.
+    """Check that a node can be rolled back, and build the plan. Without a `node`, roll back the last upgrade.
 
     `detour` only applies to trials: it redirects new connections while an API server restarts.
     """
@@ -87,7 +84,8 @@ def prepare(
 
     def options_with(api_address: ApiAddress | None) -> MaintenanceOptions:
         name = runs.plan_name("rollback", app.clock.wall())
-        return MaintenanceOptions(name, app.owner, flags, drain_timeout_s, hooks=hooks, api_address=api_address)
+        options = MaintenanceOptions(name, app.owner, flags, drain_timeout_s, hooks=hooks, api_address=api_address)
+        return replace(options, accept=tuple(choice.accept), settings=settings)
 
     say("Reading the cluster")
     try:
@@ -107,21 +105,32 @@ def prepare(
     api_address = find_address(reader, control_planes, app.session.server) if len(control_planes) > 1 else None
     options = options_with(api_address)
 
-    node_is_in_trial = node in control_planes and configured_trial(reader.kubeadm_configuration())
-    if not node or node_is_in_trial:
-        prepared = trials.prepare(app, nodes, node, options, detour=detour, choice=choice, say=say)
-    elif service_rollback := services.prepare(app, node, nodes, options, say):
-        prepared = _without_losses(service_rollback)
-    else:
-        prepared = _prepare_node(app, node, nodes, options, choice, say)
-    return _with_cleanup_and_forecast(app, prepared)
+    configuration = reader.kubeadm_configuration()
+    if not node and not configuration:
+        raise BadUsage(
+            "this cluster was not set up with kubeadm, so its hosts are rolled back one at a time, workers first",
+            remedy=suggest.orchestrator(_COMMAND, next((n.name for n in nodes if not n.control_plane), "HOST")),
+        )
+    may_be_trial = not node or (node in control_planes and configured_trial(configuration))
+    if may_be_trial and (trial := trials.prepare(app, nodes, node, options, detour=detour, choice=choice, say=say)):
+        return _with_cleanup_and_forecast(app, trial)
+    if not node:
+        return _with_forecast(app, cluster.prepare_last_upgrade(app, nodes, options, choice, say))
+    if service_rollback := services.prepare(app, node, nodes, options, say):
+        return _with_cleanup_and_forecast(app, _without_losses(service_rollback))
+    if any(each.name == node and not each.control_plane for each in nodes):
+        return _with_forecast(app, cluster.prepare_worker(app, nodes, node, options, say))
+    return _with_cleanup_and_forecast(app, _prepare_node(app, node, nodes, options, choice, say))
 
 
 def _with_cleanup_and_forecast(app: Connection, prepared: PreparedRollback) -> PreparedRollback:
-    plan = prepared.plan
     if upgrade := unfinished_run("upgrade", app):
-        plan = with_upgrade_cleanup(plan, upgrade.plan)
-    return replace(prepared, plan=plan, findings=tuple(forecast_findings(read_and_forecast(app, plan))))
+        prepared = replace(prepared, plan=with_upgrade_cleanup(prepared.plan, upgrade.plan))
+    return _with_forecast(app, prepared)
+
+
+def _with_forecast(app: Connection, prepared: PreparedRollback) -> PreparedRollback:
+    return replace(prepared, findings=tuple(forecast_findings(read_and_forecast(app, prepared.plan))))
 
 
 def _prepare_without_api(
@@ -166,7 +175,9 @@ def _prepare_node(
     if api_down:  # otherwise `prepare` has checked this
         refuse_unfinished(reader, _COMMAND, [node])
 
-    host, target, to = read_host_and_target(reader, node, nodes, api_down=api_down)
+    host, backups = read_host(reader, node, queries.HOST_VERSIONS)
+    target, to = choose_target(host, backups)
+    check_kubelets([n for n in nodes if n.name != node and not n.control_plane], to, node)
     etcd = read_members(reader, control_planes)
     if offline_cluster:
         _check_only_member(node, etcd, offline_cluster)
@@ -175,37 +186,19 @@ def _prepare_node(
     if restore_point.etcd_data_copy:
         _check_members_known(node, etcd, control_planes)
 
-    manifests = read_manifests(reader, node, to, restore_point.manifest_paths)
-    check_decryption(app, manifests, choice, say, etcd_data_copy=restore_point.etcd_data_copy)
-    check_settings(reader, manifests, choice, say)
-    missing_images = manifests.missing_images()
-    if missing_images and api_down:
-        say(f"warning: the kubelet of {node} will have to pull {', '.join(missing_images)}")
+    request = check_and_describe(app, by_name[node], host, restore_point, options, choice, say, api_down=api_down)
 
     others = [n for n in control_planes if n != node]
     warn_about_unhealthy_api_servers(reader, node, others, say)
     is_last_to_roll_back = all(_api_server_version(reader, other) == to for other in others)
 
-    request = RollbackRequest(
-        name=options.name,
-        owner=app.owner,
+    request = replace(
+        request,
         control_planes=control_planes,
-        api_address=options.api_address,
-        drain_params=options.drain_params,
-        drain_timeout_s=options.drain_timeout_s,
-        etcd_data_copy=restore_point.etcd_data_copy,
         takes_snapshot=bool(etcd.statuses),  # only if a member responds
-        etcd_version=restore_point.etcd_version,
         updates_kubeadm_config=is_last_to_roll_back,
-        uses_packages=host.install_method != "files",
-        api_down=api_down,
         ends_trial=api_down and bool(read_file(reader, node, trial_record.PATH)),
-        hooks=options.hooks,
-        node_address=network_address(by_name[node]),
-        provider=provider_of(by_name[node]),
-        keep_settings=choice.keeps,
-        overwritten=manifests.originals.overwritten(),
-        pulls_images=bool(missing_images) and not api_down,  # kubeadm can only pull them while the API is up
+        kubelet_down=not api_down and is_kubelet_down(reader, by_name[node]),
     )
     if request.updates_kubeadm_config and not api_down:
         check_kubectl(reader, node, to, choice.accept)

@@ -11,6 +11,7 @@ from orchestrator.engine.journal import Contents, Journal
 from orchestrator.engine.plan import StepFacts
 from orchestrator.errors import Locked
 from orchestrator.maintenance.undo import has_cordoned_nodes
+from orchestrator.maintenance.verification.earlier_runs import takes_over_cordons
 
 
 def close_rolled_back(rollback: Journal, server: str, wall: Callable[[], float]) -> None:
@@ -22,7 +23,7 @@ def close_rolled_back(rollback: Journal, server: str, wall: Callable[[], float])
             continue
         # If another process is undoing the upgrade, that one closes it.
         with suppress(Locked), runs.open_journal(upgrade.run, wall) as upgrade_journal:
-            if has_cordoned_nodes(upgrade.run):
+            if has_cordoned_nodes(upgrade.run) and not takes_over_cordons(rollback.plan):
                 rollback.note(NEEDS_UNDO + upgrade.run, StepFacts())
             upgrade_journal.mark("released")
 

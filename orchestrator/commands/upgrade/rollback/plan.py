@@ -2,31 +2,34 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
-from orchestrator import suggest
 from orchestrator.commands.upgrade.kubeadm.plan import KUBELET_PACKAGES
 from orchestrator.commands.upgrade.rollback.kubeadm_backups import RollbackTarget
 from orchestrator.commands.upgrade.rollback.original_steps import Overwritten
 from orchestrator.commands.upgrade.rollback.steps import DowngradePackages, RestoreKubeadmSettings, RollBackStaticPods
-from orchestrator.commands.upgrade.services.steps import SwitchService
-from orchestrator.commands.upgrade.steps import UpgradeWithKubeadm, is_only_control_plane
 from orchestrator.commands.upgrade.timeouts import FETCH_S, FILE_S, KUBEADM_S, PACKAGE_S, SNAPSHOT_S
 from orchestrator.commands.upgrade.trial.steps import store_options
-from orchestrator.engine.plan import History, Plan, PlanBuilder, Step
-from orchestrator.errors import ApiUnreachable, GoalNotReached, LeaseLost
+from orchestrator.engine.plan import Plan, PlanBuilder, Step
 from orchestrator.kube.versions import Version, minor
 from orchestrator.maintenance.api_address import plan as handover
 from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
+from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, UncordonAfterMaintenance
 from orchestrator.maintenance.drain_rules.params import DrainParams
 from orchestrator.maintenance.health.steps import HealthGate
 from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
 from orchestrator.maintenance.packages.steps import PrefetchPackages, SetPackageRepository
-from orchestrator.maintenance.rolling.plan import API_STABLE_S, GATE_S, MaintenanceOptions, MaintenanceSteps
+from orchestrator.maintenance.rolling.plan import (
+    API_STABLE_S,
+    GATE_S,
+    QUICK_STEP_S,
+    MaintenanceOptions,
+    MaintenanceSteps,
+)
 from orchestrator.maintenance.rolling.steps import TidyHost
 
 KIND = "rollback"
@@ -51,29 +54,11 @@ class RollbackRequest:
     pulls_images: bool = False  # the kubelet has deleted images of the older version
     uses_packages: bool = True  # the binaries come from packages
     api_down: bool = False  # the only API server is down: no drain is possible, and the lock is on the node's disk
+    kubelet_down: bool = False  # no drain is possible
     ends_trial: bool = False  # only while the API is down: otherwise, a trial has its own rollback plan
     hooks: NodeHooks = NO_HOOKS
     api_address: ApiAddress | None = None
     overwritten: Overwritten = field(default_factory=Overwritten)
-
-
-def rollback_hint(plan: Plan, history: History, err: Exception) -> str:
-    """Suggest a rollback after a failed upgrade in these two cases; otherwise return "".
-
-    - The run changed the only control plane node, and the API is down.
-    - A step did not reach its goal, and the run has not touched a worker yet.
-    """
-    steps: list[Step[Any]] = [*plan.steps_of(UpgradeWithKubeadm.Params), *plan.steps_of(SwitchService.Params)]
-    started = [step for step in steps if step.id in history]
-    only_control_plane = next((step.node for step in started if is_only_control_plane(step)), "")
-    api_down = isinstance(err, ApiUnreachable) or (isinstance(err, LeaseLost) and err.api_was_down)
-    if only_control_plane and api_down:
-        command = suggest.orchestrator("upgrade rollback", only_control_plane)
-        return f"if the API server stays down, roll back: {command}"
-    touched_nodes = {step.node for step in started}
-    if isinstance(err, GoalNotReached) and touched_nodes and touched_nodes.issubset(plan.control_planes):
-        return f"this run has upgraded no worker. For a rollback, see: {suggest.orchestrator('help rollback')}"
-    return ""
 
 
 def rollback(node: str, to: Version, manifest_backups: RollbackTarget | None, request: RollbackRequest) -> Plan:
@@ -82,25 +67,19 @@ def rollback(node: str, to: Version, manifest_backups: RollbackTarget | None, re
     `manifest_backups` is None if the upgrade only changed packages. The static pods then stay as they are.
     """
     build = PlanBuilder(plan=request.name, without_api=request.api_down)
-    step = partial(build.step, node)
-    version = str(to)
 
-    lane: list[Step[Any]] = []
-    if request.takes_snapshot:
-        # Backup records have a fixed list of reasons, in which "pre-upgrade" covers rollbacks, too.
-        lane.append(step(TakeSnapshot.Params(file=f"{request.name}.db", reason="pre-upgrade"), SNAPSHOT_S))
-    if request.pulls_images:
-        lane.append(step(PrefetchPackages.Params(version=version, packages=("kubeadm",), images=True), FETCH_S))
+    def work() -> list[Step[Any]]:
+        return list(downgrade_steps(build, node, to, manifest_backups, request))
+
+    lane = list(preparation_steps(build, node, to, request))
     if request.api_down:  # no drain is possible; a kubelet that restarts leaves the pods running
-        lane += _downgrade_steps(build, node, to, manifest_backups, request)
+        lane += work()
     else:
         options = MaintenanceOptions(request.name, request.owner, request.drain_params, request.drain_timeout_s)
-        maintenance = MaintenanceSteps(build, request.control_planes, options, reason=f"back to {version}")
-        lane += maintenance.out_of_service(
-            node, lambda _drain: _downgrade_steps(build, node, to, manifest_backups, request)
-        )
+        maintenance = MaintenanceSteps(build, request.control_planes, options, reason=f"back to {to}")
+        lane += out_of_service(maintenance, node, work, drains=not request.kubelet_down)
     with_hooks = request.hooks.around(build, node, lane)
-    tidy = step(TidyHost.Params(), FILE_S)
+    tidy = build.step(node, TidyHost.Params(), FILE_S)
     build.wave([*with_hooks, tidy])
     return build.plan(KIND, f"roll back {node} to {to}")
 
@@ -109,14 +88,40 @@ def with_upgrade_cleanup(plan: Plan, upgrade: Plan) -> Plan:
     """Also remove the files that an unfinished upgrade has left on the hosts that are rolled back."""
     build = PlanBuilder()
     build.waves.extend(plan.waves)
-    name_by_host = {step.node: step.params.plan for step in upgrade.steps_of(TidyHost.Params)}
-    hosts = [host for host in plan.nodes() if host in name_by_host]
-    if hosts:
-        build.wave(*([build.step(host, TidyHost.Params(plan=name_by_host[host]), FILE_S)] for host in hosts))
+    add_upgrade_cleanup(build, upgrade, plan.nodes())
     return replace(plan, waves=tuple(build.waves))
 
 
-def _downgrade_steps(
+def add_upgrade_cleanup(build: PlanBuilder, upgrade: Plan, hosts: Iterable[str]) -> None:
+    """Add a wave that removes an unfinished upgrade's files from these hosts."""
+    name_by_host = {step.node: step.params.plan for step in upgrade.steps_of(TidyHost.Params)}
+    if with_files := [host for host in hosts if host in name_by_host]:
+        build.wave(*([build.step(host, TidyHost.Params(plan=name_by_host[host]), FILE_S)] for host in with_files))
+
+
+def out_of_service(
+    maintenance: MaintenanceSteps, node: str, work: Callable[[], list[Step[Any]]], *, drains: bool
+) -> list[Step[Any]]:
+    """Return the cordon, the drain, the work and the uncordon. A node without a kubelet cannot be drained."""
+    if drains:
+        return maintenance.out_of_service(node, lambda _drain: work())
+    build, owner = maintenance.build, maintenance.options.owner
+    params = Cordon.Params(owner=owner, reason=maintenance.reason, takes_node_out_of_service=True)
+    cordon = build.step(node, params, QUICK_STEP_S)
+    uncordon = UncordonAfterMaintenance.Params(cordon_step_id=cordon.id, owner=owner)
+    return [cordon, *work(), build.step(node, uncordon, QUICK_STEP_S)]
+
+
+def preparation_steps(build: PlanBuilder, node: str, to: Version, request: RollbackRequest) -> Iterator[Step[Any]]:
+    """Back up etcd and pull the older images, while the node is in service."""
+    if request.takes_snapshot:
+        # Backup records have a fixed list of reasons, in which "pre-upgrade" covers rollbacks, too.
+        yield build.step(node, TakeSnapshot.Params(file=f"{request.name}.db", reason="pre-upgrade"), SNAPSHOT_S)
+    if request.pulls_images:
+        yield build.step(node, PrefetchPackages.Params(version=str(to), packages=("kubeadm",), images=True), FETCH_S)
+
+
+def downgrade_steps(
     build: PlanBuilder, node: str, to: Version, manifest_backups: RollbackTarget | None, request: RollbackRequest
 ) -> Iterator[Step[Any]]:
     """Downgrade the node's components. The kubelet comes first, because it must not be newer than its API server."""

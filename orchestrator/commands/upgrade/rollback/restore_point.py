@@ -10,15 +10,13 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from orchestrator import suggest
-from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import BACKUPS, KubeadmBackup
 from orchestrator.cluster.protocols import ClusterReader
-from orchestrator.commands.upgrade.rollback.checks import check_kubelets, check_old_binaries, read_control_plane
+from orchestrator.commands.upgrade.rollback.checks import check_old_binaries
 from orchestrator.commands.upgrade.rollback.kubeadm_backups import RollbackTarget, latest_version, rollback_target
 from orchestrator.commands.upgrade.rollback.settings import read_etcd_copy
-from orchestrator.errors import BadUsage, Refused
-from orchestrator.kube.model import Node
+from orchestrator.errors import Refused
 from orchestrator.kube.versions import Version
 from orchestrator.maintenance.components.static_pods import data_dir_mismatch
 from orchestrator.maintenance.etcd import restore_tool
@@ -44,26 +42,16 @@ class RestorePoint:
         return str(self.target.etcd_version) if self.target and self.target.etcd_version else ""
 
 
-def read_host_and_target(
-    reader: ClusterReader, node: str, nodes: tuple[Node, ...], *, api_down: bool
-) -> tuple[HostFacts, RollbackTarget | None, Version]:
-    """Return the host's facts, the files to restore (None if only packages changed), and the old version."""
-    host, backups = read_control_plane(reader, node, queries.HOST_VERSIONS)
-    # An interrupted rollback may have left the host without an API server manifest.
-    if not host.control_plane and not api_down:
-        raise BadUsage(
-            f"{node} is a worker, and only control plane nodes can be rolled back",
-            remedy="resume the upgrade, or leave the node as it is: a kubelet may be up to three minor versions behind",
-        )
-    target = _choose_target(host, backups)
+def choose_target(host: HostFacts, backups: tuple[KubeadmBackup, ...]) -> tuple[RollbackTarget | None, Version]:
+    """Return the files to restore (None if only packages changed), and the old version."""
+    target = _find_manifests(host, backups)
     to = target.version if target else host.api_server_version
     if to is None:
-        raise Refused(f"{node}: cannot determine the previous version", remedy=f"check {BACKUPS} on {node}")
-    check_kubelets([n for n in nodes if n.name != node and not n.control_plane], to, node)
-    return host, target, to
+        raise Refused(f"{host.node}: cannot determine the previous version", remedy=f"check {BACKUPS} on {host.node}")
+    return target, to
 
 
-def _choose_target(host: HostFacts, backups: tuple[KubeadmBackup, ...]) -> RollbackTarget | None:
+def _find_manifests(host: HostFacts, backups: tuple[KubeadmBackup, ...]) -> RollbackTarget | None:
     """Return the manifests from before the last upgrade; None if only packages were upgraded."""
     current_versions = {
         name: replace(manifest.version, vendor="") if manifest.version else None
@@ -89,8 +77,17 @@ def choose_restore_point(
     to: Version,
     etcd: EtcdFacts,
     say: Callable[[str], None],
+    *,
+    keeps_data: bool = False,
 ) -> RestorePoint:
-    """Decide what happens to etcd and its data. Raise Refused if the host cannot return to that state."""
+    """Decide what happens to etcd and its data. Raise Refused if the host cannot return to that state.
+
+    With `keeps_data`, etcd keeps its version instead of getting its old data.
+    """
+    # Source: kubeadm upgrades etcd first, so each API server has run with the etcd of the next version. "Version Skew
+    # Policy": API servers of two consecutive minor versions may share their data.
+    if keeps_data and target and _needs_old_data(host, target, etcd):
+        target = target.without_etcd()
     target = _keep_etcd_if_possible(host, target, etcd, say) if target else None
     _check_same_data_directory(reader, host, target)
     check_old_binaries(host, to)

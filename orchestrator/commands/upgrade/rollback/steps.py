@@ -6,6 +6,7 @@ Manifests are replaced by a job: a command on the host that outlives the connect
 
 from __future__ import annotations
 
+from pathlib import Path
 from posixpath import dirname
 from typing import ClassVar
 
@@ -49,12 +50,13 @@ from orchestrator.maintenance.components.static_pods import (
 )
 from orchestrator.maintenance.etcd.quorum import wait_until_member_may_restart
 from orchestrator.maintenance.packages import steps as packages
-from orchestrator.maintenance.packages.sources import INSTALL_AND_RESTART
 from orchestrator.shell import invocation, script
 from orchestrator.text import names
 from orchestrator.transport.commands import with_environment
 
 RESTORE_STATIC_PODS = script(__file__, "restore_static_pods.sh")
+#: Runs after an installation: restarts the kubelet without its checkpoints.
+DOWNGRADE_AND_RESTART = str(Path(__file__).with_name("downgrade_and_restart.sh"))
 _FILE_TIMEOUT_S = 60.0
 
 
@@ -346,6 +348,6 @@ class DowngradePackages(Converge):
             step,
             facts,
             run,
-            command=source.install_script(INSTALL_AND_RESTART, allow_downgrades=True),
+            command=source.install_script(DOWNGRADE_AND_RESTART, allow_downgrades=True),
             remedy=remedy,
         )

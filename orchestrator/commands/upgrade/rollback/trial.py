@@ -8,11 +8,10 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.emulation import Trial
-from orchestrator.cluster.facts.host import HostFacts, parse_api
+from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import KubeadmBackup
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade.prepared import PreparedRollback
@@ -20,15 +19,15 @@ from orchestrator.commands.upgrade.rollback.checks import (
     check_kubectl,
     check_kubelets,
     check_old_binaries,
-    read_control_plane,
+    read_host,
+    with_broken_api_servers_first,
 )
 from orchestrator.commands.upgrade.rollback.decryption import check_decryption
 from orchestrator.commands.upgrade.rollback.settings import SettingsChoice, check_settings, read_manifests
 from orchestrator.commands.upgrade.rollback.trial_plan import TrialRollback, rollback
 from orchestrator.commands.upgrade.trial import facts, record
 from orchestrator.commands.upgrade.trial.facts import TrialRollbackNode
-from orchestrator.engine.parallel import run_all
-from orchestrator.errors import BadUsage
+from orchestrator.engine.parallel import attempt_all, merge_errors
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version
 from orchestrator.maintenance.etcd.quorum import read_members
@@ -45,25 +44,26 @@ def prepare(
     detour: bool | None,
     choice: SettingsChoice,
     say: Callable[[str], None],
-) -> PreparedRollback:
-    """Plan the rollback of `only_node`, or else of all control plane nodes.
+) -> PreparedRollback | None:
+    """Plan the rollback of `only_node`, or else of all control plane nodes. Return None if there is no trial.
 
     `detour` redirects new connections while an API server restarts. If it is None, the trial's own option applies.
     """
     reader = app.reader
     control_planes = tuple(each.name for each in nodes if each.control_plane)
     configuration = reader.kubeadm_configuration()
-    hosts_and_backups = run_all(
-        control_planes if configuration else (),  # a cluster without kubeadm has no trial
-        lambda control_plane: read_control_plane(reader, control_plane, queries.EXAMINE),
-    )
+    outcomes = attempt_all(control_planes, lambda control_plane: read_host(reader, control_plane, queries.EXAMINE))
+    hosts_and_backups = {outcome.item: outcome.value for outcome in outcomes if outcome.value}
     hosts = {control_plane: host for control_plane, (host, _) in hosts_and_backups.items()}
     trial = facts.find_trial(configuration, hosts.values())
-    if trial is None:  # the caller only passes `only_node` after it has found a trial
-        raise _no_trial_error(control_planes)
+    if trial is None:
+        return None
+    if errors := [outcome.error for outcome in outcomes if outcome.error]:
+        raise merge_errors(errors)
 
     selected = (only_node,) if only_node else control_planes
-    nodes_to_roll_back = _rollback_targets(_rollback_order(reader, selected), nodes, hosts_and_backups, trial)
+    order = with_broken_api_servers_first(reader, selected)
+    nodes_to_roll_back = _rollback_targets(order, nodes, hosts_and_backups, trial)
     to = min(each.version for each in nodes_to_roll_back)
 
     check_kubelets(nodes, to, "the cluster")
@@ -86,14 +86,6 @@ def prepare(
     if request.ends_trial:
         check_kubectl(reader, nodes_to_roll_back[0].name, to, choice.accept)
     return PreparedRollback(to, rollback(request), losses=(), api_address=options.api_address)
-
-
-def _no_trial_error(control_planes: Sequence[str]) -> BadUsage:
-    example_node = control_planes[0] if control_planes else "NODE"
-    return BadUsage(
-        "there is no trial to roll back, and no node was given",
-        remedy=suggest.orchestrator("upgrade rollback", example_node, "--dry-run"),
-    )
 
 
 def _trial_used_detour(reader: ClusterReader, control_planes: tuple[str, ...], trial: Trial) -> bool:
@@ -124,14 +116,6 @@ def _snapshot_node(reader: ClusterReader, hosts: Sequence[HostFacts]) -> str:
     return etcd_nodes[0] if etcd_nodes and read_members(reader, etcd_nodes).statuses else ""
 
 
-def _rollback_order(reader: ClusterReader, nodes: Sequence[str]) -> list[str]:
-    """Put the nodes with broken API servers first, so that the healthy ones keep serving."""
-    health = run_all(nodes, lambda node: _api_server_is_healthy(reader, node))
-    broken = [node for node, is_healthy in health.items() if not is_healthy]
-    healthy = [node for node, is_healthy in health.items() if is_healthy]
-    return [*broken, *healthy]
-
-
 def _check_node(
     app: Connection, node: TrialRollbackNode, host: HostFacts, choice: SettingsChoice, say: Callable[[str], None]
 ) -> None:
@@ -142,11 +126,6 @@ def _check_node(
     manifests = read_manifests(app.reader, node.name, node.version, node.manifests, node.without_backup)
     check_decryption(app, manifests, choice, say)
     check_settings(app.reader, manifests, choice, say)
-
-
-def _api_server_is_healthy(reader: ClusterReader, node: str) -> bool:
-    problem, _ = parse_api(reader.ask(node, queries.API, queries.CHECK_ONCE))
-    return not problem
 
 
 def _with_location(target: TrialRollbackNode, node: Node) -> TrialRollbackNode:

@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 
 from orchestrator import suggest
+from orchestrator.commands.upgrade.rollback.kubelet_steps import RestoreKubeletConfig, replaced_files_directory
 from orchestrator.commands.upgrade.rollback.steps import (
     DowngradePackages,
     ReinstateStaticPods,
@@ -54,7 +55,9 @@ def undo(run: str, plan: Plan, history: History) -> Plan:
 
 
 def _check_reversible(run: str, plan: Plan, history: History) -> None:
-    begun_actions = [step.action for step in plan.steps() if step.id in history]
+    # The uncordon of a node that the rollback does not change is no obstacle.
+    harmless = {step.id for step in plan.steps_of(UncordonAfterMaintenance.Params) if not step.params.cordon_step_id}
+    begun_actions = [step.action for step in plan.steps() if step.id in history and step.id not in harmless]
     reasons = [_IRREVERSIBLE[action] for action in begun_actions if action in _IRREVERSIBLE]
     if any(step.params.restores_etcd_data and step.id in history for step in plan.steps_of(RollBackStaticPods.Params)):
         reasons.append("it has begun to replace etcd's data")
@@ -69,8 +72,8 @@ def _check_reversible(run: str, plan: Plan, history: History) -> None:
             f"to finish the rollback: {suggest.orchestrator('resume', run)}",
             f"to abandon it: {suggest.orchestrator('undo', run, '--abandon')}",
         ]
-        cordoned = (step.node for step in plan.steps_of(Cordon.Params) if step.id in history)
-        remedies += [f"to only uncordon the node: {suggest.orchestrator('uncordon', node)}" for node in cordoned]
+        cordoned = [step.node for step in plan.steps_of(Cordon.Params) if step.id in history]
+        remedies += [f"to only uncordon the node: {suggest.orchestrator('uncordon', node)}" for node in cordoned[-1:]]
     raise Refused(f"run {run} cannot be undone: {reasons[0]}", remedy="\n".join(remedies))
 
 
@@ -118,7 +121,11 @@ def _reinstate_static_pods(
 
 
 def _reinstall_packages(build: PlanBuilder, plan: Plan, history: History, node: str) -> Iterator[Step[Any]]:
-    """Return to the repository and the versions that the rollback found."""
+    """Return to the kubelet's files, the repository and the versions that the rollback found."""
+    for restore in plan.steps_of(RestoreKubeletConfig.Params):
+        if restore.node == node and restore.id in history:
+            copies = replaced_files_directory(restore.params.plan)
+            yield build.step(node, RestoreKubeletConfig.Params(copies=copies, plan=_undo_plan_name(restore)), FILE_S)
     for repository_step in plan.steps_of(SetPackageRepository.Params):
         if repository_step.node == node and repository_step.id in history:
             previous = msgspec.structs.replace(

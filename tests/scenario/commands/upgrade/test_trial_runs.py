@@ -232,7 +232,7 @@ def test_finish_upgrades_the_control_plane_and_the_selected_workers(tmp_path, ku
         ((*BEGIN, "--to", "1.38"), 20, "--to 1.37"),
         ((*BEGIN, "--to", "1.36.4"), 20, "--to 1.37"),
         (FINISH, 20, "upgrade apply --to 1.36"),
-        (ROLLBACK, 2, "upgrade rollback cp-1"),
+        (ROLLBACK, 2, "nothing to roll back"),
     ],
 )
 def test_invalid_trial_command_is_refused(one, words, code, said):

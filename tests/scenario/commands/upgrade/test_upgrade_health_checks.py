@@ -352,7 +352,7 @@ def test_resume_restarts_the_period(world):
     assert stage.decide() == Needed(Mentions("0", "15"), again=True)
 
 
-def test_timeout_reports_the_static_pods_and_suggests_a_rollback(three):
+def test_timeout_reports_the_static_pods(three):
     done(three, "cp-1")
     stage = gate(three, "cp-1", api_stable_s=API_STABLE_S)
     assert stage.step.timeout_s == 600
@@ -364,7 +364,6 @@ def test_timeout_reports_the_static_pods_and_suggests_a_rollback(three):
 
     assert "kube-scheduler v1.36.3 (manifest v1.37.2)" in str(caught.value)
     assert "kubeadm replaced" not in str(caught.value)
-    assert "orchestrator upgrade rollback cp-1" in caught.value.remedy
     assert BY_HAND not in caught.value.remedy
 
 

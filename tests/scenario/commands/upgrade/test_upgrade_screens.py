@@ -134,7 +134,7 @@ def test_time_until_resume_accept_is_not_working_time(cluster):
 
 
 def test_rollback_is_suggested_while_workers_are_at_the_old_version(cluster):
-    assert "orchestrator upgrade rollback cp-1" in cluster.type(*APPLY, "--yes", "cp-1")
+    assert "orchestrator upgrade rollback\n" in cluster.type(*APPLY, "--yes", "cp-1")
 
 
 def test_trial_and_its_rollback(cluster, screen):

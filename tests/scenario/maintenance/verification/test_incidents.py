@@ -51,7 +51,7 @@ def test_workload_that_the_new_api_server_crashes_stops_the_upgrade_before_any_w
 
     assert cordoned(site) == ["cp-1"]
     assert "shop/ingress has 0 of" in error
-    assert "help rollback" in error
+    assert "orchestrator upgrade rollback" in error
 
 
 @pytest.mark.lab_full

@@ -5,12 +5,14 @@ from dataclasses import replace
 import pytest
 
 from orchestrator.commands.upgrade.rollback.kubeadm_backups import RollbackTarget
+from orchestrator.commands.upgrade.rollback.kubelet_steps import RestoreKubeletConfig
 from orchestrator.commands.upgrade.rollback.original_steps import Overwritten, RestoreKubeletFiles
-from orchestrator.commands.upgrade.rollback.plan import RollbackRequest, rollback, rollback_hint, with_upgrade_cleanup
+from orchestrator.commands.upgrade.rollback.plan import RollbackRequest, rollback, with_upgrade_cleanup
 from orchestrator.commands.upgrade.rollback.steps import DowngradePackages
 from orchestrator.commands.upgrade.rollback.undo import undo
+from orchestrator.commands.upgrade.rollback_hints import rollback_hint
 from orchestrator.engine.plan import Lane, Plan, PlanBuilder, Wave
-from orchestrator.errors import ApiUnreachable, GoalNotReached, LeaseLost, Refused
+from orchestrator.errors import ApiUnreachable, CommandTimedOut, GoalNotReached, LeaseLost, Refused
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.edits.put_back_steps import PutBackEdits
 from orchestrator.maintenance.rolling.steps import TidyHost
@@ -123,7 +125,7 @@ def test_losing_the_only_api_server_suggests_a_rollback(err):
     ("found", "previous", "err"),
     [
         (upgrading(), {}, lost()),
-        (upgrading(), {UPGRADE.id: {}}, Refused("no", remedy="look")),
+        (upgrading(), {UPGRADE.id: {}}, CommandTimedOut("still running", remedy="look")),
         (upgrading(), {UPGRADE.id: {}}, lost(api_was_down=False)),
         (upgrading(replace(UPGRADE, node="node-1")), {UPGRADE.id: {}}, lost()),
         (
@@ -138,12 +140,37 @@ def test_other_failures_do_not_suggest_a_rollback(found, previous, err):
     assert rollback_hint(found, previous, err) == ""
 
 
-@pytest.mark.parametrize(("nodes", "is_suggested"), [({"cp-1"}, True), ({"cp-1", "node-1"}, False)])
-def test_unhealthy_cluster_suggests_a_rollback_until_a_worker_is_upgraded(tmp_path, nodes, is_suggested):
+@pytest.mark.parametrize("nodes", [{"cp-1"}, {"cp-1", "node-1"}])
+def test_unhealthy_cluster_suggests_the_rollback_of_the_whole_upgrade(tmp_path, nodes):
     upgrade = SiteWorld(tmp_path).upgrade("1.37.2")
     previous = {step.id: {} for step in upgrade.steps() if step.node in nodes}
 
-    assert ("help rollback" in rollback_hint(upgrade, previous, GoalNotReached("down", remedy="look"))) is is_suggested
+    assert "the upgrade: orchestrator upgrade rollback" in rollback_hint(
+        upgrade, previous, GoalNotReached("", remedy="x")
+    )
+
+
+def test_half_finished_trial_only_suggests_the_guide():
+    finish = steps.step("kubeadm.upgrade", control_planes=["cp-1"], emulated="")
+
+    assert rollback_hint(upgrading(finish), {finish.id: {}}, GoalNotReached("", remedy="x")).endswith("help rollback")
+
+
+def test_node_whose_kubelet_is_down_is_cordoned_but_not_drained():
+    assert {name for name in actions(plan(kubelet_down=True)) if name.startswith("node.")} == {
+        "node.cordon",
+        "node.return",
+    }
+
+
+def test_undo_restores_the_kubelet_files_that_were_replaced():
+    build = PlanBuilder(plan="back-1")
+    build.add("node-1", RestoreKubeletConfig.Params(copies="/originals"), 60)
+    build.add("node-2", RestoreKubeletConfig.Params(copies="/originals"), 60)
+
+    [step] = release(build.plan("rollback", ""), RestoreKubeletConfig.name).steps()
+
+    assert (step.node, step.params.copies) == ("node-1", "/etc/kubernetes/tmp/rollback-back-1/files")
 
 
 def test_missing_images_are_pulled_before_the_node_is_cordoned():
