@@ -150,6 +150,7 @@ SUITES = (
     _on_nodes("rehearsals", "rehearsals"),
     _on_nodes("ci-jobs", "ci_jobs"),
     _on_nodes("rollbacks", "rollback_settings unfinished_states signing_key"),
+    _on_nodes("worker-rollbacks", "rollback_workers"),
     _measuring("data-checks", "try_data_measure"),
     *(_released_runs(commit) for commit in RELEASES),
     _on_nodes("imitations", "imitations"),
