@@ -80,7 +80,7 @@ class _Trial:
         self.nodes = {node.name: node for node in _changed_nodes(writer, unproven) if node.name not in self.accepted}
         if failed := [name for name, node in self.nodes.items() if _has_failed(node)]:
             raise GoalNotReached(
-                f"new pods have failed on {names(failed)}, so {step.node} has not been changed",
+                f"new pods have failed on {names(failed)}, so the work on {step.node} has to wait",
                 remedy=f"repair and uncordon: {suggest.orchestrator('uncordon', *failed)}",
             )
 
@@ -129,7 +129,9 @@ class _Trial:
         subjects = dict.fromkeys(subject_of(workload_by_owner[owner_key(pod)]) for pod in failed)
         flags = [arg for subject in subjects for arg in ("--accept", f"{UNHEALTHY}={subject}")]
         accept = f"if the run did not cause it: {suggest.orchestrator('resume', self._run.run_id, *flags)}"
-        state = f"{self._step.node} has not been changed" + (", and is back in service" if self._uncordon() else "")
+        state = f"stopped before the work on {self._step.node}" + (
+            ", which is back in service" if self._uncordon() else ""
+        )
         if pods.unready_elsewhere:
             lines = self._describe([*failed[: MAX_CAUSES - 1], pods.unready_elsewhere[0]])
             headline = "new pods fail on changed and unchanged nodes alike:"

@@ -24,7 +24,7 @@ _CANNOT_START = START_ERRORS | {"ErrImageNeverPull"}
 class NewPods:
     """One look at the pods that replace those which a run has evicted."""
 
-    ready: tuple[Pod, ...] = ()  # on changed nodes
+    ready: tuple[Pod, ...] = ()  # on changed nodes, and created since the change
     unready: tuple[Pod, ...] = ()  # on changed nodes, of workloads that have fewer Ready pods than before
     unready_elsewhere: tuple[Pod, ...] = ()  # of the same workloads
     is_placing: bool = False  # some have not been created or scheduled yet
@@ -46,11 +46,11 @@ def find_new_pods(
     ready = Counter(key for key, pod in live if pod.ready)
     placed = Counter(key for key, pod in live if pod.node or pod.waiting_reason)
     # Source: kubernetes#99482: a pod that the kubelet rejects, as for a missing device, has failed without starting.
-    new = [(key, pod) for key, pod in lasting if key in expected and pod.node in changed and is_new(pod)]
-    unready = [(key, pod) for key, pod in new if not pod.ready and ready[key] < expected[key]]
+    on_changed = [(key, pod) for key, pod in lasting if key in expected and pod.node in changed]
+    unready = [(key, pod) for key, pod in on_changed if not pod.ready and ready[key] < expected[key]]
     failing_workloads = {key for key, _ in unready}
     return NewPods(
-        ready=tuple(pod for _, pod in new if pod.ready),
+        ready=tuple(pod for _, pod in on_changed if pod.ready and is_new(pod)),
         unready=tuple(pod for _, pod in unready),
         unready_elsewhere=tuple(
             pod for key, pod in live if key in failing_workloads and not pod.ready and pod.node not in ("", *changed)

@@ -93,6 +93,18 @@ def test_new_attempt_does_not_get_past_the_bad_node(cluster, site):
 
 
 @pytest.mark.lab_full
+def test_uncordon_without_a_repair_does_not_get_past_the_failing_pod(cluster, site):
+    site.add_controller("StatefulSet", "shop", "db", 1, on=["node-2"])
+    fail_where(site, lambda node: is_changed(site, node))
+    cluster.run(REBOOT, code=30)
+    cluster.run("uncordon node-1")
+
+    cluster.run("resume last", code=30)
+
+    assert changed_workers(site) == ["node-1"]
+
+
+@pytest.mark.lab_full
 def test_accepted_workload_no_longer_stops_the_run(cluster, site):
     site.add_controller("StatefulSet", "shop", "db", 1, on=["node-2"])
     fail_where(site, lambda node: is_changed(site, node))
