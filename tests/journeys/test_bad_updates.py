@@ -87,6 +87,7 @@ def stage_for(name):
         assert re.search(CAUSES[name], error), error
         assert (first in error, second in error) == (True, False), error
         assert "Not checked" not in finished.text
+        assert "outbound MTU, new Service, inbound MTU, NodePort" in finished.unwrapped
 
     stage.__name__ = name
     return stage

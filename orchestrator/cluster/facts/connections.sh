@@ -25,17 +25,15 @@ dns_error() (
     *) echo "response code $((flags % 16))" ;;
   esac
 )
-# `packet_error ADDRESS PORT BYTES` sends one IP packet of this size: a DNS query for the root zone, padded with zeros.
+# `packet_error ADDRESS PORT BYTES` sends one IP packet of this size: zeros, which are a DNS query without a question.
 # Any response proves that it has arrived, and so does the refusal of a closed port.
 # Source: RFC 791, RFC 8200 and RFC 768: the headers have 28 bytes, or 48 with IPv6. udp(7): an ICMP "port unreachable"
-# fails the next read. miekg/dns, `Msg.Unpack`: CoreDNS ignores what follows a query.
+# fails the next read. miekg/dns, `DefaultMsgAcceptFunc`: CoreDNS responds with FORMERR at once, without its upstream.
 packet_error() (
   address=$1 port=$2 bytes=$3; shift 3
   case $address in *:*) payload=$((bytes - 48)) ;; *) payload=$((bytes - 28)) ;; esac
-  query='\022\064\001\000\000\001\000\000\000\000\000\000\000\000\001\000\001'
-  exchange='exec 3<> "/dev/udp/$1/$2" && printf "$3" | dd bs="$4" iflag=fullblock conv=sync >&3 &&
-    dd bs=512 count=1 <&3 > /dev/null'
-  output=$("$@" timeout 1 env LC_ALL=C bash -c "$exchange" bash "$address" "$port" "$query" "$payload" 2>&1) && exit
+  exchange='exec 3<> "/dev/udp/$1/$2" && dd if=/dev/zero bs="$3" count=1 >&3 && dd bs=512 count=1 <&3 > /dev/null'
+  output=$("$@" timeout 1 env LC_ALL=C bash -c "$exchange" bash "$address" "$port" "$payload" 2>&1) && exit
   case $output in *"Connection refused"*) ;; *) echo "no response to a packet of $bytes bytes" ;; esac
 )
 # `large_packet_error ADDRESS PORT BYTES` tries three times, because a router may ask for fragments after the first.

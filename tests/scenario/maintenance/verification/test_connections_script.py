@@ -51,7 +51,7 @@ def test_large_packet_is_a_dns_query_that_fills_the_mtu():
         query, client = server.recvfrom(9000)
         server.sendto(query[:12], client)
 
-        assert query[12:] == b"\0\0\x01\0\x01".ljust(1450 - 28 - 12, b"\0")
+        assert query == bytes(1450 - 28)
         assert result.result() == ""
 
 
