@@ -40,11 +40,12 @@ _FAILURE_MESSAGES = {
     OTHER_NODES: "a new pod cannot reach pods on other nodes",
     DNS: "a new pod cannot resolve names",
     UDP: "a new pod gets no DNS response from pods on other nodes",
+    # A wrong MTU also stalls kube-proxy's connection to the API server, and with it the Service rules.
+    MTU_OUT: "small packets from a new pod arrive but full-size ones do not, so an MTU is wrong",
+    MTU_IN: "small packets reach a new pod but full-size ones do not, so an MTU is wrong",
     SERVICE: "a new pod cannot reach a new Service, so the node's Service rules may be stale",
     RECORD: "a DNS server does not know a new Service, so its records may be stale",
     MOUNT: "a new pod cannot mount a volume with subPath",
-    MTU_OUT: "small packets from a new pod arrive but full-size ones do not, so an MTU is wrong",
-    MTU_IN: "small packets reach a new pod but full-size ones do not, so an MTU is wrong",
     NODE_PORT: "a NodePort no longer responds although its pods do, so a firewall may block it",
     UPSTREAM: "a new pod cannot resolve names outside the cluster",
 }

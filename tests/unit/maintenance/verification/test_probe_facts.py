@@ -125,3 +125,7 @@ def test_failures_are_alike_apart_from_addresses_and_names():
 
     assert fail_alike([first, second])
     assert not any(map(fail_alike, ([first], [first, other], [ProbeResult(), ProbeResult()])))
+
+
+def test_wrong_mtu_is_reported_instead_of_the_stale_rules_that_it_causes():
+    assert ProbeResult(failed={"new Service": "no response", MTU_IN: "lost"}).first_failed == MTU_IN
