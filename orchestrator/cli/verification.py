@@ -14,7 +14,12 @@ from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import Plan
 from orchestrator.features import Verification, load, run_kind
 from orchestrator.maintenance.forecast.command import displaced_workloads
-from orchestrator.maintenance.verification.earlier_runs import inherited_baseline, refuse_if_unverified, unfinished_run
+from orchestrator.maintenance.verification.earlier_runs import (
+    inherited_baseline,
+    refuse_if_pods_failed,
+    refuse_if_unverified,
+    unfinished_run,
+)
 from orchestrator.maintenance.verification.notes import RunBaseline
 from orchestrator.maintenance.verification.output import verification_lines, verification_of
 from orchestrator.maintenance.verification.plan import VerificationRequest, with_verification
@@ -69,6 +74,7 @@ def _adopt_baseline_of_unfinished_run(app: App, plan: Plan) -> RunBaseline | Non
     if not plan.nodes():  # "nothing to do" must not hide that the unfinished run left the cluster unhealthy
         refuse_if_unverified(unfinished)
         return None
+    refuse_if_pods_failed(unfinished, plan, app)
     earlier = inherited_baseline(unfinished)
     if earlier and not app.settings.quiet:
         say(f"What has broken since run {unfinished.run} began still counts.")

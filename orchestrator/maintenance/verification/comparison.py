@@ -122,17 +122,30 @@ def _missing_daemons(before: ClusterHealth, after: ClusterHealth, scope: RunScop
         current = after.workloads.get(key)
         if current is None or current.nodes == previous.nodes:
             continue
+        lost = set(previous.nodes).difference(current.nodes)
         if current.wanted > len(current.nodes):
             why = current.why
         elif current.revision == previous.revision and not scope.is_repair:
             why = "the node's labels or taints no longer fit it"  # as when a GPU is no longer detected
+            lost -= _nodes_with_a_successor(key, before, after)
         else:
             continue
-        for node in sorted(set(previous.nodes).difference(current.nodes)):
+        for node in sorted(lost):
             if _is_checked(node, after, scope) and node not in scope.accepted:
                 failed_before = key in before.daemons.get(node, ())
                 excuse = _PREEXISTING if failed_before else _spec_change_excuse(key, before, after, scope)
                 yield Regression(subject_of(key), f"{key} has no pod on {node}" + (f" ({why})" if why else ""), excuse)
+
+
+def _nodes_with_a_successor(key: str, before: ClusterHealth, after: ClusterHealth) -> set[str]:
+    """Return the nodes that another DaemonSet of the same namespace has gained, as with one for each kernel version."""
+    prefix, _, _ = key.partition("/")
+    gained: set[str] = set()
+    for other, current in after.workloads.items():
+        if other.startswith(f"{prefix}/"):
+            previous = before.workloads.get(other)
+            gained |= set(current.nodes).difference(previous.nodes if previous else ())
+    return gained
 
 
 def _key_on_any_node(key: str, node: str, problem: str) -> str:
@@ -155,8 +168,13 @@ def _workload_regressions(before: ClusterHealth, after: ClusterHealth, scope: Ru
         if current is None or not current.wanted or current.ready >= _required_ready(previous, current):
             continue
         excuse = _loss_excuse(key, previous, current, scope) or _spec_change_excuse(key, before, after, scope)
-        why = f" ({current.why})" if current.why and not excuse else ""
-        yield Regression(subject_of(key), f"{key} has {current.ready} of {current.wanted} pods Ready{why}", excuse)
+        yield Regression(subject_of(key), describe_shortage(key, current, with_cause=not excuse), excuse)
+
+
+def describe_shortage(key: str, workload: WorkloadHealth, *, with_cause: bool = True) -> str:
+    """Say how many pods of a workload are Ready."""
+    why = f" ({workload.why})" if workload.why and with_cause else ""
+    return f"{key} has {workload.ready} of {workload.wanted} pods Ready{why}"
 
 
 def _loss_excuse(key: str, previous: WorkloadHealth, current: WorkloadHealth, scope: RunScope) -> str:

@@ -24,9 +24,14 @@ from orchestrator.maintenance.stored_runs import validity
 from orchestrator.maintenance.verification import notes
 from orchestrator.maintenance.verification.addon_steps import ProbeAddons
 from orchestrator.maintenance.verification.notes import RunBaseline
-from orchestrator.maintenance.verification.real_pod_steps import AwaitMovedPods, RestartSpareReplica
+from orchestrator.maintenance.verification.real_pod_steps import (
+    AwaitMovedPods,
+    RestartSpareReplica,
+    nodes_where_pods_failed,
+)
 from orchestrator.maintenance.verification.soak_steps import Soak
 from orchestrator.maintenance.verification.steps import ProbeNode, VerifyCluster
+from orchestrator.text import names
 
 _CHECK_ACTIONS = frozenset(
     step.name for step in (HealthGate, ProbeNode, ProbeAddons, AwaitMovedPods, RestartSpareReplica, VerifyCluster, Soak)
@@ -105,6 +110,19 @@ def refuse_if_unverified(run: Contents) -> None:
         raise Refused(
             f"run {run.run} left the cluster unhealthy, and has not been verified since",
             remedy=f"to check again: {suggest.orchestrator('resume', run.run)}\n"
+            f"to drop that run: {suggest.orchestrator('undo', run.run, '--abandon')}",
+        )
+
+
+def refuse_if_pods_failed(run: Contents, plan: Plan, app: Connection) -> None:
+    """Raise Refused if the unfinished run has cordoned a node where pods failed, and the plan works on others."""
+    if _unfinished_actions(run).isdisjoint((AwaitMovedPods.name, RestartSpareReplica.name)):
+        return
+    failed = nodes_where_pods_failed(app.reader, sorted(notes.changed_nodes(run.history)))
+    if failed and not set(plan.nodes()) <= set(failed):
+        raise Refused(
+            f"run {run.run} has cordoned {names(failed)}, because new pods failed there",
+            remedy=f"before other nodes are changed, repair and uncordon: {suggest.orchestrator('uncordon', *failed)}\n"
             f"to drop that run: {suggest.orchestrator('undo', run.run, '--abandon')}",
         )
 

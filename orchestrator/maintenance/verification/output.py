@@ -21,7 +21,7 @@ from orchestrator.maintenance.verification.notes import (
     RealPodProof,
     RunBaseline,
 )
-from orchestrator.maintenance.verification.real_pod_steps import RestartSpareReplica
+from orchestrator.maintenance.verification.real_pod_steps import AwaitMovedPods, RestartSpareReplica
 from orchestrator.output.run_result import VerificationShape
 from orchestrator.output.text import count, wrap_to_terminal
 from orchestrator.text import elapsed, names
@@ -57,8 +57,8 @@ def verification_of(run: Contents) -> VerificationShape | None:
     proofs = (facts for name, facts in run.history.items() if name.startswith(notes.REAL_PODS))
     if proven := sorted({read_facts(facts, RealPodProof).node for facts in proofs}):
         checked.append(f"new pods of applications on {names(proven)}")
-    elif any(step.id in run.history for step in run.plan.steps_of(RestartSpareReplica.Params)):
-        not_checked.append("new pods of applications: none has started on an updated node")
+    elif _has_looked_for_real_pods(run):
+        not_checked.append("new pods of applications: none ran on a changed worker before the next one was changed")
     if not baseline.probes_enabled:
         not_checked.append("new pods, DNS and Services: probe-pods is off")
     gone = sorted({*notes.noted_nodes(run.history, notes.DELETED), *summary.deleted})
@@ -69,6 +69,17 @@ def verification_of(run: Contents) -> VerificationShape | None:
         not_checked=not_checked,
         recovered=_describe_recovered(run),
     )
+
+
+def _has_looked_for_real_pods(run: Contents) -> bool:
+    steps = (*run.plan.steps_of(RestartSpareReplica.Params), *run.plan.steps_of(AwaitMovedPods.Params))
+    between_workers = (
+        step
+        for step in steps
+        if step.node not in step.params.control_planes
+        and set(step.params.changed).difference(step.params.control_planes)
+    )
+    return any(step.id in run.history for step in between_workers)
 
 
 def _user_checks_that_ran(run: Contents, baseline: RunBaseline, summary: HealthSummary) -> tuple[HealthCheck, ...]:

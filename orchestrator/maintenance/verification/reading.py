@@ -11,7 +11,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from orchestrator.cluster.protocols import ClusterReader
-from orchestrator.errors import ApiError
+from orchestrator.errors import ApiError, FactUnreadable
 from orchestrator.kube.causes import MAX_CAUSES, newest_warning
 from orchestrator.kube.indexes import having
 from orchestrator.kube.model import Pod, Workload
@@ -53,14 +53,14 @@ def _read_revisions(reader: ClusterReader, api_version_by_key: Mapping[str, str]
         keys_by_type.setdefault((api_version.rpartition("/")[0], key.partition(" ")[0]), []).append(key)
     revisions = dict.fromkeys(api_version_by_key, "")
     try:
-        types = reader.resource_types() if keys_by_type else ()
-    except ApiError:
+        types = reader.recent_reads().get("resource types", reader.resource_types) if keys_by_type else ()
+    except (ApiError, FactUnreadable):
         return revisions
     for each in types:
         if keys := keys_by_type.get((each.group, each.kind)):
             try:
                 found = {_name_of(item): _revision_of(item) for item in reader.manifests(each.path())}
-            except ApiError:  # such as a missing permission, or a conversion webhook that is down
+            except (ApiError, FactUnreadable):  # such as a missing permission, or a conversion webhook that is down
                 continue
             for key in keys:
                 name = subject_of(key) if each.namespaced else key.rpartition("/")[2]

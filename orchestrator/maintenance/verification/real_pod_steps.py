@@ -5,7 +5,7 @@ That proof is needed once for workers, and once for control plane nodes. Usually
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain, islice
 from typing import Any
@@ -23,7 +23,7 @@ from orchestrator.maintenance.drain_rules.cordon_steps import Uncordon, uncordon
 from orchestrator.maintenance.health.baseline import Baseline
 from orchestrator.maintenance.health.excuses import UNHEALTHY, accepted_in, owner_key, subject_of, workloads_by_owner
 from orchestrator.maintenance.verification import notes
-from orchestrator.maintenance.verification.comparison import Regression
+from orchestrator.maintenance.verification.comparison import Regression, describe_shortage
 from orchestrator.maintenance.verification.expectations import can_recover
 from orchestrator.maintenance.verification.facts import ClusterHealth
 from orchestrator.maintenance.verification.notes import RealPodProof
@@ -57,6 +57,11 @@ class RealPodParams(StepParams, frozen=True, kw_only=True):
     stage: int  # an upgrade needs a new proof for each minor version
 
 
+def nodes_where_pods_failed(reader: ClusterReader, changed: Iterable[str]) -> list[str]:
+    """Return the nodes that are still cordoned because new pods have failed there."""
+    return [node.name for node in _changed_nodes(reader, changed) if _has_failed(node)]
+
+
 def _changed_nodes(reader: ClusterReader, names: Iterable[str]) -> Iterator[Node]:
     for name in names:
         with suppress(ApiNotFound):  # an autoscaler has removed it
@@ -79,6 +84,7 @@ class _Trial:
         unproven = (name for name in step.params.changed if self._proof_name(name) not in history)
         self.nodes = {node.name: node for node in _changed_nodes(writer, unproven) if node.name not in self.accepted}
         if failed := [name for name, node in self.nodes.items() if _has_failed(node)]:
+            self._uncordon()
             raise GoalNotReached(
                 f"new pods have failed on {names(failed)}, so the work on {step.node} has to wait",
                 remedy=f"repair and uncordon: {suggest.orchestrator('uncordon', *failed)}",
@@ -98,7 +104,10 @@ class _Trial:
             nonlocal pods
             pods = self._read(before, workload_by_owner, is_new)
             if hopeless := watch.hopeless(pods, clock.now()):
-                raise self._stop(hopeless, pods, workload_by_owner)
+                # Elsewhere, a pod that is not Ready may still be starting.
+                reasons = {pod.waiting_reason for pod in hopeless}
+                elsewhere = [pod for pod in pods.unready_elsewhere if pod.waiting_reason in reasons]
+                raise self._stop(hopeless, elsewhere, workload_by_owner)
             if not watch.must_wait(pods, clock.now()):
                 return []
             waiting = [Regression("", f"{pod.key} is not Ready on {pod.node}") for pod in pods.unready]
@@ -107,7 +116,7 @@ class _Trial:
         while problems := self.verifier.attempt(check):
             if deadline is not None and clock.now() >= deadline:
                 if pods.unready:
-                    raise self._stop(pods.unready, pods, workload_by_owner)
+                    raise self._stop(pods.unready, pods.unready_elsewhere, workload_by_owner)
                 raise self.verifier.failure("the new pods could not be checked", problems)
             self.verifier.pause(_POLL_S)
         if pods.unready:  # they may be waiting for pods that need the drained node
@@ -115,6 +124,17 @@ class _Trial:
         for name, node in {self._proof_name(pod.node): pod.node for pod in pods.ready}.items():
             self._run.note(name, RealPodProof(node=node))
         return bool(pods.ready)
+
+    def wait_until_whole(self, before: ClusterHealth, workloads: Collection[str]) -> None:
+        """Wait until these workloads have their pods back, on whichever nodes."""
+
+        def check() -> list[Regression]:
+            current = self.verifier.read_health(before)
+            expected = expected_pods(workloads, before, current, self.accepted)
+            short = {key: found for key, count in expected.items() if (found := current.workloads[key]).ready < count}
+            return [Regression(subject_of(key), describe_shortage(key, found)) for key, found in short.items()]
+
+        self.verifier.wait_until_healthy(check)
 
     def _read(
         self, before: ClusterHealth, workload_by_owner: Mapping[str, str], is_new: Callable[[Pod], bool]
@@ -124,7 +144,9 @@ class _Trial:
         pods = in_namespaces(self._writer.as_of_now().pods(), namespaces)
         return find_new_pods(pods, workload_by_owner, expected=expected, changed=self.nodes, is_new=is_new)
 
-    def _stop(self, failed: Sequence[Pod], pods: NewPods, workload_by_owner: Mapping[str, str]) -> GoalNotReached:
+    def _stop(
+        self, failed: Sequence[Pod], elsewhere: Sequence[Pod], workload_by_owner: Mapping[str, str]
+    ) -> GoalNotReached:
         """Put the good node back into service, keep further pods off the bad ones, and return the error."""
         subjects = dict.fromkeys(subject_of(workload_by_owner[owner_key(pod)]) for pod in failed)
         flags = [arg for subject in subjects for arg in ("--accept", f"{UNHEALTHY}={subject}")]
@@ -132,8 +154,8 @@ class _Trial:
         state = f"stopped before the work on {self._step.node}" + (
             ", which is back in service" if self._uncordon() else ""
         )
-        if pods.unready_elsewhere:
-            lines = self._describe([*failed[: MAX_CAUSES - 1], pods.unready_elsewhere[0]])
+        if elsewhere:
+            lines = self._describe([*failed[: MAX_CAUSES - 1], elsewhere[0]])
             headline = "new pods fail on changed and unchanged nodes alike:"
             remedy = f"fix that, then resume the run\n{accept}"
             return GoalNotReached("\n".join([headline, *lines, state]), remedy=remedy)
@@ -197,8 +219,7 @@ class AwaitMovedPods(RunOnce):
         at = (node.cordoned_by.at if node.cordoned_by else None) or (node.cordon.at if node.cordon else 0.0)
         if node.unschedulable:
             return self.Facts(cordoned_at=at)
-        failed = filter(_has_failed, _changed_nodes(reader, step.params.changed))
-        return self.Facts(schedulable=True, failed_nodes=tuple(each.name for each in failed))
+        return self.Facts(schedulable=True, failed_nodes=tuple(nodes_where_pods_failed(reader, step.params.changed)))
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         # A blocked step makes a resumed run drain the node again, which must wait until the others are repaired.
@@ -247,7 +268,9 @@ class RestartSpareReplica(RunOnce):
             starting = workloads_by_owner((pod for pod in pods if not pod.ready), writer.workloads())
             restarted = islice(_restart_replicas(writer, step, run, trial, before), MAX_RESTARTS)
             for workload_by_owner in chain([starting] if starting else [], restarted):
-                if trial.wait(before, workload_by_owner, lambda pod: pod.uid not in old_uids):
+                has_proof = trial.wait(before, workload_by_owner, lambda pod: pod.uid not in old_uids)
+                trial.wait_until_whole(before, workload_by_owner.values())
+                if has_proof:
                     return
 
 
@@ -266,12 +289,14 @@ def _restart_replicas(
     untried = set(expected_pods(workload_by_owner.values(), before, health, trial.accepted))
     for pod in pods:
         key = workload_by_owner.get(owner_key(pod), "")
-        if key not in untried or not is_spare_replica(pod, health.workloads[key]):
+        if pod.controller is None or key not in untried or not is_spare_replica(pod, health.workloads[key]):
             continue
         if any(may_run_on(pod, node) for node in trial.nodes.values()):
             untried.remove(key)
             if may_drop_requests(pod, writer.services(pod.namespace)):
                 continue
+            if writer.check_new_pod(pod.namespace, pod.controller.name).refusal:
+                continue  # its replacement would not be admitted, or that is unknown
             run.raise_if_stopping()
             if isinstance(writer.evict(pod, grace_s=None, timeout_s=_EVICTION_S), Evicted):
                 yield {owner_key(pod): key}

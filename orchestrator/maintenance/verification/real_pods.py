@@ -56,7 +56,7 @@ def find_new_pods(
             pod for key, pod in live if key in failing_workloads and not pod.ready and pod.node not in ("", *changed)
         ),
         is_placing=any(placed[key] < count for key, count in expected.items()),
-        has_unschedulable=any(not pod.node and pod.waiting_reason for _, pod in live),
+        has_unschedulable=any(not pod.node and pod.waiting_reason and is_new(pod) for _, pod in live),
     )
 
 

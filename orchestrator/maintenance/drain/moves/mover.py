@@ -310,7 +310,8 @@ class Mover:
         self._drain.warn_continuing_without(f"a Ready new pod of Deployment {deployment}", why)
 
     def _record_failure(self, deployment: str, overdue: Overdue) -> None:
-        why = f"{FAILURES[overdue.delay]}: {overdue.message}"
+        new_node = overdue.new[0].node if overdue.new else ""
+        why = f"{FAILURES[overdue.delay]}: {overdue.message}" + (f" (on {new_node})" if new_node else "")
         working = [pod.key for pod in overdue.pods if self._drain.strategy(pod).moves_first]
         self._drain.kept.failed[deployment] = FailedMove(working, why)
         self._drain.warn_continuing_without(f"evicting {deployment}", why)

@@ -87,9 +87,11 @@ def test_new_attempt_does_not_get_past_the_bad_node(cluster, site):
     site.add_controller("StatefulSet", "shop", "db", 1, on=["node-2"])
     fail_where(site, lambda node: is_changed(site, node))
     cluster.run(UPGRADE, code=30)
+    site.remove_pod("shop/db-0")
+    site.pass_time(10)
 
-    assert cluster.run(UPGRADE, code=None).code != 0
-    assert changed_workers(site) == ["node-1"]
+    assert "uncordon node-1" in cluster.run(UPGRADE, code=20).err
+    assert (changed_workers(site), site.pods["shop/db-0"].ready) == (["node-1"], True)
 
 
 @pytest.mark.lab_full
@@ -154,9 +156,10 @@ def test_update_without_a_drain_is_tried_with_a_spare_replica(cluster, site):
         (lambda site, cluster: None, True),
         (lambda site, cluster: site.add_service("shop", app="web"), False),
         (lambda site, cluster: site.add_budget("shop", "web", min_available=2, app="web"), False),
+        (lambda site, cluster: site.refuse_pods("shop", "exceeded quota: compute"), False),
         (lambda site, cluster: cluster.use_settings("probe-pods: false\n"), False),
     ],
-    ids=["spare", "Service", "PDB", "probes off"],
+    ids=["spare", "Service", "PDB", "quota", "probes off"],
 )
 @pytest.mark.lab_full
 def test_replica_is_only_restarted_if_that_does_no_harm(cluster, site, change, is_restarted):
@@ -168,6 +171,15 @@ def test_replica_is_only_restarted_if_that_does_no_harm(cluster, site, change, i
 
     assert len(before - {pod.uid for pod in site.controlled(web)}) == is_restarted
     assert ("new pods of applications on node-1" in text, cordoned(site)) == (is_restarted, [])
+
+
+@pytest.mark.lab_full
+def test_restarted_replica_must_come_back_on_any_node(cluster, site):
+    site.add_deployment("shop", "web", 2, on=["node-1", "node-2"])
+    site.change_node("node-1", labels={})  # the simulated scheduler now prefers node-2
+    fail_where(site, lambda node: True)
+
+    assert "shop/web has 1 of 2" in error_of(cluster.run(f"{UPDATE} --reboot never", code=30))
 
 
 def test_workload_that_recovers_during_the_run_must_not_break_again(cluster, site):

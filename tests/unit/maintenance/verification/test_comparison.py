@@ -147,6 +147,13 @@ def test_daemon_set_needs_its_pod_on_each_changed_node(changes, scope, verdict):
     assert [each.excuse or "stops" for each in found if "has no pod on n1" in each.text] == [verdict] * bool(verdict)
 
 
+def test_daemon_set_for_the_new_kernel_may_take_over():
+    successor = replace(AGENT, name="agent-6.1", uid="new", wanted=1)
+    now = health(pod(AGENT, "n2"), pod(successor), pod(), workloads=[replace(AGENT, wanted=1), successor, WEB])
+
+    assert verdicts(AGENTS, now) == []
+
+
 def test_missing_daemon_is_remembered_by_the_next_run():
     assert ("shop/agent", "stops") in verdicts(merge_baselines(ONE_AGENT, AGENTS), ONE_AGENT)
 
