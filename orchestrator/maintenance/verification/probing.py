@@ -95,7 +95,7 @@ def read_kube_proxy_log(reader: ClusterReader, node: str) -> str:
 
 
 @dataclass(slots=True)
-class _Failure:
+class _FailingProbe:
     """The failed probes of one node since it last passed."""
 
     result: ProbeResult  # the latest
@@ -118,7 +118,7 @@ class NodeProbes:
         self._began = run.clock.now()
         self.passed_nodes: set[str] = set()  # including skipped ones; they are not probed again
         self._checks_passed_on_any_node: set[str] = set()
-        self._failures: dict[str, _Failure] = {}  # by node
+        self._failures: dict[str, _FailingProbe] = {}  # by node
         self._policy: str | None = None  # one that can select the probe pods; None until it is needed
         #: The latest probe has shown a failure that waiting will not fix.
         self.is_failure_certain = False
@@ -169,7 +169,7 @@ class NodeProbes:
 
     def _track_failure(self, node: str, result: ProbeResult, began: float) -> None:
         """Record a failed attempt, and find out whether more of them are pointless."""
-        failure = self._failures.setdefault(node, _Failure(result, began, unchanged_since=began))
+        failure = self._failures.setdefault(node, _FailingProbe(result, began, unchanged_since=began))
         if result.failed.keys() != failure.result.failed.keys():
             failure.unchanged_since, failure.attempts = began, 0
         failure.result = result
