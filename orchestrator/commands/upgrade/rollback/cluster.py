@@ -6,6 +6,7 @@ cannot be rolled back becomes a `Remainder`, and the rest is still planned.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
@@ -15,6 +16,7 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import KubeadmBackup
+from orchestrator.cluster.facts.manifest import value_at
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade.prepared import PreparedRollback, Remainder
 from orchestrator.commands.upgrade.rollback import control_plane, history
@@ -45,7 +47,8 @@ from orchestrator.errors import BadUsage, FactUnreadable, HostError, Orchestrato
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Skew, Version, kubelet_skew, minor
 from orchestrator.maintenance.edits import comparison_steps
-from orchestrator.maintenance.edits.settings import UNITS
+from orchestrator.maintenance.edits.queries import read_host_settings
+from orchestrator.maintenance.edits.settings import RUNTIME_ENDPOINT, UNITS
 from orchestrator.maintenance.etcd.quorum import read_members
 from orchestrator.maintenance.rolling.command import read_safeguards
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
@@ -56,6 +59,9 @@ from orchestrator.text import names
 OLD_UPGRADE = "old-upgrade"
 _RECENT_S = 24 * 3600.0
 _COMMAND = "upgrade rollback"
+#: Source: kubernetes#129279: an upgrade moves the socket to instance-config.yaml, which older versions do not read.
+_SOCKET_ANNOTATION = "kubeadm.alpha.kubernetes.io/cri-socket"
+_NO_SOCKET_ANNOTATION_SINCE = (1, 34)
 #: The steps of `--os-packages`.
 _OS_UPDATES = frozenset({"system.install", "system.update"})
 
@@ -384,6 +390,21 @@ def _earlier_changes(cluster: _UpgradedCluster, request: ClusterRollback) -> Ite
         yield Remainder(f"the OS updates on {names(nodes)}")
 
 
+def _removed_annotations(reader: ClusterReader, request: ClusterRollback) -> Iterator[Remainder]:
+    """Yield the nodes that return to a kubeadm which reads their runtime's socket from an annotation."""
+    affected = [each.node for each in request.nodes if each.to.major_minor < _NO_SOCKET_ANNOTATION_SINCE]
+    if request.upgraded_to.major_minor < _NO_SOCKET_ANNOTATION_SINCE:
+        return
+    nodes_by_socket = defaultdict(list)
+    for node, settings in run_all(affected, lambda name: read_host_settings(reader, name)).items():
+        if socket := value_at(settings.instance_config, *RUNTIME_ENDPOINT):
+            nodes_by_socket[socket].append(node)
+    for socket, nodes in nodes_by_socket.items():
+        annotate = suggest.kubectl("annotate --overwrite node", *nodes, f"{_SOCKET_ANNOTATION}={socket}")
+        text = "the annotation that kubeadm 1.34 has removed from the nodes. Before you run an older kubeadm there:"
+        yield Remainder(text, str(annotate))
+
+
 # ---- the plan --------------------------------------------------------------------------------------------------------
 
 
@@ -408,6 +429,7 @@ def _prepared(
     _announce_kubelet_files(app.reader, request.workers, options.name, say)
     if no_copy := [each.node for each in request.workers if not each.originals]:
         remainders = [*remainders, Remainder(f"the kubelet's configuration on {names(no_copy)}: there is no old copy")]
+    remainders = [*remainders, *_removed_annotations(app.reader, request)]
     plan = rollback(request, replace(options, safeguards=safeguards))
     to = max(each.to for each in request.nodes)
     return PreparedRollback(to, plan, losses=(), api_address=options.api_address, remainders=tuple(remainders))

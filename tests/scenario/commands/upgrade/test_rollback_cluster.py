@@ -9,13 +9,16 @@ from orchestrator.engine import runs
 from orchestrator.errors import BadUsage, CommandFailed, GoalNotReached, Paused, Refused
 from orchestrator.kube.model import PROBE_LABEL, CordonRecord
 from orchestrator.maintenance.edits.comparison_steps import DIRECTORY
+from orchestrator.maintenance.edits.queries import READ_HOST_SETTINGS
 from orchestrator.operations import WORK_NEEDED
 from tests.fakes.rollbacks import keep_backups, keep_copies_of_manifests
 from tests.fakes.services import section
 from tests.fakes.simulation import Simulation, kubeadm_cluster
+from tests.fakes.site import FakeSite
 from tests.fakes.site_incidents import UPGRADE, after_the_uncordon
 from tests.fakes.site_machines import LIST, minors_named
 from tests.fakes.site_probes import add_dns
+from tests.fakes.time import FakeClock
 
 pytestmark = pytest.mark.slow
 OLD, NEW = "1.36.3", "1.37.2"
@@ -344,3 +347,17 @@ def test_upgrade_over_two_minor_versions_goes_back_one_at_a_time(site, run):
     assert plane.server == NEW
     run(ROLLBACK)
     assert_as_before(site)
+
+
+def test_plan_says_how_to_restore_the_annotation_that_an_older_kubeadm_needs(tmp_path, monkeypatch):
+    site = FakeSite(FakeClock(), None, workers=1, version="1.33.4")
+    site.pki.create()
+    keep_backups(*site.planes())
+    worker = site.machines["node-1"]
+    site.machines["cp-1"].install_kubernetes("1.34.3")
+    worker.install_kubernetes("1.34.3")
+    worker.answers[READ_HOST_SETTINGS] = lambda: section("instance", text="containerRuntimeEndpoint: unix:///cri.sock")
+
+    plan = Simulation(site, tmp_path, monkeypatch).run("upgrade rollback node-1 --dry-run", code=WORK_NEEDED)
+
+    assert "annotate --overwrite node node-1 kubeadm.alpha.kubernetes.io/cri-socket=unix:///cri.sock" in plan.err
