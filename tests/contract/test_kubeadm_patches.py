@@ -79,6 +79,22 @@ def test_older_kubeadm_renders_all_manifests(host, version):
     assert [addon["kind"] for addon in addons.values()] == ["Deployment", "DaemonSet"]
 
 
+@pytest.mark.lab_full
+def test_newer_etcd_that_a_rollback_has_kept_is_not_an_edit(host):
+    path = "/etc/kubernetes/manifests/etcd.yaml"
+    host.install("1.34.3")
+    host.write_manifests()
+    newer_etcd = host.read(path)
+    host.install("1.33.4")
+    host.write_manifests()
+    host.write(path, newer_etcd)
+
+    found = host.compare()
+
+    assert "--watch-progress-notify-interval" in newer_etcd
+    assert (found.problem, found.edits, found.unkeepable) == ("", (), ())
+
+
 def test_edits_survive_the_next_kubeadm_along_with_its_own_changes(host):
     host.edit("kube-apiserver", customize_api_server)
     host.edit("etcd", customize_etcd)

@@ -10,7 +10,7 @@ Source: kubeadm 1.30 to 1.38, `phases/controlplane` and `phases/etcd/local.go`.
 from __future__ import annotations
 
 import copy
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from orchestrator.kube.versions import Version
@@ -38,8 +38,10 @@ def with_kubeadm_defaults_of(pod: Mapping[str, Any], old: Mapping[str, Any]) -> 
     result = copy.deepcopy(dict(pod))
     container = component_container(result)
     old_container = component_container(old)
-    if not any(port.get("name") == _PROBE_PORT for port in old_container.get("ports") or ()):
+    if not _probe_ports(old_container):
         _use_port_numbers(container)
+    elif not _probe_ports(container):  # the manifest is newer than kubeadm
+        _use_port_name(container, _probe_ports(old_container)[0])
     _use_old_probe_paths(container, old_container)
     _use_old_etcd_flags(container, old_container)
     _copy_flexvolume(result["spec"], old["spec"], "volumes")
@@ -72,9 +74,20 @@ def _http_probes(container: dict[str, Any]) -> dict[str, dict[str, Any]]:
     return {name: request for name, request in requests.items() if request}
 
 
+def _probe_ports(container: dict[str, Any]) -> list[dict[str, Any]]:
+    return [port for port in container.get("ports") or () if port.get("name") == _PROBE_PORT]
+
+
+def _use_port_name(container: dict[str, Any], port: dict[str, Any]) -> None:
+    for request in _http_probes(container).values():
+        if request.get("port") == port.get("containerPort"):
+            request["port"] = _PROBE_PORT
+    container["ports"] = [*(container.get("ports") or ()), dict(port)]
+
+
 def _use_port_numbers(container: dict[str, Any]) -> None:
     ports = container.get("ports") or ()
-    numbers = [port.get("containerPort") for port in ports if port.get("name") == _PROBE_PORT]
+    numbers = [port.get("containerPort") for port in _probe_ports(container)]
     for request in _http_probes(container).values():
         if numbers and request.get("port") == _PROBE_PORT:
             request["port"] = numbers[0]
@@ -100,9 +113,16 @@ def _use_old_etcd_flags(container: dict[str, Any], old: dict[str, Any]) -> None:
     args = [arg for arg in container["command"] if not arg.startswith(_ETCD_BOOTSTRAP_FLAGS)]
     args += [arg for arg in old_args if arg.startswith(_ETCD_BOOTSTRAP_FLAGS)]
     for new_prefix, old_prefix in ETCD_3_5_FLAGS.items():
-        if any(arg.startswith(old_prefix) for arg in old_args):
+        if _has_flag(old_args, old_prefix):
             args = [_as_3_5_flag(arg, new_prefix, old_prefix) for arg in args]
+        elif _has_flag(old_args, new_prefix) and not _has_flag(args, new_prefix):
+            # The manifest is newer than kubeadm: a rollback has left etcd at its version.
+            args = [arg.replace(old_prefix, new_prefix) for arg in args]
     container["command"] = args
+
+
+def _has_flag(args: Sequence[str], prefix: str) -> bool:
+    return any(arg.startswith(prefix) for arg in args)
 
 
 def _as_3_5_flag(arg: str, new_prefix: str, old_prefix: str) -> str:
