@@ -112,6 +112,7 @@ def add_pod_that_fails_on_the_new_version(site):
     return db
 
 
+@pytest.mark.lab_full
 def test_printed_command_brings_back_the_pod_that_failed_on_the_first_worker(site, run):
     db = add_pod_that_fails_on_the_new_version(site)
     command = printed_command(run(UPGRADE, code=GoalNotReached.exit_code))
@@ -153,6 +154,7 @@ def test_named_worker_gets_its_overwritten_settings_back_and_unblocks_the_contro
     run("upgrade rollback cp-1 --dry-run", code=WORK_NEEDED)
 
 
+@pytest.mark.lab_full
 def test_finished_upgrade_is_rolled_back_once_from_any_machine_and_can_be_repeated(site, run):
     site.machines["cp-1"].kept.insert(0, ("2026-01-01-10-00-00", site.machines["cp-1"].static_pods_of("1.35.4"), True))
     command = printed_command(run(UPGRADE))
@@ -177,6 +179,7 @@ def test_script_that_means_a_trial_does_not_roll_back_an_old_upgrade(site, run):
     assert_as_before(site)
 
 
+@pytest.mark.lab_full
 def test_repeated_upgrade_restores_the_files_from_before_its_first_run(site, run):
     worker = site.machines["node-1"]
     worker.units.rejected_flags["kubelet"] = section("flag", "old", text="unknown flag: --old")
@@ -208,6 +211,7 @@ def test_without_saved_files_the_old_kubelet_is_asked_about_the_present_ones(sit
     assert_as_before(site)
 
 
+@pytest.mark.lab_full
 def test_missing_old_packages_stop_the_rollback_before_any_drain(site, run):
     run(UPGRADE)
     del site.machines["node-2"].offers["1.36"]
@@ -231,6 +235,7 @@ def test_unreachable_worker_ends_the_rollback_before_the_control_plane(site, run
     assert_as_before(site)
 
 
+@pytest.mark.lab_full
 def test_cordon_of_an_operator_stays(site, run):
     run(UPGRADE)
     site.change_node("node-2", unschedulable=True, cordon=CordonRecord("bob", "a new disk", "cordon-1", site.wall()))
@@ -240,6 +245,7 @@ def test_cordon_of_an_operator_stays(site, run):
     assert (versions(site), site.cordons()["node-2"]) == ({OLD}, "bob")
 
 
+@pytest.mark.lab_full
 def test_worker_that_still_starts_no_pods_stays_cordoned_and_stops_the_rollback(site, run):
     run(UPGRADE)
     site.machines["node-1"].faults["sandbox"] = "runc not found"
@@ -249,6 +255,7 @@ def test_worker_that_still_starts_no_pods_stays_cordoned_and_stops_the_rollback(
     assert (site.nodes["node-1"].unschedulable, versions(site, "node-2", "cp-1")) == (True, {NEW})
 
 
+@pytest.mark.lab_full
 def test_undo_of_a_stopped_rollback_brings_back_the_new_kubelet_with_its_files(site, run):
     run(UPGRADE)
     worker = site.machines["node-1"]
@@ -260,6 +267,7 @@ def test_undo_of_a_stopped_rollback_brings_back_the_new_kubelet_with_its_files(s
     assert (versions(site), worker.settings, site.nodes["node-1"].unschedulable) == ({NEW}, NEW, False)
 
 
+@pytest.mark.lab_full
 def test_holds_that_the_killed_upgrade_has_lifted_come_back(site, run):
     run(f"{UPGRADE} cp-1")
     run.kill(UPGRADE, after="start node-1", time=2)
@@ -271,6 +279,7 @@ def test_holds_that_the_killed_upgrade_has_lifted_come_back(site, run):
     assert_as_before(site)
 
 
+@pytest.mark.lab_full
 def test_printed_command_has_the_flags_that_the_drains_need(site, run):
     flags = "--force --delete-emptydir-data --accept ApplicationsAtRisk=data-loss"
     after_the_uncordon(site, "node-1", lambda: site.add_pod("shop", "bare", "node-1"), 0.0)
@@ -289,6 +298,7 @@ def test_upgrade_that_has_changed_nothing_prints_no_rollback(site, run):
 
 
 @pytest.mark.parametrize("fault", ["refuses", "fails late"])
+@pytest.mark.lab_full
 def test_printed_command_reverts_a_failed_kubeadm(site, run, fault):
     plane = site.machines["cp-1"]
     plane.faults["kubeadm"] = fault
@@ -309,6 +319,7 @@ def test_printed_command_reverts_a_failed_kubeadm(site, run, fault):
     ],
     ids=["two of three", "two of three, without etcd's manifests", "all"],
 )
+@pytest.mark.lab_full
 def test_etcd_members_go_back_as_long_as_one_has_the_old_version(tmp_path, monkeypatch, upgraded, keep, etcd):
     site = kubeadm_cluster(planes=3)
     run = Simulation(site, tmp_path, monkeypatch)
@@ -323,6 +334,7 @@ def test_etcd_members_go_back_as_long_as_one_has_the_old_version(tmp_path, monke
     assert ("etcd stays" in not_rolled_back(done.err)) is (etcd != {"3.6.8-0"})
 
 
+@pytest.mark.lab_full
 def test_kubelets_that_use_any_api_server_go_back_before_the_first_one(tmp_path, monkeypatch):
     site = kubeadm_cluster(planes=3)
     run = Simulation(site, tmp_path, monkeypatch)
@@ -337,6 +349,7 @@ def test_kubelets_that_use_any_api_server_go_back_before_the_first_one(tmp_path,
     assert not site.rules.broken
 
 
+@pytest.mark.lab_full
 def test_upgrade_over_two_minor_versions_goes_back_one_at_a_time(site, run):
     plane = site.machines["cp-1"]
     plane.kept.append(("2026-11-23-11-00-00", plane.static_pods_of(NEW), True))
