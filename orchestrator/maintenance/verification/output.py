@@ -21,7 +21,7 @@ from orchestrator.maintenance.verification.notes import (
     RealPodProof,
     RunBaseline,
 )
-from orchestrator.maintenance.verification.real_pod_steps import AwaitMovedPods, RestartSpareReplica
+from orchestrator.maintenance.verification.real_pod_steps import AwaitMovedPods, RealPodParams, RestartSpareReplica
 from orchestrator.output.run_result import VerificationShape
 from orchestrator.output.text import count, wrap_to_terminal
 from orchestrator.text import elapsed, names
@@ -72,14 +72,13 @@ def verification_of(run: Contents) -> VerificationShape | None:
 
 
 def _has_looked_for_real_pods(run: Contents) -> bool:
-    steps = (*run.plan.steps_of(RestartSpareReplica.Params), *run.plan.steps_of(AwaitMovedPods.Params))
-    between_workers = (
-        step
-        for step in steps
-        if step.node not in step.params.control_planes
-        and set(step.params.changed).difference(step.params.control_planes)
-    )
-    return any(step.id in run.history for step in between_workers)
+    """Return whether the run has gone from one worker to another."""
+    kinds: tuple[type[RealPodParams], ...] = (AwaitMovedPods.Params, RestartSpareReplica.Params)
+    for step in (step for kind in kinds for step in run.plan.steps_of(kind)):
+        workers = {step.node, *step.params.changed}.difference(step.params.control_planes)
+        if step.id in run.history and step.node in workers and len(workers) > 1:
+            return True
+    return False
 
 
 def _user_checks_that_ran(run: Contents, baseline: RunBaseline, summary: HealthSummary) -> tuple[HealthCheck, ...]:
