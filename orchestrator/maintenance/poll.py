@@ -23,7 +23,7 @@ def poll_until_resolved(
     began = run.clock.now()
     end = began + timeout_s
     while (problem := check()) and run.clock.now() < end:
-        if run.is_stop_requested() or not api_may_be_down:
+        if not api_may_be_down or run.is_stop_requested():
             run.raise_if_stopping()
         run.emit("gate.waiting", why=problem)
         waited_s = run.clock.now() - began

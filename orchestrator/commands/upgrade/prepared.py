@@ -89,6 +89,7 @@ class Remainder:
 
     text: str  # what stays, and why
     advice: str = ""  # what the operator can do about it; a line for each choice
+    is_refused: bool = False  # a node keeps the new version of Kubernetes, so the rollback is incomplete
 
 
 @dataclass(frozen=True, slots=True)

@@ -164,7 +164,7 @@ OPERATIONS = {
     ),
     "rollback of a stopped upgrade": Operation("upgrade rollback --yes", is_rolled_back, stop_at_a_broken_worker, None),
     "rollback of a finished upgrade": Operation(
-        "upgrade rollback --yes", is_rolled_back, upgrade_with_backups, None, THREE
+        "upgrade rollback --yes --accept FinishedUpgrade", is_rolled_back, upgrade_with_backups, None, THREE
     ),
     "rollback of a worker with a failing pod": Operation(
         "upgrade rollback node-1 --yes",

@@ -63,7 +63,9 @@ def with_broken_api_servers_first(reader: ClusterReader, nodes: Sequence[str]) -
 
 def is_kubelet_down(reader: ClusterReader, node: Node) -> bool:
     """Return whether a node's pods could not terminate. Its Node stays Ready for a while after the kubelet exits."""
-    if not node.ready or host_facts(reader, node.name).running_kubelet_version is None:
+    # Source: kubelet, `runtimeErrors` and the health check of its PLEG. With a broken network, pods still terminate.
+    has_no_runtime = not node.ready and any(text in node.why_not_ready for text in ("runtime is down", "PLEG"))
+    if node.lost or has_no_runtime or host_facts(reader, node.name).running_kubelet_version is None:
         return True
     return bool(read_failures(reader, node.name, NODE_COMPONENTS))
 

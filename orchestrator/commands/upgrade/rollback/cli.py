@@ -21,6 +21,7 @@ from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.upgrade import result, summary
 from orchestrator.commands.upgrade.rollback import command as rollbacks
 from orchestrator.commands.upgrade.rollback.settings import SettingsChoice
+from orchestrator.errors import GoalNotReached, Refused
 from orchestrator.kube.durations import duration
 from orchestrator.maintenance.drain_rules.params import AT_RISK
 
@@ -89,6 +90,13 @@ def rollback(
     if app.settings.dry_run is not DryRun.NONE:
         say(overview)
     metadata = {result.NOT_ROLLED_BACK: summary.remainder_lines(prepared)}
-    outcome = perform.run_plan(app, prepared.plan, summary=overview, metadata=metadata)
+    try:
+        outcome = perform.run_plan(app, prepared.plan, summary=overview, metadata=metadata)
+    except Refused as err:
+        rollbacks.add_first_worker_hint(err, prepared.plan)
+        raise
+    if outcome.run and any(each.is_refused for each in prepared.remainders):
+        lines = ["only a part of the upgrade was rolled back", *summary.remainder_lines(prepared)]
+        raise GoalNotReached("\n".join(lines), remedy="fix that, then repeat this command")
     text = result.last_lines(outcome.run, app.cluster_label, app.reader) if outcome.run else ""
     perform.finish(app, outcome, common.output, "rolled back", result_text=text)

@@ -55,8 +55,8 @@ from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.output.text import count
 from orchestrator.text import names
 
-#: The value of --accept that lets --yes roll back an upgrade that has ended long ago.
-OLD_UPGRADE = "old-upgrade"
+#: The value of --accept that lets --yes roll back more than a run that has just stopped.
+FINISHED_UPGRADE = "finished-upgrade"
 _RECENT_S = 24 * 3600.0
 _COMMAND = "upgrade rollback"
 #: Source: kubernetes#129279: an upgrade moves the socket to instance-config.yaml, which older versions do not read.
@@ -159,8 +159,8 @@ def prepare_last_upgrade(
     if not request.nodes:
         obstacles = (err for err in refusals.values() if not isinstance(err, BadUsage))
         raise next(obstacles, _nothing_to_roll_back("there is no trial, and no upgrade is known to be in place"))
-    if app.settings.yes and OLD_UPGRADE not in choice.accept:
-        _refuse_old_upgrade(cluster, upgraded_to, app.clock.wall())
+    if app.settings.yes and FINISHED_UPGRADE not in choice.accept:
+        _refuse_finished_upgrade(cluster, changed, upgraded_to, app.clock.wall())
     remainders = [*(_refused(what, err) for what, err in refusals.items()), *remainders]
     return _prepared(app, cluster, request, options, say, remainders=[*remainders, *_earlier_changes(cluster, request)])
 
@@ -211,16 +211,26 @@ def _stopped_run_of(node: Node) -> str:
     return run if run and runs.kind_of(run) in ("upgrade", KIND) else ""
 
 
-def _refuse_old_upgrade(cluster: _UpgradedCluster, upgraded_to: Version, now: float) -> None:
-    """Protect a script that means to end a trial, and finds none, from reverting the upgrade before it."""
-    has_stopped = cluster.stopped_upgrade or any(map(_stopped_run_of, cluster.nodes))
-    directories = (directory for host in cluster.hosts.values() for directory in host.copies)
-    if not has_stopped and now - history.last_activity(directories, cluster.upgrades) > _RECENT_S:
-        raise BadUsage(
-            f"there is no trial, and the upgrade to {upgraded_to} is not known to be recent; nothing was changed",
-            remedy=f"to see what its rollback would do: {suggest.orchestrator(_COMMAND, '--dry-run')}",
-            with_flags=(accept_flag(OLD_UPGRADE),),
-        )
+def _refuse_finished_upgrade(
+    cluster: _UpgradedCluster, changed: Sequence[_Host], upgraded_to: Version, now: float
+) -> None:
+    """Keep a script that means a trial, or one failed run, from also reverting work that was finished."""
+
+    def is_old(host: _Host) -> bool:
+        upgrades = [run for run in cluster.upgrades if host.name in run.plan.nodes()]
+        return now - history.last_activity(host.copies, upgrades) > _RECENT_S
+
+    if not cluster.stopped_upgrade and not any(map(_stopped_run_of, cluster.nodes)):
+        why = f"there is no trial, and no upgrade to {upgraded_to} is known to have stopped"
+    elif old := [host.name for host in changed if is_old(host)]:
+        why = f"this would also roll back {names(old)}, which no upgrade has changed within a day"
+    else:
+        return
+    raise BadUsage(
+        f"{why}; nothing was changed",
+        remedy=f"to see what the rollback would do: {suggest.orchestrator(_COMMAND, '--dry-run')}",
+        with_flags=(accept_flag(FINISHED_UPGRADE),),
+    )
 
 
 def _nothing_to_roll_back(why: str) -> BadUsage:
@@ -306,7 +316,11 @@ def _with_control_plane(
     nodes: list[ControlPlaneRollback] = []
     for host in (cluster.hosts[name] for name in order):
         target, to = choose_target(host.facts, host.backups)
-        check_kubelets(staying, to, "the control plane")
+        try:
+            check_kubelets(staying, to, "the control plane")
+        except Refused as err:
+            err.remedy = f"fix or remove those nodes, then: {suggest.orchestrator(_COMMAND)}"
+            raise
         point = choose_restore_point(reader, host.facts, target, to, etcd, say, keeps_data=True)
         node_request = control_plane.check_and_describe(app, host.node, host.facts, point, options, choice, say)
         node_request = replace(
@@ -348,7 +362,7 @@ def _early_kubelets(cluster: _UpgradedCluster, nodes: Sequence[ControlPlaneRollb
 def _refused(what: str, err: OrchestratorError) -> Remainder:
     with_flags = f"\nor add {' '.join(err.with_flags)}" if err.with_flags else ""
     why = str(err).replace("; nothing was changed", "").removeprefix(f"{what}: ")
-    return Remainder(f"{what}: {why}", advice=err.remedy + with_flags)
+    return Remainder(f"{what}: {why}", advice=err.remedy + with_flags, is_refused=True)
 
 
 def _kept_components(cluster: _UpgradedCluster, request: ClusterRollback) -> Iterator[Remainder]:

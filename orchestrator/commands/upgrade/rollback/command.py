@@ -38,6 +38,7 @@ from orchestrator.commands.upgrade.rollback.settings import UNKNOWN_FLAGS, Setti
 from orchestrator.commands.upgrade.services import rollback as services
 from orchestrator.commands.upgrade.trial import record as trial_record
 from orchestrator.engine import runs
+from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiUnreachable, BadUsage, Refused
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version
@@ -45,7 +46,7 @@ from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.api_address.survey import find_address
 from orchestrator.maintenance.backups.decryption import check as decryption
 from orchestrator.maintenance.custom_checks.settings import RollSettings
-from orchestrator.maintenance.drain_rules.params import DrainParams
+from orchestrator.maintenance.drain_rules.params import AT_RISK, DrainParams
 from orchestrator.maintenance.edits.queries import read_file
 from orchestrator.maintenance.etcd.hosts import refuse_foreign_data
 from orchestrator.maintenance.etcd.members import EtcdFacts
@@ -58,7 +59,7 @@ from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.maintenance.verification.earlier_runs import unfinished_run
 
 #: The values of --accept.
-ACCEPTABLE = (decryption.ACCEPT, UNKNOWN_FLAGS, MISSING_KUBECTL, FLAGS_REFUSED, cluster.OLD_UPGRADE)
+ACCEPTABLE = (decryption.ACCEPT, UNKNOWN_FLAGS, MISSING_KUBECTL, FLAGS_REFUSED, cluster.FINISHED_UPGRADE)
 _COMMAND = "upgrade rollback"
 _DEFAULT_CHOICE = SettingsChoice()
 _DEFAULT_SETTINGS = RollSettings()
@@ -131,6 +132,15 @@ def _with_cleanup_and_forecast(app: Connection, prepared: PreparedRollback) -> P
 
 def _with_forecast(app: Connection, prepared: PreparedRollback) -> PreparedRollback:
     return replace(prepared, findings=tuple(forecast_findings(read_and_forecast(app, prepared.plan))))
+
+
+def add_first_worker_hint(err: Refused, plan: Plan) -> None:
+    """Offer a way around a forecast's refusal. It cannot know that pods recover once they have left the first node."""
+    drained = [step.node for step in plan.steps_of(DrainParams)]
+    is_from_forecast = not err.run and any(AT_RISK in flag for flag in err.with_flags)
+    if is_from_forecast and len(drained) > 1 and drained[0] not in plan.control_planes:
+        command = suggest.orchestrator(_COMMAND, drained[0])
+        err.remedy = f"if pods fail on {drained[0]}, roll it back first: {command}\n{err.remedy}"
 
 
 def _prepare_without_api(

@@ -11,13 +11,15 @@ from typing import Any
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import RunOnce, StepContext
 from orchestrator.engine.plan import Decision, History, Needed, Step, StepFacts, StepParams
-from orchestrator.kube.model import Pod
+from orchestrator.kube.model import IMAGE_ERRORS, START_ERRORS, Pod
 from orchestrator.maintenance.drain_rules.classification import classify_pods
 from orchestrator.maintenance.drain_rules.filters import PodAction
 from orchestrator.maintenance.drain_rules.params import DrainParams
+from orchestrator.maintenance.health.excuses import HARMLESS_RESTARTS
 from orchestrator.text import names
 
 _REQUEST_TIMEOUT_S = 30.0
+_FAILURES = IMAGE_ERRORS | START_ERRORS | {"CrashLoopBackOff"}
 
 
 def stuck_pods(reader: ClusterReader, node: str, drain: DrainParams, now: float) -> list[str]:
@@ -31,7 +33,9 @@ def stuck_pods(reader: ClusterReader, node: str, drain: DrainParams, now: float)
 def _is_failing(pod: Pod) -> bool:
     """Whether a container crashes or cannot start. One that runs and is not Ready may be catching up with its peers."""
     is_guarded = pod.phase == "Running" and pod.deleting_since is None  # PDBs do not apply to the others
-    return is_guarded and pod.controller is not None and not pod.ready and bool(pod.waiting_reason or pod.crashed)
+    is_between_crashes = pod.crashed and pod.restarts > HARMLESS_RESTARTS
+    fails = pod.waiting_reason in _FAILURES or is_between_crashes
+    return is_guarded and pod.controller is not None and not pod.ready and fails
 
 
 class DeleteFailingPods(RunOnce):

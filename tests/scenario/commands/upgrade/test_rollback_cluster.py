@@ -22,7 +22,8 @@ from tests.fakes.time import FakeClock
 
 pytestmark = pytest.mark.slow
 OLD, NEW = "1.36.3", "1.37.2"
-ROLLBACK, PAUSED = "upgrade rollback --yes", f"{UPGRADE} --pause-after first-worker"
+WITHOUT_ACCEPT = "upgrade rollback --yes"
+ROLLBACK, PAUSED = f"{WITHOUT_ACCEPT} --accept FinishedUpgrade", f"{UPGRADE} --pause-after first-worker"
 FATAL = "failed to run Kubelet: unable to determine reserved CPU resources for static policy"
 
 
@@ -157,7 +158,7 @@ def test_named_worker_gets_its_overwritten_settings_back_and_unblocks_the_contro
 @pytest.mark.lab_full
 def test_finished_upgrade_is_rolled_back_once_from_any_machine_and_can_be_repeated(site, run):
     site.machines["cp-1"].kept.insert(0, ("2026-01-01-10-00-00", site.machines["cp-1"].static_pods_of("1.35.4"), True))
-    command = printed_command(run(UPGRADE))
+    command = f"{printed_command(run(UPGRADE))} --accept FinishedUpgrade"
     run.use_machine("another")
 
     run(command)
@@ -168,14 +169,57 @@ def test_finished_upgrade_is_rolled_back_once_from_any_machine_and_can_be_repeat
     assert versions(site) == {NEW}
 
 
-def test_script_that_means_a_trial_does_not_roll_back_an_old_upgrade(site, run):
+def test_script_that_means_a_trial_does_not_roll_back_a_finished_upgrade(site, run):
     run(f"{UPGRADE} cp-1")
-    run.use_machine("another")
-    site.pass_time(25 * 3600)
 
-    assert "--accept OldUpgrade" in run(ROLLBACK, code=BadUsage.exit_code).err
+    assert "--accept FinishedUpgrade" in run(WITHOUT_ACCEPT, code=BadUsage.exit_code).err
 
-    run(f"{ROLLBACK} --accept OldUpgrade")
+    run(ROLLBACK)
+    assert_as_before(site)
+
+
+@pytest.mark.lab_full
+def test_one_failed_worker_does_not_revert_the_work_of_last_week(site, run):
+    run(f"{UPGRADE} cp-1 node-1")
+    site.pass_days(3)
+    site.machines["node-2"].units.fatal_errors[NEW] = FATAL
+    command = printed_command(run(f"{UPGRADE} node-2", code=GoalNotReached.exit_code))
+
+    assert "also roll back cp-1, node-1" in run(command, code=BadUsage.exit_code).err
+
+
+@pytest.mark.lab_full
+def test_pod_that_is_only_catching_up_is_not_deleted(site, run):
+    run(PAUSED, code=Paused.exit_code)
+    db = site.add_controller("StatefulSet", "shop", "db", 2, on=["node-1"])
+    site.add_budget("shop", "db", max_unavailable=1, app="db")
+    for pod in site.controlled(db):
+        site.change_pod(pod.key, ready=False, waiting_reason="ContainersNotReady")
+    site.pass_time(1)
+
+    assert "despite their PDBs" not in run("upgrade rollback --dry-run", code=None).err
+
+
+@pytest.mark.lab_full
+def test_node_with_a_broken_network_is_still_drained(site, run):
+    run(PAUSED, code=Paused.exit_code)
+    site.change_node("node-1", ready=False, ready_reason="KubeletNotReady")
+
+    assert "not drained" not in run("upgrade rollback --dry-run", code=None).err
+
+
+@pytest.mark.lab_full
+def test_refusal_for_a_failing_ordinal_names_the_worker_to_roll_back_first(site, run):
+    run(UPGRADE)
+    site.add_controller("StatefulSet", "shop", "db", 3, on=["node-1", "node-2", "node-2"])
+    site.change_pod("shop/db-0", ready=False, waiting_reason="CrashLoopBackOff")
+    site.pass_time(600)
+
+    error = run(ROLLBACK, code=Refused.exit_code).err
+    [command] = re.findall("roll it back first: orchestrator (.*)", error)
+
+    run(f"{command} --yes")
+    run(ROLLBACK)
     assert_as_before(site)
 
 
@@ -202,7 +246,7 @@ def test_without_saved_files_the_old_kubelet_is_asked_about_the_present_ones(sit
     worker = site.machines["node-1"]
     worker.units.rejected_flags["kubelet"] = section("flag", "new", text="unknown flag: --new")
 
-    stopped = run(f"{ROLLBACK} --accept OldUpgrade", code=Refused.exit_code)
+    stopped = run(ROLLBACK, code=Refused.exit_code)
 
     assert "configuration on node-1, node-2" in not_rolled_back(stopped.err)
     assert (versions(site, "node-1"), site.nodes["node-1"].unschedulable) == ({NEW}, False)
@@ -226,7 +270,7 @@ def test_unreachable_worker_ends_the_rollback_before_the_control_plane(site, run
     run(UPGRADE)
     site.machines["node-2"].disconnect()
 
-    done = run(ROLLBACK)
+    done = run(ROLLBACK, code=GoalNotReached.exit_code)
 
     assert (versions(site, "node-1"), versions(site, "node-2", "cp-1")) == ({OLD}, {NEW})
     assert re.search("node-2.*the control plane.*node-2", not_rolled_back(done.err))
