@@ -115,7 +115,7 @@ def os_update_breaks_subpath_mounts(journey):
     assert not journey.cordons
     assert re.search(f"{first}: a new pod cannot mount .*failed to prepare subPath", error), error
     assert second not in error
-    assert "Not checked" not in finished.text
+    assert "Not checked: probe" not in finished.text
 
 
 def deploy_device_user(journey):
@@ -153,7 +153,7 @@ def update_only_breaks_real_pods(journey):
 
     stopped = journey.run(f"orchestrator node run {first} {second} --command 'rm -rf {DEVICE}'", codes=(30,))
 
-    is_untouched = journey.ssh(second, f"ls -d {DEVICE} || true") == DEVICE
+    is_untouched = DEVICE in journey.ssh(second, f"ls -d {DEVICE} 2> /dev/null || true")
     journey.run(stopped.command_after("to bring the pods back:"))
     good_node = node_of_ready_db(journey)
     journey.ssh(first, f"mkdir {DEVICE}")

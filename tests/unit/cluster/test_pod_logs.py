@@ -103,3 +103,12 @@ def test_api_query_quotes_the_crash(parts, problem):
 )
 def test_last_error_of_a_running_component(log, error):
     assert pod_logs.last_error(log) == error
+
+
+def test_only_components_that_ended_themselves_have_a_fatal_error():
+    answer = f"@@crashed kube-apiserver\n {FAILED}\n@@crashed kube-scheduler\n {STARTING}\n"
+
+    errors = pod_logs.fatal_errors(sections(answer))
+
+    assert list(errors) == ["kube-apiserver"]
+    assert "open /etc/keys.yaml: no such file" in errors["kube-apiserver"]

@@ -314,3 +314,12 @@ def test_pod_leaves_its_service_first_unless_a_hook_delays_its_server(spec, is_p
     found = strategy("web-0", deployment("web", "n1", **spec), service)
 
     assert bool(found.service_labels) is not is_protected
+
+
+def test_pod_does_not_move_first_if_its_replacement_gets_no_volume():
+    shared = m.volume("data", accessModes=["ReadWriteMany"])
+
+    found = strategy("web-0", deployment("web", "n1", claim="data"), shared, claim("data", phase="Lost"))
+
+    assert not found.moves_first
+    assert "no longer exists" in found.obstacle.why

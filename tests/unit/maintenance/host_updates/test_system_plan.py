@@ -245,3 +245,9 @@ def test_the_other_workers_are_replaced_after_the_canary_has_soaked():
     assert waves(subject) == [["new-node-1"], ["node-1"], ["new-node-1"], ["new-node-2"], ["node-2"]]
     [soak] = subject.waves[2].lanes[0].steps
     assert soak.params.baseline_step_id in {step.id for step in subject.steps() if step.node == "node-1"}
+
+
+def test_only_etcd_member_is_backed_up_before_its_cordon():
+    actions = steps(plan(plane("cp-1", reboot=True, needs_snapshot=True)), "cp-1")
+
+    assert actions.index("etcd.snapshot") < actions.index("node.cordon")

@@ -333,3 +333,10 @@ def test_node_that_an_autoscaler_removes_is_left_out():
     leaving = replace(DOWN, taints=(Taint(key="ToBeDeletedByClusterAutoscaler", value="", effect="NoSchedule"),))
 
     assert health(nodes=[leaving]).nodes == {}
+
+
+def test_replica_set_belongs_to_its_deployment_and_other_owners_to_themselves():
+    assert excuses.workloads_by_owner([pod(), pod(AGENT), pod(controller=None)], [WEB]) == {
+        "ReplicaSet shop/web-1": "Deployment shop/web",
+        "DaemonSet shop/agent": "DaemonSet shop/agent",
+    }
