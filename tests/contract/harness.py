@@ -201,7 +201,7 @@ class FakeHarness:
         self.cluster.remove_deployment(self.namespace, name)
 
     def service(self, name, **selector):
-        self.cluster.add_service(self.namespace, name=name, **selector)
+        self.cluster.add_service(self.namespace, name=name, target_ports=(80,), **selector)
 
     def policy(self, name, labels, *allowed):
         self.cluster.add_policy(self.namespace, labels, *allowed)

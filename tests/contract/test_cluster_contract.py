@@ -626,7 +626,7 @@ def test_what_moves_depend_on_is_read_for_one_namespace(harness):
     expected = Deployment(harness.namespace, "web", 2, 2, "RollingUpdate", 3, 1.0)
     assert harness.until("its pods", counted) == expected
     [found] = harness.reader.services(harness.namespace)
-    assert found == Service({"app": "web"}, namespace=harness.namespace, name="web")
+    assert found == Service({"app": "web"}, namespace=harness.namespace, name="web", target_ports=(80,))
     assert found in harness.reader.services("")
     own = [each for each in harness.reader.policies() if each.policy == f"{harness.namespace}/policy"]
     assert [(each.namespace, each.selector.labels["app"]) for each in own] == [

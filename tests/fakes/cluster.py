@@ -283,8 +283,9 @@ class FakeCluster:
         for pod in (*self.controlled(controller), *left):
             self.remove_pod(pod.key)
 
-    def add_service(self, namespace, *, local=False, headless=False, name="", **selector):
-        self.services.append((namespace, Service(selector, local, headless, namespace, name)))
+    def add_service(self, namespace, *, local=False, headless=False, name="", target_ports=(), **selector):
+        service = Service(selector, local, headless, namespace, name, target_ports=target_ports)
+        self.services.append((namespace, service))
 
     def add_policy(self, namespace, labels, *allowed):
         """A NetworkPolicy for the pods with these labels, to which pods with the others may connect."""
