@@ -131,7 +131,7 @@ image: $(READY) ## build the container image for `orchestrator schedule manifest
 	@cp requirements/image.txt build/image
 	@$(BIN)/pip wheel -q --no-deps --no-build-isolation -w build/image .
 	$(or $(DOCKER),$(error install docker or podman)) build $(if $(BASE),--build-arg BASE=$(BASE)) $(BUILD_FLAGS) \
-	  -t $(or $(IMAGE),orchestrator) -f orchestrator/maintenance/in_cluster/Dockerfile build/image
+	  -t $(or $(IMAGE),orchestrator) -f orchestrator/maintenance/automation/in_cluster/Dockerfile build/image
 
 lock: $(READY) ## update the locked dependencies, with hashes
 	$(PIN) --upgrade --extra dev --extra demo -o requirements/dev.txt pyproject.toml

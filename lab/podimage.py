@@ -11,7 +11,7 @@ from pathlib import Path
 from lab import debianprograms, rootfs
 from lab.installation import build_wheel, uv
 from lab.layers import Image, Layer, pack
-from orchestrator.maintenance.in_cluster.pod import USER
+from orchestrator.maintenance.automation.in_cluster.pod import USER
 
 TAG = "localhost/orchestrator:test"
 #: The nodes only have a minimal Python.

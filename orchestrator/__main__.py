@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from types import TracebackType
 
 from orchestrator import __version__
-from orchestrator.paths import user_directory
+from orchestrator.local.paths import user_directory
 
 #: These are not bugs, so Python's default handler reports them.
 _ORDINARY_EXITS = (BrokenPipeError, KeyboardInterrupt, SystemExit)

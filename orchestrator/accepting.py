@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from orchestrator.errors import BadUsage
-from orchestrator.spelling import did_you_mean
+from orchestrator.messages.spelling import did_you_mean
 
 FLAG = "--accept"
 

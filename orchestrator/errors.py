@@ -41,8 +41,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import ClassVar
 
-from orchestrator.suggest import Suggestion
-from orchestrator.text import without_passwords
+from orchestrator.messages.suggest import Suggestion
+from orchestrator.messages.text import without_passwords
 
 
 class OrchestratorError(Exception):

@@ -14,8 +14,6 @@ from typing import Any
 
 import msgspec
 
-from orchestrator import suggest
-from orchestrator.child_process import ChildProcess
 from orchestrator.cluster.ca_history import record_new_ca
 from orchestrator.cluster.connection import Connection, DryRun
 from orchestrator.cluster.node_lock import (
@@ -40,7 +38,8 @@ from orchestrator.errors import ApiUnreachable, Interrupted, LeaseLost, Orchestr
 from orchestrator.features import Assumes, load, run_kind
 from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.protocols import EvictionAnswer
-from orchestrator.maintenance.holds.gate import HoldGate, announce_undo
+from orchestrator.local.child_process import ChildProcess
+from orchestrator.maintenance.automation.playbooks.lock import ChildCommandLeaseStore, PlaybookLease
 from orchestrator.maintenance.lock_location import (
     LockLocation,
     explicit_lock_node,
@@ -48,10 +47,10 @@ from orchestrator.maintenance.lock_location import (
     lock_node,
     without_api,
 )
-from orchestrator.maintenance.playbooks.lock import ChildCommandLeaseStore, PlaybookLease
-from orchestrator.maintenance.stored_runs import assumptions, later_runs, old_runs, validity
-from orchestrator.maintenance.stored_runs.leftovers import clean_up_after_other_runs
-from orchestrator.maintenance.undo import (
+from orchestrator.maintenance.runs.holds.gate import HoldGate, announce_undo
+from orchestrator.maintenance.runs.stored import assumptions, later_runs, old_runs, validity
+from orchestrator.maintenance.runs.stored.leftovers import clean_up_after_other_runs
+from orchestrator.maintenance.runs.undo import (
     has_begun_work,
     only_cleans_up,
     plan_abandon,
@@ -61,7 +60,8 @@ from orchestrator.maintenance.undo import (
     without_nodes,
     would_undo,
 )
-from orchestrator.maintenance.undone_files import delete_files_of
+from orchestrator.maintenance.runs.undone_files import delete_files_of
+from orchestrator.messages import suggest
 from orchestrator.output.console import notice, stopping_text
 
 #: Exit codes.
@@ -445,7 +445,7 @@ class App(Connection):
         """
         if not run_kind(plan.kind).takes_nodes_out_of_service or any(step.params.without_api for step in plan.steps()):
             return contextlib.nullcontext()
-        from orchestrator.maintenance.reports.recorder import AvailabilityRecorder  # noqa: PLC0415
+        from orchestrator.maintenance.runs.reports.recorder import AvailabilityRecorder  # noqa: PLC0415
 
         return AvailabilityRecorder(self.session, sink)
 
@@ -524,7 +524,7 @@ class App(Connection):
         """Return a function that says why a lane has nothing left to do: its node has been deleted."""
         if not run_kind(plan.kind).takes_nodes_out_of_service:
             return lambda _: ""
-        from orchestrator.maintenance.verification.deleted_nodes import why_obsolete  # noqa: PLC0415  slow to import
+        from orchestrator.maintenance.health.verification.deleted_nodes import why_obsolete  # noqa: PLC0415  slow to import
 
         return partial(why_obsolete, self.writer, plan, journal)
 
@@ -603,7 +603,7 @@ def _explaining_api_outage(reader: ClusterReader, plan: Plan, journal: Journal) 
         yield
     except (ApiUnreachable, LeaseLost) as err:
         if isinstance(err, ApiUnreachable) or err.api_was_down:
-            from orchestrator.maintenance.components.crashes import explain_api_outage  # noqa: PLC0415  slow to import
+            from orchestrator.maintenance.kubeadm.components.crashes import explain_api_outage  # noqa: PLC0415  slow to import
 
             for cause in explain_api_outage(reader, plan, journal.history):
                 err.add_note(cause)

@@ -20,10 +20,10 @@ from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.engine.plan import Plan, PlanBuilder, Step
 from orchestrator.features import Verification
 from orchestrator.kube.view import WatchThresholds
-from orchestrator.maintenance.drain_rules.params import DrainParams
+from orchestrator.maintenance.drain.rules.params import DrainParams
+from orchestrator.maintenance.health.verification.plan import VerificationRequest, with_verification
+from orchestrator.maintenance.health.verification.steps import VerifyCluster
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions, MaintenanceSteps
-from orchestrator.maintenance.verification.plan import VerificationRequest, with_verification
-from orchestrator.maintenance.verification.steps import VerifyCluster
 from orchestrator.operations import App
 
 if TYPE_CHECKING:

@@ -12,19 +12,19 @@ from lab.bench import large_cluster
 from lab.bench.report import table
 from orchestrator.commands.forecast.saved import ClusterFiles
 from orchestrator.maintenance.drain import plan as drains
-from orchestrator.maintenance.drain_rules.params import DrainParams
-from orchestrator.maintenance.drain_rules.waves import parse_size, waves
-from orchestrator.maintenance.forecast.drains import forecast
-from orchestrator.maintenance.forecast.plan import stages_of
-from orchestrator.maintenance.forecast.survey import read_facts
-from orchestrator.maintenance.host_updates import plan as reboots
-from orchestrator.maintenance.host_updates.options import SystemOptions
+from orchestrator.maintenance.drain.forecast.drains import forecast
+from orchestrator.maintenance.drain.forecast.plan import stages_of
+from orchestrator.maintenance.drain.forecast.survey import read_facts
+from orchestrator.maintenance.drain.rules.params import DrainParams
+from orchestrator.maintenance.drain.rules.waves import parse_size, waves
+from orchestrator.maintenance.nodes.updates import plan as reboots
+from orchestrator.maintenance.nodes.updates.options import SystemOptions
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from orchestrator.engine.plan import Plan
-    from orchestrator.maintenance.forecast.facts import ClusterFacts
+    from orchestrator.maintenance.drain.forecast.facts import ClusterFacts
 
 SIZES = (1250, 2500, 5000, 10000, 20000)
 #: The defaults of the command line.

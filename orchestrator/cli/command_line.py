@@ -14,11 +14,11 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypedDict
 
-from orchestrator import suggest
 from orchestrator.cli.parsed_command import Argument, ParsedCommand, parse_arguments, without_duplicates
 from orchestrator.errors import OrchestratorError
 from orchestrator.features import run_kind
-from orchestrator.text import without_secrets
+from orchestrator.messages import suggest
+from orchestrator.messages.text import without_secrets
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence

@@ -12,7 +12,6 @@ from typing import Annotated
 import typer
 from msgspec.structs import replace
 
-from orchestrator import suggest
 from orchestrator.cli.context import create_app
 from orchestrator.cli.fleet import FleetFlags
 from orchestrator.cli.options import Common, complete_runs
@@ -23,9 +22,9 @@ from orchestrator.engine import journal, runs
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.features import Holding, run_kind
 from orchestrator.kube.records import Records
-from orchestrator.maintenance.fleet.marks import is_open, marks_in
-from orchestrator.maintenance.holds.local import save_cluster_hold
-from orchestrator.maintenance.holds.model import (
+from orchestrator.maintenance.automation.fleet.marks import is_open, marks_in
+from orchestrator.maintenance.runs.holds.local import save_cluster_hold
+from orchestrator.maintenance.runs.holds.model import (
     CLUSTER,
     HoldState,
     OperatorDecision,
@@ -34,6 +33,7 @@ from orchestrator.maintenance.holds.model import (
     superseding,
     with_decision,
 )
+from orchestrator.messages import suggest
 from orchestrator.operations import App
 
 Target = Annotated[

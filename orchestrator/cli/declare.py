@@ -17,7 +17,7 @@ from orchestrator.cli.exit_codes import exit_codes
 from orchestrator.cli.help_layout import COMMON, HelpExtras, LaidOutCommand
 from orchestrator.cli.options import Common
 from orchestrator.cli.output import holding_output, release_output
-from orchestrator.paths import user_directory
+from orchestrator.local.paths import user_directory
 
 #: Key of click's `context.meta`: the settings file that the user chose, if any.
 _EXPLICIT_SETTINGS_KEY = __name__

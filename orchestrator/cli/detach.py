@@ -16,13 +16,13 @@ from pathlib import Path
 
 import typer
 
-from orchestrator import suggest
-from orchestrator.child_process import own_command
 from orchestrator.cli import command_line
 from orchestrator.cli.options import Output
 from orchestrator.cli.output import OutputClosed, OutputFailed, flush_streams, say, show
 from orchestrator.engine import runs
 from orchestrator.engine.events import Event, Sink
+from orchestrator.local.child_process import own_command
+from orchestrator.messages import suggest
 
 #: The variable with the descriptor of the pipe on which the child process reports that its run has started.
 _PIPE_VARIABLE = "ORCHESTRATOR_DETACHED"

@@ -16,8 +16,8 @@ from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.maintenance.drain.eviction_requests import RequestMode
-from orchestrator.maintenance.drain_rules.interrupts import parse_workloads
-from orchestrator.maintenance.drain_rules.params import (
+from orchestrator.maintenance.drain.rules.interrupts import parse_workloads
+from orchestrator.maintenance.drain.rules.params import (
     AT_RISK,
     NO_WAIT,
     DrainParams,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from orchestrator.maintenance.custom_checks.preflight import NOT_PASSING
-from orchestrator.maintenance.findings import Finding, findings_text
+from orchestrator.maintenance.health.custom.preflight import NOT_PASSING
+from orchestrator.maintenance.preflight import Finding, findings_text
 from orchestrator.operations import App
 
 

@@ -18,21 +18,22 @@ from typing import Annotated, TypeVar
 import msgspec
 import typer
 
-from orchestrator import child_process, suggest
 from orchestrator.cli import command_line
 from orchestrator.cli.context import split_commas
 from orchestrator.cli.options import Common, complete_contexts
 from orchestrator.cli.output import show
 from orchestrator.cli.parsed_command import ParsedCommand
-from orchestrator.decoding import decoder
 from orchestrator.engine.parallel import TaskFailed, Workers
 from orchestrator.errors import BadUsage
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube import kubeconfig
-from orchestrator.maintenance.fleet.model import Fleet, FleetCluster
+from orchestrator.local import child_process
+from orchestrator.maintenance.automation.fleet.model import Fleet, FleetCluster
+from orchestrator.messages import suggest
+from orchestrator.messages.text import printable_line
 from orchestrator.output.bodies import build
 from orchestrator.output.schema import Document, FleetRow
 from orchestrator.output.text import columns
-from orchestrator.text import printable_line
 
 D = TypeVar("D", bound=Document)
 R = TypeVar("R", bound=FleetRow)
@@ -105,7 +106,7 @@ def load_fleet(path: Path, common: Common) -> Fleet:
 
 def read_fleet_with_defaults(path: Path, common: Common) -> Fleet:
     """Read a fleet file. `--kubeconfig`, `--config` and `--window` apply to the clusters that do not set their own."""
-    from orchestrator.maintenance.fleet.file import read_fleet  # noqa: PLC0415  slow to import
+    from orchestrator.maintenance.automation.fleet.file import read_fleet  # noqa: PLC0415  slow to import
 
     fleet = read_fleet(path)
     return replace(fleet, clusters={name: _with_defaults(each, common) for name, each in fleet.clusters.items()})

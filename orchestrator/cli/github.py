@@ -12,11 +12,11 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from orchestrator import suggest
 from orchestrator.cli.output import warn
 from orchestrator.engine import runs
 from orchestrator.errors import Interrupted, Paused
-from orchestrator.text import without_passwords
+from orchestrator.messages import suggest
+from orchestrator.messages.text import without_passwords
 
 #: The variable with the summary's path. Nothing is reported without it.
 SUMMARY = "GITHUB_STEP_SUMMARY"
@@ -33,7 +33,7 @@ def report_exit(run: str, exit_code: int, error: str) -> None:
 
 
 def _add_run_report(run: str) -> None:
-    from orchestrator.maintenance.reports.saved import save  # noqa: PLC0415  not for commands without a run
+    from orchestrator.maintenance.runs.reports.saved import save  # noqa: PLC0415  not for commands without a run
 
     show_run = suggest.orchestrator("runs show", run)
     report_path = save(run)

@@ -9,7 +9,7 @@ from typing import Any
 
 from typer.core import TyperCommand
 
-from orchestrator.text import wrap
+from orchestrator.messages.text import wrap
 
 ARGUMENTS = "Arguments"
 OPTIONS = "Options"

@@ -25,23 +25,23 @@ from orchestrator.engine import journal, runs
 from orchestrator.errors import BadUsage, HostError
 from orchestrator.kube.durations import duration
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot, describe_snapshot, read_record
-from orchestrator.maintenance.drain_rules.params import AT_RISK
-from orchestrator.maintenance.findings import finding_list, refuse_unaccepted
-from orchestrator.maintenance.forecast.command import precheck
-from orchestrator.maintenance.host_updates import output as host_output
-from orchestrator.maintenance.host_updates.command import HostWork, PreparedMaintenance, prepare, work_of
-from orchestrator.maintenance.host_updates.host_command import KIND, VERSION_SKEW, HostCommand
-from orchestrator.maintenance.host_updates.options import HostOptions, SystemOptions
-from orchestrator.maintenance.host_updates.readiness import ACCEPTABLE
-from orchestrator.maintenance.host_updates.reboot_steps import Reboot
-from orchestrator.maintenance.node_membership.add.command import check_accepted
+from orchestrator.maintenance.drain.forecast.command import precheck
+from orchestrator.maintenance.drain.rules.params import AT_RISK
+from orchestrator.maintenance.health.verification.notes import DELETED, noted_nodes
+from orchestrator.maintenance.nodes.membership.add.command import check_accepted
+from orchestrator.maintenance.nodes.updates import output as host_output
+from orchestrator.maintenance.nodes.updates.command import HostWork, PreparedMaintenance, prepare, work_of
+from orchestrator.maintenance.nodes.updates.host_command import KIND, VERSION_SKEW, HostCommand
+from orchestrator.maintenance.nodes.updates.options import HostOptions, SystemOptions
+from orchestrator.maintenance.nodes.updates.readiness import ACCEPTABLE
+from orchestrator.maintenance.nodes.updates.reboot_steps import Reboot
+from orchestrator.maintenance.preflight import finding_list, refuse_unaccepted
 from orchestrator.maintenance.rolling import safeguards
 from orchestrator.maintenance.rolling.durations import Durations, durations, estimated_duration
 from orchestrator.maintenance.rolling.plan import drains_only
 from orchestrator.maintenance.rolling.provisioning import NO_MACHINES, Machines
-from orchestrator.maintenance.verification.notes import DELETED, noted_nodes
+from orchestrator.messages.text import names
 from orchestrator.operations import App, RunOutcome
-from orchestrator.text import names
 
 STRATEGY_PANEL = "Strategy"
 MaxUnavailable = Annotated[

@@ -16,7 +16,7 @@ from orchestrator.cluster.user_commands import command_argv, used_variables
 from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
 from orchestrator.maintenance.rolling.provisioning import COMMAND_S, Machines, parse_hosts
-from orchestrator.text import decode_text
+from orchestrator.messages.text import decode_text
 from orchestrator.transport.locate import is_ssh_url
 
 #: The heading of the options that decide how workers are handled.

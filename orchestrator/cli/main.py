@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 from typer.main import get_command
 
-from orchestrator import __version__, suggest
+from orchestrator import __version__
 from orchestrator.cli import command_line
 from orchestrator.cli.commands import Group
 from orchestrator.cli.output import OutputClosed, OutputFailed, flush_streams, prepare_streams, write_stderr
@@ -26,6 +26,7 @@ from orchestrator.errors import (
     Paused,
     describe_error,
 )
+from orchestrator.messages import suggest
 
 if TYPE_CHECKING:
     from orchestrator.operations import App
@@ -240,7 +241,7 @@ def _resume_and_undo_lines(err: OrchestratorError, already_shown: Sequence[str])
     has_resumable_run = bool(err.run) and not isinstance(err, Abandoned)
     if playbook_run or not has_resumable_run:
         return []
-    from orchestrator.maintenance import undo  # noqa: PLC0415  only after a run
+    from orchestrator.maintenance.runs import undo  # noqa: PLC0415  only after a run
 
     commands = undo.next_commands(err.run)
     return undo.aligned((label, command) for label, command in commands if not _is_offered(command, already_shown))

@@ -15,8 +15,8 @@ from orchestrator.cli.options import AllNodes, AllowEmpty, Nodes, Selector, Skip
 from orchestrator.cli.output import say
 from orchestrator.errors import ApiNotFound, BadUsage
 from orchestrator.kube.selectors import parse_selector
+from orchestrator.messages.text import bare_node_name, names
 from orchestrator.operations import App
-from orchestrator.text import bare_node_name, names
 
 _MAX_LISTED = 20
 

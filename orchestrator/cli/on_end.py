@@ -14,7 +14,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from orchestrator.child_process import ChildProcess
 from orchestrator.cli import refusal
 from orchestrator.cli.command_line import CommandLine
 from orchestrator.cli.output import warn
@@ -24,10 +23,11 @@ from orchestrator.engine.journal import Journal
 from orchestrator.engine.stopping import stopping
 from orchestrator.errors import CommandFailed, Interrupted, Paused
 from orchestrator.kube.kubeconfig import Choice
-from orchestrator.maintenance.playbooks.steps import playbook_variables, run_variables
+from orchestrator.local.child_process import ChildProcess
+from orchestrator.maintenance.automation.playbooks.steps import playbook_variables, run_variables
+from orchestrator.messages.text import without_passwords
 from orchestrator.operations import App
 from orchestrator.output.console import notice
-from orchestrator.text import without_passwords
 
 LIMIT_S = 30.0
 #: An error can list hundreds of pods, and Linux limits the size of the environment.

@@ -6,7 +6,6 @@ hosts can still be asked, at the addresses that an earlier command saved.
 
 from __future__ import annotations
 
-from orchestrator import suggest
 from orchestrator.cli.parsed_command import ParsedCommand
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.topology import saved_hosts
@@ -16,6 +15,7 @@ from orchestrator.cluster.unfinished.table import REFUSED_IN
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import ApiUnreachable
 from orchestrator.kube.failures import outage_remedy
+from orchestrator.messages import suggest
 
 #: The states that take the API down.
 _WITHOUT_API = (UnfinishedState.STOPPED, UnfinishedState.RESTORING)

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from orchestrator.text import without_secrets
+from orchestrator.messages.text import without_secrets
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,6 @@ from typing import Any, NoReturn
 
 import typer
 
-from orchestrator import suggest
 from orchestrator.cli.command_line import root_command
 from orchestrator.cli.context import has_terminal
 from orchestrator.cli.hook_summary import show_hooks
@@ -23,10 +22,11 @@ from orchestrator.engine.plan import Plan, display_title
 from orchestrator.engine.runner import Preview
 from orchestrator.errors import OrchestratorError
 from orchestrator.features import load, run_kind
-from orchestrator.maintenance.undo import aligned, next_commands
+from orchestrator.maintenance.runs.undo import aligned, next_commands
+from orchestrator.messages import suggest
+from orchestrator.messages.text import elapsed, names, paragraphs
 from orchestrator.operations import App, RunOutcome
 from orchestrator.output import previews as preview_output
-from orchestrator.text import elapsed, names, paragraphs
 
 #: A longer list of steps needs -v, so that the confirmation fits on one screen.
 _MAX_STEPS = 12

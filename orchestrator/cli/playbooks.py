@@ -9,15 +9,15 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from orchestrator import suggest
 from orchestrator.cli.command_line import root_command
 from orchestrator.cli.main import usage_mistake
 from orchestrator.cli.step_options import STEP_OPTION, with_options
 from orchestrator.errors import BadUsage, Refused
+from orchestrator.formats.yaml_file import format_mistakes, read_text
 from orchestrator.kube.kubeconfig import Choice
-from orchestrator.maintenance.playbooks.commands import command_line_of
-from orchestrator.maintenance.playbooks.file import NAME, Playbook, parse
-from orchestrator.yaml_file import format_mistakes, read_text
+from orchestrator.maintenance.automation.playbooks.commands import command_line_of
+from orchestrator.maintenance.automation.playbooks.file import NAME, Playbook, parse
+from orchestrator.messages import suggest
 
 #: Where the built-in playbooks are: in a wheel, and in a checkout.
 SHIPPED = (Path(__file__).parents[1] / "playbooks", Path(__file__).parents[2] / "playbooks")

@@ -23,11 +23,11 @@ import yaml
 from orchestrator.cli import settings_file
 from orchestrator.cli.declare import settings_path
 from orchestrator.cli.settings_file import VARIABLE_BY_KEY
-from orchestrator.maintenance.backup_store.keys import resolve_recipients
-from orchestrator.maintenance.custom_checks.settings import CHECKS, RollSettings
-from orchestrator.maintenance.in_cluster.pod import BACKUPS, FILES_DIRECTORY, SETTINGS_FILE, PodSettings
-from orchestrator.text import without_passwords
-from orchestrator.yaml_file import compose, read_text
+from orchestrator.formats.yaml_file import compose, read_text
+from orchestrator.maintenance.automation.in_cluster.pod import BACKUPS, FILES_DIRECTORY, SETTINGS_FILE, PodSettings
+from orchestrator.maintenance.backups.store.keys import resolve_recipients
+from orchestrator.maintenance.health.custom.settings import CHECKS, RollSettings
+from orchestrator.messages.text import without_passwords
 
 _HOOK_KEYS = ("before-node", "after-node", "on-end")
 #: A pod always uses SSH, has its own name as the owner, and has no node_exporter.

@@ -13,7 +13,7 @@ from orchestrator.cli.context import has_terminal
 from orchestrator.engine import runs
 from orchestrator.errors import Interrupted, OrchestratorError
 from orchestrator.kube import kubeconfig
-from orchestrator.text import without_passwords
+from orchestrator.messages.text import without_passwords
 
 
 def is_refusal(line: CommandLine, exit_code: int, error: str) -> bool:

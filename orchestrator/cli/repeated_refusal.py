@@ -13,7 +13,7 @@ from pathlib import Path
 
 from orchestrator.cli.command_line import CommandLine
 from orchestrator.engine import runs
-from orchestrator.paths import replace_file
+from orchestrator.local.paths import replace_file
 
 #: Without a usable state directory, each refusal is reported.
 _STATE_DIRECTORY_ERRORS = (OSError, RuntimeError)

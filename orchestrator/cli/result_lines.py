@@ -12,8 +12,8 @@ from typing import Any, NamedTuple
 from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import Done, display_title
 from orchestrator.engine.runner import Preview
+from orchestrator.messages.text import elapsed
 from orchestrator.operations import RunOutcome
-from orchestrator.text import elapsed
 
 #: Results that read well after "would be", such as `drained` and `rebuilt`, but not `partly restored`.
 _PARTICIPLE = re.compile(r"\w+(ed|built)\b")

@@ -14,10 +14,10 @@ from typing import Any
 import msgspec
 
 from orchestrator.cli import command_line
-from orchestrator.decoding import decoder
 from orchestrator.errors import BadUsage
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube.durations import duration
-from orchestrator.maintenance.custom_checks.settings import CHECKS, FROM_PLAYBOOK, RollSettings, defaults
+from orchestrator.maintenance.health.custom.settings import CHECKS, FROM_PLAYBOOK, RollSettings, defaults
 
 
 def roll_settings() -> RollSettings:

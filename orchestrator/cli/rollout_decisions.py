@@ -14,7 +14,6 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
-from orchestrator import suggest
 from orchestrator.cli import command_line
 from orchestrator.cli.fleet import FleetFlags, read_fleet_with_defaults
 from orchestrator.cli.options import Common
@@ -23,11 +22,11 @@ from orchestrator.engine import runs
 from orchestrator.engine.parallel import attempt_all, merge_errors
 from orchestrator.errors import BadUsage, OrchestratorError, Refused
 from orchestrator.kube.records import Records
-from orchestrator.maintenance.fleet.connection import records_of
-from orchestrator.maintenance.fleet.marks import marks_in
-from orchestrator.maintenance.fleet.model import FleetCluster
-from orchestrator.maintenance.holds.local import local_hold, save_local_hold
-from orchestrator.maintenance.holds.model import (
+from orchestrator.maintenance.automation.fleet.connection import records_of
+from orchestrator.maintenance.automation.fleet.marks import marks_in
+from orchestrator.maintenance.automation.fleet.model import FleetCluster
+from orchestrator.maintenance.runs.holds.local import local_hold, save_local_hold
+from orchestrator.maintenance.runs.holds.model import (
     HoldState,
     OperatorDecision,
     decision_for,
@@ -35,8 +34,9 @@ from orchestrator.maintenance.holds.model import (
     superseding,
     with_decision,
 )
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 from orchestrator.operations import App
-from orchestrator.text import names
 
 #: A rollout's name, followed by a hash.
 _ROLLOUT_KEY = re.compile(r"[a-z0-9-]*-[0-9a-f]{8}")

@@ -17,8 +17,8 @@ from orchestrator.cli.options import Common, DryRunChoice
 from orchestrator.cli.output import warn
 from orchestrator.cluster.ca_history import former_cas
 from orchestrator.errors import BadUsage
+from orchestrator.local.paths import replace_file
 from orchestrator.output import prometheus
-from orchestrator.paths import replace_file
 
 if TYPE_CHECKING:
     from orchestrator.cli.command_line import MetricsTarget

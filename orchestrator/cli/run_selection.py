@@ -8,7 +8,7 @@ from datetime import datetime
 from orchestrator.cli.output import say
 from orchestrator.engine import runs as engine_runs
 from orchestrator.engine.plan import display_title
-from orchestrator.maintenance.reports import formatting
+from orchestrator.maintenance.runs.reports import formatting
 
 
 def resolve_last(run: str, *, include_undos: bool = True, log: Callable[[str], None] = say) -> tuple[str, str]:

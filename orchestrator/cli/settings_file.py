@@ -3,7 +3,7 @@
 Flags and environment variables override the file. The cluster is chosen by the kubeconfig, not by this file.
 `docs/reference/settings.md` lists the keys; `settings.schema.json` of the package is for editors.
 
-Keys without a flag, such as `health-checks`, are parsed by `maintenance/custom_checks/settings.py`.
+Keys without a flag, such as `health-checks`, are parsed by `maintenance/health/custom/settings.py`.
 """
 
 from __future__ import annotations
@@ -17,22 +17,22 @@ from typing import Any, NamedTuple
 import msgspec
 import yaml
 
-from orchestrator import suggest
 from orchestrator.cli.drain_settings import DRAIN_VARIABLES, parse_risk
 from orchestrator.cli.settings_errors import explain_validation_error, line_number
 from orchestrator.cluster.facts.services import parse_unit
 from orchestrator.cluster.services import check_destination
-from orchestrator.decoding import convert
 from orchestrator.errors import BadUsage, OrchestratorError
+from orchestrator.formats.decoding import convert
+from orchestrator.formats.yaml_file import MAX_MISTAKES, Mistake, load, read_text
 from orchestrator.kube.durations import duration
 from orchestrator.kube.selectors import parse_selector
-from orchestrator.maintenance.backup_store import retention
-from orchestrator.maintenance.custom_checks import settings as custom_checks
-from orchestrator.maintenance.custom_checks.settings import RollSettings
+from orchestrator.maintenance.backups.store import retention
 from orchestrator.maintenance.drain.eviction_requests import RequestMode
-from orchestrator.maintenance.drain_rules.interrupts import parse_workloads
-from orchestrator.maintenance.drain_rules.params import MoveFirst, parse_move_first_overrides
-from orchestrator.yaml_file import MAX_MISTAKES, Mistake, load, read_text
+from orchestrator.maintenance.drain.rules.interrupts import parse_workloads
+from orchestrator.maintenance.drain.rules.params import MoveFirst, parse_move_first_overrides
+from orchestrator.maintenance.health.custom import settings as custom_checks
+from orchestrator.maintenance.health.custom.settings import RollSettings
+from orchestrator.messages import suggest
 
 #: The beginning of `HOST:/path`, or of a URL.
 _REMOTE = re.compile(r"[A-Za-z0-9_.-]+:/|[a-z0-9]+://")

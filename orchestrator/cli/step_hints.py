@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from orchestrator.cli.drain_settings import DRAIN_VARIABLES
-from orchestrator.maintenance.playbooks.commands import PLAYBOOK_OPTIONS
+from orchestrator.maintenance.automation.playbooks.commands import PLAYBOOK_OPTIONS
 
 
 def as_play_flags(flags: Sequence[str], step: str, command: Any) -> str:

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from orchestrator.cli.command_line import find_command
 from orchestrator.cli.drain_settings import DRAIN_VARIABLES
 from orchestrator.errors import BadUsage
-from orchestrator.maintenance.playbooks.file import Task, Text, option_name
+from orchestrator.maintenance.automation.playbooks.file import Task, Text, option_name
 
 STEP_OPTION = re.compile(r"(drain|step[0-9]+)\.[a-z][a-z0-9-]*")
 

@@ -10,7 +10,7 @@ import typer
 from orchestrator.cli.hook_flags import HookFlags
 from orchestrator.cli.machine_flags import Files, Strategy
 from orchestrator.cli.options import NODES, Accept
-from orchestrator.maintenance.host_updates.options import RebootPolicy
+from orchestrator.maintenance.nodes.updates.options import RebootPolicy
 
 VERSION = "Version"
 STRATEGY = "Strategy"

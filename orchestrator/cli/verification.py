@@ -7,22 +7,22 @@ from __future__ import annotations
 
 from typing import Any
 
-from orchestrator import suggest
 from orchestrator.cli.output import say
 from orchestrator.cli.roll_settings import roll_settings
 from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import Plan
 from orchestrator.features import Verification, load, run_kind
-from orchestrator.maintenance.forecast.command import displaced_workloads
-from orchestrator.maintenance.verification.earlier_runs import (
+from orchestrator.maintenance.drain.forecast.command import displaced_workloads
+from orchestrator.maintenance.health.verification.notes import RunBaseline
+from orchestrator.maintenance.health.verification.output import verification_lines, verification_of
+from orchestrator.maintenance.health.verification.plan import VerificationRequest, with_verification
+from orchestrator.maintenance.runs.stored.earlier_runs import (
     inherited_baseline,
     refuse_if_pods_failed,
     refuse_if_unverified,
     unfinished_run,
 )
-from orchestrator.maintenance.verification.notes import RunBaseline
-from orchestrator.maintenance.verification.output import verification_lines, verification_of
-from orchestrator.maintenance.verification.plan import VerificationRequest, with_verification
+from orchestrator.messages import suggest
 from orchestrator.operations import App
 from orchestrator.output import bodies
 from orchestrator.output.run_result import VerificationShape

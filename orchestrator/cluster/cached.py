@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, replace
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.inventory import SAVED, nodes_of_run, runs_on, saved_nodes
 from orchestrator.engine import runs
@@ -19,6 +18,7 @@ from orchestrator.errors import ApiUnreachable, Locked
 from orchestrator.features import run_kind
 from orchestrator.kube.kubeconfig import selection_hint
 from orchestrator.kube.model import Node
+from orchestrator.messages import suggest
 
 #: An older run may not know all current control plane nodes.
 MAX_TRUSTED_RUN_AGE_S = 86400.0

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import msgspec
 
-from orchestrator.decoding import decoder
-from orchestrator.paths import replace_file
+from orchestrator.formats.decoding import decoder
+from orchestrator.local.paths import replace_file
 
 
 class CreatedMachine(msgspec.Struct, frozen=True):

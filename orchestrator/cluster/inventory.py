@@ -15,11 +15,11 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from orchestrator.decoding import decoder
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Contents
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube.model import Node
-from orchestrator.paths import replace_file
+from orchestrator.local.paths import replace_file
 from orchestrator.transport.locate import network_address, provider_of
 
 if TYPE_CHECKING:

@@ -12,12 +12,12 @@ from collections.abc import Callable, Iterator
 
 import msgspec
 
-from orchestrator.decoding import decoder
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.events import Event, Sink
 from orchestrator.engine.host import Host
 from orchestrator.engine.lease import Lease, LeaseRecord, LeaseStore
 from orchestrator.errors import ApiConflict, ApiError, ApiNotFound, ApiUnreachable, HostError, Locked, OrchestratorError
+from orchestrator.formats.decoding import decoder
 from orchestrator.shell import command_line, script
 
 #: The timeout of each operation on the lock file.

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from orchestrator import suggest
 from orchestrator.cluster.inventory import path_of, saved_nodes
 from orchestrator.errors import ApiError, OtherMachine
 from orchestrator.kube.model import Node
 from orchestrator.kube.session import Session
+from orchestrator.messages import suggest
 from orchestrator.shell import command_line, script
 from orchestrator.transport.machine import Machine
 

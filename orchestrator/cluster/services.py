@@ -10,8 +10,6 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from orchestrator import suggest
-from orchestrator.addresses import is_loopback, split_url
 from orchestrator.cluster.facts.services import (
     API_SERVER,
     ETCD,
@@ -27,7 +25,9 @@ from orchestrator.cluster.facts.services import (
 from orchestrator.cluster.inventory import save_other_hosts, saved_other_hosts
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import ApiForbidden, BadUsage
+from orchestrator.formats.addresses import is_loopback, split_url
 from orchestrator.kube.model import Node
+from orchestrator.messages import suggest
 from orchestrator.transport.locate import destination_of, format_destination, node_at_destination, parse_destination
 
 if TYPE_CHECKING:

@@ -13,11 +13,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from orchestrator.child_process import USER_SCRIPT_ARGV
 from orchestrator.errors import CommandFailed
 from orchestrator.kube import kubeconfig
+from orchestrator.local.child_process import USER_SCRIPT_ARGV
+from orchestrator.messages.text import MASK
 from orchestrator.shell import invocation, script
-from orchestrator.text import MASK
 
 #: The variable of the hook `on-end`, which runs once when a run ends. A playbook clears it for its steps.
 ON_END = "ORCHESTRATOR_ON_END"

@@ -14,7 +14,6 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, ClassVar, TypeVar, final
 
-from orchestrator.child_process import ChildProcess
 from orchestrator.engine.clock import Clock, SystemClock
 from orchestrator.engine.parallel import Workers
 from orchestrator.engine.plan import (
@@ -27,6 +26,7 @@ from orchestrator.engine.plan import (
     StoredFacts,
     read_facts,
 )
+from orchestrator.local.child_process import ChildProcess
 
 F = TypeVar("F", bound=StepFacts)
 T = TypeVar("T")

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Protocol, Required, TypedDict, TypeVar, Unpack
 
 from orchestrator.errors import CommandFailed
+from orchestrator.messages.text import without_passwords
 from orchestrator.shell import script_name
-from orchestrator.text import without_passwords
 
 T = TypeVar("T")
 

@@ -32,10 +32,11 @@ from typing import Any, Self
 
 import msgspec
 
-from orchestrator import child_process, suggest
 from orchestrator.engine.plan import History, Plan, StepFacts, StoredFacts
 from orchestrator.errors import BadUsage, FactUnreadable, Locked, OrchestratorError, Paused, Refused, describe_error
-from orchestrator.paths import fsync_directory, fsync_file
+from orchestrator.local import child_process
+from orchestrator.local.paths import fsync_directory, fsync_file
+from orchestrator.messages import suggest
 
 FILE = "journal.jsonl"
 LOCK = "lock"

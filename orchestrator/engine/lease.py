@@ -12,12 +12,12 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Literal, Protocol, Self
 
-from orchestrator import suggest
 from orchestrator.engine import retry
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.events import Event, Sink
 from orchestrator.errors import ApiConflict, ApiError, ApiNotFound, LeaseLost, Locked
-from orchestrator.text import elapsed
+from orchestrator.messages import suggest
+from orchestrator.messages.text import elapsed
 
 #: A lease expires this long after its last renewal. It survives two failed renewals.
 DURATION_S = 15

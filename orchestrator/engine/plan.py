@@ -15,8 +15,8 @@ from typing import Any, ClassVar, Generic, TypeVar, cast
 
 import msgspec
 
-from orchestrator.decoding import convert
 from orchestrator.errors import FactUnreadable
+from orchestrator.formats.decoding import convert
 
 #: The facts of a step as the journal stores them. `recorded` gives them their type back.
 StoredFacts = Mapping[str, Any]

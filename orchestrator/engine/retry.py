@@ -12,7 +12,7 @@ import tenacity
 
 from orchestrator.engine.clock import Clock
 from orchestrator.errors import OrchestratorError
-from orchestrator.text import elapsed
+from orchestrator.messages.text import elapsed
 
 T = TypeVar("T")
 

@@ -35,7 +35,6 @@ from typing import Any
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.engine import retry, runs
 from orchestrator.engine.actions import Action, RunOnce, StepContext, Wait
 from orchestrator.engine.clock import Clock
@@ -59,7 +58,8 @@ from orchestrator.engine.plan import (
 from orchestrator.engine.positions import count_steps, nodes_taken_out, progress_texts, step_positions
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import GoalNotReached, Interrupted, OrchestratorError, Paused, Refused, describe_error
-from orchestrator.text import elapsed
+from orchestrator.messages import suggest
+from orchestrator.messages.text import elapsed
 
 #: The most lanes that run in parallel. Each has its own connection to the API server.
 LANES = 16

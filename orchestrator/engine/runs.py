@@ -19,14 +19,14 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
-from orchestrator import suggest
 from orchestrator.engine import journal
 from orchestrator.engine.journal import OLD_AFTER_S, Contents, Journal
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage, FactUnreadable, Locked
-from orchestrator.paths import user_directory
-from orchestrator.spelling import did_you_mean
-from orchestrator.text import names
+from orchestrator.local.paths import user_directory
+from orchestrator.messages import suggest
+from orchestrator.messages.spelling import did_you_mean
+from orchestrator.messages.text import names
 
 # ---- keys of a run's metadata ---------------------------------------------------------------------------------------
 #: The machine that started or last resumed the run.

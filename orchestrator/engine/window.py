@@ -11,8 +11,8 @@ from itertools import product
 from zoneinfo import ZoneInfo, available_timezones
 
 from orchestrator.errors import BadUsage
-from orchestrator.spelling import closest
-from orchestrator.text import elapsed
+from orchestrator.messages.spelling import closest
+from orchestrator.messages.text import elapsed
 
 DAYS = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 _ALL_DAYS = frozenset(range(7))

@@ -7,8 +7,8 @@ from urllib.parse import quote
 
 import msgspec
 
-from orchestrator.decoding import decoder
 from orchestrator.errors import ApiForbidden, ApiNotFound
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube import discovery, wire
 from orchestrator.kube.cluster import ApiReader
 from orchestrator.kube.maintenance import server_time

@@ -9,7 +9,7 @@ from enum import Enum, auto
 from orchestrator.errors import ApiError
 from orchestrator.kube.model import Pod
 from orchestrator.kube.wire import quantity
-from orchestrator.text import without_preamble
+from orchestrator.messages.text import without_preamble
 
 
 class RefusedBy(Enum):

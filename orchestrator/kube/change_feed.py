@@ -14,8 +14,8 @@ import threading
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Generic, TypeVar
 
-from orchestrator.decoding import decoder
 from orchestrator.errors import ApiForbidden, OrchestratorError
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube.resources import Resource
 from orchestrator.kube.watch import Expired, Watch
 from orchestrator.kube.wirescheduling import NamedObject

@@ -17,10 +17,10 @@ from urllib.parse import quote
 
 import msgspec
 
-from orchestrator.decoding import decoder
 from orchestrator.engine import retry
 from orchestrator.engine.events import Sink
 from orchestrator.errors import ApiConflict, ApiError, ApiForbidden, ApiNotFound
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube import (
     cilium,
     discovery,

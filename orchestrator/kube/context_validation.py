@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from urllib.parse import urlsplit
 
-from orchestrator import suggest
 from orchestrator.errors import BadUsage
 from orchestrator.kube import kubeconfig, proxies
+from orchestrator.messages import suggest
 
 
 def validate_context(choice: kubeconfig.Choice) -> None:

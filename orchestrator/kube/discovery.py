@@ -9,8 +9,8 @@ from urllib.parse import quote
 
 import msgspec
 
-from orchestrator.decoding import decoder
 from orchestrator.errors import FactUnreadable
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube.wire import Wire
 
 T = TypeVar("T")

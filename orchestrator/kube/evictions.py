@@ -7,11 +7,11 @@ from collections.abc import Mapping
 from typing import Any
 from urllib.parse import quote
 
-from orchestrator import suggest
 from orchestrator.kube.failures import message, missing_permission_remedy, retry_after
 from orchestrator.kube.model import Pod
 from orchestrator.kube.protocols import BudgetExhausted, Denied, Evicted, EvictionAnswer, Gone, TryLater
 from orchestrator.kube.wire import Status, read_status
+from orchestrator.messages import suggest
 
 BUDGET_CAUSE = "DisruptionBudget"
 NAMESPACE_CAUSE = "NamespaceTerminating"

@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Mapping
 
-from orchestrator import suggest
 from orchestrator.errors import (
     ApiConflict,
     ApiError,
@@ -20,6 +19,7 @@ from orchestrator.errors import (
 )
 from orchestrator.kube.kubeconfig import Choice
 from orchestrator.kube.wire import Status, read_status
+from orchestrator.messages import suggest
 
 MESSAGE_LIMIT = 256
 #: Source: etcd, `rpctypes.ErrGRPCNoSpace`. API servers pass it on with status 500. It does not clear by itself.

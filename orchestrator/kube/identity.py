@@ -15,11 +15,12 @@ from pathlib import Path
 
 import msgspec
 
-from orchestrator import child_process, suggest
 from orchestrator.errors import ApiUnauthorized, ApiUnreachable, BadUsage
 from orchestrator.kube import expiry, kubeconfig, plugins
 from orchestrator.kube.kubeconfig import Choice
 from orchestrator.kube.kubeconfig_file import Cluster, Plugin, Provider, User
+from orchestrator.local import child_process
+from orchestrator.messages import suggest
 
 _CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----[^-]+")
 

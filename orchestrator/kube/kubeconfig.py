@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from orchestrator.addresses import join_host_port
 from orchestrator.errors import ApiUnreachable, BadUsage, OrchestratorError
-from orchestrator.spelling import closest
+from orchestrator.formats.addresses import join_host_port
+from orchestrator.messages.spelling import closest
 
 if TYPE_CHECKING:
     from orchestrator.kube.kubeconfig_file import Cluster, Context, KubeconfigFile, User

@@ -14,8 +14,8 @@ from typing import Any
 import msgspec
 import yaml
 
-from orchestrator.decoding import convert
 from orchestrator.errors import BadUsage
+from orchestrator.formats.decoding import convert
 
 
 class _Kebab(msgspec.Struct, rename="kebab"):

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 
-from orchestrator.decoding import decoder
 from orchestrator.engine.clock import Clock, SystemClock
 from orchestrator.engine.lease import LeaseRecord
 from orchestrator.errors import ApiConflict, ApiNotFound, ApiUnreachable
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube.permissions import KUBE_SYSTEM, RUN_LOCK_NAME
 from orchestrator.kube.startup import StartupDetector
 from orchestrator.kube.wire import ObjectMeta, WatchEvent, Wire, decode_answer

@@ -11,9 +11,9 @@ from urllib.parse import quote
 import msgspec
 from urllib3.exceptions import ReadTimeoutError
 
-from orchestrator.decoding import decoder
 from orchestrator.engine import retry
 from orchestrator.errors import ApiForbidden, ApiNotFound, ApiUnreachable
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube import metrics
 from orchestrator.kube.cluster import ApiReader
 from orchestrator.kube.model import Answer, FieldManagerUse, LeaseRenewal

@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
-from orchestrator import suggest
 from orchestrator.errors import ManagedElsewhere
 from orchestrator.kube.rancher import K3S, RKE2, Rancher
+from orchestrator.messages import suggest
 
 if TYPE_CHECKING:
     from orchestrator.kube.model import Node

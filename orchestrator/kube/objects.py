@@ -7,9 +7,9 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from orchestrator.decoding import decoder
 from orchestrator.engine import retry
 from orchestrator.errors import ApiConflict, ApiError, ApiNotFound, ApiThrottled, ApiUnauthorized
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube.cluster import CHUNK_SIZE, MERGE_PATCH, ApiReader
 from orchestrator.kube.watch import GONE
 from orchestrator.kube.wire import ListObject

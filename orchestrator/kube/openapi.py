@@ -15,7 +15,7 @@ import msgspec
 
 from orchestrator.kube.jsonpath import JsonPath
 from orchestrator.kube.wait_for import format_like_go
-from orchestrator.spelling import near
+from orchestrator.messages.spelling import near
 
 #: How the values of each scalar type are printed.
 _SCALARS = {"string": r"(?s).*", "integer": r"-?\d+", "number": r"[-+.\de]+", "boolean": "true|false"}

@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from orchestrator import child_process
-from orchestrator.decoding import decoder
 from orchestrator.errors import ApiUnauthorized, BadUsage
+from orchestrator.formats.decoding import decoder
+from orchestrator.local import child_process
 
 if TYPE_CHECKING:
     from orchestrator.kube.kubeconfig_file import Cluster, Plugin

@@ -16,7 +16,7 @@ import re
 from collections.abc import Collection, Iterable, Mapping
 
 from orchestrator.kube.model import Pod, Service
-from orchestrator.text import names
+from orchestrator.messages.text import names
 
 ISTIO = "Istio"
 _LINKERD = "Linkerd"

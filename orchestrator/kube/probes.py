@@ -12,8 +12,8 @@ from datetime import datetime
 from typing import Any
 from urllib.parse import quote
 
-from orchestrator.decoding import decoder
 from orchestrator.errors import ApiForbidden, ApiNotFound
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube import discovery, network_policies, wire
 from orchestrator.kube.model import DNS_PORT, PROBE_LABEL, PROBE_VOLUME, Backend, DnsService, ProbeService, Service
 from orchestrator.kube.objects import ApiObjects

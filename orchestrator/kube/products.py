@@ -15,9 +15,9 @@ from pathlib import Path
 
 import msgspec
 
-from orchestrator.decoding import convert
+from orchestrator.formats.decoding import convert
 from orchestrator.kube.model import EmptyDirContent, OwnerRef, Pod
-from orchestrator.text import shorten
+from orchestrator.messages.text import shorten
 
 #: What a person has to do after the pod restarts; "" for nothing.
 MANUAL_STEP_ANNOTATION = "kube-orchestrator.io/manual-step"

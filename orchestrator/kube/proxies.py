@@ -6,7 +6,7 @@ import ipaddress
 from collections.abc import Mapping
 from urllib.parse import urlsplit
 
-from orchestrator.addresses import is_loopback, parse_ip
+from orchestrator.formats.addresses import is_loopback, parse_ip
 
 _PORTS = {"http": 80, "https": 443}
 

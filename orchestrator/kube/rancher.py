@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from orchestrator import suggest
 from orchestrator.kube.model import Node
+from orchestrator.messages import suggest
 
 #: The role of a server with an embedded etcd member. Such a server may lack the control-plane role.
 ETCD_ROLE = "etcd"

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 
-from orchestrator.decoding import decoder
 from orchestrator.engine import retry
 from orchestrator.engine.events import Sink, report_retries
 from orchestrator.errors import ApiError
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube import watch, wire
 from orchestrator.kube.startup import StartupDetector
 

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 
-from orchestrator.decoding import decoder
 from orchestrator.engine import retry
 from orchestrator.errors import ApiError, ApiForbidden, ApiNotFound
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube import expiry
 from orchestrator.kube.flags import join_flag_values
 from orchestrator.kube.wire import Wire, decode_answer

@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from itertools import pairwise
 
-from orchestrator import suggest
 from orchestrator.errors import Refused
+from orchestrator.messages import suggest
 
 POLICY = "https://kubernetes.io/releases/version-skew-policy/"
 #: How many minor versions a kubelet or a kube-proxy may be older than its API server.

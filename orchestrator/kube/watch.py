@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 import msgspec
 from urllib3.exceptions import ReadTimeoutError
 
-from orchestrator.decoding import decoder
 from orchestrator.errors import ApiError, ApiUnreachable
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube.model import Budget, Pod, PodChange, PodList
 from orchestrator.kube.wire import BudgetObject, ObjectMeta, Status, WatchEvent, decode_answer
 from orchestrator.kube.wirepods import PodObject

@@ -19,8 +19,8 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
-from orchestrator.decoding import decoder
 from orchestrator.errors import ApiUnreachable, FactUnreadable
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube.model import (
     CORDON_ANNOTATION,
     EXCLUSION_ANNOTATION,

@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from orchestrator.decoding import decoder
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube.admission import NewPod, Refusal
 from orchestrator.kube.empty_dirs import content_of
 from orchestrator.kube.model import (

@@ -9,7 +9,7 @@ from functools import lru_cache
 
 import msgspec
 
-from orchestrator.decoding import decoder
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube.model import Claim, PersistentVolume, Webhook
 from orchestrator.kube.scheduling import DEFAULT_SCHEDULER, NODE_NAME, HostPort, PodTerm, Scheduling, Spread
 from orchestrator.kube.selectors import Requirement, Selector

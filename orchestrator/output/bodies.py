@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from orchestrator.decoding import convert
+from orchestrator.formats.decoding import convert
 from orchestrator.output import API_VERSION, schema
 
 S = TypeVar("S", bound=schema.Shape)

@@ -13,10 +13,10 @@ from orchestrator.engine.actions import action_type
 from orchestrator.engine.clock import Clock, SystemClock
 from orchestrator.engine.events import Event
 from orchestrator.engine.stopping import Stop
+from orchestrator.messages.text import elapsed, shorten
 from orchestrator.output.pace import Pace
 from orchestrator.output.progress import API_DOWN, RunProgress, position
 from orchestrator.output.text import count, in_colour, terminal_width, wrap_long_lines
-from orchestrator.text import elapsed, shorten
 
 #: The note that the runner adds to an error, such as `wave 2, node-1, step 1/node-1/node.drain`.
 _STEP_NOTE = re.compile(r"^wave \d+, (?P<node>.+), step \d+/(?P=node)/(?P<action>[a-z]+\.[a-z_]+).*?(?=: |$)")

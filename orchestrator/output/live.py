@@ -10,10 +10,10 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, TextIO
 
 from orchestrator.engine.clock import Clock, SystemClock
+from orchestrator.messages.text import elapsed, wrap
 from orchestrator.output.console import Lines, Narrator, notice, progress_line, step_label, waiting_lines
 from orchestrator.output.progress import API_DOWN, STEP_ENDS, RunProgress
 from orchestrator.output.text import terminal_width, wrap_long_lines
-from orchestrator.text import elapsed, wrap
 
 if TYPE_CHECKING:
     import rich.console

@@ -10,8 +10,8 @@ from collections.abc import Iterable, Sequence
 from markdown_it import MarkdownIt
 from markdown_it.tree import SyntaxTreeNode
 
+from orchestrator.messages.text import wrap
 from orchestrator.output.text import columns
-from orchestrator.text import wrap
 
 _UNDERLINES = {"h1": "=", "h2": "-"}
 _INDENT = "    "

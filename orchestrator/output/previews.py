@@ -9,8 +9,8 @@ from typing import Any
 from orchestrator.engine.plan import Blocked, Decision, Done, Needed
 from orchestrator.engine.runner import IF_NEEDED, Preview
 from orchestrator.kube.protocols import BudgetExhausted, Denied, Evicted, EvictionAnswer, Gone, TryLater
+from orchestrator.messages.text import names
 from orchestrator.output.console import step_label
-from orchestrator.text import names
 
 #: How many names a line lists.
 NAMES = 10

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 from typing import TextIO
 
-from orchestrator.text import wrap
+from orchestrator.messages.text import wrap
 
 #: Rows of cells. The first row is the header.
 _Table = list[tuple[str, ...]]

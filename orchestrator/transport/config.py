@@ -15,8 +15,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from orchestrator.addresses import join_host_port
 from orchestrator.errors import BadUsage
+from orchestrator.formats.addresses import join_host_port
 from orchestrator.transport.known_hosts import SSH_PORT, known_name
 from orchestrator.transport.locate import SshLocation, format_destination, parse_destination
 from orchestrator.transport.settings import (

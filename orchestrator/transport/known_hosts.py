@@ -22,10 +22,11 @@ from dataclasses import dataclass
 from enum import Enum
 from pathlib import Path
 
-from orchestrator import child_process, suggest
 from orchestrator.accepting import accept_flag
 from orchestrator.errors import BadUsage, HostKeyChanged, HostKeyUnknown, Refused
-from orchestrator.paths import replace_file
+from orchestrator.local import child_process
+from orchestrator.local.paths import replace_file
+from orchestrator.messages import suggest
 
 SSH_PORT = 22
 _HASHED_PREFIX = "|1|"

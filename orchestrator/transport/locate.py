@@ -10,8 +10,8 @@ import re
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
-from orchestrator.addresses import join_host_port
 from orchestrator.errors import BadUsage, FactUnreadable
+from orchestrator.formats.addresses import join_host_port
 from orchestrator.kube.model import Node
 
 MINIKUBE = "minikube.k8s.io/name"  # a node label with the name of the profile

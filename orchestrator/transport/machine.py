@@ -29,7 +29,7 @@ from orchestrator.errors import (
     HostUnreachable,
 )
 from orchestrator.kube.model import Answer
-from orchestrator.paths import fsync_file
+from orchestrator.local.paths import fsync_file
 from orchestrator.shell import invocation, script, with_whole_input
 from orchestrator.transport import commands
 from orchestrator.transport.commands import Sudo

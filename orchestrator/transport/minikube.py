@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from orchestrator.decoding import decoder
+from orchestrator.formats.decoding import decoder
 
 
 class _Profile(msgspec.Struct, rename="pascal"):

@@ -14,9 +14,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import IO, Any
 
-from orchestrator.child_process import ChildProcess
 from orchestrator.engine.host import Stream, T
 from orchestrator.errors import HostConnectionLost, HostError, HostLacks, HostUnreachable
+from orchestrator.local.child_process import ChildProcess
 from orchestrator.transport.output import CommandOutput
 
 READ_BYTES = 1 << 16

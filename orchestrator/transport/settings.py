@@ -19,8 +19,8 @@ from dataclasses import dataclass
 from fnmatch import fnmatch
 from pathlib import Path
 
-from orchestrator import child_process
 from orchestrator.errors import BadUsage
+from orchestrator.local import child_process
 
 USER_FILE = Path("~/.ssh/config")
 SYSTEM_FILE = Path("/etc/ssh/ssh_config")

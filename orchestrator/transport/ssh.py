@@ -14,11 +14,11 @@ from typing import Any
 
 import paramiko
 
-from orchestrator.child_process import ChildProcess
 from orchestrator.engine.clock import Clock, SystemClock
 from orchestrator.engine.host import Stream, T
 from orchestrator.engine.parallel import merge_errors
 from orchestrator.errors import HostError, HostLacks, HostUnreachable
+from orchestrator.local.child_process import ChildProcess
 from orchestrator.shell import invocation
 from orchestrator.transport import commands, known_hosts, ssh_channel
 from orchestrator.transport.backoff import ConnectBackoff

@@ -7,7 +7,7 @@ from base64 import b64decode, b64encode
 
 import yaml
 
-from orchestrator.maintenance.in_cluster.pod import CACHE, FILES_DIRECTORY, SSH_DIRECTORY
+from orchestrator.maintenance.automation.in_cluster.pod import CACHE, FILES_DIRECTORY, SSH_DIRECTORY
 from tests.api.command import PROGRAM
 
 NAMESPACE = "orchestrator"

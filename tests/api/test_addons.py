@@ -6,8 +6,8 @@ import pytest
 
 from orchestrator.commands.upgrade.edits import read_edits
 from orchestrator.kube.versions import Stage, parse
-from orchestrator.maintenance.edits import patches, queries
-from orchestrator.maintenance.edits.settings import describe
+from orchestrator.maintenance.kubeadm.edits import patches, queries
+from orchestrator.maintenance.kubeadm.edits.settings import describe
 from tests.fakes.kubeadmhost import NEW, NODE, OLD, KubeadmHost
 from tests.fakes.situations import at
 from tests.fakes.situations import plane as control_plane_node

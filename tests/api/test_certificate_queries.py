@@ -16,8 +16,8 @@ from orchestrator.commands.certificates.facts import parse_certificates
 from orchestrator.commands.certificates.host_api import HostSession, read_through
 from orchestrator.engine.clock import SystemClock
 from orchestrator.errors import ApiError
-from orchestrator.maintenance.forecast.replacements import RiskKind
-from orchestrator.maintenance.forecast.survey import survey_replacements
+from orchestrator.maintenance.drain.forecast.replacements import RiskKind
+from orchestrator.maintenance.drain.forecast.survey import survey_replacements
 from orchestrator.shell import command_line
 from tests.fakes.pki import Pair, kubeconfig_text
 

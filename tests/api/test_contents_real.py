@@ -11,16 +11,16 @@ import yaml
 from lab.api import objects, tier
 from lab.api.client import Client
 from lab.processes import run
-from orchestrator.maintenance.snapshot_format import mvcc
-from orchestrator.maintenance.snapshot_format.contents import (
+from orchestrator.maintenance.backups.format import mvcc
+from orchestrator.maintenance.backups.format.contents import (
     Cipher,
     count_objects,
     form_of,
     kubeadm_configuration,
     parse_key,
 )
-from orchestrator.maintenance.snapshot_format.diff import compare, compare_live, parse_live
-from orchestrator.maintenance.snapshot_format.snapshot import entries, examine
+from orchestrator.maintenance.backups.format.diff import compare, compare_live, parse_live
+from orchestrator.maintenance.backups.format.snapshot import entries, examine
 
 pytestmark = [pytest.mark.api, pytest.mark.compiled]
 

@@ -15,8 +15,8 @@ from orchestrator.maintenance.backups.decryption import check, facts
 from orchestrator.maintenance.backups.decryption.key_test import KeyTestResult, try_keys
 from orchestrator.maintenance.backups.decryption.samples import find_mismatched_keys
 from orchestrator.maintenance.backups.drill.temporary_server import ServerLocation
+from orchestrator.maintenance.backups.format.snapshot import examine
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
-from orchestrator.maintenance.snapshot_format.snapshot import examine
 from tests.api.test_served_real import SECRETS, Encrypting, definition, saved, served
 from tests.fakes import scripts
 from tests.fakes.encryption import NEW, OLD, configuration, provider

@@ -16,9 +16,9 @@ from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.events import NullSink
 from orchestrator.kube.cluster import ApiReader
 from orchestrator.kube.session import connect
-from orchestrator.maintenance.forecast import drains, plan
-from orchestrator.maintenance.forecast.facts import Verdict
-from orchestrator.maintenance.forecast.survey import read_facts
+from orchestrator.maintenance.drain.forecast import drains, plan
+from orchestrator.maintenance.drain.forecast.facts import Verdict
+from orchestrator.maintenance.drain.forecast.survey import read_facts
 from tests.api.command import Command
 from tests.api.generated_clusters import CLUSTER, generate
 from tests.conftest import control_plane

@@ -10,10 +10,10 @@ from lab.api import objects, tier
 from lab.api.client import Client
 from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.engine.events import NullSink
-from orchestrator.maintenance.drain_rules.budgets import OVERLAP_S
-from orchestrator.maintenance.drain_rules.classification import classify_pods
-from orchestrator.maintenance.drain_rules.filters import PodAction
-from orchestrator.maintenance.drain_rules.params import DrainParams
+from orchestrator.maintenance.drain.rules.budgets import OVERLAP_S
+from orchestrator.maintenance.drain.rules.classification import classify_pods
+from orchestrator.maintenance.drain.rules.filters import PodAction
+from orchestrator.maintenance.drain.rules.params import DrainParams
 from orchestrator.operations import App
 from tests.api.mixes import ALL, DAEMON, HAND_MADE, MIXES
 from tests.conftest import API_VERSION, READY_MADE

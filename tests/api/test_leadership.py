@@ -7,7 +7,7 @@ from tests.fakes.shellhost import ShellHost
 
 pytestmark = pytest.mark.api
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"
-REBOOT = scripts.whole("maintenance/host_updates/reboot.sh")
+REBOOT = scripts.whole("maintenance/nodes/updates/reboot.sh")
 #: It asks for another lease than that of the control plane's own controller manager.
 KUBECTL = """shift 2; exec {kubectl} --kubeconfig={kubeconfig} $(echo "$@" | sed 's/kube-controller-manager/left/')"""
 

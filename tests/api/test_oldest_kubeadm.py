@@ -8,7 +8,7 @@ import yaml
 from lab import programs, versions
 from orchestrator.cluster.facts.kubeadm import parse_preflight, parse_required_images
 from orchestrator.kube.versions import minor, parse
-from orchestrator.maintenance.packages.sources import FILES
+from orchestrator.maintenance.kubeadm.packages.sources import FILES
 from tests.conftest import control_plane
 from tests.fakes.kubeadmhost import ADDRESS, NODE, KubeadmHost
 

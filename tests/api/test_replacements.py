@@ -3,8 +3,8 @@
 import pytest
 
 from lab.api import objects
-from orchestrator.maintenance.forecast.replacements import RiskKind
-from orchestrator.maintenance.forecast.survey import survey_replacements
+from orchestrator.maintenance.drain.forecast.replacements import RiskKind
+from orchestrator.maintenance.drain.forecast.survey import survey_replacements
 from tests.api.harness import real
 
 pytestmark = pytest.mark.api

@@ -13,7 +13,7 @@ import pytest
 from lab import gobuild, versions, wheels
 from lab.processes import TIED_TO_US, attempt, run, wait_for
 from orchestrator.errors import SnapshotInvalid
-from orchestrator.maintenance.snapshot_format.snapshot import entries, examine
+from orchestrator.maintenance.backups.format.snapshot import entries, examine
 from tests.fakes.boltfiles import sealed
 
 pytestmark = [pytest.mark.api, pytest.mark.compiled]

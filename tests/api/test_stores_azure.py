@@ -8,9 +8,9 @@ import pytest
 from obstore.store import AzureStore
 
 from lab import azure
-from orchestrator.maintenance.backup_store.destinations.url import open_store
+from orchestrator.maintenance.backups.store.destinations.url import open_store
 from tests.api.test_stores_s3 import refused
-from tests.scenario.maintenance.backup_store.test_stores import BIG, Contract, digest
+from tests.scenario.maintenance.backups.store.test_stores import BIG, Contract, digest
 
 pytestmark = [pytest.mark.api, pytest.mark.lab_full]
 

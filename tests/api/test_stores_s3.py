@@ -12,10 +12,10 @@ from lab import loopback, s3
 from lab.processes import wait_for
 from orchestrator.cluster.stores import StoreEntry
 from orchestrator.errors import StoreError
-from orchestrator.maintenance.backup_store.destinations.object_store import PART_BYTES
-from orchestrator.maintenance.backup_store.destinations.url import open_store
+from orchestrator.maintenance.backups.store.destinations.object_store import PART_BYTES
+from orchestrator.maintenance.backups.store.destinations.url import open_store
 from tests.fakes.sources import Eventful
-from tests.scenario.maintenance.backup_store.test_stores import BIG, Contract, digest, names_in
+from tests.scenario.maintenance.backups.store.test_stores import BIG, Contract, digest, names_in
 
 pytestmark = [pytest.mark.api, pytest.mark.compiled]
 

@@ -8,8 +8,8 @@ import pytest
 from lab import seaweedfs
 from lab.installation import CHECKOUT
 from orchestrator.errors import StoreError
-from orchestrator.maintenance.backup_store.destinations.url import open_store
-from tests.scenario.maintenance.backup_store.test_stores import BIG, Contract, digest
+from orchestrator.maintenance.backups.store.destinations.url import open_store
+from tests.scenario.maintenance.backups.store.test_stores import BIG, Contract, digest
 
 pytestmark = pytest.mark.api
 

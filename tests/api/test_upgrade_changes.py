@@ -11,11 +11,11 @@ import pytest
 from orchestrator.commands.upgrade.edits import read_edits, with_edits
 from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
 from orchestrator.kube.versions import Stage, parse
-from orchestrator.maintenance.edits import patches, queries, survey
-from orchestrator.maintenance.edits.comparison_steps import read_state
-from orchestrator.maintenance.edits.put_back_steps import WRITE_OBJECTS
-from orchestrator.maintenance.edits.settings import describe
-from orchestrator.maintenance.edits.unplanned import find_unplanned
+from orchestrator.maintenance.kubeadm.edits import patches, queries, survey
+from orchestrator.maintenance.kubeadm.edits.comparison_steps import read_state
+from orchestrator.maintenance.kubeadm.edits.put_back_steps import WRITE_OBJECTS
+from orchestrator.maintenance.kubeadm.edits.settings import describe
+from orchestrator.maintenance.kubeadm.edits.unplanned import find_unplanned
 from tests.fakes.kubeadm_cluster import EDITS, KubeadmCluster
 from tests.fakes.kubeadmhost import NEW, NODE
 from tests.fakes.situations import at

@@ -18,7 +18,7 @@ from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_connections, parse_host
 from orchestrator.cluster.protocols import JobId, JobStatus
 from orchestrator.errors import BadUsage, CommandTimedOut, HostFileMissing, Refused, StoreError
-from orchestrator.maintenance.backup_store.destinations.url import open_store
+from orchestrator.maintenance.backups.store.destinations.url import open_store
 
 LONG_S = 60.0
 STEP = JobId("plan-1", "1/node-1/packages.install")

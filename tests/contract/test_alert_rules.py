@@ -12,7 +12,7 @@ from lab.installation import CHECKOUT
 from orchestrator.commands.play.rollout.output import OUTCOMES
 from orchestrator.commands.status.metrics import render
 from orchestrator.kube.server_info import Credentials
-from orchestrator.maintenance.holds.model import HoldState
+from orchestrator.maintenance.runs.holds.model import HoldState
 from tests.fakes import statuses
 from tests.fakes.fleet import FakeFleet, stage
 from tests.fakes.metrics_file import samples

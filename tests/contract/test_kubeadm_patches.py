@@ -4,8 +4,8 @@ import pytest
 
 from lab import versions
 from orchestrator.errors import FactUnreadable
-from orchestrator.maintenance.edits import patches, survey
-from orchestrator.maintenance.edits.settings import describe
+from orchestrator.maintenance.kubeadm.edits import patches, survey
+from orchestrator.maintenance.kubeadm.edits.settings import describe
 from tests.fakes.kubeadmhost import NEW, KubeadmHost
 
 ENCRYPTION = "--encryption-provider-config=/etc/enc/keys.yaml"

@@ -6,8 +6,8 @@ from lab import programs
 from orchestrator.commands.upgrade.kubelet_check_steps import kubelet_check
 from orchestrator.commands.upgrade.services.facts import CHECK_FLAGS, parse_flag_check
 from orchestrator.kube.versions import minor, parse
-from orchestrator.maintenance.components.crashes import COMPONENT_STATE, parse_failures
-from orchestrator.maintenance.packages.sources import FILES
+from orchestrator.maintenance.kubeadm.components.crashes import COMPONENT_STATE, parse_failures
+from orchestrator.maintenance.kubeadm.packages.sources import FILES
 from tests.fakes.kubeadmhost import NEW, NODE, OLD, KubeadmHost
 
 ENV, CONFIG, DROP_IN = "/var/lib/kubelet/kubeadm-flags.env", "/var/lib/kubelet/config.yaml", "/etc/kubelet.d/9.conf"

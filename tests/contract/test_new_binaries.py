@@ -11,7 +11,7 @@ from orchestrator.cluster.facts.kubeadm import parse_preflight
 from orchestrator.commands.upgrade.known_flags import unknown_settings
 from orchestrator.commands.upgrade.pinned_etcd import ask_pinned_etcd
 from orchestrator.kube.versions import minor, parse
-from orchestrator.maintenance.packages.sources import FILES
+from orchestrator.maintenance.kubeadm.packages.sources import FILES
 from tests.fakes.kubeadmhost import ADDRESS, NEW, NODE, KubeadmHost
 from tests.fakes.shellhost import ShellHost
 

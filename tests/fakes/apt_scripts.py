@@ -2,8 +2,8 @@
 
 from orchestrator.commands.upgrade.rollback.steps import DOWNGRADE_AND_RESTART
 from orchestrator.commands.upgrade.steps import INSTALL_RESTART_AND_CLOSE
-from orchestrator.maintenance.packages import sources
-from orchestrator.maintenance.packages.sources import APT
+from orchestrator.maintenance.kubeadm.packages import sources
+from orchestrator.maintenance.kubeadm.packages.sources import APT
 from tests.fakes.shellhost import ShellHost
 
 OFFERS, PREFLIGHT = APT.offers, APT.preflight

@@ -5,7 +5,7 @@ import io
 import json
 import struct
 
-from orchestrator.maintenance.snapshot_format.bbolt import fnv1a
+from orchestrator.maintenance.backups.format.bbolt import fnv1a
 
 PAGE = 4096
 MEMBER = 0x8E9E05C52164694D

@@ -17,9 +17,9 @@ from orchestrator.commands.play.rollout.health import build_sample
 from orchestrator.commands.play.rollout.model import ClusterRun, RunState
 from orchestrator.commands.play.rollout.ports import RolloutPorts
 from orchestrator.errors import OrchestratorError
-from orchestrator.maintenance.custom_checks.model import CheckResult, HealthCheck
-from orchestrator.maintenance.holds.model import HoldState, OperatorDecision, with_decision
-from orchestrator.maintenance.verification.facts import ClusterHealth, WorkloadHealth
+from orchestrator.maintenance.health.custom.model import CheckResult, HealthCheck
+from orchestrator.maintenance.health.verification.facts import ClusterHealth, WorkloadHealth
+from orchestrator.maintenance.runs.holds.model import HoldState, OperatorDecision, with_decision
 from tests.fakes.records import FakeRecords
 from tests.fakes.time import FakeClock
 

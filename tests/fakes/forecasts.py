@@ -2,7 +2,7 @@
 
 import msgspec
 
-from orchestrator.maintenance.forecast import drains, node_loss, plan
+from orchestrator.maintenance.drain.forecast import drains, node_loss, plan
 from tests.fakes.manifests import facts
 from tests.fakes.world import FLAGS
 

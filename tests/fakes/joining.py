@@ -12,13 +12,13 @@ from orchestrator.cluster.unfinished.facts import STATES
 from orchestrator.engine.host import Completed
 from orchestrator.errors import ApiNotFound
 from orchestrator.kube.model import Answer, Node, NodeAddress, PodList
-from orchestrator.maintenance.api_address.facts import ADDRESS
-from orchestrator.maintenance.edits.queries import READ_FILES, RENDER
 from orchestrator.maintenance.etcd.queries import ETCD
-from orchestrator.maintenance.node_membership.add import steps
-from orchestrator.maintenance.node_membership.add.facts import CLUSTER, ENDPOINT, KUBELET_FLAGS, MACHINE
-from orchestrator.maintenance.packages.sources import DNF
-from orchestrator.maintenance.site.facts import PATHS
+from orchestrator.maintenance.kubeadm.api_address.facts import ADDRESS
+from orchestrator.maintenance.kubeadm.edits.queries import READ_FILES, RENDER
+from orchestrator.maintenance.kubeadm.packages.sources import DNF
+from orchestrator.maintenance.kubeadm.site.facts import PATHS
+from orchestrator.maintenance.nodes.membership.add import steps
+from orchestrator.maintenance.nodes.membership.add.facts import CLUSTER, ENDPOINT, KUBELET_FLAGS, MACHINE
 from tests.fakes.apt_scripts import OFFERS
 from tests.fakes.openpgp import Signer, section
 from tests.fakes.scripts import unchained

@@ -6,8 +6,8 @@ import yaml
 
 from lab import programs, versions
 from orchestrator.cluster.facts.layout import HostLayout
-from orchestrator.maintenance.edits import archive, patches, queries, survey
-from orchestrator.maintenance.edits.steps import SAVE_PATCHES
+from orchestrator.maintenance.kubeadm.edits import archive, patches, queries, survey
+from orchestrator.maintenance.kubeadm.edits.steps import SAVE_PATCHES
 from orchestrator.shell import command_line, invocation
 from tests.fakes.shellhost import ShellHost
 

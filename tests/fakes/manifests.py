@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 import msgspec
 
 from orchestrator.commands.forecast.saved import ClusterFiles
-from orchestrator.maintenance.forecast.survey import read_facts
+from orchestrator.maintenance.drain.forecast.survey import read_facts
 
 NOW = 1_800_000_000.0
 HOSTNAME, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"

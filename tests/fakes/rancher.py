@@ -10,7 +10,7 @@ from orchestrator.cluster.facts.units import UNITS
 from orchestrator.kube.model import NodeCondition
 from orchestrator.maintenance.etcd.embedded import EMBEDDED
 from orchestrator.maintenance.etcd.queries import ETCD, ETCD_HOST
-from orchestrator.maintenance.host_updates.reboot_steps import BOOT
+from orchestrator.maintenance.nodes.updates.reboot_steps import BOOT
 from tests.fakes.services import section
 from tests.fakes.site import FakeSite
 

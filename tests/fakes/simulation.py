@@ -10,7 +10,6 @@ from functools import cached_property, partial
 
 import pytest
 
-from orchestrator.child_process import ChildProcess, own_command
 from orchestrator.cli.main import main
 from orchestrator.cluster.client import NodeHosts
 from orchestrator.cluster.facts.kubeadm import STATIC_PODS
@@ -20,7 +19,8 @@ from orchestrator.engine import runs
 from orchestrator.engine.actions import Actions, Tools
 from orchestrator.engine.journal import Journal
 from orchestrator.kube.objects import ApiObjects
-from orchestrator.maintenance.playbooks.lock import ChildCommandLeaseStore
+from orchestrator.local.child_process import ChildProcess, own_command
+from orchestrator.maintenance.automation.playbooks.lock import ChildCommandLeaseStore
 from orchestrator.operations import App
 from tests.fakes.crash import Crash, Life
 from tests.fakes.lease import FakeLeases, unkept

@@ -31,12 +31,12 @@ from orchestrator.errors import (
     StoreError,
 )
 from orchestrator.kube.model import PROBE_LABEL, Answer, LeaseRenewal, NodeAddress, PodChange
-from orchestrator.maintenance.backup_store.destinations.base import part_name
-from orchestrator.maintenance.backup_store.destinations.directory import DirectoryStore
-from orchestrator.maintenance.backup_store.destinations.url import open_store
 from orchestrator.maintenance.backups.snapshot_steps import _SAVE
 from orchestrator.maintenance.backups.steps import _COLLECT
-from orchestrator.maintenance.packages.steps import host_facts
+from orchestrator.maintenance.backups.store.destinations.base import part_name
+from orchestrator.maintenance.backups.store.destinations.directory import DirectoryStore
+from orchestrator.maintenance.backups.store.destinations.url import open_store
+from orchestrator.maintenance.kubeadm.packages.steps import host_facts
 from orchestrator.transport.locate import destination_of, parse_destination
 from tests.fakes.apt_scripts import SET_REPOSITORY
 from tests.fakes.cluster import CORDON, FakeCluster, FakeHands, FakeView

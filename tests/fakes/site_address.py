@@ -2,8 +2,8 @@
 
 from urllib.parse import urlsplit
 
-from orchestrator.maintenance.api_address import steps
-from orchestrator.maintenance.api_address.facts import ADDRESS, KEEPALIVED, KUBE_VIP
+from orchestrator.maintenance.kubeadm.api_address import steps
+from orchestrator.maintenance.kubeadm.api_address.facts import ADDRESS, KEEPALIVED, KUBE_VIP
 from tests.fakes.services import section
 from tests.fakes.site_parts import HostPart, ScriptFailed
 

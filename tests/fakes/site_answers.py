@@ -15,11 +15,11 @@ from orchestrator.commands.upgrade.read_membership import MEMBERSHIP
 from orchestrator.commands.upgrade.try_data.command import FIND_IMAGE, TRY_DATA
 from orchestrator.maintenance.backups.snapshot_steps import REMOVABLE_PATHS
 from orchestrator.maintenance.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HASH, ETCD_HOST, ETCD_KEYS, RESTORE_TOOL
-from orchestrator.maintenance.host_updates.command_steps import READ_PENDING_SHUTDOWN, READ_WORKING_DIRECTORY
-from orchestrator.maintenance.host_updates.facts import INSTALLED, UPDATES
-from orchestrator.maintenance.host_updates.readiness import ACTIVITY, READINESS
-from orchestrator.maintenance.host_updates.reboot_steps import BOOT
-from orchestrator.maintenance.packages.hold_steps import HOLDS
+from orchestrator.maintenance.kubeadm.packages.hold_steps import HOLDS
+from orchestrator.maintenance.nodes.updates.command_steps import READ_PENDING_SHUTDOWN, READ_WORKING_DIRECTORY
+from orchestrator.maintenance.nodes.updates.facts import INSTALLED, UPDATES
+from orchestrator.maintenance.nodes.updates.readiness import ACTIVITY, READINESS
+from orchestrator.maintenance.nodes.updates.reboot_steps import BOOT
 from tests.fakes import apt_scripts
 from tests.fakes.apt_scripts import OFFERS
 from tests.fakes.encryption import encryption_answers

@@ -8,8 +8,8 @@ import tarfile
 import yaml
 
 from orchestrator.commands.upgrade.rollback import kubelet_steps
-from orchestrator.maintenance.edits import comparison_steps, objects, patches, put_back_steps, queries
-from orchestrator.maintenance.edits.steps import SAVE_PATCHES
+from orchestrator.maintenance.kubeadm.edits import comparison_steps, objects, patches, put_back_steps, queries
+from orchestrator.maintenance.kubeadm.edits.steps import SAVE_PATCHES
 from tests.fakes.services import section
 from tests.fakes.site_parts import HostPart, ScriptFailed
 

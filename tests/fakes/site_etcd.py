@@ -11,14 +11,14 @@ from dataclasses import dataclass, replace
 from orchestrator.cluster.facts.etcd_config import ETCD_CONFIGS
 from orchestrator.commands.etcd.replace_member import steps as replacement
 from orchestrator.commands.etcd.restore import steps
-from orchestrator.maintenance.components.static_pod_steps import (
+from orchestrator.maintenance.backups.format.snapshot import examine
+from orchestrator.maintenance.etcd.member_changes import ETCDCTL
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import (
     RELEASE_LEASES,
     STATIC_POD_FACTS,
     StartStaticPods,
     StopStaticPods,
 )
-from orchestrator.maintenance.etcd.member_changes import ETCDCTL
-from orchestrator.maintenance.snapshot_format.snapshot import examine
 from tests.fakes import scripts
 from tests.fakes.services import section
 from tests.fakes.site_parts import HostPart, ScriptFailed

@@ -4,10 +4,10 @@ import hashlib
 import json
 import posixpath
 
-from orchestrator.maintenance.node_membership.add import steps as add
-from orchestrator.maintenance.node_membership.add.facts import CLUSTER, ENDPOINT, KUBELET_FLAGS, MACHINE
-from orchestrator.maintenance.node_membership.remove import steps as remove
-from orchestrator.maintenance.site.facts import PATHS, is_below
+from orchestrator.maintenance.kubeadm.site.facts import PATHS, is_below
+from orchestrator.maintenance.nodes.membership.add import steps as add
+from orchestrator.maintenance.nodes.membership.add.facts import CLUSTER, ENDPOINT, KUBELET_FLAGS, MACHINE
+from orchestrator.maintenance.nodes.membership.remove import steps as remove
 from tests.fakes import scripts
 from tests.fakes.joining import BARE, kubeconfig_of
 from tests.fakes.services import section
@@ -52,7 +52,7 @@ class JoiningOnHost(HostPart):
             add.CREATE_TOKEN: self.create_token,
             add.DELETE_TOKEN: self.delete_token,
             add.UNDO: self.uninstall,
-            scripts.whole("maintenance/node_membership/add/run_kubectl.sh"): self.label,
+            scripts.whole("maintenance/nodes/membership/add/run_kubectl.sh"): self.label,
             remove.STOP_API_SERVER: self.stop_api_server,
             remove.DELETE_FILES: self.delete_files,
             remove.START_KUBELET: self.start_kubelet,

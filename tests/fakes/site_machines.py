@@ -18,15 +18,15 @@ from orchestrator.commands.upgrade.steps import RUN_KUBEADM, WITH_DETOUR
 from orchestrator.errors import CommandTimedOut
 from orchestrator.maintenance.backups.drill.compare_keys import _COUNT_KEYS
 from orchestrator.maintenance.backups.drill.temporary_server import _MAKE_DIRECTORY
+from orchestrator.maintenance.backups.format.snapshot import examine
 from orchestrator.maintenance.backups.recovery_set import DEFAULT_PKI
 from orchestrator.maintenance.backups.snapshot_steps import _SAVE
 from orchestrator.maintenance.backups.steps import _COLLECT
-from orchestrator.maintenance.host_updates.command_steps import RUN_USER_COMMAND
-from orchestrator.maintenance.host_updates.package_steps import FETCH, FETCH_AND_INSTALL
-from orchestrator.maintenance.host_updates.package_steps import INSTALL as INSTALL_UPDATES
-from orchestrator.maintenance.host_updates.reboot_steps import REBOOT_COMMAND
-from orchestrator.maintenance.rolling.steps import CLEAR
-from orchestrator.maintenance.snapshot_format.snapshot import examine
+from orchestrator.maintenance.nodes.updates.command_steps import RUN_USER_COMMAND
+from orchestrator.maintenance.nodes.updates.package_steps import FETCH, FETCH_AND_INSTALL
+from orchestrator.maintenance.nodes.updates.package_steps import INSTALL as INSTALL_UPDATES
+from orchestrator.maintenance.nodes.updates.reboot_steps import REBOOT_COMMAND
+from orchestrator.maintenance.run_steps import CLEAR
 from tests.fakes import apt_scripts, boltfiles, recoverysets
 from tests.fakes.apt_scripts import INSTALL, INSTALL_AND_RESTART, INSTALL_KUBELET, SET_REPOSITORY
 from tests.fakes.hostupdates import FakeSystem

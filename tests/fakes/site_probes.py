@@ -6,8 +6,8 @@ their mount, `mtu-in` and `mtu-out` lose large packets, and `closed-ports` lists
 
 from orchestrator.errors import ApiForbidden
 from orchestrator.kube.model import PROBE_LABEL, PROBE_VOLUME, Backend, DnsService, ProbeService, Service
-from orchestrator.maintenance.probe.facts import PAUSE_IMAGE, POD_INTERFACE, SEND_PACKETS, TRY_NETWORK
-from orchestrator.maintenance.probe.kube_proxy import GENERATION_LABEL, KUBE_PROXY_LOG, POD_LABELS
+from orchestrator.maintenance.health.probe.facts import PAUSE_IMAGE, POD_INTERFACE, SEND_PACKETS, TRY_NETWORK
+from orchestrator.maintenance.health.probe.kube_proxy import GENERATION_LABEL, KUBE_PROXY_LOG, POD_LABELS
 from tests.fakes.services import section
 from tests.fakes.site_parts import HostPart
 

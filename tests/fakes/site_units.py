@@ -9,9 +9,9 @@ from orchestrator.cluster.facts.services import SERVICES
 from orchestrator.commands.upgrade.kubelet_check_steps import kubelet_check
 from orchestrator.commands.upgrade.services.facts import CHECK_FLAGS, READ_BINARIES
 from orchestrator.commands.upgrade.services.steps import SWITCH
-from orchestrator.maintenance.components.crashes import COMPONENT_STATE
-from orchestrator.maintenance.packages.sources import SOURCES
-from orchestrator.maintenance.packages.staging_steps import MAKE_DIRECTORY, STAGED
+from orchestrator.maintenance.kubeadm.components.crashes import COMPONENT_STATE
+from orchestrator.maintenance.kubeadm.packages.sources import SOURCES
+from orchestrator.maintenance.kubeadm.packages.staging_steps import MAKE_DIRECTORY, STAGED
 from tests.fakes.services import section, service_answer
 from tests.fakes.site_parts import HostPart
 

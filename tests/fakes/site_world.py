@@ -13,13 +13,13 @@ from orchestrator.engine import runs
 from orchestrator.engine.events import NullSink
 from orchestrator.errors import OrchestratorError
 from orchestrator.kube.versions import Stage, parse
-from orchestrator.maintenance.backup_store import records
-from orchestrator.maintenance.backup_store.records import Part, Record
 from orchestrator.maintenance.backups import command as backups
 from orchestrator.maintenance.backups import plan as planner
 from orchestrator.maintenance.backups import repository as library
+from orchestrator.maintenance.backups.format.snapshot import Peer
 from orchestrator.maintenance.backups.plan import BackupRequest
-from orchestrator.maintenance.snapshot_format.snapshot import Peer
+from orchestrator.maintenance.backups.store import records
+from orchestrator.maintenance.backups.store.records import Part, Record
 from orchestrator.operations import RunOutcome
 from tests.fakes.crash import Crash, Life
 from tests.fakes.metrics_file import read_backups

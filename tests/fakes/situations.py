@@ -13,9 +13,9 @@ from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.kube.model import Budget, Node, OwnerRef, Pod, Taint
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.versions import Stage, parse
+from orchestrator.maintenance.drain.forecast.facts import NodeForecast
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatus
-from orchestrator.maintenance.findings import Severity
-from orchestrator.maintenance.forecast.facts import NodeForecast
+from orchestrator.maintenance.preflight import Severity
 
 FACTS = Path(__file__).parents[1] / "facts" / "hosts"
 DAY = 86400.0

@@ -7,8 +7,8 @@ from orchestrator.engine.actions import StepContext
 from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.host import Completed
 from orchestrator.engine.plan import History
-from orchestrator.maintenance.host_updates.facts import select
-from orchestrator.maintenance.host_updates.package_steps import read_updates
+from orchestrator.maintenance.nodes.updates.facts import select
+from orchestrator.maintenance.nodes.updates.package_steps import read_updates
 from tests.fakes.steps import step, stored
 
 

@@ -8,8 +8,8 @@ from orchestrator.engine.journal import Journal
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.maintenance.drain import plan as planners
-from orchestrator.maintenance.drain_rules.params import DrainParams
-from orchestrator.maintenance.undo import plan_undo
+from orchestrator.maintenance.drain.rules.params import DrainParams
+from orchestrator.maintenance.runs.undo import plan_undo
 from tests.fakes.cluster import FakeCluster
 from tests.fakes.crash import Life
 from tests.fakes.lease import FakeLeases, unkept

@@ -12,7 +12,7 @@ from orchestrator.cluster.facts.packages import KUBERNETES_BINARIES, parse_avail
 from orchestrator.commands.upgrade.kubelet_check_steps import kubelet_check
 from orchestrator.commands.upgrade.services.facts import parse_flag_check
 from orchestrator.kube.versions import parse
-from orchestrator.maintenance.packages.sources import APT
+from orchestrator.maintenance.kubeadm.packages.sources import APT
 from tests.fakes import apt_scripts, scripts
 from tests.fakes.apt_scripts import DOWNGRADE, INSTALL, OFFERS, SET_REPOSITORY
 from tests.fakes.apthost import AptHost, package, repository
@@ -304,7 +304,7 @@ def test_downgrade_leaves_dependencies_alone(installed, mirror):
 
 def test_another_directory_is_used_if_var_tmp_is_noexec(installed, mirror):
     host = installed(f"{mirror}/k8s-v1.36")
-    script = scripts.using("maintenance/packages/apt/sandbox.sh", 'make_sandbox "$1"; echo "$dir"')
+    script = scripts.using("maintenance/kubeadm/packages/apt/sandbox.sh", 'make_sandbox "$1"; echo "$dir"')
 
     there = host.run(script, "1.37").stdout
     hardened = host.run(script, "1.37", before="mount -t tmpfs -o noexec tmpfs /var/tmp").stdout

@@ -5,14 +5,14 @@ import pytest
 from orchestrator.cluster.protocols import JobStatus
 from orchestrator.engine.plan import Done, Needed
 from orchestrator.errors import BadUsage, CommandFailed, Refused
-from orchestrator.maintenance.host_updates.facts import UPDATES, parse_updates, query_arguments, select
-from orchestrator.maintenance.host_updates.package_steps import (
+from orchestrator.maintenance.kubeadm.packages.hold_steps import HoldPackages
+from orchestrator.maintenance.nodes.updates.facts import UPDATES, parse_updates, query_arguments, select
+from orchestrator.maintenance.nodes.updates.package_steps import (
     STILL_INSTALLING,
     FetchUpdates,
     InstallUpdates,
     UpdateMachine,
 )
-from orchestrator.maintenance.packages.hold_steps import HoldPackages
 from tests.fakes.apthost import AptHost, package, publish
 from tests.fakes.updating import Node, apply, chosen
 

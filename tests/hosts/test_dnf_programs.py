@@ -16,9 +16,14 @@ from orchestrator.commands.upgrade.kubelet_check_steps import kubelet_check
 from orchestrator.commands.upgrade.services.facts import parse_flag_check
 from orchestrator.engine.plan import Done, Needed
 from orchestrator.errors import CommandFailed
-from orchestrator.maintenance.node_membership.add.steps import PREPARE, SETTINGS, UNDO
-from orchestrator.maintenance.packages.sources import DNF
-from orchestrator.maintenance.packages.steps import InstallPackages, PrefetchPackages, SetPackageRepository, host_facts
+from orchestrator.maintenance.kubeadm.packages.sources import DNF
+from orchestrator.maintenance.kubeadm.packages.steps import (
+    InstallPackages,
+    PrefetchPackages,
+    SetPackageRepository,
+    host_facts,
+)
+from orchestrator.maintenance.nodes.membership.add.steps import PREPARE, SETTINGS, UNDO
 from orchestrator.shell import invocation
 from tests.fakes.dnfhost import DnfHost
 from tests.fakes.updating import Node, apply

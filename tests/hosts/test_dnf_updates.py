@@ -4,8 +4,8 @@ import pytest
 
 from orchestrator.engine.plan import Done, Needed
 from orchestrator.errors import BadUsage, CommandFailed, Refused
-from orchestrator.maintenance.host_updates.facts import select
-from orchestrator.maintenance.host_updates.package_steps import FetchUpdates, InstallUpdates, read_updates
+from orchestrator.maintenance.nodes.updates.facts import select
+from orchestrator.maintenance.nodes.updates.package_steps import FetchUpdates, InstallUpdates, read_updates
 from tests.fakes.dnfhost import DnfHost
 from tests.fakes.updating import Node, apply, chosen
 

@@ -3,7 +3,7 @@
 import pytest
 
 from lab import sshd, testtools
-from orchestrator.maintenance.host_updates.readiness import READINESS, host_findings
+from orchestrator.maintenance.nodes.updates.readiness import READINESS, host_findings
 from tests.fakes.apthost import AptHost, package
 from tests.fakes.situations import node
 

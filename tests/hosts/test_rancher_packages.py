@@ -5,9 +5,9 @@ import shlex
 import pytest
 
 from orchestrator.cli.playbooks import built_in_playbooks
-from orchestrator.maintenance.host_updates.facts import select
-from orchestrator.maintenance.host_updates.package_steps import read_updates
-from orchestrator.maintenance.playbooks.file import parse
+from orchestrator.maintenance.automation.playbooks.file import parse
+from orchestrator.maintenance.nodes.updates.facts import select
+from orchestrator.maintenance.nodes.updates.package_steps import read_updates
 from tests.fakes.dnfhost import DnfHost
 from tests.fakes.updating import Node
 

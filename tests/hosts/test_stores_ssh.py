@@ -14,13 +14,13 @@ import pytest
 
 from lab import sshd, testtools
 from orchestrator.errors import HostUnreachable, StoreError
-from orchestrator.maintenance.backup_store.destinations.host import HostStore
-from orchestrator.maintenance.backup_store.destinations.sftp import SftpStore
-from orchestrator.maintenance.backup_store.destinations.url import open_store
+from orchestrator.maintenance.backups.store.destinations.host import HostStore
+from orchestrator.maintenance.backups.store.destinations.sftp import SftpStore
+from orchestrator.maintenance.backups.store.destinations.url import open_store
 from orchestrator.transport.sftp import SftpFiles
 from tests.fakes.hosts import as_oneself
 from tests.fakes.sources import Eventful
-from tests.scenario.maintenance.backup_store.test_stores import BIG, Disks, digest, names_in, small_disk
+from tests.scenario.maintenance.backups.store.test_stores import BIG, Disks, digest, names_in, small_disk
 
 pytestmark = [pytest.mark.sshd, pytest.mark.lab_full]
 LARGE = BIG * 3

@@ -11,7 +11,7 @@ from pyrage import x25519
 from lab import cluster, releasefiles
 from lab.like import kind
 from lab.upgrades import application
-from orchestrator.compression import import_zstd
+from orchestrator.formats.compression import import_zstd
 from tests.lab.real import until
 from tests.lab.upgrading import COMPONENTS, NEW, RETRY_TIMEOUT_S
 

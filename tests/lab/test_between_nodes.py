@@ -11,7 +11,7 @@ import pytest
 
 from lab import debianprograms, progress, ssh
 from orchestrator.kube.model import EXCLUDE_FROM_BALANCERS
-from orchestrator.maintenance.custom_checks.alerts import REFILL_S
+from orchestrator.maintenance.health.custom.alerts import REFILL_S
 from tests.fakes.manifests import custom_resource
 from tests.lab import between_nodes as around
 from tests.lab.between_nodes import POSTGRES, UNPACKED, repeated

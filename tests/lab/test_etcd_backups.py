@@ -14,7 +14,7 @@ from backports import zstd
 
 from lab import docker, gobuild, programs
 from lab.processes import run
-from orchestrator.maintenance.snapshot_format.snapshot import examine
+from orchestrator.maintenance.backups.format.snapshot import examine
 from tests.api.command import PROGRAM, Command
 from tests.lab.real import CONTROL_PLANE, ETCD, NAME, VERSION, deployment, serving, until
 

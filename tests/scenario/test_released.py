@@ -14,7 +14,7 @@ from orchestrator.engine import journal
 from orchestrator.engine.actions import Actions, Tools
 from orchestrator.engine.plan import Plan
 from orchestrator.features import permissions
-from orchestrator.maintenance.backup_store import encryption
+from orchestrator.maintenance.backups.store import encryption
 from tests.fakes import wire
 from tests.fakes.api import Api
 from tests.fakes.crash import Crash

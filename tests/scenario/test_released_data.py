@@ -9,7 +9,7 @@ import pytest
 
 from lab.installation import CHECKOUT, RELEASES
 from orchestrator.cli.main import main
-from orchestrator.maintenance.fleet.file import read_fleet
+from orchestrator.maintenance.automation.fleet.file import read_fleet
 from tests.fakes.server import ApiServer, ok, said
 
 COMMITS = RELEASES[1:]

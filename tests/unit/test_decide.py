@@ -3,8 +3,8 @@
 import pytest
 
 from orchestrator.engine.plan import Blocked, Done, Needed
+from orchestrator.maintenance.drain.cordon_steps import Cordon, Uncordon, UndoCordon
 from orchestrator.maintenance.drain.steps import Drain
-from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, Uncordon, UndoCordon
 from tests.fakes.steps import decision_of, step
 
 CORDON, UNCORDON, RESTORE = Cordon(), Uncordon(), UndoCordon()

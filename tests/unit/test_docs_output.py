@@ -17,9 +17,9 @@ from orchestrator.commands.doctor.output import LEVELS as DOCTOR_LEVELS
 from orchestrator.commands.status.overview import EtcdHealth
 from orchestrator.engine.journal import STATES
 from orchestrator.kube.versions import Skew
-from orchestrator.maintenance.backup_store import records
-from orchestrator.maintenance.drain_rules.unmanaged import PodOutcome, UnmanagedKind
-from orchestrator.maintenance.findings import Severity
+from orchestrator.maintenance.backups.store import records
+from orchestrator.maintenance.drain.rules.unmanaged import PodOutcome, UnmanagedKind
+from orchestrator.maintenance.preflight import Severity
 from orchestrator.output import API_VERSION
 from tests.fakes import steps
 

@@ -13,8 +13,8 @@ from orchestrator.cli.main import typer_app
 from orchestrator.cli.settings_file import read_settings
 from orchestrator.commands.doctor import checks as checkup
 from orchestrator.commands.etcd.backup import metrics
-from orchestrator.maintenance.backup_store import retention
-from orchestrator.maintenance.backup_store.destinations import object_errors, object_store
+from orchestrator.maintenance.backups.store import retention
+from orchestrator.maintenance.backups.store.destinations import object_errors, object_store
 
 PAGES = {
     str(path.relative_to(CHECKOUT)): path.read_text()

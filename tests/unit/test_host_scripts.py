@@ -10,7 +10,7 @@ from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.commands.upgrade.kubelet_check_steps import kubelet_check
 from orchestrator.commands.upgrade.rollback.steps import DOWNGRADE_AND_RESTART
 from orchestrator.commands.upgrade.steps import INSTALL_RESTART_AND_CLOSE
-from orchestrator.maintenance.packages.sources import INSTALL_AND_RESTART, SOURCES
+from orchestrator.maintenance.kubeadm.packages.sources import INSTALL_AND_RESTART, SOURCES
 from orchestrator.shell import command_line, script
 from tests.fakes.scripts import FUNCTION
 
@@ -21,11 +21,11 @@ MAY_NAME_DEFAULTS = (
     "cluster/facts/describe_layout.sh",
     "cluster/facts/ca_certificates.sh",
     "commands/certificates/describe_host.sh",
-    "maintenance/node_membership/remove/list_left.sh",
-    "maintenance/probe/pause_image.sh",  # the path on k3s ends with the default one
-    "maintenance/node_membership/add/",
+    "maintenance/nodes/membership/remove/list_left.sh",
+    "maintenance/health/probe/pause_image.sh",  # the path on k3s ends with the default one
+    "maintenance/nodes/membership/add/",
     "commands/etcd/rebuild/",
-    "maintenance/components/occupied.sh",
+    "maintenance/kubeadm/components/occupied.sh",
 )
 
 
@@ -99,7 +99,7 @@ def package_scripts():
             yield f"{source.name} {Path(entry).name}", source.install_script(entry, allow_downgrades=True)
 
 
-PACKAGES = ROOT / "maintenance/packages"
+PACKAGES = ROOT / "maintenance/kubeadm/packages"
 LIBRARIES = {
     *(library for path in ROOT.rglob("*.sh") for library in sourced_files(path)),
     *PACKAGES.glob("*/install.sh"),
@@ -164,7 +164,7 @@ def test_scripts_source_the_library_of_each_function_that_they_call():
 
 def test_only_the_stop_library_and_temporary_servers_kill_processes():
     assert scripts_matching(r"kill (-9|-KILL)|signal=KILL|signal_processes KILL") == {
-        "maintenance/components/stop.sh",
+        "maintenance/kubeadm/components/stop.sh",
         "maintenance/backups/drill/copy.sh",
         "watch_child.sh",  # on the operator's machine
     }

@@ -12,7 +12,7 @@ import pytest
 
 from orchestrator.engine.plan import Plan
 from orchestrator.maintenance.drain import plan as nodes
-from orchestrator.maintenance.drain_rules.params import DrainParams
+from orchestrator.maintenance.drain.rules.params import DrainParams
 from tests.fakes.steps import KINDS
 
 KEPT = Path(__file__).parent / "plans"

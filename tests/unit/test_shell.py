@@ -17,7 +17,7 @@ def load(tmp_path):
 
 
 def test_library_is_included_once(load):
-    text = load(". ./at_exit.sh\n. ./maintenance/components/kubelet.sh\nstop_kubelet\n. ./at_exit.sh\n")
+    text = load(". ./at_exit.sh\n. ./maintenance/kubeadm/components/kubelet.sh\nstop_kubelet\n. ./at_exit.sh\n")
 
     assert text.count("at_exit() {") == 1
     assert text.endswith("\nstop_kubelet\n")

@@ -20,7 +20,7 @@ from orchestrator.cluster.facts.pod_logs import crashes, unreadable_objects
 from orchestrator.cluster.facts.sections import Section, Sections, sections
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.versions import Version, parse
-from orchestrator.text import names
+from orchestrator.messages.text import names
 
 _URL_HOST = re.compile(r"https://\[?([^]/]+?)\]?(?::\d+)?(?:/|$)")
 _SOME_VERSION = re.compile(r"v?(\d+\.\d+\.\d+\S*)")

@@ -15,12 +15,12 @@ from typing import Any
 import msgspec
 import yaml
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.facts.sections import Section, sections
-from orchestrator.decoding import decoder
 from orchestrator.errors import FactUnreadable
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube.versions import Version
+from orchestrator.messages import suggest
 
 #: The static pods of a control plane.
 STATIC_PODS = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")

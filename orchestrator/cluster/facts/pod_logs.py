@@ -8,8 +8,8 @@ import re
 
 from orchestrator.cluster.facts.sections import Sections, define
 from orchestrator.kube.klog import log_message
+from orchestrator.messages.text import shorten, without_passwords
 from orchestrator.shell import script
-from orchestrator.text import shorten, without_passwords
 
 #: The end of the log of each control plane component that has a manifest and no process.
 CRASHES = define("crashes", script(__file__, "crashes.sh"), 30.0)

@@ -7,10 +7,10 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
-from orchestrator.addresses import is_loopback, parse_ip, split_url
 from orchestrator.cluster.facts.etcd_config import config_flags
 from orchestrator.cluster.facts.sections import Section, Sections, define, sections
 from orchestrator.errors import BadUsage
+from orchestrator.formats.addresses import is_loopback, parse_ip, split_url
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version, parse
 from orchestrator.shell import script

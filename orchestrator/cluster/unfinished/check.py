@@ -9,7 +9,6 @@ import os
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 
-from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.unfinished import facts, table
 from orchestrator.cluster.unfinished.facts import UnfinishedState, UnfinishedWork
@@ -19,6 +18,7 @@ from orchestrator.engine.parallel import attempt_all
 from orchestrator.engine.plan import StepParams
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.model import Node
+from orchestrator.messages import suggest
 
 #: A comma-separated list of states to ignore, for an emergency in which a state cannot be resolved.
 IGNORE_VARIABLE = "ORCHESTRATOR_IGNORE_STATES"

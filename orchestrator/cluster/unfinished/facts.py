@@ -12,15 +12,15 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.emulation import Trial, trial_in_manifests
 from orchestrator.cluster.facts.host_manifests import STATIC_POD_DIRECTORY
 from orchestrator.cluster.facts.manifest import parse_manifests
 from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.kube.model import CLUSTER_STOPPED, Node
 from orchestrator.kube.versions import minor
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 from orchestrator.shell import script
-from orchestrator.text import names
 
 STATES = define("unfinished-states", script(__file__, "describe_states.sh"), 30.0)
 

@@ -6,10 +6,10 @@ either finishes the upgrade or rolls it back.
 
 from __future__ import annotations
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.unfinished.schema import TrialShape
 from orchestrator.kube.versions import minor
+from orchestrator.messages import suggest
 from orchestrator.output.bodies import iso
 from orchestrator.output.text import day, short_duration
 

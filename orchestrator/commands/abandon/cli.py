@@ -9,7 +9,7 @@ from orchestrator.cli.declare import command
 from orchestrator.cli.fleet import FleetFlags
 from orchestrator.cli.options import Common, Owner
 from orchestrator.errors import BadUsage
-from orchestrator.maintenance.holds.model import HoldState
+from orchestrator.maintenance.runs.holds.model import HoldState
 
 
 @command("orchestrator abandon rollout --reason broken-cni", "orchestrator abandon last", exits=EXITS)

@@ -8,7 +8,6 @@ from typing import Annotated
 
 import typer
 
-from orchestrator import suggest
 from orchestrator.accepting import accepted_names
 from orchestrator.cli import perform
 from orchestrator.cli.context import create_app, split_commas
@@ -33,8 +32,9 @@ from orchestrator.commands.certificates.replacement import ReplacementOptions, p
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.durations import long_duration
 from orchestrator.kube.selectors import parse_selector
+from orchestrator.local.paths import replace_file
+from orchestrator.messages import suggest
 from orchestrator.operations import App, RunOutcome
-from orchestrator.paths import replace_file
 
 #: In a renewal's metadata: the nodes that it knew about, if the API could not list them.
 _KNOWN_NODES = "seen"

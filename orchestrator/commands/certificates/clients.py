@@ -20,10 +20,10 @@ from orchestrator.kube.cluster import ApiReader
 from orchestrator.kube.infrastructure import find_infrastructure, find_webhook_services
 from orchestrator.kube.model import Pod
 from orchestrator.kube.workloads import ApplicationKey
-from orchestrator.maintenance.drain_rules.moved_pods import workload_key_of
-from orchestrator.maintenance.forecast.replacements import RiskKind
-from orchestrator.maintenance.forecast.survey import survey_replacements
-from orchestrator.text import names
+from orchestrator.maintenance.drain.forecast.replacements import RiskKind
+from orchestrator.maintenance.drain.forecast.survey import survey_replacements
+from orchestrator.maintenance.drain.rules.moved_pods import workload_key_of
+from orchestrator.messages.text import names
 
 #: Source: kubeadm's and Kubernetes' own bindings.
 _BUILT_IN_SUBJECT_PREFIXES = ("system:", "kubeadm:", "kube-apiserver")

@@ -15,7 +15,6 @@ from typing import Any
 import msgspec
 import yaml
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.kubeadm import load_yaml_mapping
 from orchestrator.cluster.facts.sections import Sections, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
@@ -29,8 +28,9 @@ from orchestrator.engine.plan import Decision, Done, History, Needed, Step, Step
 from orchestrator.errors import GoalNotReached
 from orchestrator.kube.permissions import LEADERS
 from orchestrator.maintenance.poll import poll_until_resolved
+from orchestrator.messages import suggest
+from orchestrator.messages.text import elapsed, names
 from orchestrator.output.text import count
-from orchestrator.text import elapsed, names
 
 #: Source: client-go `transport/token_source.go`: a token is read from its file again after a minute.
 TOKEN_RELOAD_S = 70.0

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts import queries as host_queries
 from orchestrator.commands.certificates import hints, preflight
@@ -27,10 +26,11 @@ from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiError, FactUnreadable, Refused
 from orchestrator.kube.rancher import K3S, RKE2
-from orchestrator.maintenance.api_address.survey import find_address
 from orchestrator.maintenance.etcd.quorum import leader_member_names
+from orchestrator.maintenance.kubeadm.api_address.survey import find_address
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 from orchestrator.output.text import short_duration
-from orchestrator.text import names
 
 #: A host's clock may differ by this much, which the backdating of new certificates safely covers.
 MAX_CLOCK_SKEW_S = BACKDATE_S / 2

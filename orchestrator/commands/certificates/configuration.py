@@ -15,12 +15,12 @@ from enum import StrEnum
 import msgspec
 import yaml
 
-from orchestrator import suggest
-from orchestrator.addresses import split_url
 from orchestrator.commands.certificates.facts import HostCertificates
-from orchestrator.decoding import convert
 from orchestrator.errors import FactUnreadable
+from orchestrator.formats.addresses import split_url
+from orchestrator.formats.decoding import convert
 from orchestrator.kube.durations import parse_duration
+from orchestrator.messages import suggest
 
 #: Source: kubeadm's constants: `CertificateValidityPeriod`, `CACertificateValidityPeriod`.
 DAY_S = 86400.0

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from orchestrator.commands.certificates import plan as planner
-from orchestrator.maintenance.api_address import output as api_address
+from orchestrator.maintenance.kubeadm.api_address import output as api_address
 from orchestrator.output.text import count
 
 

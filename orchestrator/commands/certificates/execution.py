@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from orchestrator import suggest
 from orchestrator.accepting import shown_name
 from orchestrator.cli import perform
 from orchestrator.cli.output import discard, say, warn, write_stderr
@@ -18,6 +17,7 @@ from orchestrator.commands.certificates.renewal import prepare_renewal
 from orchestrator.commands.certificates.replacement import ReplacementOptions, prepare_replacement
 from orchestrator.commands.certificates.steps import read_host
 from orchestrator.engine.runner import Preview
+from orchestrator.messages import suggest
 from orchestrator.operations import App, RunOutcome
 from orchestrator.output import previews
 

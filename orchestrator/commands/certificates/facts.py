@@ -18,13 +18,13 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from orchestrator import suggest
-from orchestrator.addresses import join_host_port
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.facts.sections import Sections, sections
 from orchestrator.errors import FactUnreadable, Refused
+from orchestrator.formats.addresses import join_host_port
 from orchestrator.kube.pem import load_certificates
-from orchestrator.maintenance.api_port import api_port
+from orchestrator.maintenance.kubeadm.api_port import api_port
+from orchestrator.messages import suggest
 
 ADMIN_CONF = "/etc/kubernetes/admin.conf"
 CONTROLLER_MANAGER = "/etc/kubernetes/manifests/kube-controller-manager.yaml"

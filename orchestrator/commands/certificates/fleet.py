@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from orchestrator.cli import fleet
 from orchestrator.cli.options import Common
 from orchestrator.commands.certificates.schema import CertificateList, FleetCertificates, FleetCertificatesRow
-from orchestrator.maintenance.fleet.model import FleetCluster
+from orchestrator.maintenance.automation.fleet.model import FleetCluster
 from orchestrator.output.bodies import build
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from orchestrator import suggest
+from orchestrator.messages import suggest
 
 
 def renew(*nodes: str) -> suggest.Suggestion:

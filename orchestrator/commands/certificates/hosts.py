@@ -22,13 +22,13 @@ from orchestrator.commands.certificates.facts import (
     parse_certificates,
 )
 from orchestrator.commands.certificates.steps import read_host
-from orchestrator.decoding import decoder
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import ApiError, BadUsage, OrchestratorError, OtherMachine, Refused
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube import wire
 from orchestrator.kube.model import Node
-from orchestrator.maintenance.site.survey import read_pods
-from orchestrator.text import names
+from orchestrator.maintenance.kubeadm.site.survey import read_pods
+from orchestrator.messages.text import names
 from orchestrator.transport.locate import destination_of
 
 

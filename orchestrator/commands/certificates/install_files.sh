@@ -3,7 +3,7 @@
 # printf is built in, so no key is in an argument list.
 # Parameters: plan
 . ./commands/certificates/paths.sh
-. ./maintenance/components/temporary_path.sh
+. ./maintenance/kubeadm/components/temporary_path.sh
 set -eu; umask 077
 lock_certificates
 backup=$(backup_directory "$1") files=

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Sequence
 
-from orchestrator import suggest
 from orchestrator.cli import perform
 from orchestrator.cli.result_lines import dry_run_found_work
 from orchestrator.cluster.inventory import save_nodes
@@ -19,9 +18,10 @@ from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import Plan, recorded
 from orchestrator.errors import OrchestratorError
 from orchestrator.kube.session import connect
+from orchestrator.messages import suggest
+from orchestrator.messages.text import elapsed
 from orchestrator.operations import App, RunOutcome
 from orchestrator.output.text import count
-from orchestrator.text import elapsed
 
 #: In a run's metadata: the workloads and pods that it does not restart, each with the reason.
 NOT_RESTARTED = "not_restarted"

@@ -15,7 +15,7 @@ from pathlib import Path
 from orchestrator.commands.certificates.facts import PemCertificate, parse_certificates
 from orchestrator.errors import Refused
 from orchestrator.kube import kubeconfig
-from orchestrator.paths import replace_file
+from orchestrator.local.paths import replace_file
 
 #: Source: kubeadm's constants: the users of admin.conf and super-admin.conf.
 ADMIN = "kubernetes-admin"

@@ -25,9 +25,9 @@ from orchestrator.commands.certificates.steps import (
     WriteFiles,
 )
 from orchestrator.engine.plan import Plan, PlanBuilder, Step, StepParams
-from orchestrator.maintenance.api_address import plan as handover
-from orchestrator.maintenance.api_address.facts import ApiAddress
-from orchestrator.maintenance.rolling.steps import TidyHost
+from orchestrator.maintenance.kubeadm.api_address import plan as handover
+from orchestrator.maintenance.kubeadm.api_address.facts import ApiAddress
+from orchestrator.maintenance.run_steps import TidyHost
 
 RENEW = "certificates-renew"
 REPLACE = "certificates-replace-ca"

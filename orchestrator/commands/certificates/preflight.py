@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from datetime import datetime
 
-from orchestrator import suggest
 from orchestrator.accepting import accept_flag
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader
@@ -23,8 +22,9 @@ from orchestrator.errors import FactUnreadable, HostError, Refused
 from orchestrator.kube.permissions import LEADERS
 from orchestrator.maintenance.etcd.members import NOSPACE, EtcdFacts
 from orchestrator.maintenance.etcd.quorum import read_members, why_not_restart
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 from orchestrator.output.text import short_duration
-from orchestrator.text import names
 
 #: The values of `--accept`.
 ETCD_ALARM = "etcd-alarm"

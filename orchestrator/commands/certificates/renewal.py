@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.certificates import hints, preflight
 from orchestrator.commands.certificates import plan as planner
@@ -40,9 +39,10 @@ from orchestrator.commands.certificates.hosts import Survey
 from orchestrator.commands.certificates.own_kubeconfig import ADMIN, SUPER_ADMIN
 from orchestrator.commands.certificates.steps import Renewal
 from orchestrator.errors import Refused
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 from orchestrator.output import bodies
 from orchestrator.output.text import count, day, short_duration
-from orchestrator.text import names
 
 
 def prepare_renewal(app: Connection, survey: Survey, only: Collection[str], options: Options) -> PreparedRun:

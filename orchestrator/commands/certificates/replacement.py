@@ -37,8 +37,8 @@ from orchestrator.commands.certificates.steps import api_server_responds, is_res
 from orchestrator.engine.events import Event
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.maintenance.poll import PAUSE_S
+from orchestrator.messages.text import names
 from orchestrator.output.text import short_duration
-from orchestrator.text import names
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

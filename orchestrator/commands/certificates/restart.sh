@@ -9,11 +9,11 @@
 # Parameters: service steady_s spare_etcd?
 # Runs after: cluster/facts/with_own_api.sh
 . ./cluster/facts/ask_api.sh
-. ./maintenance/components/kubelet.sh
+. ./maintenance/kubeadm/components/kubelet.sh
 . ./commands/certificates/paths.sh
-. ./maintenance/components/detour.sh
+. ./maintenance/kubeadm/components/detour.sh
 . ./cluster/facts/pod_logs.sh
-. ./maintenance/components/stop.sh
+. ./maintenance/kubeadm/components/stop.sh
 set -u
 lock_certificates
 [ -e "$pending" ] || exit 0

@@ -6,7 +6,7 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.clock import Clock
 from orchestrator.errors import ApiError
 from orchestrator.kube.causes import why_short_of_pods
-from orchestrator.text import shorten
+from orchestrator.messages.text import shorten
 
 #: How often to look up why a rollout is slow.
 CAUSE_INTERVAL_S = 20.0

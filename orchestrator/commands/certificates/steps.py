@@ -17,7 +17,6 @@ from typing import Any
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter, JobId
@@ -63,11 +62,12 @@ from orchestrator.engine.plan import (
 )
 from orchestrator.errors import HostError, Refused
 from orchestrator.maintenance.etcd.quorum import wait_until_member_may_restart
+from orchestrator.maintenance.kubeadm.site.facts import certificate_readers, paths_in
+from orchestrator.maintenance.kubeadm.site.survey import read_pods
 from orchestrator.maintenance.poll import poll_until_resolved
-from orchestrator.maintenance.site.facts import certificate_readers, paths_in
-from orchestrator.maintenance.site.survey import read_pods
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 from orchestrator.shell import invocation, script
-from orchestrator.text import names
 
 #: The timeout for reading or writing files on a host.
 FILES_S = 120.0

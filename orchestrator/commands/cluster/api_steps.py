@@ -17,7 +17,6 @@ from typing import Any
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.services import CONTROLLER_MANAGER
 from orchestrator.cluster.nodes import find_node
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
@@ -35,9 +34,10 @@ from orchestrator.kube.evictions import pod_path
 from orchestrator.kube.lease import RUN_ANNOTATION
 from orchestrator.kube.model import Node, Pod
 from orchestrator.kube.protocols import Denied
-from orchestrator.maintenance.health.leases import LeaseTracker, node_problem
+from orchestrator.maintenance.health.gates.leases import LeaseTracker, node_problem
 from orchestrator.maintenance.poll import poll_until_resolved
-from orchestrator.text import elapsed, names, shorten
+from orchestrator.messages import suggest
+from orchestrator.messages.text import elapsed, names, shorten
 
 #: The kinds of runs.
 STOP = "cluster-stop"

@@ -6,7 +6,6 @@ import os
 import socket
 from collections.abc import Sequence
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.services import ETCD
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.cluster.facts import ClusterHost
@@ -18,8 +17,9 @@ from orchestrator.kube.managed import managed_cluster
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.etcd.members import NOSPACE
 from orchestrator.maintenance.etcd.quorum import first_responding_member_list
-from orchestrator.maintenance.host_updates.containers import find_unbootable
-from orchestrator.text import names
+from orchestrator.maintenance.nodes.updates.containers import find_unbootable
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 from orchestrator.transport.locate import MINIKUBE
 
 

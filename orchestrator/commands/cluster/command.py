@@ -10,7 +10,6 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
@@ -35,9 +34,10 @@ from orchestrator.kube.infrastructure import find_webhook_services
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.backups import command as backups
 from orchestrator.maintenance.backups.plan import BackupRequest
-from orchestrator.maintenance.forecast.survey import survey_replacements
+from orchestrator.maintenance.drain.forecast.survey import survey_replacements
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 from orchestrator.output.bodies import utc
-from orchestrator.text import names
 from orchestrator.transport.local import is_this_machine
 
 Say = Callable[[str], None]

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from orchestrator import suggest
 from orchestrator.commands.cluster.survey import PowerSurvey
+from orchestrator.messages import suggest
 from orchestrator.output.text import day, short_duration
 
 #: A stop warns about certificates that expire within this time.

@@ -11,15 +11,15 @@ from dataclasses import dataclass, replace
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.facts.services import API_SERVER, ETCD, HostServices
 from orchestrator.commands.cluster.order import StagedApplication
-from orchestrator.decoding import decoder
 from orchestrator.errors import FactUnreadable
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube.expiry import of_bundle
 from orchestrator.kube.klog import log_message
 from orchestrator.kube.model import Node
+from orchestrator.messages import suggest
 from orchestrator.shell import script
 from orchestrator.transport.locate import network_address, provider_of
 

@@ -5,7 +5,7 @@
 # Parameters: units wait_limit_s containers...
 . ./commands/cluster/units.sh
 . ./commands/cluster/runtime.sh
-. ./maintenance/components/stop.sh
+. ./maintenance/kubeadm/components/stop.sh
 use_units "$1"
 find_runtime_client
 wait_limit_s=$2; shift 2

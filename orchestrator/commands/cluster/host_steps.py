@@ -12,7 +12,6 @@ from typing import Any
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
@@ -32,8 +31,9 @@ from orchestrator.engine.clock import Clock
 from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import GoalNotReached, HostUnreachable
 from orchestrator.maintenance.poll import poll_until_resolved
+from orchestrator.messages import suggest
+from orchestrator.messages.text import elapsed, names, shorten
 from orchestrator.shell import invocation, script
-from orchestrator.text import elapsed, names, shorten
 
 #: Source: core/v1, the default of `terminationGracePeriodSeconds`.
 GRACE_S = 30

@@ -9,9 +9,9 @@ from orchestrator.commands.cluster import order
 from orchestrator.commands.cluster.facts import StopRecord
 from orchestrator.engine.parallel import run_all
 from orchestrator.kube.model import Node
-from orchestrator.maintenance.findings import Severity
-from orchestrator.maintenance.host_updates.readiness import READINESS, host_findings
-from orchestrator.text import names
+from orchestrator.maintenance.nodes.updates.readiness import READINESS, host_findings
+from orchestrator.maintenance.preflight import Severity
+from orchestrator.messages.text import names
 
 
 def node_warnings(app: Connection, nodes: Sequence[Node], skipped_hosts: Sequence[str]) -> Iterator[str]:

@@ -16,14 +16,14 @@ from dataclasses import dataclass, field, replace
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.errors import BadUsage
 from orchestrator.kube.infrastructure import csi_namespaces, is_system, is_webhook
 from orchestrator.kube.model import CLUSTER_STOPPED, Node, Pod, Service, Taint, Toleration, Workload
 from orchestrator.kube.workloads import KNOWN_CONTROLLER_KINDS as BUILT_IN_CONTROLLERS
 from orchestrator.kube.workloads import SYSTEM_NAMESPACE, ApplicationKey, Owners, of_daemon_set
-from orchestrator.maintenance.forecast.replacements import ReplacementForecast, Risk, RiskKind
-from orchestrator.text import names
+from orchestrator.maintenance.drain.forecast.replacements import ReplacementForecast, Risk, RiskKind
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 
 CLIENTS = "clients"  # everything that fits no other stage
 STATEFUL = "stateful"  # Deployments and the like that have a PVC

@@ -10,17 +10,17 @@ import sys
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from orchestrator import suggest
 from orchestrator.commands.cluster.api_steps import start_command
 from orchestrator.commands.cluster.facts import ClusterHost
 from orchestrator.commands.cluster.host_steps import POWEROFF_S
 from orchestrator.commands.cluster.order import NEEDED_BY_OTHERS, STAGES, ApplicationState, StagedApplication
 from orchestrator.commands.cluster.plan import StartRequest, StopRequest
-from orchestrator.maintenance.forecast.replacements import EMPTY_DIR_DATA
+from orchestrator.maintenance.drain.forecast.replacements import EMPTY_DIR_DATA
+from orchestrator.messages import suggest
+from orchestrator.messages.text import elapsed, names, without_passwords
 from orchestrator.output.bodies import body, build
 from orchestrator.output.run_result import PowerApplicationShape
 from orchestrator.output.text import columns, count, wrap_to_terminal
-from orchestrator.text import elapsed, names, without_passwords
 
 #: The number of applications or hosts in a line of a plan. `-v` and dry runs list all of them.
 MAX_NAMES = 4

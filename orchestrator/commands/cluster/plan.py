@@ -23,7 +23,7 @@ from orchestrator.commands.cluster.order import STAGES, STORAGE, SYSTEM, Running
 from orchestrator.engine.plan import Blocked, History, Plan, PlanBuilder, Step, StepParams
 from orchestrator.kube.model import Pod
 from orchestrator.maintenance.backups import plan as backups
-from orchestrator.maintenance.health.steps import HealthGate
+from orchestrator.maintenance.health.gates.steps import HealthGate
 
 #: Used instead of a node name for steps that concern all nodes.
 CLUSTER = "cluster"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.services import ETCD
 from orchestrator.commands.cluster.api_steps import skip_node_flags, start_command
 from orchestrator.commands.cluster.expiry import first_expiry
@@ -12,8 +11,9 @@ from orchestrator.commands.cluster.facts import ClusterHost
 from orchestrator.commands.cluster.survey import PowerSurvey
 from orchestrator.engine.plan import Blocked
 from orchestrator.maintenance.etcd.members import quorum
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 from orchestrator.output.text import day
-from orchestrator.text import names
 
 
 def check_quorum(survey: PowerSurvey, skipped_hosts: Sequence[str], warn: Callable[[str], None]) -> Blocked | None:

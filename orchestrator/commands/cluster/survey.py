@@ -10,7 +10,6 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.cluster.topology import Topology, discover, validate_via_hosts
@@ -22,8 +21,9 @@ from orchestrator.engine.events import Event
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import ApiError, ApiForbidden, BadUsage, HostUnreachable, Refused
 from orchestrator.kube.model import Node
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 from orchestrator.output.bodies import utc
-from orchestrator.text import names
 from orchestrator.transport.locate import destination_of
 
 #: The time between two attempts to reach hosts that are off.

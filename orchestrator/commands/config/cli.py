@@ -9,16 +9,16 @@ from typing import Annotated, Any, NamedTuple
 
 import typer
 
-from orchestrator import suggest
 from orchestrator.cli import settings_file
 from orchestrator.cli.declare import command, settings_path, settings_path_from_environment
 from orchestrator.cli.output import write
 from orchestrator.errors import BadUsage, Refused
-from orchestrator.maintenance.custom_checks import settings as rolling_settings
-from orchestrator.maintenance.custom_checks.model import check_names
-from orchestrator.maintenance.custom_checks.settings import RollSettings
+from orchestrator.maintenance.health.custom import settings as rolling_settings
+from orchestrator.maintenance.health.custom.model import check_names
+from orchestrator.maintenance.health.custom.settings import RollSettings
+from orchestrator.messages import suggest
+from orchestrator.messages.text import elapsed, without_passwords
 from orchestrator.output.text import columns, count
-from orchestrator.text import elapsed, without_passwords
 
 #: The key under which `read_settings` returns all settings for rolling maintenance, as one `RollSettings`.
 _ROLL_SETTINGS_KEY = rolling_settings.CHECKS

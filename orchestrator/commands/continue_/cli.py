@@ -8,7 +8,7 @@ from orchestrator.cli.decisions import EXITS, Target, decide
 from orchestrator.cli.declare import command
 from orchestrator.cli.fleet import FleetFlags
 from orchestrator.cli.options import Common, Owner
-from orchestrator.maintenance.holds.model import HoldState
+from orchestrator.maintenance.runs.holds.model import HoldState
 
 
 @command("orchestrator continue", "orchestrator continue rollout", exits=EXITS)

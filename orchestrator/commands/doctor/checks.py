@@ -5,10 +5,10 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Mapping, Sequence
 
-from orchestrator import suggest
 from orchestrator.kube import versions
 from orchestrator.kube.server_info import Credentials, ServerAnswer
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.messages import suggest
 
 MIN_PYTHON = (3, 11)
 #: The supported minor versions of Kubernetes 1.

@@ -13,7 +13,7 @@ from orchestrator.cli.output import show, write
 from orchestrator.commands.doctor import command as examination
 from orchestrator.commands.doctor import output
 from orchestrator.commands.doctor.checks import worst
-from orchestrator.maintenance.findings import Severity
+from orchestrator.maintenance.preflight import Severity
 from orchestrator.output.manifests import all_as_json, all_as_yaml
 
 #: The exit code if a check failed.

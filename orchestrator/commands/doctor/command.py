@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
-from orchestrator import features, suggest
+from orchestrator import features
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.doctor import checks
 from orchestrator.engine import runs
@@ -22,8 +22,9 @@ from orchestrator.kube.failures import RENEWAL_BY_RESTART
 from orchestrator.kube.kubeconfig import Choice
 from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.server_info import ServerInfo
-from orchestrator.maintenance.findings import Finding
-from orchestrator.text import elapsed, names
+from orchestrator.maintenance.preflight import Finding
+from orchestrator.messages import suggest
+from orchestrator.messages.text import elapsed, names
 
 #: Runs in these states wait for `resume` or `undo`.
 UNFINISHED = ("stopped", "failed", "damaged")

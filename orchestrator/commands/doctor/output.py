@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from orchestrator import suggest
 from orchestrator.commands.doctor import checks
 from orchestrator.commands.doctor.schema import DoctorReport, FindingShape
-from orchestrator.maintenance.findings import Finding, Severity
+from orchestrator.maintenance.preflight import Finding, Severity
+from orchestrator.messages import suggest
 from orchestrator.output.bodies import build
 from orchestrator.output.text import count, wrap_to_terminal
 

@@ -41,8 +41,8 @@ from orchestrator.kube.selectors import parse_selector
 from orchestrator.maintenance.drain import plan as planners
 from orchestrator.maintenance.drain.descheduler import has_descheduler
 from orchestrator.maintenance.drain.eviction_requests import RequestMode
-from orchestrator.maintenance.drain_rules.params import AT_RISK, MoveFirst
-from orchestrator.maintenance.drain_rules.waves import parse_size, waves
+from orchestrator.maintenance.drain.rules.params import AT_RISK, MoveFirst
+from orchestrator.maintenance.drain.rules.waves import parse_size, waves
 from orchestrator.operations import App
 
 _ADVANCED = "Advanced"

@@ -19,9 +19,9 @@ from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import Needed, Plan
 from orchestrator.maintenance.backups import offline_etcd as offline
 from orchestrator.maintenance.backups.repository import Repository, default_directory
+from orchestrator.messages.text import bare_node_name, elapsed
 from orchestrator.operations import App, RunOutcome
 from orchestrator.output.text import count
-from orchestrator.text import bare_node_name, elapsed
 
 #: The JSON `outcome` of `etcd disarm`. It has been released, so it cannot change.
 _DISARMED_IN_JSON = "cared for"

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.etcd import plan as planner
 from orchestrator.engine.plan import Plan
@@ -13,6 +12,7 @@ from orchestrator.errors import ApiError, Refused
 from orchestrator.maintenance.etcd.hosts import Etcd
 from orchestrator.maintenance.etcd.members import NOSPACE
 from orchestrator.maintenance.etcd.status import survey
+from orchestrator.messages import suggest
 
 
 def maintenance_order(etcd: Etcd) -> tuple[str, ...]:

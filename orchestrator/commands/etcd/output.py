@@ -10,10 +10,10 @@ from collections.abc import Iterator
 from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost
 from orchestrator.maintenance.etcd.members import STRAY_MESSAGE, Member, serves_reads_despite
 from orchestrator.maintenance.etcd.status import describe_stray, stray_nodes
+from orchestrator.messages.text import size
 from orchestrator.output.bodies import build, iso
 from orchestrator.output.schema import Document, Shape
 from orchestrator.output.text import bullets, columns, count, day, short_duration, wrap_to_terminal
-from orchestrator.text import size
 
 _LABEL_WIDTH = 14
 _COLUMNS = ("NODE", "MEMBER", "ID", "ROLE", "VERSION", "HEALTH", "SIZE", "IN USE", "QUOTA", "RAFT INDEX")

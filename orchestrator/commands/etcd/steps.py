@@ -7,7 +7,6 @@ from typing import Any
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.cluster.commands import drop_cached_facts, run_command
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext
@@ -27,8 +26,9 @@ from orchestrator.maintenance.etcd.member_changes import ETCDCTL
 from orchestrator.maintenance.etcd.members import CORRUPT, NOSPACE, find_problems
 from orchestrator.maintenance.etcd.queries import ETCD_HASH, ETCD_HOST
 from orchestrator.maintenance.etcd.quorum import read_members
+from orchestrator.messages import suggest
+from orchestrator.messages.text import size
 from orchestrator.shell import invocation, script
-from orchestrator.text import size
 
 #: If more of the quota than this is in use, etcd raises the alarm again immediately.
 MAX_QUOTA_USAGE = 0.95

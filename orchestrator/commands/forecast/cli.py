@@ -34,11 +34,11 @@ from orchestrator.commands.forecast import next_command
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.maintenance.drain.eviction_requests import RequestMode
-from orchestrator.maintenance.drain_rules.params import AT_RISK, DrainParams, MoveFirst
-from orchestrator.maintenance.drain_rules.placement import obstacles
-from orchestrator.maintenance.drain_rules.waves import WaveSize, parse_size, waves
-from orchestrator.maintenance.forecast import node_loss, output, plan
-from orchestrator.maintenance.forecast.survey import FactSource, read_facts, read_nodes, survey
+from orchestrator.maintenance.drain.forecast import node_loss, output, plan
+from orchestrator.maintenance.drain.forecast.survey import FactSource, read_facts, read_nodes, survey
+from orchestrator.maintenance.drain.rules.params import AT_RISK, DrainParams, MoveFirst
+from orchestrator.maintenance.drain.rules.placement import obstacles
+from orchestrator.maintenance.drain.rules.waves import WaveSize, parse_size, waves
 from orchestrator.output.text import terminal_width
 
 if TYPE_CHECKING:
@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 
     from orchestrator.commands.forecast.saved import ClusterFiles
     from orchestrator.kube.model import Node
-    from orchestrator.maintenance.forecast.facts import NodeForecast
+    from orchestrator.maintenance.drain.forecast.facts import NodeForecast
 
 _EVENT = "What to simulate"
 

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from orchestrator import suggest
 from orchestrator.cli.command_line import CONNECTION_OPTIONS, DISPLAY_OPTIONS, options_of, typed_arguments
-from orchestrator.maintenance.drain_rules.waves import WaveSize
-from orchestrator.maintenance.forecast.facts import NodeForecast
+from orchestrator.maintenance.drain.forecast.facts import NodeForecast
+from orchestrator.maintenance.drain.rules.waves import WaveSize
+from orchestrator.messages import suggest
 from orchestrator.output.text import count, wrap_to_terminal
 
 #: Event -> the command that causes it, and the flags that the forecast takes for granted.

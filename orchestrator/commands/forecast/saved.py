@@ -24,8 +24,8 @@ from orchestrator.commands.forecast.saved_objects import (
     display_name,
     save_hint,
 )
-from orchestrator.decoding import decoder
 from orchestrator.errors import ApiForbidden, BadUsage
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube import wire, wirescheduling
 from orchestrator.kube.admission import NewPod, Refusal
 from orchestrator.kube.model import (

@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
-from orchestrator import suggest
 from orchestrator.commands.forecast.saved_objects import (
     CONFIG_MAP,
     CONTROLLERS,
@@ -35,7 +34,8 @@ from orchestrator.commands.forecast.saved_objects import (
     namespace_of,
 )
 from orchestrator.kube.model import AUTOSCALER_STATUS, Budget, PersistentVolume, Pod, Service
-from orchestrator.text import names
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 
 #: The status field in which a controller counts its pods, if it is not `replicas`.
 _POD_COUNT = {"DaemonSet": "currentNumberScheduled", "Job": "active"}

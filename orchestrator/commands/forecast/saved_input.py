@@ -17,7 +17,6 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
-from orchestrator import suggest
 from orchestrator.commands.forecast.saved_objects import (
     CONTROLLERS,
     GET_ALL,
@@ -45,7 +44,8 @@ from orchestrator.maintenance.exports.read_export import (
     read_export,
 )
 from orchestrator.maintenance.exports.read_manifests import TOO_DEEP
-from orchestrator.text import names
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 
 STDIN = Path("-")
 _SUFFIXES = (*MANIFEST_SUFFIXES, ".jsonl", ".ndjson")

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Mapping
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from orchestrator import suggest
 from orchestrator.kube.workloads import KNOWN_CONTROLLER_KINDS
+from orchestrator.messages import suggest
 
 _NEEDED = "nodes,ns,all,pdb,pv,pvc,netpol,mutatingwebhookconfigurations,validatingwebhookconfigurations"
 #: The command that prints everything that a forecast needs.

@@ -9,13 +9,13 @@ from typing import Annotated, Any
 
 import typer
 
-from orchestrator import suggest
 from orchestrator.cli.command_line import find_command
 from orchestrator.cli.declare import command
 from orchestrator.cli.help_layout import format_two_columns
 from orchestrator.cli.output import write
 from orchestrator.commands.help import manual
 from orchestrator.errors import BadUsage
+from orchestrator.messages import suggest
 from orchestrator.output.markdown import render_markdown
 from orchestrator.output.text import MAX_PARAGRAPH_WIDTH, terminal_width
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from orchestrator import suggest
+from orchestrator.messages import suggest
 
 #: Directory of `docs` -> its heading in the list of topics.
 PARTS = {".": "Get started", "how-to": "How-to guides", "concepts": "Concepts", "reference": "Reference"}

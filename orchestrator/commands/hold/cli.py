@@ -8,7 +8,7 @@ from orchestrator.cli.decisions import EXITS, Reason, Target, decide
 from orchestrator.cli.declare import command
 from orchestrator.cli.fleet import FleetFlags
 from orchestrator.cli.options import Common, Owner
-from orchestrator.maintenance.holds.model import HoldState
+from orchestrator.maintenance.runs.holds.model import HoldState
 
 
 @command("orchestrator hold --reason incident-412", "orchestrator hold rollout", exits=EXITS)

@@ -7,7 +7,6 @@ from typing import Annotated
 
 import typer
 
-from orchestrator import suggest
 from orchestrator.accepting import accepted_names
 from orchestrator.cli.context import ask_secret, create_app, has_terminal
 from orchestrator.cli.declare import command
@@ -17,7 +16,8 @@ from orchestrator.cli.output import release_output, say, show
 from orchestrator.commands.hosts import output as report
 from orchestrator.engine.host import HostKeyStatus
 from orchestrator.errors import Refused
-from orchestrator.maintenance.findings import finding_list, findings_text
+from orchestrator.maintenance.preflight import finding_list, findings_text
+from orchestrator.messages import suggest
 from orchestrator.operations import App
 from orchestrator.output.text import count
 from orchestrator.transport.secrets import Secrets

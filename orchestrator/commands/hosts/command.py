@@ -10,10 +10,10 @@ from orchestrator.engine.host import HostCheck, HostKeyStatus, check_result
 from orchestrator.engine.parallel import attempt_all, merge_errors
 from orchestrator.errors import ApiError, BadUsage, HostError, HostUnreachable
 from orchestrator.kube.model import Node
-from orchestrator.maintenance.findings import Finding
-from orchestrator.maintenance.host_updates.readiness import READINESS, host_findings
+from orchestrator.maintenance.nodes.updates.readiness import READINESS, host_findings
+from orchestrator.maintenance.preflight import Finding
+from orchestrator.messages.text import bare_node_name
 from orchestrator.shell import invocation
-from orchestrator.text import bare_node_name
 from orchestrator.transport import known_hosts
 from orchestrator.transport.commands import Sudo
 from orchestrator.transport.config import SshConfig

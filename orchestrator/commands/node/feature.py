@@ -32,37 +32,37 @@ FEATURE = Feature(
     runs={
         "node-add": RunKind(
             assumes=Assumes.HOSTS | Assumes.NO_NEWER_VERSION,
-            cleanup="maintenance.node_membership.add.plan:cleanup",
+            cleanup="maintenance.nodes.membership.add.plan:cleanup",
             holding=Holding.BY_NAME,  # `hold` only pauses it if this very run was held
             verification=Verification.EACH_NODE,  # check the whole cluster after each node
-            undo="maintenance.node_membership.add.plan:undo",
+            undo="maintenance.nodes.membership.add.plan:undo",
             result="commands.node.add.cli:resumed_result",
         ),
         "node-remove": RunKind(
             holding=Holding.WITH_CLUSTER,  # a `hold` of the cluster pauses it, even if it starts later
             verification=Verification.EACH_NODE,  # check the whole cluster after each node
-            undo="maintenance.node_membership.remove.plan:undo",
-            cleanup="maintenance.node_membership.replace.plan:cleanup",
+            undo="maintenance.nodes.membership.remove.plan:undo",
+            cleanup="maintenance.nodes.membership.replace.plan:cleanup",
             prompt_suffix=" permanently",
             result="commands.node.remove.cli:resumed_result",
-            precheck="maintenance.forecast.command:precheck",
+            precheck="maintenance.drain.forecast.command:precheck",
         ),
         "node-run": RunKind(
             assumes=Assumes.HOSTS,
             repeated_by_command=True,
-            cleanup="maintenance.host_updates.plan:undo_command",
+            cleanup="maintenance.nodes.updates.plan:undo_command",
             holding=Holding.WITH_CLUSTER,  # a `hold` of the cluster pauses it, even if it starts later
             verification=Verification.EACH_NODE,  # check the whole cluster after each node
-            undo="maintenance.host_updates.plan:undo_command",
+            undo="maintenance.nodes.updates.plan:undo_command",
             takes_nodes_out_of_service=True,
             result="cli.host_maintenance:resumed_result",
-            precheck="maintenance.forecast.command:precheck",
+            precheck="maintenance.drain.forecast.command:precheck",
         ),
         "node-lost": RunKind(
             cleanup="commands.node.lost.plan:undo",
             undo="commands.node.lost.plan:undo",
             prompt_suffix=", and start its pods on other nodes",
-            precheck="maintenance.forecast.command:precheck_node_loss",
+            precheck="maintenance.drain.forecast.command:precheck_node_loss",
         ),
     },
 )

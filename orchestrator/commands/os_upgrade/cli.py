@@ -15,8 +15,8 @@ from orchestrator.cli.machine_flags import Files, MachineFlags, Strategy, read_m
 from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import Common
 from orchestrator.errors import BadUsage
-from orchestrator.maintenance.host_updates.facts import select
-from orchestrator.maintenance.host_updates.options import HostOptions, RebootPolicy
+from orchestrator.maintenance.nodes.updates.facts import select
+from orchestrator.maintenance.nodes.updates.options import HostOptions, RebootPolicy
 from orchestrator.maintenance.rolling.provisioning import check as check_machines
 from orchestrator.maintenance.rolling.strategy import check_strategy
 

@@ -14,11 +14,11 @@ FEATURE = Feature(
             holding=Holding.WITH_CLUSTER,  # a `hold` of the cluster pauses it, even if it starts later
             verification=Verification.EACH_NODE,  # check the whole cluster after each node
             # With `--strategy replace`, the run also adds and removes nodes.
-            undo="maintenance.node_membership.replace.plan:undo",
-            cleanup="maintenance.node_membership.replace.plan:cleanup",
+            undo="maintenance.nodes.membership.replace.plan:undo",
+            cleanup="maintenance.nodes.membership.replace.plan:cleanup",
             takes_nodes_out_of_service=True,
             result="cli.host_maintenance:resumed_result",
-            precheck="maintenance.forecast.command:precheck",
+            precheck="maintenance.drain.forecast.command:precheck",
         )
     },
 )

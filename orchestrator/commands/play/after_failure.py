@@ -9,16 +9,16 @@ from __future__ import annotations
 import subprocess
 from typing import Any
 
-from orchestrator import child_process
-from orchestrator.child_process import own_command
 from orchestrator.cluster.user_commands import local_environment, script_argv
 from orchestrator.commands.play.undo import cordoned_by_commands
 from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import Plan, Step
 from orchestrator.errors import CommandFailed, Interrupted, OrchestratorError
 from orchestrator.kube.kubeconfig import Choice
-from orchestrator.maintenance.playbooks.held_output import program_output
-from orchestrator.maintenance.playbooks.steps import PlayCommand, RunShell, TaskParams, run_variables
+from orchestrator.local import child_process
+from orchestrator.local.child_process import own_command
+from orchestrator.maintenance.automation.playbooks.held_output import program_output
+from orchestrator.maintenance.automation.playbooks.steps import PlayCommand, RunShell, TaskParams, run_variables
 from orchestrator.operations import App
 
 _RUN_AFTER_FAILURE = ("failed", "always")

@@ -36,9 +36,9 @@ from orchestrator.engine import runs
 from orchestrator.engine.stopping import interrupted_by_sigterm
 from orchestrator.errors import BadUsage, OrchestratorError
 from orchestrator.kube.durations import duration
-from orchestrator.maintenance.playbooks.file import Playbook, Task
-from orchestrator.maintenance.playbooks.plan import play as plan_of
-from orchestrator.maintenance.playbooks.steps import PlayCommand
+from orchestrator.maintenance.automation.playbooks.file import Playbook, Task
+from orchestrator.maintenance.automation.playbooks.plan import play as plan_of
+from orchestrator.maintenance.automation.playbooks.steps import PlayCommand
 from orchestrator.operations import WORK_NEEDED, App
 from orchestrator.output.text import columns, count
 

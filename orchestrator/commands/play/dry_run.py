@@ -5,8 +5,6 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 
-from orchestrator import child_process
-from orchestrator.child_process import own_command
 from orchestrator.cli.command_line import STEP_POSITION_VARIABLE, options_of
 from orchestrator.cli.output import discard, say
 from orchestrator.errors import (
@@ -14,9 +12,11 @@ from orchestrator.errors import (
     CommandFailed,
     Refused,
 )
-from orchestrator.maintenance.playbooks.file import Playbook
-from orchestrator.maintenance.playbooks.held_output import program_output
-from orchestrator.maintenance.playbooks.steps import PlayCommand
+from orchestrator.local import child_process
+from orchestrator.local.child_process import own_command
+from orchestrator.maintenance.automation.playbooks.file import Playbook
+from orchestrator.maintenance.automation.playbooks.held_output import program_output
+from orchestrator.maintenance.automation.playbooks.steps import PlayCommand
 from orchestrator.operations import WORK_NEEDED, App
 
 _WHEN_SUFFIXES = {"ok": "", "always": ", even after a failure", "failed": ", only after a failure"}

@@ -8,9 +8,9 @@ FEATURE = Feature(
         "play": RunKind(
             assumes=Assumes.NOTHING,  # each of its commands has a run of its own
             repeated_by_command=True,
-            cleanup="maintenance.playbooks.plan:undo",
+            cleanup="maintenance.automation.playbooks.plan:undo",
             holding=Holding.BY_NAME,  # `hold` only pauses it if this very run was held
-            undo="maintenance.playbooks.plan:undo",
+            undo="maintenance.automation.playbooks.plan:undo",
             shows_progress=False,  # its commands show their own
             resume_wrapper="commands.play.resume:resume_with_failure_steps",
             undo_result="commands.play.undo:undo_result",

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from orchestrator.maintenance.custom_checks import settings as check_settings
-from orchestrator.maintenance.playbooks.commands import (
+from orchestrator.maintenance.automation.playbooks.commands import (
     NOT_STEPS,
     PLAYBOOK_OPTIONS,
     argument_keys,
     current_commands,
     is_current,
 )
-from orchestrator.maintenance.playbooks.file import WHEN
+from orchestrator.maintenance.automation.playbooks.file import WHEN
+from orchestrator.maintenance.health.custom import settings as check_settings
 
 _SCALAR: dict[str, Any] = {"type": ["string", "number", "boolean"]}
 _SCALAR_OR_LIST: dict[str, Any] = {"anyOf": [_SCALAR, {"type": "array", "items": _SCALAR}]}

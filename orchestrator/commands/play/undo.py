@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import DryRun
 from orchestrator.engine import runs
 from orchestrator.engine.plan import Done
 from orchestrator.errors import ApiError
-from orchestrator.maintenance.playbooks.plan import task_name
+from orchestrator.maintenance.automation.playbooks.plan import task_name
+from orchestrator.messages import suggest
 from orchestrator.operations import App, RunOutcome
 
 #: The fixed JSON outcome of undoing a playbook. Only the text lists the nodes that are still cordoned.

@@ -12,7 +12,7 @@ from orchestrator.cli.hook_flags import HookFlags
 from orchestrator.cli.host_maintenance import STRATEGY_PANEL, MaintenanceFlags, WorkerStrategy, maintain_hosts
 from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import Common
-from orchestrator.maintenance.host_updates.options import HostOptions, RebootPolicy
+from orchestrator.maintenance.nodes.updates.options import HostOptions, RebootPolicy
 from orchestrator.maintenance.rolling.strategy import check_strategy
 
 IfRequired = Annotated[bool, typer.Option("--if-required", help="Only reboot nodes that have a reboot pending.")]

@@ -12,7 +12,7 @@ FEATURE = Feature(
             holding=Holding.WITH_CLUSTER,  # a `hold` of the cluster pauses it, even if it starts later
             verification=Verification.EACH_NODE,  # check the whole cluster after each node
             takes_nodes_out_of_service=True,
-            precheck="maintenance.forecast.command:precheck",
+            precheck="maintenance.drain.forecast.command:precheck",
             result="cli.host_maintenance:resumed_result",
         )
     },

@@ -11,7 +11,6 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from orchestrator import suggest
 from orchestrator.cli import command_line, github
 from orchestrator.cli.command_line import options_of, root_command
 from orchestrator.cli.context import create_app
@@ -30,13 +29,14 @@ from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.stopping import interrupted_by_sigterm
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.objects import ApiObjects
-from orchestrator.maintenance.playbooks.commands import PLAYBOOK_OPTIONS
-from orchestrator.maintenance.playbooks.file import Task, Text
-from orchestrator.maintenance.reports import markdown
-from orchestrator.maintenance.reports.formats import render
-from orchestrator.maintenance.reports.schema import RunDetails
+from orchestrator.local.paths import replace_file
+from orchestrator.maintenance.automation.playbooks.commands import PLAYBOOK_OPTIONS
+from orchestrator.maintenance.automation.playbooks.file import Task, Text
+from orchestrator.maintenance.runs.reports import markdown
+from orchestrator.maintenance.runs.reports.formats import render
+from orchestrator.maintenance.runs.reports.schema import RunDetails
+from orchestrator.messages import suggest
 from orchestrator.output.text import count
-from orchestrator.paths import replace_file
 
 UPGRADE = "upgrade"
 #: A larger file is not a saved cluster: one with 1,000 nodes and 5,000 workloads takes 10 MB.

@@ -18,35 +18,35 @@ from typing import Any
 
 import msgspec
 
-from orchestrator import child_process
-from orchestrator.child_process import ChildProcess, own_command
 from orchestrator.commands.rehearse import copy_plan
 from orchestrator.commands.rehearse.copy import READY_S, ClusterCopy
 from orchestrator.commands.rehearse.copy_plan import CopyPlan
 from orchestrator.commands.rehearse.kind import KindCluster
 from orchestrator.commands.rehearse.production import Production
-from orchestrator.decoding import convert
 from orchestrator.engine import event_log, runs
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.event_log import EventLog
 from orchestrator.engine.events import NullSink
 from orchestrator.engine.stopping import stopping
 from orchestrator.errors import CommandFailed, Refused
+from orchestrator.formats.decoding import convert
 from orchestrator.kube import session
 from orchestrator.kube.managed import check_kubeadm_upgrades
 from orchestrator.kube.model import Node
 from orchestrator.kube.objects import ApiObjects
 from orchestrator.kube.session import Session
-from orchestrator.maintenance.custom_checks import settings as check_settings
-from orchestrator.maintenance.playbooks.file import Task
-from orchestrator.maintenance.reports.availability import availability, unwatched_s, with_moves_of
-from orchestrator.maintenance.reports.recorder import AvailabilityRecorder
-from orchestrator.maintenance.reports.report import printable_run
-from orchestrator.maintenance.reports.schema import RunDetails
+from orchestrator.local import child_process
+from orchestrator.local.child_process import ChildProcess, own_command
+from orchestrator.local.paths import user_directory
+from orchestrator.maintenance.automation.playbooks.file import Task
+from orchestrator.maintenance.health.custom import settings as check_settings
+from orchestrator.maintenance.runs.reports.availability import availability, unwatched_s, with_moves_of
+from orchestrator.maintenance.runs.reports.recorder import AvailabilityRecorder
+from orchestrator.maintenance.runs.reports.report import printable_run
+from orchestrator.maintenance.runs.reports.schema import RunDetails
+from orchestrator.messages.text import elapsed
 from orchestrator.output.bodies import utc
 from orchestrator.output.text import count
-from orchestrator.paths import user_directory
-from orchestrator.text import elapsed
 
 #: The name of the copy. Only one rehearsal runs at a time, because two would distort each other's timings.
 NAME = "rehearsal"

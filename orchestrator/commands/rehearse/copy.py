@@ -19,7 +19,7 @@ from orchestrator.engine.clock import Clock
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import GoalNotReached
 from orchestrator.kube.objects import ApiObjects
-from orchestrator.text import elapsed
+from orchestrator.messages.text import elapsed
 
 _PAUSE_S = 2.0
 #: How long to wait for the control plane to restart with new flags, and for workloads to start.

@@ -12,9 +12,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from orchestrator import child_process
 from orchestrator.errors import BadUsage, CommandFailed
-from orchestrator.maintenance.packages.files.node_image import container_engine
+from orchestrator.local import child_process
+from orchestrator.maintenance.kubeadm.packages.files.node_image import container_engine
 from orchestrator.shell import command_line, script, with_whole_input
 
 _INSTALL = script(__file__, "install_kubernetes.sh")

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 
 from orchestrator.commands.rehearse.copy_plan import CopyPlan
 from orchestrator.commands.rehearse.production import Production
-from orchestrator.maintenance.reports.formatting import SHORTAGE_COLUMNS, shortages
-from orchestrator.maintenance.reports.schema import RunDetails, RunShortage
+from orchestrator.maintenance.runs.reports.formatting import SHORTAGE_COLUMNS, shortages
+from orchestrator.maintenance.runs.reports.schema import RunDetails, RunShortage
+from orchestrator.messages.text import elapsed
 from orchestrator.output.bodies import build
 from orchestrator.output.schema import Document
 from orchestrator.output.text import columns, count
-from orchestrator.text import elapsed
 
 _PDB = "PodDisruptionBudget"
 

@@ -12,9 +12,9 @@ from typing import Any, Literal
 import msgspec
 import yaml
 
-from orchestrator.decoding import convert, decoder
+from orchestrator.formats.decoding import convert, decoder
 from orchestrator.kube.flags import parse_flags
-from orchestrator.text import decode_text
+from orchestrator.messages.text import decode_text
 
 #: Kind -> the path that lists it.
 APPLICATIONS = {

@@ -13,7 +13,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from orchestrator.maintenance.playbooks.file import Task
+from orchestrator.maintenance.automation.playbooks.file import Task
 
 #: Flags that are never passed to the copy.
 DROPPED_FLAGS = frozenset({

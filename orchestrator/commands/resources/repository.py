@@ -16,17 +16,17 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.stores import ReadOnlyStore, Store
 from orchestrator.errors import BadUsage, OrchestratorError, Refused, SnapshotInvalid, StoreError
 from orchestrator.kube.objects import ApiObjects
-from orchestrator.maintenance.backup_store import encryption, retention
-from orchestrator.maintenance.backup_store.catalogue import MAX_PARALLEL_READS
-from orchestrator.maintenance.backup_store.destinations.url import join_url
-from orchestrator.maintenance.backup_store.records import FORMAT_VERSION, RECORD_SUFFIX, Part, Record, decode_as
 from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS, Repository, temp_directory
+from orchestrator.maintenance.backups.store import encryption, retention
+from orchestrator.maintenance.backups.store.catalogue import MAX_PARALLEL_READS
+from orchestrator.maintenance.backups.store.destinations.url import join_url
+from orchestrator.maintenance.backups.store.records import FORMAT_VERSION, RECORD_SUFFIX, Part, Record, decode_as
 from orchestrator.maintenance.exports.files import ARCHIVE_SUFFIX
+from orchestrator.messages import suggest
 
 #: Longer than for commands that read little, so that a nightly export survives the restart of an API server.
 RETRY_TIMEOUT_S = 30.0

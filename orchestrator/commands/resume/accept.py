@@ -13,9 +13,9 @@ from orchestrator.accepting import accepted_names, accepted_subjects
 from orchestrator.engine import journal, runs
 from orchestrator.engine.journal import Contents
 from orchestrator.errors import BadUsage
-from orchestrator.maintenance.health.excuses import ACCEPTED, UNHEALTHY, AcceptedSubjects, accepted_in, subject_of
-from orchestrator.maintenance.verification.notes import RunBaseline, baseline_of
-from orchestrator.spelling import did_you_mean
+from orchestrator.maintenance.health.gates.excuses import ACCEPTED, UNHEALTHY, AcceptedSubjects, accepted_in, subject_of
+from orchestrator.maintenance.health.verification.notes import RunBaseline, baseline_of
+from orchestrator.messages.spelling import did_you_mean
 
 
 def accept_unhealthy(run: str, values: Sequence[str]) -> None:

@@ -17,8 +17,8 @@ from orchestrator.commands.resume.accept import accept_unhealthy
 from orchestrator.engine import runs as engine_runs
 from orchestrator.engine.plan import display_title
 from orchestrator.features import load, run_kind
+from orchestrator.messages.text import elapsed, paragraphs
 from orchestrator.operations import App, RunOutcome
-from orchestrator.text import elapsed, paragraphs
 
 _STOPPED_EXITS = {exit_code: MEANINGS[exit_code] for exit_code in (11, 20, 21, 30, 130)}
 Accept = Annotated[

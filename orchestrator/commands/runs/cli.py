@@ -8,7 +8,6 @@ from typing import Annotated
 
 import typer
 
-from orchestrator import suggest
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import Common, Output, OutputOption, RunId, Verbose, complete_runs
 from orchestrator.cli.output import show, write
@@ -17,10 +16,11 @@ from orchestrator.commands.runs import text
 from orchestrator.engine import runs as engine_runs
 from orchestrator.engine.plan import display_title
 from orchestrator.errors import BadUsage
-from orchestrator.maintenance.fleet.model import JobSettings
-from orchestrator.maintenance.reports import formatting, report
-from orchestrator.maintenance.reports.formats import render
-from orchestrator.maintenance.reports.run_state import process_id
+from orchestrator.maintenance.automation.fleet.model import JobSettings
+from orchestrator.maintenance.runs.reports import formatting, report
+from orchestrator.maintenance.runs.reports.formats import render
+from orchestrator.maintenance.runs.reports.run_state import process_id
+from orchestrator.messages import suggest
 from orchestrator.output.bodies import utc
 from orchestrator.output.text import columns
 

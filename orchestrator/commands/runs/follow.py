@@ -13,14 +13,14 @@ import time
 from pathlib import Path
 from typing import BinaryIO
 
-from orchestrator import suggest
 from orchestrator.cli.detach import console_log
 from orchestrator.cli.output import say, write
 from orchestrator.cluster.connection import Connection
 from orchestrator.engine import event_log, journal, runs
 from orchestrator.engine.events import Event
-from orchestrator.maintenance.in_cluster.jobs import Jobs
-from orchestrator.maintenance.reports import formatting, report
+from orchestrator.maintenance.automation.in_cluster.jobs import Jobs
+from orchestrator.maintenance.runs.reports import formatting, report
+from orchestrator.messages import suggest
 from orchestrator.output.console import Lines
 
 _LOG_POLL_S = 0.2

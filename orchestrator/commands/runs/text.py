@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from orchestrator.engine.plan import display_title
-from orchestrator.maintenance.reports import formatting
-from orchestrator.maintenance.reports.schema import RunDetails, RunNode
+from orchestrator.maintenance.runs.reports import formatting
+from orchestrator.maintenance.runs.reports.schema import RunDetails, RunNode
 from orchestrator.output.text import columns, count
 
 #: How many of the last lines of a failed command's output are shown.

@@ -14,7 +14,6 @@ from zoneinfo import ZoneInfo, available_timezones
 
 import typer
 
-from orchestrator import suggest
 from orchestrator.cli import playbooks
 from orchestrator.cli.declare import command, explicit_settings_path
 from orchestrator.cli.metrics_file import MetricsFile, check_output_file
@@ -32,11 +31,12 @@ from orchestrator.commands.schedule.systemd import Systemd
 from orchestrator.commands.schedule.times import EXAMPLE
 from orchestrator.engine.window import local_zone
 from orchestrator.errors import BadUsage, OrchestratorError, Refused
+from orchestrator.formats.yaml_file import read_text
 from orchestrator.kube import kubeconfig as kubeconfigs
+from orchestrator.messages import suggest
 from orchestrator.operations import WORK_NEEDED
 from orchestrator.output.manifests import all_as_yaml
 from orchestrator.output.text import columns
-from orchestrator.yaml_file import read_text
 
 Scheduler = Systemd | Cron
 

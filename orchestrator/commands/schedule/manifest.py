@@ -8,14 +8,13 @@ from dataclasses import dataclass, field, replace
 from pathlib import PurePath
 from typing import Any
 
-from orchestrator import suggest
 from orchestrator.commands.schedule.expression import Expression
 from orchestrator.commands.schedule.job import LOCK_WAIT_S, wait_flag
 from orchestrator.commands.schedule.times import REBOOT, is_reboot, parse_times
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube import permissions
 from orchestrator.kube.kubeconfig import SERVICE_ACCOUNT
-from orchestrator.maintenance.in_cluster.pod import (
+from orchestrator.maintenance.automation.in_cluster.pod import (
     DNS_LABEL,
     DNS_SUBDOMAIN,
     FILES_DIRECTORY,
@@ -25,8 +24,9 @@ from orchestrator.maintenance.in_cluster.pod import (
     claim_spec,
     pod_spec,
 )
+from orchestrator.messages import suggest
+from orchestrator.messages.text import bare_node_name
 from orchestrator.output.manifests import as_yaml
-from orchestrator.text import bare_node_name
 
 #: The Secret with `id_ed25519`, `known_hosts` and `config`, as in `~/.ssh`.
 SSH_SECRET = "orchestrator-ssh"  # noqa: S105  the name of a Secret, not a secret

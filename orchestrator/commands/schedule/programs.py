@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 from subprocess import CompletedProcess
 
-from orchestrator import child_process
 from orchestrator.errors import CommandFailed
+from orchestrator.local import child_process
 from orchestrator.shell import with_whole_input
 
 #: The exit code for a missing program, as in a shell.

@@ -9,14 +9,14 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-from orchestrator import suggest
 from orchestrator.commands.schedule.calendar_event import Calendar, calendar_of
 from orchestrator.commands.schedule.job import LOCK_WAIT_S, Job, Scheduled
 from orchestrator.commands.schedule.programs import check, run
 from orchestrator.commands.schedule.times import shortest_interval_s
 from orchestrator.errors import Refused
-from orchestrator.paths import replace_file, user_directory
-from orchestrator.suggest import ORCHESTRATOR
+from orchestrator.local.paths import replace_file, user_directory
+from orchestrator.messages import suggest
+from orchestrator.messages.suggest import ORCHESTRATOR
 
 _PREFIX = "orchestrator-schedule-"
 #: The first line of each file. Installed files are recognized by it, so this text can never change.

@@ -7,7 +7,7 @@ from enum import StrEnum
 
 from orchestrator.commands.status.overview import EtcdHealth, Overview, StatusReport
 from orchestrator.kube.versions import Skew
-from orchestrator.text import names
+from orchestrator.messages.text import names
 
 #: The number of names in the summary before the rest is only counted.
 _MAX_NAMES = 2

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from orchestrator import suggest
 from orchestrator.commands.status.overview import (
     BlockingBudget,
     EtcdHealth,
@@ -17,10 +16,11 @@ from orchestrator.commands.status.overview import (
 )
 from orchestrator.kube.model import CLUSTER_STOPPED, PROBE_LABEL, Pod
 from orchestrator.kube.versions import Skew
-from orchestrator.maintenance.drain_rules.moved_pods import reattach_command
-from orchestrator.maintenance.drain_rules.placement import OUT_OF_SERVICE
+from orchestrator.maintenance.drain.rules.moved_pods import reattach_command
+from orchestrator.maintenance.drain.rules.placement import OUT_OF_SERVICE
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names, shorten
 from orchestrator.output.text import count, limited, short_duration
-from orchestrator.text import names, shorten
 
 #: The longest Kubernetes message in a line. JSON output has the whole message.
 _MAX_MESSAGE = 120

@@ -25,8 +25,8 @@ from orchestrator.commands.status.schema import ClusterStatus
 from orchestrator.commands.status.stopped_runs import stopped_since, without_leftover_lock
 from orchestrator.commands.status.wait import wait_until_clear
 from orchestrator.kube.durations import duration
-from orchestrator.paths import replace_file
-from orchestrator.text import names
+from orchestrator.local.paths import replace_file
+from orchestrator.messages.text import names
 
 _MONITORING = "CI and monitoring"
 

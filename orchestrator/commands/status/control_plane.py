@@ -15,7 +15,7 @@ from orchestrator.commands.status.overview import EtcdHealth, Overview
 from orchestrator.errors import ApiForbidden, ApiNotFound
 from orchestrator.kube.model import Node, Pod
 from orchestrator.kube.versions import parse
-from orchestrator.maintenance.components.addons import OutdatedAddons, outdated_addons
+from orchestrator.maintenance.kubeadm.components.addons import OutdatedAddons, outdated_addons
 
 
 def detached_api_servers(

@@ -10,10 +10,10 @@ from collections.abc import Iterator, Sequence
 
 from orchestrator.commands.status.schema import HoldShape, RolloutShape
 from orchestrator.kube.records import Records
-from orchestrator.maintenance.fleet.marks import is_open, marks_in
-from orchestrator.maintenance.holds.model import CLUSTER, OperatorDecision, blocking_decision
+from orchestrator.maintenance.automation.fleet.marks import is_open, marks_in
+from orchestrator.maintenance.runs.holds.model import CLUSTER, OperatorDecision, blocking_decision
+from orchestrator.messages.text import printable_line
 from orchestrator.output.bodies import build, utc
-from orchestrator.text import printable_line
 
 
 def _shape(hold: OperatorDecision | None) -> HoldShape | None:

@@ -11,7 +11,7 @@ from orchestrator.commands.status.overview import (
 )
 from orchestrator.kube.model import Pod
 from orchestrator.kube.workloads import Application
-from orchestrator.maintenance.drain_rules.placement import NodeCordon
+from orchestrator.maintenance.drain.rules.placement import NodeCordon
 from orchestrator.output.bodies import build, iso
 
 

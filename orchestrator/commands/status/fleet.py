@@ -12,8 +12,8 @@ from orchestrator.commands.status import attention, decisions, output
 from orchestrator.commands.status.command import status
 from orchestrator.commands.status.schema import FleetStatus, FleetStatusRow
 from orchestrator.errors import OrchestratorError, Refused
-from orchestrator.maintenance.fleet.connection import connected
-from orchestrator.maintenance.fleet.model import FleetCluster
+from orchestrator.maintenance.automation.fleet.connection import connected
+from orchestrator.maintenance.automation.fleet.model import FleetCluster
 from orchestrator.output.bodies import build
 
 #: How many clusters are read at the same time. This bounds the memory, since only a row is kept of each.

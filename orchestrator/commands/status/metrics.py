@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping
 
 from orchestrator.commands.status.attention import findings
 from orchestrator.commands.status.overview import LockHolder, StatusReport
-from orchestrator.maintenance.fleet.marks import is_open, marks_in
-from orchestrator.maintenance.holds.model import CLUSTER, OperatorDecision, blocking_decision
+from orchestrator.maintenance.automation.fleet.marks import is_open, marks_in
+from orchestrator.maintenance.runs.holds.model import CLUSTER, OperatorDecision, blocking_decision
 from orchestrator.output.prometheus import ca_label, gauge
 
 PREFIX = "orchestrator_status_"

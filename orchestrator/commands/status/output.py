@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.reboot import RebootNeed
 from orchestrator.cluster.unfinished import trial_output as trials
 from orchestrator.cluster.unfinished.facts import UnfinishedWork
@@ -27,9 +26,10 @@ from orchestrator.commands.status.overview import (
 )
 from orchestrator.commands.status.tables import applications_table, nodes_table
 from orchestrator.kube.server_info import Credentials
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 from orchestrator.output.bodies import build, iso
 from orchestrator.output.text import bullets, count, limited, short_duration, wrap_to_terminal
-from orchestrator.text import names
 
 #: The number of rows in a section before the rest is only counted: by default, and with `-v`.
 BRIEF_ROWS = 6

@@ -17,18 +17,18 @@ from orchestrator.kube.model import EXCLUDE_FROM_BALANCERS, Budget, Node, Pod, T
 from orchestrator.kube.server_info import Credentials
 from orchestrator.kube.versions import Skew
 from orchestrator.kube.workloads import Application, Owners, applications
-from orchestrator.maintenance.components.addons import OutdatedAddons
-from orchestrator.maintenance.custom_checks.model import CheckResult
-from orchestrator.maintenance.drain_rules.budgets import (
+from orchestrator.maintenance.drain.forecast.facts import ClusterFacts
+from orchestrator.maintenance.drain.forecast.lookup import Lookup
+from orchestrator.maintenance.drain.forecast.on_demand import opens_on_demand
+from orchestrator.maintenance.drain.rules.budgets import (
     ClosedBudget,
     opens_with_more_pods,
     reword_for_missing_pods,
     why_closed,
 )
-from orchestrator.maintenance.drain_rules.placement import REPELLING, NodeCordon, blocking_taints, cordon_of, obstacles
-from orchestrator.maintenance.forecast.facts import ClusterFacts
-from orchestrator.maintenance.forecast.lookup import Lookup
-from orchestrator.maintenance.forecast.on_demand import opens_on_demand
+from orchestrator.maintenance.drain.rules.placement import REPELLING, NodeCordon, blocking_taints, cordon_of, obstacles
+from orchestrator.maintenance.health.custom.model import CheckResult
+from orchestrator.maintenance.kubeadm.components.addons import OutdatedAddons
 
 
 class PlacementReason(StrEnum):

@@ -8,10 +8,10 @@ from collections.abc import Iterator, Mapping
 from orchestrator.cli.output import warn
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.status.schema import ProbeShape
-from orchestrator.maintenance.probe.facts import BASIC_CHECKS, ProbeResult
-from orchestrator.maintenance.probe.prober import Prober
+from orchestrator.maintenance.health.probe.facts import BASIC_CHECKS, ProbeResult
+from orchestrator.maintenance.health.probe.prober import Prober
+from orchestrator.messages.text import names
 from orchestrator.output.text import wrap_to_terminal
-from orchestrator.text import names
 
 
 def probe_nodes(app: Connection) -> dict[str, ProbeResult]:

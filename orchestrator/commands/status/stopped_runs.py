@@ -12,7 +12,7 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.inventory import is_of_cluster
 from orchestrator.commands.status.overview import StatusReport
 from orchestrator.engine import runs
-from orchestrator.maintenance.stored_runs.later_runs import why_repeated
+from orchestrator.maintenance.runs.stored.later_runs import why_repeated
 
 
 def stopped_since(app: Connection) -> dict[str, float]:

@@ -13,8 +13,8 @@ from orchestrator.commands.status.overview import (
 )
 from orchestrator.kube.versions import Skew
 from orchestrator.kube.workloads import Application
+from orchestrator.messages.text import names
 from orchestrator.output.text import columns, short_duration
-from orchestrator.text import names
 
 T = TypeVar("T")
 

@@ -9,7 +9,6 @@ import contextlib
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.inventory import is_of_cluster
@@ -20,6 +19,7 @@ from orchestrator.engine import journal, runs
 from orchestrator.errors import BadUsage, FactUnreadable
 from orchestrator.kube.model import Node, Pod
 from orchestrator.kube.server_info import ServerInfo
+from orchestrator.messages import suggest
 
 #: The kinds of runs that stop components -> the step that stops them.
 _STOP_ACTION_BY_KIND = {"restore": "restore.stop", "replace-member": "member.stop"}

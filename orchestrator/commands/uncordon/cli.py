@@ -14,8 +14,8 @@ from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import Accept, Common
 from orchestrator.errors import ApiForbidden
 from orchestrator.maintenance.drain import plan as planners
+from orchestrator.maintenance.drain.cordon_steps import FOREIGN_CORDON
 from orchestrator.maintenance.drain.moves.give_back import moving_pods
-from orchestrator.maintenance.drain_rules.cordon_steps import FOREIGN_CORDON
 
 ForceOwner = Annotated[
     bool, typer.Option("--force-owner", hidden=True, help=f"The old spelling of --accept {FOREIGN_CORDON}.")

@@ -6,7 +6,6 @@ from typing import Annotated
 
 import typer
 
-from orchestrator import suggest
 from orchestrator.cli import perform
 from orchestrator.cli.context import create_app
 from orchestrator.cli.decisions import decide
@@ -19,7 +18,8 @@ from orchestrator.engine import runs as engine_runs
 from orchestrator.engine.journal import OLD_AFTER_S
 from orchestrator.errors import Refused
 from orchestrator.features import run_kind
-from orchestrator.maintenance.holds.model import HoldState
+from orchestrator.maintenance.runs.holds.model import HoldState
+from orchestrator.messages import suggest
 
 
 @command(

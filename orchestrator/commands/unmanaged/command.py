@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from orchestrator.cluster.connection import Connection
-from orchestrator.maintenance.drain_rules.unmanaged import UnmanagedResult, unmanaged
+from orchestrator.maintenance.drain.rules.unmanaged import UnmanagedResult, unmanaged
 
 
 def unmanaged_pods(app: Connection, nodes: Sequence[str]) -> UnmanagedResult:

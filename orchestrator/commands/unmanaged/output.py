@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from orchestrator import suggest
 from orchestrator.commands.unmanaged.schema import ConsequenceShape, UnmanagedPods, UnmanagedShape
-from orchestrator.maintenance.drain_rules.unmanaged import Consequence, PodOutcome, Unmanaged, UnmanagedResult
+from orchestrator.maintenance.drain.rules.unmanaged import Consequence, PodOutcome, Unmanaged, UnmanagedResult
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 from orchestrator.output.bodies import build
 from orchestrator.output.text import columns, count
-from orchestrator.text import names
 
 
 def text(result: UnmanagedResult, *, wide: bool = False) -> str:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import posixpath
 from dataclasses import replace
 
-from orchestrator import suggest
 from orchestrator.accepting import accepted_subjects
 from orchestrator.cli.command_line import typed_arguments
 from orchestrator.cli.drain_flags import DrainFlags, drain_params
@@ -20,12 +19,13 @@ from orchestrator.commands.upgrade.signing_key.command import parse_fingerprint
 from orchestrator.engine import runs
 from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
-from orchestrator.maintenance.drain_rules.params import AT_RISK
-from orchestrator.maintenance.host_updates.facts import select
-from orchestrator.maintenance.host_updates.options import HostOptions, RebootPolicy
+from orchestrator.maintenance.drain.rules.params import AT_RISK
+from orchestrator.maintenance.nodes.updates.facts import select
+from orchestrator.maintenance.nodes.updates.options import HostOptions, RebootPolicy
 from orchestrator.maintenance.rolling.provisioning import check as check_machines
+from orchestrator.messages import suggest
+from orchestrator.messages.text import bare_node_name
 from orchestrator.operations import App
-from orchestrator.text import bare_node_name
 
 #: kubeadm needs at least a minute on a control plane node, so a shorter limit must be a typo.
 MIN_KUBEADM_TIMEOUT_S = 60.0

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Sequence
 
 from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.kube.versions import Version
-from orchestrator.maintenance.edits import objects
-from orchestrator.maintenance.edits.settings import (
+from orchestrator.maintenance.kubeadm.edits import objects
+from orchestrator.maintenance.kubeadm.edits.settings import (
     Document,
     Edit,
     SettingPath,
@@ -16,8 +16,8 @@ from orchestrator.maintenance.edits.settings import (
     leaves_of,
     shown_value,
 )
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
-from orchestrator.text import names
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.messages.text import names
 
 #: Minor version -> what its kubeadm writes differently from the one before, apart from images.
 #: Source: the output of kubeadm 1.31 to 1.34, and kubernetes#124465, #133778, #136423 and #139777.

@@ -8,7 +8,6 @@ from typing import Annotated, Any
 
 import typer
 
-from orchestrator import suggest
 from orchestrator.cli import perform, run_metrics
 from orchestrator.cli.command_line import DISPLAY_OPTIONS, typed_arguments
 from orchestrator.cli.context import ask, create_app, has_terminal
@@ -38,8 +37,9 @@ from orchestrator.commands.upgrade.result import FROM_VERSION, last_lines
 from orchestrator.commands.upgrade.try_data.command import with_data_check
 from orchestrator.engine import runs
 from orchestrator.errors import HostError, ManagedElsewhere, Refused
-from orchestrator.maintenance.findings import accept_flags, refusal
+from orchestrator.maintenance.preflight import accept_flags, refusal
 from orchestrator.maintenance.rolling.durations import Durations, durations
+from orchestrator.messages import suggest
 from orchestrator.operations import App, RunOutcome
 
 #: The exit code of `upgrade plan` if findings block the upgrade.

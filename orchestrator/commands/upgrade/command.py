@@ -22,12 +22,12 @@ from orchestrator.commands.upgrade.services import command as systemd_upgrade
 from orchestrator.commands.upgrade.situation import select_hosts, survey_hosts
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.managed import check_kubeadm_upgrades
-from orchestrator.maintenance.api_address.survey import find_address
-from orchestrator.maintenance.findings import Finding, worst_first
-from orchestrator.maintenance.host_updates.command import check_hosts, resolve_strategy
-from orchestrator.maintenance.host_updates.options import RebootPolicy
+from orchestrator.maintenance.kubeadm.api_address.survey import find_address
+from orchestrator.maintenance.nodes.updates.command import check_hosts, resolve_strategy
+from orchestrator.maintenance.nodes.updates.options import RebootPolicy
+from orchestrator.maintenance.preflight import Finding, worst_first
 from orchestrator.maintenance.rolling.command import read_safeguards
-from orchestrator.maintenance.verification.earlier_runs import unfinished_run
+from orchestrator.maintenance.runs.stored.earlier_runs import unfinished_run
 from orchestrator.output.text import count
 
 #: Unfinished work that the preflight reports, under names that scripts and `--accept` use.

@@ -5,15 +5,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from orchestrator.commands.upgrade.steps import UpgradeKubelet, UpgradeWithKubeadm
-from orchestrator.maintenance.api_address.output import holders_causing_downtime
-from orchestrator.maintenance.forecast.findings import workload_downtime
+from orchestrator.maintenance.drain.forecast.findings import workload_downtime
+from orchestrator.maintenance.kubeadm.api_address.output import holders_causing_downtime
 from orchestrator.maintenance.rolling.durations import restarts_api
-from orchestrator.text import names
+from orchestrator.messages.text import names
 
 if TYPE_CHECKING:
     from orchestrator.commands.upgrade.prepared import PreparedRollback, PreparedUpgrade
     from orchestrator.engine.plan import Plan, Step
-    from orchestrator.maintenance.api_address.facts import ApiAddress
+    from orchestrator.maintenance.kubeadm.api_address.facts import ApiAddress
 
 MAX_NAMES = 3
 

@@ -17,10 +17,10 @@ from orchestrator.engine.clock import Clock
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import OrchestratorError
 from orchestrator.kube.permissions import LEADERS
-from orchestrator.maintenance.findings import CLUSTER
-from orchestrator.maintenance.health.leases import MAX_LEADER_LEASE_AGE_S, LeaseTracker
-from orchestrator.maintenance.health.steps import PAUSE_S
-from orchestrator.maintenance.packages.steps import host_facts
+from orchestrator.maintenance.health.gates.leases import MAX_LEADER_LEASE_AGE_S, LeaseTracker
+from orchestrator.maintenance.health.gates.steps import PAUSE_S
+from orchestrator.maintenance.kubeadm.packages.steps import host_facts
+from orchestrator.maintenance.preflight import CLUSTER
 
 #: A component that has just restarted gets this long to recover. Source: a leader's lease lasts 15 s by default.
 RETRY_TIMEOUT_S = 30.0

@@ -9,8 +9,6 @@ import itertools
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from orchestrator import suggest
-from orchestrator.addresses import is_loopback_url
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, disables, load_yaml_mapping
 from orchestrator.cluster.facts.services import API_SERVER
@@ -20,15 +18,17 @@ from orchestrator.commands.upgrade.preflight.facts import ADDON_SECTIONS, Cluste
 from orchestrator.engine import journal, runs
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import FactUnreadable, HostError
+from orchestrator.formats.addresses import is_loopback_url
 from orchestrator.kube.versions import UpgradePath, Version, parse
-from orchestrator.maintenance.edits import objects, queries, survey
-from orchestrator.maintenance.edits.patches import PatchFiles
-from orchestrator.maintenance.edits.put_back_steps import PutBackEdits
-from orchestrator.maintenance.edits.settings import ADDONS, KUBELET, UNITS, Edit, as_manifest
-from orchestrator.maintenance.edits.steps import KeptEdit
-from orchestrator.maintenance.edits.survey import FoundEdits
-from orchestrator.maintenance.edits.unplanned import Setting
-from orchestrator.maintenance.findings import Finding, Severity
+from orchestrator.maintenance.kubeadm.edits import objects, queries, survey
+from orchestrator.maintenance.kubeadm.edits.patches import PatchFiles
+from orchestrator.maintenance.kubeadm.edits.put_back_steps import PutBackEdits
+from orchestrator.maintenance.kubeadm.edits.settings import ADDONS, KUBELET, UNITS, Edit, as_manifest
+from orchestrator.maintenance.kubeadm.edits.steps import KeptEdit
+from orchestrator.maintenance.kubeadm.edits.survey import FoundEdits
+from orchestrator.maintenance.kubeadm.edits.unplanned import Setting
+from orchestrator.maintenance.preflight import Finding, Severity
+from orchestrator.messages import suggest
 
 #: Source: kubeadm 1.32, `cmd/phases/upgrade/addons.go`. Before, `disabled` had no effect on an upgrade.
 _SKIPS_DISABLED_SINCE = (1, 32)

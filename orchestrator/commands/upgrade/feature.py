@@ -31,8 +31,8 @@ FEATURE = Feature(
             holding=Holding.WITH_CLUSTER,  # `hold` pauses it, even if it starts after the hold
             verification=Verification.EACH_NODE,
             # An undo returns nodes to service, and keeps the installed versions.
-            undo="maintenance.node_membership.replace.plan:undo",
-            cleanup="maintenance.node_membership.replace.plan:cleanup",
+            undo="maintenance.nodes.membership.replace.plan:undo",
+            cleanup="maintenance.nodes.membership.replace.plan:cleanup",
             takes_nodes_out_of_service=True,
             records_all_hosts=True,  # so that later commands can look up the hosts
             error_hint="commands.upgrade.rollback_hints:rollback_hint",
@@ -44,13 +44,13 @@ FEATURE = Feature(
             superseded_by=("upgrade",),
             verification=Verification.AFTER_A_REPAIR,
             # Finds the run whose baseline of health the rollback has to reach again.
-            find_baseline_run="maintenance.verification.earlier_runs:unfinished_upgrade",
+            find_baseline_run="maintenance.runs.stored.earlier_runs:unfinished_upgrade",
             close_earlier_runs="commands.upgrade.rollback.open_upgrades:close_rolled_back",
             undo="commands.upgrade.rollback.undo:undo",
             undoes_hosts=True,  # its undo also reverts what was installed on hosts
             takes_nodes_out_of_service=True,
             records_all_hosts=True,
-            precheck="maintenance.forecast.command:precheck",
+            precheck="maintenance.drain.forecast.command:precheck",
             result="commands.upgrade.cli:after_resume",
         ),
     },

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from orchestrator.cli import fleet
 from orchestrator.cli.options import Common
 from orchestrator.commands.upgrade.schema import FleetUpgradePlan, FleetUpgradeRow, UpgradePlan
-from orchestrator.maintenance.findings import Severity
-from orchestrator.maintenance.fleet.model import FleetCluster
+from orchestrator.maintenance.automation.fleet.model import FleetCluster
+from orchestrator.maintenance.preflight import Severity
 from orchestrator.output.bodies import build
 
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.services import ClusterServices
 from orchestrator.commands.upgrade.situation import HostSurvey
-from orchestrator.maintenance.findings import Finding
+from orchestrator.maintenance.preflight import Finding
 
 #: Asks the user whether to trust a new signing key.
 ConfirmKey = Callable[[str], bool]

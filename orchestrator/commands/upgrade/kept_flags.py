@@ -14,7 +14,7 @@ from orchestrator.commands.upgrade.known_flags import unknown_settings
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
 from orchestrator.commands.upgrade.try_data.command import FIND_IMAGE
 from orchestrator.engine.parallel import attempt_all
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
 
 
 def with_checked_flags(reader: ClusterReader, upgrade: PreparedUpgrade, accept: Collection[str]) -> PreparedUpgrade:

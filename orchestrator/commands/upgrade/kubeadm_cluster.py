@@ -34,12 +34,12 @@ from orchestrator.kube.versions import (
     upgrade_path,
 )
 from orchestrator.kube.versions import target as resolve_version
-from orchestrator.maintenance.components.addons import OutdatedAddons, outdated_addons
-from orchestrator.maintenance.components.static_pods import data_dir_mismatches
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import read_members
-from orchestrator.maintenance.packages.files.locations import ReleaseFiles
-from orchestrator.maintenance.packages.staging_steps import StageFiles
+from orchestrator.maintenance.kubeadm.components.addons import OutdatedAddons, outdated_addons
+from orchestrator.maintenance.kubeadm.components.static_pods import data_dir_mismatches
+from orchestrator.maintenance.kubeadm.packages.files.locations import ReleaseFiles
+from orchestrator.maintenance.kubeadm.packages.staging_steps import StageFiles
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ from pathlib import PurePosixPath
 from orchestrator.cluster.facts.kubeadm import parse_fatal_checks, parse_progress
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.host import Completed
-from orchestrator.maintenance.components import static_pods
+from orchestrator.maintenance.kubeadm.components import static_pods
 
 
 def is_health_job_timeout(done: Completed) -> bool:

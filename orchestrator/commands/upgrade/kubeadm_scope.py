@@ -26,12 +26,12 @@ from orchestrator.kube.versions import (
     downgrade_error,
     minor,
 )
-from orchestrator.maintenance.components.addons import OutdatedAddons
-from orchestrator.maintenance.node_membership.add.plan import AddRequest
-from orchestrator.maintenance.node_membership.replace.command import find_machines
-from orchestrator.maintenance.node_membership.replace.plan import Replacement
-from orchestrator.maintenance.packages.files.locations import ReleaseFiles
-from orchestrator.maintenance.packages.sources import FILES
+from orchestrator.maintenance.kubeadm.components.addons import OutdatedAddons
+from orchestrator.maintenance.kubeadm.packages.files.locations import ReleaseFiles
+from orchestrator.maintenance.kubeadm.packages.sources import FILES
+from orchestrator.maintenance.nodes.membership.add.plan import AddRequest
+from orchestrator.maintenance.nodes.membership.replace.command import find_machines
+from orchestrator.maintenance.nodes.membership.replace.plan import Replacement
 from orchestrator.maintenance.rolling.provisioning import version_suffix
 
 

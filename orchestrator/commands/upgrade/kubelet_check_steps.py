@@ -14,8 +14,8 @@ from orchestrator.engine.actions import Wait
 from orchestrator.engine.plan import Blocked, Decision, Done, History, Step, StepFacts, StepParams
 from orchestrator.errors import CommandFailed, CommandTimedOut
 from orchestrator.kube.versions import minor
-from orchestrator.maintenance.packages.sources import SOURCES, BinarySource
-from orchestrator.maintenance.packages.steps import host_facts, target_version
+from orchestrator.maintenance.kubeadm.packages.sources import SOURCES, BinarySource
+from orchestrator.maintenance.kubeadm.packages.steps import host_facts, target_version
 
 #: With this name, `--accept` turns a rejection into a warning.
 FLAGS_REFUSED = "FlagsRefused"

@@ -19,7 +19,7 @@ from orchestrator.kube import versions
 from orchestrator.kube.managed import managed_cluster
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Component, Stage, Version
-from orchestrator.maintenance.findings import Finding, Severity, finding_list, findings_text, worst_first
+from orchestrator.maintenance.preflight import Finding, Severity, finding_list, findings_text, worst_first
 from orchestrator.maintenance.rolling.command import read_safeguards
 from orchestrator.maintenance.rolling.plan import drains_only
 from orchestrator.output.bodies import build

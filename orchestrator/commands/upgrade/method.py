@@ -13,9 +13,9 @@ from typing import Any
 from orchestrator.commands.upgrade.options import UpgradeOptions
 from orchestrator.engine.plan import PlanBuilder, Step
 from orchestrator.kube.versions import Stage, Version
-from orchestrator.maintenance.health.baseline_steps import NoteBaseline
+from orchestrator.maintenance.health.gates.baseline_steps import NoteBaseline
 from orchestrator.maintenance.rolling.plan import MaintenanceSteps
-from orchestrator.maintenance.rolling.steps import PauseRun
+from orchestrator.maintenance.run_steps import PauseRun
 
 Steps = list[Step[Any]]
 

@@ -16,10 +16,10 @@ from orchestrator.commands.upgrade.preflight.facts import PinnedEtcd
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import OrchestratorError, Refused
 from orchestrator.kube.versions import UpgradePath, Version, minor
-from orchestrator.maintenance.packages.files.locations import FORMS, ReleaseFiles
-from orchestrator.maintenance.packages.sources import FILES, SOURCES, BinarySource
-from orchestrator.maintenance.packages.staging_steps import StageFiles
-from orchestrator.text import names
+from orchestrator.maintenance.kubeadm.packages.files.locations import FORMS, ReleaseFiles
+from orchestrator.maintenance.kubeadm.packages.sources import FILES, SOURCES, BinarySource
+from orchestrator.maintenance.kubeadm.packages.staging_steps import StageFiles
+from orchestrator.messages.text import names
 
 #: Node -> minor version -> what its repository offers.
 NodePackages = Mapping[str, Mapping[str, AvailablePackages]]

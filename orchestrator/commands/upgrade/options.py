@@ -13,8 +13,8 @@ from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import (
     WorkerOrder,
 )
-from orchestrator.maintenance.edits.patches import SAVED_PATCH_DIR
-from orchestrator.maintenance.host_updates.options import HostOptions
+from orchestrator.maintenance.kubeadm.edits.patches import SAVED_PATCH_DIR
+from orchestrator.maintenance.nodes.updates.options import HostOptions
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.maintenance.rolling.strategy import check_strategy
 

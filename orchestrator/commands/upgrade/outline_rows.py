@@ -8,10 +8,10 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
 from orchestrator.commands.upgrade.downtime import MAX_NAMES, is_already_upgraded
-from orchestrator.maintenance.api_address.steps import HandOverAddress
-from orchestrator.maintenance.packages.steps import PackagesParams
+from orchestrator.maintenance.kubeadm.api_address.steps import HandOverAddress
+from orchestrator.maintenance.kubeadm.packages.steps import PackagesParams
 from orchestrator.maintenance.rolling.durations import restarts_api
-from orchestrator.text import names
+from orchestrator.messages.text import names
 
 if TYPE_CHECKING:
     from orchestrator.engine.plan import Lane, Plan

@@ -15,13 +15,13 @@ from orchestrator.commands.upgrade import schema
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
 from orchestrator.commands.upgrade.services import output as services
 from orchestrator.engine.plan import Plan, Step
-from orchestrator.maintenance.findings import finding_list
-from orchestrator.maintenance.host_updates import output as host_updates
+from orchestrator.maintenance.nodes.updates import output as host_updates
+from orchestrator.maintenance.preflight import finding_list
 from orchestrator.maintenance.rolling.durations import Durations, last_duration
+from orchestrator.messages.text import elapsed, names
 from orchestrator.output.bodies import build
 from orchestrator.output.console import step_label
 from orchestrator.output.text import wrap_to_terminal
-from orchestrator.text import elapsed, names
 
 
 def document(upgrade: PreparedUpgrade, durations: Durations) -> schema.UpgradePlan:

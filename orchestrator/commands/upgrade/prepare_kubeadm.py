@@ -42,14 +42,14 @@ from orchestrator.kube.versions import (
     WorkerOrder,
     minor,
 )
-from orchestrator.maintenance.api_address.survey import find_address
 from orchestrator.maintenance.etcd.disk_check import slow_disk_findings
 from orchestrator.maintenance.etcd.quorum import leader_member_names
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity, worst_first
-from orchestrator.maintenance.host_updates.command import HostWork, read_work, resolve_strategy
-from orchestrator.maintenance.host_updates.plan import HostTask
-from orchestrator.maintenance.packages.files.locations import ReleaseFiles
-from orchestrator.maintenance.packages.sources import FILES
+from orchestrator.maintenance.kubeadm.api_address.survey import find_address
+from orchestrator.maintenance.kubeadm.packages.files.locations import ReleaseFiles
+from orchestrator.maintenance.kubeadm.packages.sources import FILES
+from orchestrator.maintenance.nodes.updates.command import HostWork, read_work, resolve_strategy
+from orchestrator.maintenance.nodes.updates.plan import HostTask
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity, worst_first
 
 _METHODS = {TrialPhase.NONE: KubeadmMethod, TrialPhase.BEGIN: TrialMethod, TrialPhase.FINISH: FinishTrialMethod}
 

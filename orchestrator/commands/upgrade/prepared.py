@@ -16,10 +16,10 @@ from orchestrator.commands.upgrade.services.facts import HostService
 from orchestrator.commands.upgrade.signing_key.steps import RenewSigningKey
 from orchestrator.engine.plan import Plan
 from orchestrator.kube.versions import UpgradePath, Version
-from orchestrator.maintenance.api_address.facts import ApiAddress
-from orchestrator.maintenance.components.addons import OutdatedAddons
-from orchestrator.maintenance.findings import Finding, unaccepted, worst_first
-from orchestrator.maintenance.host_updates.command import HostWork
+from orchestrator.maintenance.kubeadm.api_address.facts import ApiAddress
+from orchestrator.maintenance.kubeadm.components.addons import OutdatedAddons
+from orchestrator.maintenance.nodes.updates.command import HostWork
+from orchestrator.maintenance.preflight import Finding, unaccepted, worst_first
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,7 @@ from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams, recorded
-from orchestrator.maintenance.edits.put_back_steps import ProxyRestart
+from orchestrator.maintenance.kubeadm.edits.put_back_steps import ProxyRestart
 from orchestrator.shell import invocation, script
 
 READ_PROXY_SERVER = define("proxy-server", script(__file__, "read_proxy_server.sh"), 30.0)

@@ -11,16 +11,16 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade.preflight.facts import Membership, MembershipSurvey
-from orchestrator.decoding import decoder
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import FactUnreadable
+from orchestrator.formats.decoding import decoder
+from orchestrator.maintenance.backups.format import bbolt
+from orchestrator.maintenance.backups.format.snapshot import read_membership_buckets
 from orchestrator.maintenance.etcd.members import parse_members
-from orchestrator.maintenance.snapshot_format import bbolt
-from orchestrator.maintenance.snapshot_format.snapshot import read_membership_buckets
+from orchestrator.messages import suggest
 from orchestrator.shell import script
 
 #: The member list of the etcd member on a host, and pages of its database. Takes the numbers of additional pages.

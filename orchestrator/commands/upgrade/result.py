@@ -5,18 +5,18 @@ from __future__ import annotations
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
-from orchestrator import suggest
 from orchestrator.commands.upgrade.outline_rows import describe_rollback
 from orchestrator.commands.upgrade.rollback_hints import rollback_command
 from orchestrator.commands.upgrade.steps import UpgradeWithKubeadm
 from orchestrator.engine import journal, runs
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot, describe_snapshot
-from orchestrator.maintenance.edits import comparison_steps, patches
-from orchestrator.maintenance.edits.steps import VerifyEdits
-from orchestrator.maintenance.verification.notes import DELETED, noted_nodes
+from orchestrator.maintenance.health.verification.notes import DELETED, noted_nodes
+from orchestrator.maintenance.kubeadm.edits import comparison_steps, patches
+from orchestrator.maintenance.kubeadm.edits.steps import VerifyEdits
+from orchestrator.messages import suggest
+from orchestrator.messages.text import elapsed
 from orchestrator.output.text import count
-from orchestrator.text import elapsed
 
 if TYPE_CHECKING:
     from orchestrator.cluster.protocols import ClusterReader

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from orchestrator import suggest
 from orchestrator.accepting import accept_flag
 from orchestrator.cli.drain_settings import risk_subject
 from orchestrator.commands.upgrade.services.steps import SwitchService
 from orchestrator.commands.upgrade.steps import UpgradeWithKubeadm, is_only_control_plane
 from orchestrator.engine.plan import History, Plan, Step
 from orchestrator.errors import ApiUnreachable, CommandFailed, GoalNotReached, LeaseLost, Paused, Refused
-from orchestrator.maintenance.drain_rules.params import AT_RISK, DrainParams
+from orchestrator.maintenance.drain.rules.params import AT_RISK, DrainParams
+from orchestrator.messages import suggest
 
 #: After other errors, the API or a host is out of reach, or a command is still running there.
 _ERRORS_THAT_ALLOW_IT = (GoalNotReached, CommandFailed, Refused, Paused)

@@ -3,7 +3,7 @@
 . ./cluster/facts/layout.sh
 . ./cluster/facts/proxies.sh
 . ./commands/upgrade/close_connections.sh
-. ./maintenance/packages/images.sh
+. ./maintenance/kubeadm/packages/images.sh
 set -u
 close=$1; shift
 # `find_missing_images` lists the absent images in `$dir/missing`, and the indispensable ones in `$dir/needed`.

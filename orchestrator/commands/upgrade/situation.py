@@ -20,11 +20,11 @@ from orchestrator.errors import BadUsage, OrchestratorError
 from orchestrator.kube.metrics import requested_deprecated_apis
 from orchestrator.kube.model import FieldManagerUse, Node
 from orchestrator.kube.versions import UpgradePath, Version, is_version, parse
-from orchestrator.maintenance.drain_rules.classification import classify_pods
-from orchestrator.maintenance.drain_rules.filters import PodAction
-from orchestrator.maintenance.drain_rules.params import DrainParams
+from orchestrator.maintenance.drain.forecast.survey import survey_plan
+from orchestrator.maintenance.drain.rules.classification import classify_pods
+from orchestrator.maintenance.drain.rules.filters import PodAction
+from orchestrator.maintenance.drain.rules.params import DrainParams
 from orchestrator.maintenance.etcd.members import EtcdFacts
-from orchestrator.maintenance.forecast.survey import survey_plan
 
 
 @dataclass(frozen=True, slots=True)

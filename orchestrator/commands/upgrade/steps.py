@@ -23,22 +23,22 @@ from orchestrator.engine.host import Completed
 from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step, StepParams
 from orchestrator.errors import ApiError, CommandFailed, CommandTimedOut, CommandVanished, HostError, Refused
 from orchestrator.kube.versions import Version, parse
-from orchestrator.maintenance.components import static_pods
-from orchestrator.maintenance.components.crashes import NODE_COMPONENTS, CrashWatch
-from orchestrator.maintenance.components.static_pods import StaticPodVersions
-from orchestrator.maintenance.drain_rules.classification import classify_pods
-from orchestrator.maintenance.drain_rules.filters import PodAction
-from orchestrator.maintenance.drain_rules.params import DrainParams
-from orchestrator.maintenance.drain_rules.placement import ignores_cordon
+from orchestrator.maintenance.drain.rules.classification import classify_pods
+from orchestrator.maintenance.drain.rules.filters import PodAction
+from orchestrator.maintenance.drain.rules.params import DrainParams
+from orchestrator.maintenance.drain.rules.placement import ignores_cordon
 from orchestrator.maintenance.etcd.quorum import wait_until_member_may_restart
-from orchestrator.maintenance.health.etcd import matches_image_tag
-from orchestrator.maintenance.health.leases import LeaseTracker, leader_problems
-from orchestrator.maintenance.packages import steps as packages
-from orchestrator.maintenance.packages.sources import INSTALL_AND_RESTART
-from orchestrator.maintenance.packages.steps import PackageFacts
+from orchestrator.maintenance.health.gates.etcd import matches_image_tag
+from orchestrator.maintenance.health.gates.leases import LeaseTracker, leader_problems
+from orchestrator.maintenance.kubeadm.components import static_pods
+from orchestrator.maintenance.kubeadm.components.crashes import NODE_COMPONENTS, CrashWatch
+from orchestrator.maintenance.kubeadm.components.static_pods import StaticPodVersions
+from orchestrator.maintenance.kubeadm.packages import steps as packages
+from orchestrator.maintenance.kubeadm.packages.sources import INSTALL_AND_RESTART
+from orchestrator.maintenance.kubeadm.packages.steps import PackageFacts
 from orchestrator.maintenance.poll import poll_until_resolved
+from orchestrator.messages.text import elapsed, names
 from orchestrator.shell import invocation, script
-from orchestrator.text import elapsed, names
 
 #: How long to wait for mirror pods. Source: a kubelet syncs each pod at least that often.
 MIRROR_PODS_S = 120.0

@@ -25,11 +25,14 @@ from orchestrator.commands.upgrade.preflight.all_checks import MAY_HIDE_NEWER_VE
 from orchestrator.commands.upgrade.preflight.edits import KEEP_EDITS
 from orchestrator.commands.upgrade.services import output as services
 from orchestrator.commands.upgrade.trial.plan import previous_minor
-from orchestrator.maintenance.drain_rules.params import AT_RISK, DrainParams
-from orchestrator.maintenance.edits.put_back_steps import OverrideUnits
-from orchestrator.maintenance.edits.settings import UNITS
-from orchestrator.maintenance.edits.steps import VerifyEdits
-from orchestrator.maintenance.findings import (
+from orchestrator.maintenance.drain.forecast.findings import affected_workloads, workload_downtime
+from orchestrator.maintenance.drain.rules.params import AT_RISK, DrainParams
+from orchestrator.maintenance.health.verification.soak_steps import Soak
+from orchestrator.maintenance.kubeadm.edits.put_back_steps import OverrideUnits
+from orchestrator.maintenance.kubeadm.edits.settings import UNITS
+from orchestrator.maintenance.kubeadm.edits.steps import VerifyEdits
+from orchestrator.maintenance.nodes.updates import output as host_updates_output
+from orchestrator.maintenance.preflight import (
     Finding,
     Severity,
     accept_flags,
@@ -38,19 +41,16 @@ from orchestrator.maintenance.findings import (
     is_accepted,
     is_hidden_note,
 )
-from orchestrator.maintenance.forecast.findings import affected_workloads, workload_downtime
-from orchestrator.maintenance.host_updates import output as host_updates_output
 from orchestrator.maintenance.rolling import safeguards
 from orchestrator.maintenance.rolling.durations import estimated_duration
-from orchestrator.maintenance.verification.soak_steps import Soak
+from orchestrator.messages.text import elapsed, names, paragraphs
 from orchestrator.output.text import count, wrap_to_terminal
-from orchestrator.text import elapsed, names, paragraphs
 
 if TYPE_CHECKING:
     from orchestrator.commands.upgrade.prepared import PreparedRollback, PreparedUpgrade
     from orchestrator.engine.plan import Plan
     from orchestrator.maintenance.rolling.durations import Durations
-    from orchestrator.suggest import Suggestion
+    from orchestrator.messages.suggest import Suggestion
 
 _WIDTH = 80
 _MAX_ROWS = 9

@@ -4,7 +4,7 @@
 # Runs after: cluster/facts/with_own_api.sh
 . ./at_exit.sh
 . ./cluster/facts/ask_api.sh
-. ./maintenance/components/detour.sh
+. ./maintenance/kubeadm/components/detour.sh
 set -u
 # From the includes: `address` and `port` are those of this host's API server, and `api` is kubectl for it.
 # `detour PORT SERVICE_IP PEER` adds the iptables rules, and `end_detour` removes them.

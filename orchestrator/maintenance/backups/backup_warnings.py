@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import Refused
-from orchestrator.maintenance.backup_store.destinations.url import parse_destination
 from orchestrator.maintenance.backups.consistency import alarm_member_id
 from orchestrator.maintenance.backups.plan import BackupRequest
+from orchestrator.maintenance.backups.store.destinations.url import parse_destination
 from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.etcd import status as etcd_status
 from orchestrator.maintenance.etcd.hosts import Etcd
 from orchestrator.maintenance.etcd.members import CORRUPT, serves_reads_despite
+from orchestrator.messages import suggest
 
 
 def snapshot_warnings(etcd: Etcd, node: str, request: BackupRequest) -> Iterator[str]:

@@ -6,17 +6,11 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine import runs
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BackupError, HostUnreachable, OrchestratorError, Refused, StoreError
-from orchestrator.maintenance.backup_store import catalogue, keys, pruning, retention
-from orchestrator.maintenance.backup_store.catalogue import Catalogue, StoredSnapshot
-from orchestrator.maintenance.backup_store.clusters import key_of
-from orchestrator.maintenance.backup_store.destinations.url import validate_destination
-from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups import earlier_runs, free_space
 from orchestrator.maintenance.backups import plan as planner
 from orchestrator.maintenance.backups.backup_warnings import (
@@ -29,10 +23,16 @@ from orchestrator.maintenance.backups.locking import check_no_other_run, choose_
 from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS, Repository, default_directory
 from orchestrator.maintenance.backups.snapshot_steps import recorded_hosts
+from orchestrator.maintenance.backups.store import catalogue, keys, pruning, retention
+from orchestrator.maintenance.backups.store.catalogue import Catalogue, StoredSnapshot
+from orchestrator.maintenance.backups.store.clusters import key_of
+from orchestrator.maintenance.backups.store.destinations.url import validate_destination
+from orchestrator.maintenance.backups.store.records import Record
 from orchestrator.maintenance.backups.survey import survey_etcd
 from orchestrator.maintenance.backups.verify import find_unusable
 from orchestrator.maintenance.etcd.hosts import Etcd
 from orchestrator.maintenance.etcd.members import serves_reads_despite
+from orchestrator.messages import suggest
 
 #: Partial files older than this were left by killed runs.
 _LEFTOVER_S = 86400.0

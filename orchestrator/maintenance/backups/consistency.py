@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.errors import Refused
 from orchestrator.maintenance.etcd import status as etcd_status
 from orchestrator.maintenance.etcd.hosts import Etcd
 from orchestrator.maintenance.etcd.members import CORRUPT, STRAY_MESSAGE, keys_differ
+from orchestrator.messages import suggest
 
 
 def refuse_lone_member(etcd: Etcd) -> None:

@@ -11,13 +11,13 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts import queries
 from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import Plan
-from orchestrator.maintenance.backup_store.destinations.url import (
-    missing_directory,
-)
 from orchestrator.maintenance.backups import plan as planner
 from orchestrator.maintenance.backups.repository import default_directory
 from orchestrator.maintenance.backups.snapshot_steps import STAGING, TakeSnapshot
 from orchestrator.maintenance.backups.steps import StoreSnapshot, staged_files
+from orchestrator.maintenance.backups.store.destinations.url import (
+    missing_directory,
+)
 from orchestrator.maintenance.etcd.hosts import Etcd
 
 #: The `minor` of a `kubeadm.emulate` step that turns emulation off.

@@ -5,7 +5,6 @@ from __future__ import annotations
 import shutil
 from collections.abc import Callable, Sequence
 
-from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.errors import (
     ApiError,
@@ -13,16 +12,17 @@ from orchestrator.errors import (
     HostError,
     Refused,
 )
-from orchestrator.maintenance.backup_store.destinations.url import (
-    open_store,
-    parse_destination,
-)
 from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.backups.repository import default_directory
 from orchestrator.maintenance.backups.snapshot_steps import STAGING
 from orchestrator.maintenance.backups.steps import staged_files
+from orchestrator.maintenance.backups.store.destinations.url import (
+    open_store,
+    parse_destination,
+)
 from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost
-from orchestrator.text import size
+from orchestrator.messages import suggest
+from orchestrator.messages.text import size
 
 #: Local space for the downloaded snapshot and its compressed copy, as a multiple of the database size.
 _LOCAL_SPACE_FACTOR = 2.2

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import contextlib
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.engine import runs
 from orchestrator.errors import ApiError, Locked
 from orchestrator.maintenance.etcd import status as etcd_status
 from orchestrator.maintenance.etcd.hosts import Etcd
+from orchestrator.messages import suggest
 
 
 def choose_lock_node(etcd: Etcd, *, api_is_up: bool) -> str:

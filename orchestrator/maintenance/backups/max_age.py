@@ -7,14 +7,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from orchestrator.cluster.connection import Connection
-from orchestrator.maintenance.backup_store import clusters
-from orchestrator.maintenance.backup_store.catalogue import Catalogue, StoredSnapshot, all_copies
-from orchestrator.maintenance.backup_store.clusters import ClusterKey, key_of
-from orchestrator.maintenance.backup_store.retention import format_age
 from orchestrator.maintenance.backups.repository import Repository
+from orchestrator.maintenance.backups.store import clusters
+from orchestrator.maintenance.backups.store.catalogue import Catalogue, StoredSnapshot, all_copies
+from orchestrator.maintenance.backups.store.clusters import ClusterKey, key_of
+from orchestrator.maintenance.backups.store.retention import format_age
 from orchestrator.maintenance.backups.this_cluster import keys_of_this_cluster
 from orchestrator.maintenance.backups.verify import find_unusable
-from orchestrator.text import elapsed
+from orchestrator.messages.text import elapsed
 
 
 @dataclass(frozen=True, slots=True)

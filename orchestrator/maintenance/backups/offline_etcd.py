@@ -11,17 +11,17 @@ from dataclasses import replace
 from functools import cache
 from typing import TYPE_CHECKING
 
-from orchestrator import suggest
 from orchestrator.cluster import topology
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.topology import RecordedHosts, Topology
 from orchestrator.errors import ApiError, ApiNotFound, ApiUnauthorized, ApiUnreachable, Refused
-from orchestrator.maintenance.backup_store.catalogue import all_copies
-from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups.recorded_nodes import recorded_nodes
+from orchestrator.maintenance.backups.store.catalogue import all_copies
+from orchestrator.maintenance.backups.store.records import Record
 from orchestrator.maintenance.backups.this_cluster import records_of_this_cluster
 from orchestrator.maintenance.etcd import status as etcd_status
 from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost
+from orchestrator.messages import suggest
 
 if TYPE_CHECKING:
     from orchestrator.maintenance.backups.repository import Repository

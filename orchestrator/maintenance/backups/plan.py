@@ -12,12 +12,12 @@ from functools import partial
 from typing import Any
 
 from orchestrator.engine.plan import History, Plan, PlanBuilder, Step
-from orchestrator.maintenance.backup_store.records import RecordedHost
 from orchestrator.maintenance.backups import steps
 from orchestrator.maintenance.backups.drill.steps import DrillSnapshot
 from orchestrator.maintenance.backups.retention_steps import ApplyRetention
 from orchestrator.maintenance.backups.snapshot_steps import STAGING, TakeSnapshot
-from orchestrator.maintenance.rolling.steps import TidyHost
+from orchestrator.maintenance.backups.store.records import RecordedHost
+from orchestrator.maintenance.run_steps import TidyHost
 
 KIND = "backup"
 _UNDO_KIND = "release"  # what journals call the plan of `orchestrator undo`

@@ -12,8 +12,8 @@ from urllib.parse import urlsplit
 
 from orchestrator.cluster.inventory import CONTROL_PLANE, node_at
 from orchestrator.kube.model import Node
-from orchestrator.maintenance.backup_store.records import Record
-from orchestrator.maintenance.snapshot_format.snapshot import Peer
+from orchestrator.maintenance.backups.format.snapshot import Peer
+from orchestrator.maintenance.backups.store.records import Record
 from orchestrator.transport.locate import destination_of
 
 #: Addresses that refer to the local machine.

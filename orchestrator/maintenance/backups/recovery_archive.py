@@ -29,7 +29,7 @@ from orchestrator.maintenance.backups.recovery_set import (
     NewMember,
     RecoverySetInfo,
 )
-from orchestrator.maintenance.site.facts import is_kubeadm_pod
+from orchestrator.maintenance.kubeadm.site.facts import is_kubeadm_pod
 
 #: etcd's binaries make up most of a set.
 LIMIT_BYTES = 1 << 30

@@ -19,12 +19,12 @@ from dataclasses import dataclass
 import msgspec
 import yaml
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.manifest import Manifest
-from orchestrator.decoding import decoder
 from orchestrator.errors import FactUnreadable, Refused
-from orchestrator.maintenance.api_port import api_port
+from orchestrator.formats.decoding import decoder
+from orchestrator.maintenance.kubeadm.api_port import api_port
+from orchestrator.messages import suggest
 
 #: A rebuild creates kubeadm's default layout. A set may have its certificates elsewhere: see `layout_of`.
 DEFAULT_PKI = HostLayout().pki

@@ -17,11 +17,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.cluster import topology
 from orchestrator.cluster.connection import Connection, DryRun
 from orchestrator.cluster.stores import RECORD_BYTES, Store
-from orchestrator.directory_lock import is_unused, locked
 from orchestrator.engine import runs
 from orchestrator.engine.events import Event
 from orchestrator.engine.host import Host
@@ -35,22 +33,24 @@ from orchestrator.errors import (
     SnapshotInvalid,
     StoreError,
 )
-from orchestrator.maintenance.backup_store import catalogue, clusters, encryption, foreign_snapshots, records
-from orchestrator.maintenance.backup_store.catalogue import Catalogue, StoredSnapshot
-from orchestrator.maintenance.backup_store.destinations.base import readable
-from orchestrator.maintenance.backup_store.destinations.directory import DirectoryStore
-from orchestrator.maintenance.backup_store.destinations.url import (
+from orchestrator.local.directory_lock import is_unused, locked
+from orchestrator.maintenance.backups.format.snapshot import Snapshot, examine
+from orchestrator.maintenance.backups.snapshot_steps import STAGING, read_record, record_name
+from orchestrator.maintenance.backups.store import catalogue, clusters, encryption, foreign_snapshots, records
+from orchestrator.maintenance.backups.store.catalogue import Catalogue, StoredSnapshot
+from orchestrator.maintenance.backups.store.destinations.base import readable
+from orchestrator.maintenance.backups.store.destinations.directory import DirectoryStore
+from orchestrator.maintenance.backups.store.destinations.url import (
     is_remote_file,
     join_url,
     open_store,
     parse_destination,
     split_file,
 )
-from orchestrator.maintenance.backup_store.records import Part, Record
-from orchestrator.maintenance.backups.snapshot_steps import STAGING, read_record, record_name
+from orchestrator.maintenance.backups.store.records import Part, Record
 from orchestrator.maintenance.backups.this_cluster import keys_of_this_cluster
-from orchestrator.maintenance.snapshot_format.snapshot import Snapshot, examine
-from orchestrator.spelling import closest
+from orchestrator.messages import suggest
+from orchestrator.messages.spelling import closest
 
 #: The name prefix of temporary directories.
 _TEMP_PREFIX = "open-"

@@ -9,12 +9,12 @@ from orchestrator.cluster.stores import ReadOnlyStore
 from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import OrchestratorError
-from orchestrator.maintenance.backup_store import pruning
-from orchestrator.maintenance.backup_store.destinations.url import open_store, parse_destination
-from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS
 from orchestrator.maintenance.backups.snapshot_steps import read_record, staged_snapshot
 from orchestrator.maintenance.backups.steps import has_problem
+from orchestrator.maintenance.backups.store import pruning
+from orchestrator.maintenance.backups.store.destinations.url import open_store, parse_destination
+from orchestrator.maintenance.backups.store.records import Record
 from orchestrator.maintenance.backups.uploads import delete_expired
 
 

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.errors import FactUnreadable, HostError
+from orchestrator.maintenance.backups.format.snapshot import Snapshot
 from orchestrator.maintenance.etcd.hosts import EtcdHost, parse_host
 from orchestrator.maintenance.etcd.queries import ETCD_HOST
-from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 
 
 def find_api_server_host(reader: ClusterReader, etcd_host: EtcdHost, control_planes: Sequence[str]) -> EtcdHost:

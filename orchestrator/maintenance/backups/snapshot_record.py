@@ -10,13 +10,13 @@ from orchestrator.cluster.facts.kubeadm import DEFAULT_CLUSTER_NAME, cluster_nam
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.plan import Step
 from orchestrator.errors import ApiError
-from orchestrator.maintenance.backup_store import records
-from orchestrator.maintenance.backup_store.records import KeyHash, Part, Record
+from orchestrator.maintenance.backups.format.snapshot import Peer, Snapshot
+from orchestrator.maintenance.backups.store import records
+from orchestrator.maintenance.backups.store.records import KeyHash, Part, Record
 from orchestrator.maintenance.etcd.hosts import EtcdHost, parse_hash
 from orchestrator.maintenance.etcd.queries import ETCD_HASH
 from orchestrator.maintenance.etcd.quorum import read_external_members, read_members
-from orchestrator.maintenance.packages.steps import host_facts
-from orchestrator.maintenance.snapshot_format.snapshot import Peer, Snapshot
+from orchestrator.maintenance.kubeadm.packages.steps import host_facts
 
 
 def build_record(

@@ -11,7 +11,6 @@ from pathlib import Path
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.sections import define
@@ -41,23 +40,24 @@ from orchestrator.errors import (
     OrchestratorError,
     Refused,
 )
-from orchestrator.maintenance.backup_store import pruning, records
-from orchestrator.maintenance.backup_store.destinations.directory import DirectoryStore
-from orchestrator.maintenance.backup_store.encryption import pack
-from orchestrator.maintenance.backup_store.keys import resolve_recipients
-from orchestrator.maintenance.backup_store.records import Record, RecordedHost
+from orchestrator.maintenance.backups.format.snapshot import examine, is_intact
 from orchestrator.maintenance.backups.snapshot_keys import check_keys, find_api_server_host
 from orchestrator.maintenance.backups.snapshot_record import build_record
+from orchestrator.maintenance.backups.store import pruning, records
+from orchestrator.maintenance.backups.store.destinations.directory import DirectoryStore
+from orchestrator.maintenance.backups.store.encryption import pack
+from orchestrator.maintenance.backups.store.keys import resolve_recipients
+from orchestrator.maintenance.backups.store.records import Record, RecordedHost
 from orchestrator.maintenance.backups.uploads import delete_expired
 from orchestrator.maintenance.etcd.hosts import EtcdHost, parse_host
 from orchestrator.maintenance.etcd.queries import ETCD_HOST
 from orchestrator.maintenance.etcd.quorum import read_external_members
+from orchestrator.maintenance.kubeadm.packages.steps import host_facts
 from orchestrator.maintenance.lock_location import lock_node
-from orchestrator.maintenance.packages.steps import host_facts
-from orchestrator.maintenance.rolling.steps import TidyHost, left_on_host
-from orchestrator.maintenance.snapshot_format.snapshot import examine, is_intact
+from orchestrator.maintenance.run_steps import TidyHost, left_on_host
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 from orchestrator.shell import invocation, script
-from orchestrator.text import names
 from orchestrator.transport.locate import destination_of
 
 DOWNLOAD_S = 1800.0

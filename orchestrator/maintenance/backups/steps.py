@@ -15,7 +15,6 @@ from typing import Any
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.cluster.commands import drop_cached_facts, run_command
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.cluster.stores import Store
@@ -31,13 +30,15 @@ from orchestrator.errors import (
     OrchestratorError,
     Refused,
 )
-from orchestrator.maintenance.backup_store import catalogue, pruning, records
-from orchestrator.maintenance.backup_store.destinations.url import open_store, parse_destination
-from orchestrator.maintenance.backup_store.encryption import memory_file, pack
-from orchestrator.maintenance.backup_store.records import Part, Record
+from orchestrator.local.paths import replace_file
 from orchestrator.maintenance.backups import recovery_archive as recovery
+from orchestrator.maintenance.backups.format.contents import kubeadm_configuration
 from orchestrator.maintenance.backups.recovery_set import kubelet_files, referenced_files
 from orchestrator.maintenance.backups.snapshot_steps import STAGING, read_record, staged_snapshot
+from orchestrator.maintenance.backups.store import catalogue, pruning, records
+from orchestrator.maintenance.backups.store.destinations.url import open_store, parse_destination
+from orchestrator.maintenance.backups.store.encryption import memory_file, pack
+from orchestrator.maintenance.backups.store.records import Part, Record
 from orchestrator.maintenance.backups.uploads import (
     delete_expired,
     has_complete_copy,
@@ -45,9 +46,8 @@ from orchestrator.maintenance.backups.uploads import (
     refuse_if_still_missing,
     upload_recovery_set,
 )
-from orchestrator.maintenance.packages.steps import host_facts
-from orchestrator.maintenance.snapshot_format.contents import kubeadm_configuration
-from orchestrator.paths import replace_file
+from orchestrator.maintenance.kubeadm.packages.steps import host_facts
+from orchestrator.messages import suggest
 from orchestrator.shell import invocation, script
 
 #: The suffix of the file that `save_problem` writes next to a staged file.

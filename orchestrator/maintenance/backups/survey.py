@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.topology import go_offline_and_identify_cluster
 from orchestrator.errors import ApiError, ApiForbidden, ApiUnauthorized, HostUnreachable
-from orchestrator.maintenance.backup_store.destinations.url import match_node_path, parse_destination
 from orchestrator.maintenance.backups.offline_etcd import read_status_offline
 from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.backups.repository import Repository, default_directory
+from orchestrator.maintenance.backups.store.destinations.url import match_node_path, parse_destination
 from orchestrator.maintenance.etcd import status as etcd_status
 from orchestrator.maintenance.etcd.hosts import Etcd
+from orchestrator.messages import suggest
 
 
 class _EtcdSurvey(NamedTuple):

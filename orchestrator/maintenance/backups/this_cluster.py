@@ -6,8 +6,8 @@ from collections.abc import Iterable
 
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.inventory import runs_on
-from orchestrator.maintenance.backup_store.clusters import ClusterKey, key_of
-from orchestrator.maintenance.backup_store.records import Record
+from orchestrator.maintenance.backups.store.clusters import ClusterKey, key_of
+from orchestrator.maintenance.backups.store.records import Record
 
 
 def records_of_this_cluster(app: Connection, records: Iterable[Record]) -> list[Record]:

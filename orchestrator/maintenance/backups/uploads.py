@@ -12,10 +12,10 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.stores import Store
 from orchestrator.engine.actions import StepContext
 from orchestrator.errors import StoreError
-from orchestrator.maintenance.backup_store import catalogue, pruning, records
-from orchestrator.maintenance.backup_store.destinations.url import missing_directory
-from orchestrator.maintenance.backup_store.encryption import measure, pack
-from orchestrator.maintenance.backup_store.records import Part, Record
+from orchestrator.maintenance.backups.store import catalogue, pruning, records
+from orchestrator.maintenance.backups.store.destinations.url import missing_directory
+from orchestrator.maintenance.backups.store.encryption import measure, pack
+from orchestrator.maintenance.backups.store.records import Part, Record
 
 
 def pack_snapshot(path: Path, record: Record, level: int | None, recipients: tuple[str, ...]) -> tuple[Path, Part]:

@@ -15,8 +15,6 @@ from orchestrator.errors import (
     Refused,
     SnapshotInvalid,
 )
-from orchestrator.maintenance.backup_store import encryption
-from orchestrator.maintenance.backup_store.catalogue import StoredSnapshot
 from orchestrator.maintenance.backups import recovery_archive
 from orchestrator.maintenance.backups.repository import (
     DESTINATION_ERRORS,
@@ -29,6 +27,8 @@ from orchestrator.maintenance.backups.repository import (
     open_verified,
     temp_directory,
 )
+from orchestrator.maintenance.backups.store import encryption
+from orchestrator.maintenance.backups.store.catalogue import StoredSnapshot
 from orchestrator.output.schema import Shape
 
 

@@ -9,13 +9,13 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 
 from orchestrator.kube.workloads import ApplicationKey, replicated_application
+from orchestrator.maintenance.drain.rules.budgets import describe_wait
 from orchestrator.maintenance.drain.turns import Turns
 from orchestrator.maintenance.drain.waits import WAITING_FOR_POD_LIST, waiting_for_new_pod
-from orchestrator.maintenance.drain_rules.budgets import describe_wait
 
 if TYPE_CHECKING:
     from orchestrator.kube.model import Budget, Pod
-    from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
+    from orchestrator.maintenance.drain.rules.eviction_strategy import EvictionStrategy
 
 #: How often an eviction is tried although a PDB allows none: the watch may be broken, or its numbers stale.
 TRY_ANYWAY_S = 5.0

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from orchestrator.maintenance.drain_rules.eviction_strategy import PLAIN_EVICTION, EvictionStrategy
-from orchestrator.maintenance.drain_rules.moved_pods import is_serving
+from orchestrator.maintenance.drain.rules.eviction_strategy import PLAIN_EVICTION, EvictionStrategy
+from orchestrator.maintenance.drain.rules.moved_pods import is_serving
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from orchestrator.kube.model import Pod
     from orchestrator.kube.protocols import KubeWriter
     from orchestrator.maintenance.drain.kept_pods import KeptPods
+    from orchestrator.maintenance.drain.rules.params import DrainParams
     from orchestrator.maintenance.drain.shared_state import SharedState
-    from orchestrator.maintenance.drain_rules.params import DrainParams
 
 #: The bounds on the share of the drain's timeout during which pods wait for replacements and connections.
 MIN_WAITING_SHARE = 1 / 3

@@ -16,7 +16,7 @@ from orchestrator.kube.model import IMAGE_ERRORS, START_ERRORS
 
 if TYPE_CHECKING:
     from orchestrator.kube.model import Pod
-    from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
+    from orchestrator.maintenance.drain.rules.eviction_strategy import EvictionStrategy
 
 #: Source: `k8s.io/api/core/v1/types.go`: `SchedulerError` is an internal error of the scheduler.
 _SCHEDULER_UNDECIDED = frozenset({"", "SchedulerError"})

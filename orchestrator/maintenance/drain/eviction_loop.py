@@ -35,7 +35,7 @@ from orchestrator.maintenance.drain.reporter import REPORT_S, Reporter, denial_e
 from orchestrator.maintenance.drain.watches import OPTIONAL_WATCHES, Watches
 
 if TYPE_CHECKING:
-    from orchestrator.maintenance.drain_rules.classification import ClassifiedPods
+    from orchestrator.maintenance.drain.rules.classification import ClassifiedPods
 
 #: The timeout of one call to the eviction API. API servers have taken 11 s when many pods share a PDB.
 EVICTION_TIMEOUT_S = 30.0

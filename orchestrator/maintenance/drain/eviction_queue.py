@@ -36,6 +36,9 @@ from orchestrator.maintenance.drain.accounts import (
     WorkloadAllowance,
     workload_allowances,
 )
+from orchestrator.maintenance.drain.rules.budgets import ALLOW_UNHEALTHY, ONE_BUDGET, OVERLAP_S
+from orchestrator.maintenance.drain.rules.filters import describe_finalizers, is_overdue, is_stuck_on_finalizers
+from orchestrator.maintenance.drain.rules.moved_pods import deployment_of, is_serving, original_labels
 from orchestrator.maintenance.drain.waits import (
     WAITING_FOR,
     WAITING_FOR_MOVES,
@@ -43,9 +46,6 @@ from orchestrator.maintenance.drain.waits import (
     WAITING_FOR_TURN,
     waiting_for_new_pod,
 )
-from orchestrator.maintenance.drain_rules.budgets import ALLOW_UNHEALTHY, ONE_BUDGET, OVERLAP_S
-from orchestrator.maintenance.drain_rules.filters import describe_finalizers, is_overdue, is_stuck_on_finalizers
-from orchestrator.maintenance.drain_rules.moved_pods import deployment_of, is_serving, original_labels
 
 if TYPE_CHECKING:
     from orchestrator.kube.model import Budget, Pod, PodChange

@@ -22,7 +22,7 @@ from orchestrator.maintenance.drain.events import (
 )
 from orchestrator.maintenance.drain.eviction_queue import QueueView, State
 from orchestrator.maintenance.drain.waits import WAITING_FOR, WAITING_FOR_TURN
-from orchestrator.text import elapsed, shorten
+from orchestrator.messages.text import elapsed, shorten
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

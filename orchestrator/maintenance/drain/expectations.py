@@ -13,17 +13,17 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from orchestrator.engine.plan import StepFacts
-from orchestrator.maintenance.drain_rules.budgets import why_closed
-from orchestrator.maintenance.drain_rules.eviction_strategy import PLAIN_EVICTION, EvictionStrategy
-from orchestrator.maintenance.drain_rules.interrupts import serves_volumes, workload_name
-from orchestrator.maintenance.drain_rules.placement import ignores_cordon, is_recreated, why_no_node
-from orchestrator.maintenance.forecast.facts import PodImpact, Verdict
+from orchestrator.maintenance.drain.forecast.facts import PodImpact, Verdict
+from orchestrator.maintenance.drain.rules.budgets import why_closed
+from orchestrator.maintenance.drain.rules.eviction_strategy import PLAIN_EVICTION, EvictionStrategy
+from orchestrator.maintenance.drain.rules.interrupts import serves_volumes, workload_name
+from orchestrator.maintenance.drain.rules.placement import ignores_cordon, is_recreated, why_no_node
 from orchestrator.output.text import count
 
 if TYPE_CHECKING:
     from orchestrator.kube.model import Pod
     from orchestrator.kube.protocols import KubeReader
-    from orchestrator.maintenance.forecast.survey import DrainSurvey
+    from orchestrator.maintenance.drain.forecast.survey import DrainSurvey
 
 
 class Expectations(StepFacts, frozen=True, kw_only=True):

@@ -18,13 +18,13 @@ from orchestrator.kube.model import Budget, Pod
 from orchestrator.kube.protocols import KubeReader
 from orchestrator.maintenance.drain.context import DrainContext
 from orchestrator.maintenance.drain.eviction_queue import Progress, QueueView, Waiting
-from orchestrator.maintenance.drain_rules.budgets import (
+from orchestrator.maintenance.drain.rules.budgets import (
     reword_for_missing_pods,
     reword_for_opening_on_demand,
     why_closed,
 )
-from orchestrator.maintenance.drain_rules.placement import obstacles, why_no_node
-from orchestrator.text import MAX_NAMES, elapsed, names
+from orchestrator.maintenance.drain.rules.placement import obstacles, why_no_node
+from orchestrator.messages.text import MAX_NAMES, elapsed, names
 
 #: After this time without an eviction, the unready pods of a PDB are reported, and again at this interval.
 EXPLAIN_AFTER_S = 2.0

@@ -13,7 +13,7 @@ from orchestrator.engine.plan import Decision, Done, History, Needed, Step, Step
 from orchestrator.kube.protocols import KubeReader
 from orchestrator.maintenance.drain.interruption import pods_of_workload
 from orchestrator.maintenance.drain.steps import Drain
-from orchestrator.text import names
+from orchestrator.messages.text import names
 
 
 class AwaitInterrupted(Wait):

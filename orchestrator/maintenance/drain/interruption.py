@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from orchestrator.kube.causes import pods_in
 from orchestrator.kube.model import Budget, Pod
 from orchestrator.kube.protocols import KubeReader
-from orchestrator.maintenance.drain_rules.interrupts import FLAG, shared_budget, workload_name
+from orchestrator.maintenance.drain.rules.interrupts import FLAG, shared_budget, workload_name
 
 
 def pods_of_workload(reader: KubeReader, workload: str) -> list[Pod]:

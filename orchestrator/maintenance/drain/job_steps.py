@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import TYPE_CHECKING
 
-from orchestrator import suggest
 from orchestrator.accepting import accept_flag
 from orchestrator.engine.actions import Wait
 from orchestrator.engine.plan import (
@@ -19,11 +18,12 @@ from orchestrator.engine.plan import (
     StepParams,
 )
 from orchestrator.errors import GoalNotReached
-from orchestrator.maintenance.drain_rules.classification import runs_job
-from orchestrator.maintenance.drain_rules.params import AT_RISK
+from orchestrator.maintenance.drain.rules.classification import runs_job
+from orchestrator.maintenance.drain.rules.params import AT_RISK
 from orchestrator.maintenance.poll import poll_until_resolved
+from orchestrator.messages import suggest
+from orchestrator.messages.text import elapsed, names
 from orchestrator.output.text import count, short_duration
-from orchestrator.text import elapsed, names
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence

@@ -12,10 +12,10 @@ from typing import NamedTuple
 
 from orchestrator.accepting import accept_flag
 from orchestrator.errors import GoalNotReached
-from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
-from orchestrator.maintenance.drain_rules.params import AT_RISK
+from orchestrator.maintenance.drain.rules.eviction_strategy import EvictionStrategy
+from orchestrator.maintenance.drain.rules.params import AT_RISK
+from orchestrator.messages.text import names
 from orchestrator.output.text import count
-from orchestrator.text import names
 
 
 class FailedMove(NamedTuple):

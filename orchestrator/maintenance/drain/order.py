@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.kube.workloads import ApplicationKey
-from orchestrator.maintenance.drain_rules.eviction_strategy import PLAIN_EVICTION, EvictionStrategy
-from orchestrator.maintenance.drain_rules.moved_pods import original_labels, workload_key_of
+from orchestrator.maintenance.drain.rules.eviction_strategy import PLAIN_EVICTION, EvictionStrategy
+from orchestrator.maintenance.drain.rules.moved_pods import original_labels, workload_key_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence

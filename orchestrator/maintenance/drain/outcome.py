@@ -16,15 +16,15 @@ from orchestrator.kube.scheduling import ZONE
 from orchestrator.kube.workloads import ApplicationKey
 from orchestrator.maintenance.drain.delays import FAILURES, DelayReason, delay_of_pod
 from orchestrator.maintenance.drain.namespaces import pods_in_namespaces
-from orchestrator.maintenance.drain_rules.interrupts import serves_volumes
-from orchestrator.maintenance.drain_rules.moved_pods import is_serving, workload_key_of
+from orchestrator.maintenance.drain.rules.interrupts import serves_volumes
+from orchestrator.maintenance.drain.rules.moved_pods import is_serving, workload_key_of
+from orchestrator.messages.text import shorten
 from orchestrator.output.text import count
-from orchestrator.text import shorten
 
 if TYPE_CHECKING:
     from orchestrator.engine.actions import StepContext
     from orchestrator.kube.protocols import KubeReader
-    from orchestrator.maintenance.forecast.facts import ClusterFacts
+    from orchestrator.maintenance.drain.forecast.facts import ClusterFacts
 
 #: The scheduler decides on a new pod within this time. A StatefulSet creates its pod when the old one is gone.
 SCHEDULING_TIMEOUT_S = 2.0

@@ -11,22 +11,22 @@ from typing import Any
 import msgspec
 
 from orchestrator.engine.plan import History, Plan, PlanBuilder, Step, StepParams, recorded
-from orchestrator.maintenance.api_address import plan as api_address_handover
-from orchestrator.maintenance.drain.interrupt_steps import AwaitInterrupted
-from orchestrator.maintenance.drain.job_steps import AwaitJobs
-from orchestrator.maintenance.drain.moves.steps import EndMoves
-from orchestrator.maintenance.drain.request_steps import WithdrawRequests
-from orchestrator.maintenance.drain.steps import Drain
-from orchestrator.maintenance.drain_rules.balancer_steps import LeaveBalancers, RejoinBalancers
-from orchestrator.maintenance.drain_rules.cordon_steps import (
+from orchestrator.maintenance.drain.balancer_steps import LeaveBalancers, RejoinBalancers
+from orchestrator.maintenance.drain.cordon_steps import (
     Cordon,
     Uncordon,
     UndoCordon,
     inherited_cordon,
     was_unschedulable,
 )
-from orchestrator.maintenance.drain_rules.params import DrainParams
+from orchestrator.maintenance.drain.interrupt_steps import AwaitInterrupted
+from orchestrator.maintenance.drain.job_steps import AwaitJobs
+from orchestrator.maintenance.drain.moves.steps import EndMoves
+from orchestrator.maintenance.drain.request_steps import WithdrawRequests
+from orchestrator.maintenance.drain.rules.params import DrainParams
+from orchestrator.maintenance.drain.steps import Drain
 from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
+from orchestrator.maintenance.kubeadm.api_address import plan as api_address_handover
 
 #: The timeout for changing one object: the server needs milliseconds, the rest is for retries.
 PATCH_TIMEOUT_S = 60.0

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from orchestrator import suggest
 from orchestrator.engine.plan import Blocked
-from orchestrator.maintenance.drain_rules.filters import DAEMON_SET, EMPTY_DIR, NO_CONTROLLER
+from orchestrator.maintenance.drain.rules.filters import DAEMON_SET, EMPTY_DIR, NO_CONTROLLER
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 from orchestrator.output.text import count
-from orchestrator.text import names
 
 #: What each of kubectl's flags does to the pods that block a drain, the harmless one first.
 _EFFECTS = {

@@ -12,8 +12,8 @@ from orchestrator.maintenance.drain.context import DrainContext
 from orchestrator.maintenance.drain.eviction_queue import Denial, Progress, QueueView, Waiting
 from orchestrator.maintenance.drain.explanations import Explanation, Explanations, describe_unready
 from orchestrator.maintenance.drain.waits import PASSING, WAITING_FOR
+from orchestrator.messages.text import MAX_NAMES, elapsed
 from orchestrator.output.text import count
-from orchestrator.text import MAX_NAMES, elapsed
 
 #: The shortest time between two reports of progress, and the longest while nothing changes.
 REPORT_S = 1.0

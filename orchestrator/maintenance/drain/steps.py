@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.engine.actions import Converge, Tools
 from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Plan, Step, recorded
 from orchestrator.errors import ApiForbidden, GoalNotReached, Refused
@@ -23,30 +22,31 @@ from orchestrator.kube.model import Node, Pod
 from orchestrator.kube.protocols import BudgetExhausted, Evicted, EvictionAnswer, KubeDryRun, KubeReader, KubeWriter
 from orchestrator.maintenance.drain import interruption
 from orchestrator.maintenance.drain.context import DrainContext
+from orchestrator.maintenance.drain.cordon_steps import Cordon, Uncordon, UndoCordon
 from orchestrator.maintenance.drain.eviction_loop import NodeDrain
 from orchestrator.maintenance.drain.eviction_requests import withdraw
 from orchestrator.maintenance.drain.expectations import Expectations, expectations
+from orchestrator.maintenance.drain.forecast.survey import DrainSurvey, survey_node, survey_plan
 from orchestrator.maintenance.drain.moves.give_back import await_adoption
 from orchestrator.maintenance.drain.moves.mover import MOVES_DESCRIPTION
 from orchestrator.maintenance.drain.order import groups, webhooks_first
 from orchestrator.maintenance.drain.outcome import record_start, report_outcome
 from orchestrator.maintenance.drain.refusal import refusal
-from orchestrator.maintenance.drain.shared_state import SharedState
-from orchestrator.maintenance.drain.stranded import stranded_workloads
-from orchestrator.maintenance.drain_rules.classification import ClassifiedPods, classify_pods
-from orchestrator.maintenance.drain_rules.conditions import DrainConditions
-from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, Uncordon, UndoCordon
-from orchestrator.maintenance.drain_rules.eviction_strategy import PLAIN_EVICTION, EvictionStrategy
-from orchestrator.maintenance.drain_rules.filters import (
+from orchestrator.maintenance.drain.rules.classification import ClassifiedPods, classify_pods
+from orchestrator.maintenance.drain.rules.conditions import DrainConditions
+from orchestrator.maintenance.drain.rules.eviction_strategy import PLAIN_EVICTION, EvictionStrategy
+from orchestrator.maintenance.drain.rules.filters import (
     PodAction,
     PodVerdict,
 )
-from orchestrator.maintenance.drain_rules.interrupts import is_interrupted, serves_volumes, workload_name
-from orchestrator.maintenance.drain_rules.params import DrainParams
-from orchestrator.maintenance.drain_rules.placement import ignores_cordon
-from orchestrator.maintenance.forecast.survey import DrainSurvey, survey_node, survey_plan
+from orchestrator.maintenance.drain.rules.interrupts import is_interrupted, serves_volumes, workload_name
+from orchestrator.maintenance.drain.rules.params import DrainParams
+from orchestrator.maintenance.drain.rules.placement import ignores_cordon
+from orchestrator.maintenance.drain.shared_state import SharedState
+from orchestrator.maintenance.drain.stranded import stranded_workloads
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 from orchestrator.output.text import count
-from orchestrator.text import names
 
 if TYPE_CHECKING:
     from orchestrator.engine.actions import StepContext

@@ -11,11 +11,11 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from orchestrator.maintenance.drain.delays import DelayReason, delay_of, max_delay_s
-from orchestrator.maintenance.drain_rules.stateful_sets import is_starting
+from orchestrator.maintenance.drain.rules.stateful_sets import is_starting
 
 if TYPE_CHECKING:
     from orchestrator.kube.model import Pod
-    from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
+    from orchestrator.maintenance.drain.rules.eviction_strategy import EvictionStrategy
 
 
 @dataclass(slots=True, eq=False)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from orchestrator.text import names
+from orchestrator.messages.text import names
 
 #: Progress shows the rest of a reason that starts like this as `Waiting for ... (41s of 5m)`.
 WAITING_FOR = "waiting for "

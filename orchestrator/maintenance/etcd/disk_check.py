@@ -8,7 +8,7 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.maintenance.etcd.hosts import parse_host
 from orchestrator.maintenance.etcd.queries import ETCD_HOST
-from orchestrator.maintenance.findings import Finding, Severity
+from orchestrator.maintenance.preflight import Finding, Severity
 
 _REMEDY = "a restarting API server may time out on it: stop other disk-heavy work on the host, or give etcd its own SSD"
 

@@ -9,9 +9,9 @@ import msgspec
 
 from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.cluster.protocols import ClusterReader
-from orchestrator.decoding import decoder
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import HostError, Refused
+from orchestrator.formats.decoding import decoder
 from orchestrator.maintenance.etcd.members import NO_LEADER, EtcdFacts, Member, MemberStatus
 from orchestrator.maintenance.etcd.membership import why_restart_loses_quorum
 from orchestrator.shell import script

@@ -7,8 +7,8 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from orchestrator.decoding import decoder
 from orchestrator.errors import FactUnreadable
+from orchestrator.formats.decoding import decoder
 
 T = TypeVar("T")
 #: etcdctl's output if no endpoint responds. Seen on 3.6, on a member whose cluster was restored without it.

@@ -8,7 +8,6 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.emulation import Trial, trial_in_manifests
 from orchestrator.cluster.facts.host import Disk
 from orchestrator.cluster.facts.host_manifests import STATIC_POD_DIRECTORY
@@ -21,7 +20,8 @@ from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.etcd import members
 from orchestrator.maintenance.etcd.disk_latency import why_disk_is_slow
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberHash, MemberStatus
-from orchestrator.text import names
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 
 _VERSION = re.compile(r"etcd Version: (\S+)")
 #: A Prometheus sample, `NAME{LABELS} VALUE`. The groups are the name and the value.

@@ -11,7 +11,6 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.cluster.commands import drop_cached_facts
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
@@ -20,9 +19,10 @@ from orchestrator.engine.host import check_result
 from orchestrator.engine.plan import Blocked, Step, StepFacts
 from orchestrator.errors import Refused
 from orchestrator.kube.model import Node
-from orchestrator.maintenance.components import static_pod_steps as static_pods
 from orchestrator.maintenance.etcd.membership import initial_cluster, members_of_node, obstacles_to_new_member
 from orchestrator.maintenance.etcd.quorum import first_responding_member_list
+from orchestrator.maintenance.kubeadm.components import static_pod_steps as static_pods
+from orchestrator.messages import suggest
 from orchestrator.shell import invocation, script
 
 #: Runs etcdctl for the member on a host. Takes a timeout, such as `5s`, and etcdctl's arguments.

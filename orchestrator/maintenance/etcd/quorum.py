@@ -10,7 +10,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from orchestrator import suggest
 from orchestrator.cluster.commands import drop_cached_facts
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
@@ -23,8 +22,9 @@ from orchestrator.maintenance.etcd.hosts import parse_host
 from orchestrator.maintenance.etcd.members import EtcdFacts, parse_etcd, quota_of, with_quota
 from orchestrator.maintenance.etcd.membership import members_of_node, why_restart_loses_quorum
 from orchestrator.maintenance.etcd.queries import ETCD, ETCD_ELSEWHERE, ETCD_HOST
-from orchestrator.maintenance.packages.steps import host_facts
+from orchestrator.maintenance.kubeadm.packages.steps import host_facts
 from orchestrator.maintenance.poll import poll_until_resolved
+from orchestrator.messages import suggest
 
 #: How long to wait for the other members: enough for a brief outage, but short because a node may be drained.
 QUORUM_WAIT_S = 60.0

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts import kubeadm
 from orchestrator.cluster.facts.services import API_SERVER, ETCD, ClusterServices
@@ -24,6 +23,7 @@ from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost, parse_hash, pars
 from orchestrator.maintenance.etcd.members import STRAY_MESSAGE, MemberHash, is_stray, main_cluster, quorum
 from orchestrator.maintenance.etcd.queries import ETCD_HASH, ETCD_HOST
 from orchestrator.maintenance.etcd.quorum import read_external_members, read_members
+from orchestrator.messages import suggest
 from orchestrator.transport.locate import destination_of
 
 LIST_HOSTS_HINT = "list its hosts under services.hosts in the settings file"

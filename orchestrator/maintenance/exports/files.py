@@ -21,11 +21,11 @@ from typing import Any, Self
 import msgspec
 import yaml
 
-from orchestrator.compression import import_zstd
 from orchestrator.errors import BadUsage, StoreError
+from orchestrator.formats.compression import import_zstd
+from orchestrator.local.paths import refuse_special_file
 from orchestrator.maintenance.exports.layout import INDEX, ObjectPath, parse_path
 from orchestrator.output.manifests import as_yaml
-from orchestrator.paths import refuse_special_file
 
 #: The ending of an archive.
 ARCHIVE_SUFFIX = ".tar.zst"

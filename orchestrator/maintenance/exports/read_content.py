@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import IO
 
 from orchestrator.errors import BadUsage
-from orchestrator.text import decode_text
+from orchestrator.messages.text import decode_text
 
 #: The size limit of one file, also after decompression.
 MAX_BYTES = 512 << 20

@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 
 import yaml
 
-from orchestrator.compression import import_zstd
 from orchestrator.errors import BadUsage
+from orchestrator.formats.compression import import_zstd
 from orchestrator.maintenance.exports.files import (
     ARCHIVE_SUFFIX,
     HAS_CONTROLLED_OBJECTS,
@@ -26,8 +26,8 @@ from orchestrator.maintenance.exports.files import (
 from orchestrator.maintenance.exports.layout import ENCRYPTED_SECRET_SUFFIX, INDEX
 from orchestrator.maintenance.exports.read_content import as_text, read_file, read_stream
 from orchestrator.maintenance.exports.read_manifests import TOO_DEEP, read_documents
+from orchestrator.messages.text import names
 from orchestrator.output.text import count
-from orchestrator.text import names
 
 #: The endings that `kubectl apply -R` reads.
 MANIFEST_SUFFIXES = (".yaml", ".yml", ".json")

@@ -1,1 +1,1 @@
-"""Checks of a cluster's health before and after a node is changed."""
+"""Whether the cluster works: gates around each node, probes, custom checks, and the final verification."""

@@ -8,18 +8,18 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.journal import Contents
 from orchestrator.errors import ApiForbidden, BadUsage
 from orchestrator.kube.model import Node
-from orchestrator.maintenance.custom_checks import preflight
-from orchestrator.maintenance.custom_checks.ask import validate_and_run
-from orchestrator.maintenance.custom_checks.model import check_names
-from orchestrator.maintenance.custom_checks.settings import RollSettings
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.maintenance.health.custom import preflight
+from orchestrator.maintenance.health.custom.ask import validate_and_run
+from orchestrator.maintenance.health.custom.model import check_names
+from orchestrator.maintenance.health.custom.settings import RollSettings
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
 from orchestrator.maintenance.rolling.safeguards import Safeguards
-from orchestrator.maintenance.verification.earlier_runs import broken_since
+from orchestrator.maintenance.runs.stored.earlier_runs import broken_since
+from orchestrator.messages import suggest
 
 
 def read_safeguards(

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from orchestrator.engine.plan import Plan, Step
-from orchestrator.text import elapsed
+from orchestrator.messages.text import elapsed
 
 #: Seconds by (`step_name`, node). For nodes that have not run the step, also by (`step_name`, `node_kind`).
 Durations = dict[tuple[str, str], float]

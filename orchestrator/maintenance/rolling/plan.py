@@ -16,21 +16,21 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from orchestrator.engine.plan import Plan, PlanBuilder, Step
-from orchestrator.maintenance.api_address import plan as handover
-from orchestrator.maintenance.api_address.facts import ApiAddress
-from orchestrator.maintenance.custom_checks.settings import RollSettings
+from orchestrator.maintenance.drain.balancer_steps import LeaveBalancers, RejoinBalancers
+from orchestrator.maintenance.drain.cordon_steps import Cordon, UncordonAfterMaintenance
 from orchestrator.maintenance.drain.plan import empty_node, wait_for_interrupted_pods
-from orchestrator.maintenance.drain_rules.balancer_steps import LeaveBalancers, RejoinBalancers
-from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, UncordonAfterMaintenance
-from orchestrator.maintenance.drain_rules.params import DrainParams
-from orchestrator.maintenance.health.baseline_steps import NoteBaseline
-from orchestrator.maintenance.health.conditions import CUSTOM
-from orchestrator.maintenance.health.steps import HealthGate
+from orchestrator.maintenance.drain.rules.params import DrainParams
+from orchestrator.maintenance.health.custom.settings import RollSettings
+from orchestrator.maintenance.health.gates.baseline_steps import NoteBaseline
+from orchestrator.maintenance.health.gates.conditions import CUSTOM
+from orchestrator.maintenance.health.gates.steps import HealthGate
+from orchestrator.maintenance.health.verification.soak_steps import Soak
 from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
+from orchestrator.maintenance.kubeadm.api_address import plan as handover
+from orchestrator.maintenance.kubeadm.api_address.facts import ApiAddress
 from orchestrator.maintenance.rolling.provisioning import NO_MACHINES, Machines
 from orchestrator.maintenance.rolling.safeguards import NO_SAFEGUARDS, Safeguards
 from orchestrator.maintenance.rolling.volume_steps import DETACH_S, VOLUMES_ATTACHED, AwaitDetach
-from orchestrator.maintenance.verification.soak_steps import Soak
 
 #: Timeouts in seconds.
 REBOOT_S = 1200.0

@@ -17,7 +17,7 @@ from orchestrator.engine.plan import Decision, Done, History, Needed, Step, Step
 from orchestrator.errors import ApiForbidden, GoalNotReached
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.poll import poll_until_resolved
-from orchestrator.text import elapsed, names
+from orchestrator.messages.text import elapsed, names
 
 #: The name by which `--accept` lets a run continue with volumes that do not detach.
 VOLUMES_ATTACHED = "VolumesAttached"

@@ -3,7 +3,7 @@
 import pytest
 
 from orchestrator.errors import Refused
-from orchestrator.maintenance.api_address.facts import KEEPALIVED
+from orchestrator.maintenance.kubeadm.api_address.facts import KEEPALIVED
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.fakes.site_address import use_virtual_ip
 

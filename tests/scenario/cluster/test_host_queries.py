@@ -19,7 +19,7 @@ from orchestrator.cluster.facts.kubeadm import (
 from orchestrator.cluster.facts.packages import parse_available
 from orchestrator.cluster.facts.reboot import RebootNeed, parse_reboot
 from orchestrator.cluster.facts.sections import sections
-from orchestrator.maintenance.host_updates.reboot_steps import BOOT
+from orchestrator.maintenance.nodes.updates.reboot_steps import BOOT
 from tests.fakes import apt_scripts, scripts
 from tests.fakes.openpgp import Signer
 from tests.fakes.shellhost import ShellHost

@@ -18,8 +18,8 @@ from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiForbidden, Locked, Refused
 from orchestrator.kube.lease import KubeLeases
 from orchestrator.maintenance.backups import plan as backup
-from orchestrator.maintenance.components.static_pod_steps import ControlPlane
 from orchestrator.maintenance.drain import plan as nodes
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import ControlPlane
 from orchestrator.operations import App
 from tests.fakes.api import Api
 from tests.fakes.lease import FakeLeases, unkept

@@ -8,7 +8,7 @@ import pytest
 
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.recognition import ASK_IDENTITY
-from orchestrator.maintenance.host_updates.readiness import READINESS
+from orchestrator.maintenance.nodes.updates.readiness import READINESS
 from tests.fakes import scripts
 from tests.fakes.shellhost import ShellHost, real
 

@@ -15,7 +15,7 @@ from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.errors import BadUsage, HostUnreachable, Refused
-from orchestrator.maintenance.rolling.steps import TidyHost
+from orchestrator.maintenance.run_steps import TidyHost
 from tests.fakes import scripts
 from tests.fakes.shellhost import ShellHost
 from tests.fakes.simulation import Simulation, kubeadm_cluster
@@ -230,7 +230,7 @@ def host(tmp_path):
 def test_held_unit_is_a_state_until_the_hold_is_removed(host, plan, state):
     def call(function):
         code = f"plan={plan} units=kubelet=kubelet\n{function} kubelet"
-        host.do(scripts.using("maintenance/components/static_pod_units.sh", code))
+        host.do(scripts.using("maintenance/kubeadm/components/static_pod_units.sh", code))
 
     call("hold")
     held = host.states()

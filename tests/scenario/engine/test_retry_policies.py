@@ -7,7 +7,7 @@ import pytest
 from orchestrator.engine import retry
 from orchestrator.engine.retry import API_READ, API_WRITE, LEASE_RENEW, SETTLE, Policy
 from orchestrator.errors import ApiForbidden, ApiThrottled, ApiUnreachable
-from orchestrator.text import elapsed
+from orchestrator.messages.text import elapsed
 from tests.fakes.time import FakeClock
 
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from orchestrator.maintenance.edits.queries import RENDER
-from orchestrator.maintenance.node_membership.add.steps import CERTIFICATES, SETTINGS
+from orchestrator.maintenance.kubeadm.edits.queries import RENDER
+from orchestrator.maintenance.nodes.membership.add.steps import CERTIFICATES, SETTINGS
 from tests.fakes import scripts
 from tests.fakes.shellhost import ShellHost
 from tests.lab import disks

@@ -9,7 +9,7 @@ import pytest
 from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import History
 from orchestrator.errors import CommandFailed, Refused, SnapshotInvalid
-from orchestrator.maintenance.undo import plan_undo
+from orchestrator.maintenance.runs.undo import plan_undo
 from tests.fakes.crash import Crash, Life
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.fakes.site_machines import LEFT

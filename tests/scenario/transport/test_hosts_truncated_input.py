@@ -92,4 +92,4 @@ def test_only_commands_that_verify_a_checksum_get_their_input_as_it_arrives():
 
     found = {str(path.relative_to(root)) for path in root.rglob("*.py") if "checksummed=True" in path.read_text()}
 
-    assert found == {"transport/machine.py", "transport/detached.py", "maintenance/backup_store/destinations/host.py"}
+    assert found == {"transport/machine.py", "transport/detached.py", "maintenance/backups/store/destinations/host.py"}

@@ -6,12 +6,12 @@ from types import SimpleNamespace
 import pytest
 from typer.main import get_command
 
-from orchestrator import suggest
 from orchestrator.cli import command_line
 from orchestrator.cli.main import explain, typer_app
 from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.errors import BadUsage, GoalNotReached, Interrupted, Refused
 from orchestrator.kube.kubeconfig import choose
+from orchestrator.messages import suggest
 
 ROOT = get_command(typer_app)
 KUBECONFIG = """

@@ -9,7 +9,7 @@ from lab.installation import CHECKOUT
 from orchestrator.cli import settings_file
 from orchestrator.cli.main import main
 from orchestrator.errors import BadUsage
-from orchestrator.yaml_file import MAX_BYTES
+from orchestrator.formats.yaml_file import MAX_BYTES
 
 WHOLE = """\
 # how production is backed up

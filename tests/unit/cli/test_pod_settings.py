@@ -6,7 +6,7 @@ from pyrage import x25519
 
 from orchestrator.cli import settings_file
 from orchestrator.cli.pod_settings import LocalSettings
-from orchestrator.maintenance.in_cluster.pod import PodSettings
+from orchestrator.maintenance.automation.in_cluster.pod import PodSettings
 
 
 @pytest.fixture(autouse=True)

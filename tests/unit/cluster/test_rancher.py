@@ -8,9 +8,9 @@ from orchestrator.kube import rancher
 from orchestrator.kube.manifests import is_recreated_by_kubernetes
 from orchestrator.kube.model import NodeCondition, Pod
 from orchestrator.kube.versions import parse
-from orchestrator.maintenance.findings import Severity
-from orchestrator.maintenance.forecast import node_loss
-from orchestrator.maintenance.host_updates.readiness import host_findings
+from orchestrator.maintenance.drain.forecast import node_loss
+from orchestrator.maintenance.nodes.updates.readiness import host_findings
+from orchestrator.maintenance.preflight import Severity
 from tests.fakes import manifests as m
 from tests.fakes.situations import node
 

@@ -2,7 +2,7 @@
 
 from lab.versions import KUBERNETES
 from orchestrator.kube.versions import parse
-from orchestrator.maintenance.components.addons import COREDNS_SINCE
+from orchestrator.maintenance.kubeadm.components.addons import COREDNS_SINCE
 
 
 def test_table_has_the_coredns_of_the_newest_release():

@@ -7,7 +7,7 @@ from orchestrator.cli.perform import describe_plan
 from orchestrator.commands.resources.restore.plan import restore
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.features import run_kind
-from orchestrator.maintenance.drain_rules.cordon_steps import Cordon
+from orchestrator.maintenance.drain.cordon_steps import Cordon
 from tests.fakes.terminal import terminal
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from orchestrator.engine.events import Event
 from orchestrator.engine.json_lines import JsonLines
-from orchestrator.maintenance.drain_rules.cordon_steps import UndoCordon
+from orchestrator.maintenance.drain.cordon_steps import UndoCordon
 from orchestrator.output.console import LINES, Lines, line_of, progress_line, step_label, waiting_line
 from tests.fakes.time import FakeClock
 from tests.unit.output.test_live import OUTAGE, event, run_started

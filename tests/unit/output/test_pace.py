@@ -5,8 +5,8 @@ import io
 import pytest
 
 from orchestrator.engine.events import Event
+from orchestrator.messages.text import elapsed
 from orchestrator.output.console import Lines
-from orchestrator.text import elapsed
 from tests.fakes.time import FakeClock
 
 BUDGET = {"why": "PDB shop/web allows 0; not Ready: web-7 for 3s", "budget": "shop/web", "pods": ["a"], "count": 1}

@@ -2,8 +2,8 @@
 
 import pytest
 
+from orchestrator.messages.text import wrap
 from orchestrator.output.text import columns, wrap_long_lines
-from orchestrator.text import wrap
 
 HEADER = ("NAME", "ROLES", "STATE", "TAKES WORKLOADS")
 ROWS = [

@@ -9,7 +9,6 @@ from typing import Annotated
 
 import typer
 
-from orchestrator import suggest
 from orchestrator.cli import command_line, perform, run_metrics
 from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
@@ -37,17 +36,18 @@ from orchestrator.engine import runs
 from orchestrator.engine.stopping import interrupted_by_sigterm
 from orchestrator.errors import BackupError, OrchestratorError
 from orchestrator.kube.durations import duration
-from orchestrator.maintenance.backup_store import retention
-from orchestrator.maintenance.backup_store.catalogue import all_copies
-from orchestrator.maintenance.backup_store.clusters import ClusterKey
 from orchestrator.maintenance.backups import command as backups
+from orchestrator.maintenance.backups.format import contents
 from orchestrator.maintenance.backups.max_age import AgeCheck, check_age
 from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.backups.repository import Repository, reopen
+from orchestrator.maintenance.backups.store import retention
+from orchestrator.maintenance.backups.store.catalogue import all_copies
+from orchestrator.maintenance.backups.store.clusters import ClusterKey
 from orchestrator.maintenance.backups.verify import verify as verify_copies
-from orchestrator.maintenance.snapshot_format import contents
+from orchestrator.messages import suggest
+from orchestrator.messages.text import bare_node_name, elapsed
 from orchestrator.operations import WORK_NEEDED, App, RunOutcome
-from orchestrator.text import bare_node_name, elapsed
 
 #: The exit code of `BackupError`.
 _FAILED = BackupError.exit_code

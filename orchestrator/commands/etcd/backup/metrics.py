@@ -9,8 +9,8 @@ from pathlib import Path
 import msgspec
 
 from orchestrator.cli.metrics_file import locked_for_update, series_in
-from orchestrator.maintenance.backup_store.clusters import ClusterKey
-from orchestrator.maintenance.backup_store.destinations.base import atomic_path
+from orchestrator.maintenance.backups.store.clusters import ClusterKey
+from orchestrator.maintenance.backups.store.destinations.base import atomic_path
 from orchestrator.output import prometheus
 from orchestrator.output.prometheus import CA_CHARACTERS, ca_label, escaped, gauge
 

@@ -20,13 +20,13 @@ from orchestrator.commands.etcd.backup import metrics
 from orchestrator.engine import journal, runs
 from orchestrator.engine.stopping import interrupted_by_sigterm
 from orchestrator.errors import BackupError, OrchestratorError, StoreError
-from orchestrator.maintenance.backup_store.catalogue import StoredSnapshot
-from orchestrator.maintenance.backup_store.clusters import ClusterKey, key_of
 from orchestrator.maintenance.backups import command as backups
 from orchestrator.maintenance.backups.plan import KIND as BACKUP_KIND
 from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS
 from orchestrator.maintenance.backups.resumed import why_not_successful
 from orchestrator.maintenance.backups.steps import StoreSnapshot
+from orchestrator.maintenance.backups.store.catalogue import StoredSnapshot
+from orchestrator.maintenance.backups.store.clusters import ClusterKey, key_of
 
 if TYPE_CHECKING:
     from orchestrator.kube.session import Session

@@ -9,22 +9,22 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from orchestrator import suggest
 from orchestrator.cluster.stores import StoreEntry
 from orchestrator.commands.etcd.contents.output import compaction
-from orchestrator.maintenance.backup_store.catalogue import Catalogue, StoredSnapshot, all_copies
-from orchestrator.maintenance.backup_store.destinations.url import join_url
-from orchestrator.maintenance.backup_store.records import Record
-from orchestrator.maintenance.backup_store.retention import RetentionResult
-from orchestrator.maintenance.backup_store.schema import UnreadableShape
+from orchestrator.maintenance.backups.format.snapshot import Snapshot
 from orchestrator.maintenance.backups.repository import default_directory
+from orchestrator.maintenance.backups.store.catalogue import Catalogue, StoredSnapshot, all_copies
+from orchestrator.maintenance.backups.store.destinations.url import join_url
+from orchestrator.maintenance.backups.store.records import Record
+from orchestrator.maintenance.backups.store.retention import RetentionResult
+from orchestrator.maintenance.backups.store.schema import UnreadableShape
 from orchestrator.maintenance.backups.verify import Copy
-from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
+from orchestrator.messages import suggest
+from orchestrator.messages.text import size
 from orchestrator.output.bodies import build, iso
 from orchestrator.output.prometheus import CA_CHARACTERS
 from orchestrator.output.schema import Document, Shape
 from orchestrator.output.text import bullets, columns, count, short_duration
-from orchestrator.text import size
 
 #: The number of prefixes in the table.
 _MAX_PREFIXES = 12

@@ -8,7 +8,6 @@ from typing import Annotated
 
 import typer
 
-from orchestrator import suggest
 from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import READ_ONLY_RETRY_TIMEOUT_S, Common, From, Identity
@@ -17,12 +16,13 @@ from orchestrator.cluster.facts.sections import sections
 from orchestrator.commands.etcd.contents import output as report
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.maintenance.backups.command import readable_nodes
+from orchestrator.maintenance.backups.format import diff as differ
+from orchestrator.maintenance.backups.format.diff import Live
 from orchestrator.maintenance.backups.offline_etcd import read_status
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, open_verified
 from orchestrator.maintenance.etcd import queries
 from orchestrator.maintenance.etcd.hosts import Etcd
-from orchestrator.maintenance.snapshot_format import diff as differ
-from orchestrator.maintenance.snapshot_format.diff import Live
+from orchestrator.messages import suggest
 from orchestrator.operations import App
 
 Before = Annotated[str, typer.Argument(metavar="BEFORE", help="A snapshot name, a prefix, `last`, FILE or NODE:/FILE.")]

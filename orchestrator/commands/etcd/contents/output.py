@@ -6,14 +6,14 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from orchestrator.maintenance.snapshot_format.contents import Key, Kind, ObjectCounts
-from orchestrator.maintenance.snapshot_format.diff import Change
-from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
+from orchestrator.maintenance.backups.format.contents import Key, Kind, ObjectCounts
+from orchestrator.maintenance.backups.format.diff import Change
+from orchestrator.maintenance.backups.format.snapshot import Snapshot
+from orchestrator.messages.text import names
 from orchestrator.output import API_VERSION
 from orchestrator.output.bodies import build
 from orchestrator.output.schema import Document, Shape
 from orchestrator.output.text import bullets, columns, count, wrap_to_terminal
-from orchestrator.text import names
 
 #: The maximum number of rows in a table.
 MAX_ROWS = 100

@@ -34,8 +34,8 @@ from orchestrator.maintenance.backups.drill.temporary_server import ServerLocati
 from orchestrator.maintenance.backups.repository import Repository
 from orchestrator.maintenance.exports.files import ARCHIVE_SUFFIX
 from orchestrator.maintenance.exports.write_objects import open_new_export, write_objects
+from orchestrator.messages.text import bare_node_name
 from orchestrator.output import manifests
-from orchestrator.text import bare_node_name
 
 #: Common namespaced kinds, with their plural and short names. Source: `kubectl api-resources --namespaced`.
 _WELL_KNOWN_KINDS = (

@@ -17,16 +17,16 @@ from orchestrator.cluster.facts.sections import sections
 from orchestrator.commands.etcd.backup import metrics
 from orchestrator.engine.host import Host
 from orchestrator.errors import BackupError, OrchestratorError, SnapshotInvalid
-from orchestrator.maintenance.backup_store.records import Drill, Record
 from orchestrator.maintenance.backups.drill import results
 from orchestrator.maintenance.backups.drill import temporary_server as server
 from orchestrator.maintenance.backups.drill.compare_keys import compare_keys, count_keys_arguments
 from orchestrator.maintenance.backups.drill.results import summary
 from orchestrator.maintenance.backups.drill.schema import DrillResult
+from orchestrator.maintenance.backups.format import contents
+from orchestrator.maintenance.backups.format.snapshot import Snapshot
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, open_verified
 from orchestrator.maintenance.backups.snapshot_steps import read_record
-from orchestrator.maintenance.snapshot_format import contents
-from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
+from orchestrator.maintenance.backups.store.records import Drill, Record
 from orchestrator.shell import script
 
 #: Lists all objects page by page, so that each is decrypted and decoded, and counts them by the lists' metadata.

@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.sections import Sections, sections
 from orchestrator.errors import BackupError, BadUsage, FactUnreadable
@@ -32,11 +31,12 @@ from orchestrator.maintenance.backups.drill.results import (
     describe_failure,
     require_binaries,
 )
+from orchestrator.maintenance.backups.format.contents import Key, object_keys
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, open_verified
-from orchestrator.maintenance.snapshot_format.contents import Key, object_keys
+from orchestrator.messages import suggest
+from orchestrator.messages.spelling import did_you_mean
+from orchestrator.messages.text import names
 from orchestrator.shell import script
-from orchestrator.spelling import did_you_mean
-from orchestrator.text import names
 
 _GET_OBJECT = script(__file__, "get_object.sh")
 #: Gets all objects in a namespace except events and leases. kubectl prints the kinds that it can read, and errors for

@@ -13,7 +13,7 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.etcd.preflight import facts
 from orchestrator.engine.parallel import run_all
 from orchestrator.maintenance.etcd.hosts import EtcdHost
-from orchestrator.maintenance.findings import Finding
+from orchestrator.maintenance.preflight import Finding
 
 #: The value of --accept that skips these checks.
 ACCEPT = facts.ACCEPT

@@ -5,14 +5,14 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from orchestrator import suggest
 from orchestrator.accepting import shown_name
 from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.kube import expiry
 from orchestrator.maintenance.etcd.hosts import EtcdHost
-from orchestrator.maintenance.findings import Finding, Severity
+from orchestrator.maintenance.preflight import Finding, Severity
+from orchestrator.messages import suggest
+from orchestrator.messages.text import shorten
 from orchestrator.shell import script
-from orchestrator.text import shorten
 
 #: The value of --accept that skips these checks.
 ACCEPT = "failed-preflight"

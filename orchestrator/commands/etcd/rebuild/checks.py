@@ -9,19 +9,19 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Collection, Sequence
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.etcd.rebuild.encryption import require_keys_in_set
 from orchestrator.commands.etcd.rebuild.facts import MACHINE_STATE, machine_problems, parse_machine
 from orchestrator.commands.etcd.rebuild.source import LocalSnapshot, RebuildSource, open_decrypted
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import ApiError, ApiUnreachable, Refused
-from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups import recovery_archive
 from orchestrator.maintenance.backups.decryption import check as decryption
 from orchestrator.maintenance.backups.recovery_archive import RecoverySet
 from orchestrator.maintenance.backups.recovery_set import DEFAULT_PKI, KUBELET_FILES, NewMember, kubelet_unit_warning
+from orchestrator.maintenance.backups.store.records import Record
 from orchestrator.maintenance.etcd import restore_tool
+from orchestrator.messages import suggest
 from orchestrator.output.text import count
 
 _OTHER_CA = (

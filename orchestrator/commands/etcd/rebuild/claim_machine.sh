@@ -8,7 +8,7 @@
 #   components     etcd and the control plane components
 # Parameters: plan data
 . ./commands/etcd/rebuild/machine.sh
-. ./maintenance/components/occupied.sh
+. ./maintenance/kubeadm/components/occupied.sh
 set -eu; umask 077
 use_rebuild "$1" "$2"; shift 2
 mkdir -p -m 700 "$work_dir"

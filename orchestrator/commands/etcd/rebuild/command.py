@@ -34,9 +34,9 @@ from orchestrator.maintenance.backups.decryption import check as decryption
 from orchestrator.maintenance.backups.recovery_archive import RecoverySet
 from orchestrator.maintenance.backups.recovery_set import NewMember, provider_id_for
 from orchestrator.maintenance.backups.repository import Repository
-from orchestrator.maintenance.components.static_pod_steps import ControlPlane
-from orchestrator.maintenance.holds.local import local_cluster_hold
-from orchestrator.maintenance.holds.model import OperatorDecision
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import ControlPlane
+from orchestrator.maintenance.runs.holds.local import local_cluster_hold
+from orchestrator.maintenance.runs.holds.model import OperatorDecision
 from orchestrator.output.text import count
 
 

@@ -9,8 +9,8 @@
 . ./commands/etcd/rebuild/paths.sh
 . ./cluster/facts/frame.sh
 . ./cluster/facts/processes.sh
-. ./maintenance/components/occupied.sh
-. ./maintenance/components/require_etcd_data.sh
+. ./maintenance/kubeadm/components/occupied.sh
+. ./maintenance/kubeadm/components/require_etcd_data.sh
 set -u
 use_rebuild "$1" "$2"; shift 2
 ask name hostname

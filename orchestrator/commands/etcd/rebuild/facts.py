@@ -16,8 +16,8 @@ from orchestrator.engine.plan import StepFacts
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.versions import Skew, kubelet_skew, parse
 from orchestrator.maintenance.backups.recovery_set import NewMember, RecoverySetInfo
-from orchestrator.maintenance.components.static_pod_steps import manifest_names
 from orchestrator.maintenance.etcd.members import DEFAULT_STORAGE_VERSION, is_too_old_for
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import manifest_names
 from orchestrator.shell import script
 
 #: The state of a machine, and a rebuild's progress on it.

@@ -12,10 +12,10 @@ from orchestrator.commands.etcd.rebuild import steps
 from orchestrator.commands.etcd.restore.plan import FILE_S, ControlPlaneBuilder
 from orchestrator.engine.plan import History, Plan, Step
 from orchestrator.maintenance.backups.steps import UnstageFiles
-from orchestrator.maintenance.components.static_pod_steps import ControlPlane, StartStaticPods
-from orchestrator.maintenance.holds.model import OperatorDecision
-from orchestrator.maintenance.holds.steps import KeepHolds
-from orchestrator.maintenance.rolling.steps import TidyHost
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import ControlPlane, StartStaticPods
+from orchestrator.maintenance.run_steps import TidyHost
+from orchestrator.maintenance.runs.holds.model import OperatorDecision
+from orchestrator.maintenance.runs.holds.steps import KeepHolds
 
 KIND = "rebuild"
 #: Seconds to send a large snapshot over a slow link, to pull images, and to restore.

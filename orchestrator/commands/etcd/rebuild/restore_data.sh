@@ -9,7 +9,7 @@
 # Parameters: plan data name peer cluster token bump trailer
 . ./at_exit.sh
 . ./commands/etcd/rebuild/machine.sh
-. ./maintenance/components/require_etcd_data.sh
+. ./maintenance/kubeadm/components/require_etcd_data.sh
 . ./maintenance/etcd/restore_tool.sh
 . ./maintenance/etcd/restore_snapshot.sh
 set -eu; umask 077

@@ -11,18 +11,18 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from orchestrator import suggest
 from orchestrator.commands.etcd.rebuild.steps import is_plain
 from orchestrator.errors import BadUsage, Refused, SnapshotInvalid
-from orchestrator.maintenance.backup_store import records
-from orchestrator.maintenance.backup_store.catalogue import StoredSnapshot
-from orchestrator.maintenance.backup_store.encryption import decrypt_to_memory
-from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups import recovery_archive
+from orchestrator.maintenance.backups.format.snapshot import Snapshot, examine
 from orchestrator.maintenance.backups.recovery_archive import RecoverySet
 from orchestrator.maintenance.backups.repository import Repository, default_directory
 from orchestrator.maintenance.backups.snapshot_steps import STAGING, read_record
-from orchestrator.maintenance.snapshot_format.snapshot import Snapshot, examine
+from orchestrator.maintenance.backups.store import records
+from orchestrator.maintenance.backups.store.catalogue import StoredSnapshot
+from orchestrator.maintenance.backups.store.encryption import decrypt_to_memory
+from orchestrator.maintenance.backups.store.records import Record
+from orchestrator.messages import suggest
 
 #: The limit for decrypting a snapshot whose size is not recorded.
 _MAX_SNAPSHOT_BYTES = recovery_archive.LIMIT_BYTES * 16

@@ -13,7 +13,6 @@ from typing import IO, Any
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.cluster.commands import drop_cached_facts
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.etcd.rebuild.facts import (
@@ -29,15 +28,16 @@ from orchestrator.engine.actions import StepContext, Tools, Wait
 from orchestrator.engine.host import plan_directory
 from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step, StepEffect, StepFacts
 from orchestrator.errors import FactUnreadable
-from orchestrator.maintenance.backup_store.encryption import decrypt_to_memory
 from orchestrator.maintenance.backups import recovery_archive
 from orchestrator.maintenance.backups.recovery_archive import RecoverySet
 from orchestrator.maintenance.backups.recovery_set import PER_NODE_CERTIFICATES, NewMember
-from orchestrator.maintenance.components.static_pod_steps import (
+from orchestrator.maintenance.backups.store.encryption import decrypt_to_memory
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import (
     Arguments,
     HostParams,
     ScriptStep,
 )
+from orchestrator.messages import suggest
 from orchestrator.shell import script
 
 SEND_S = 1800.0

@@ -10,7 +10,7 @@
 #   kept_data      where an undo keeps the data
 # Parameters: plan data keep
 . ./commands/etcd/rebuild/machine.sh
-. ./maintenance/components/stop.sh
+. ./maintenance/kubeadm/components/stop.sh
 set -eu; umask 077
 data_path=$2 keep=$3
 use_rebuild "$1" "$2"; shift 2

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.etcd.replace_member import plan as replacements
 from orchestrator.commands.etcd.restore import plan as restores
@@ -12,6 +11,7 @@ from orchestrator.commands.etcd.restore.steps import DeleteOldData
 from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import Plan, StepFacts
 from orchestrator.errors import BadUsage, Refused
+from orchestrator.messages import suggest
 
 _CLEANUP_PLANNERS = {restores.KIND: restores.cleanup, replacements.KIND: replacements.cleanup}
 #: The kinds of runs that keep old data.

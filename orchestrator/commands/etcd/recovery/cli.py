@@ -12,7 +12,6 @@ from typing import Annotated
 
 import typer
 
-from orchestrator import suggest
 from orchestrator.cli import perform
 from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
@@ -43,9 +42,10 @@ from orchestrator.commands.etcd.restore.options import DEFAULT_NEW_DATA_DIR, Res
 from orchestrator.engine import runs
 from orchestrator.errors import BadUsage, GoalNotReached, Interrupted, Locked, OrchestratorError
 from orchestrator.maintenance.backups.repository import Repository
+from orchestrator.messages import suggest
+from orchestrator.messages.text import bare_node_name, elapsed
 from orchestrator.operations import WORK_NEEDED, App, RunOutcome
 from orchestrator.output import bodies
-from orchestrator.text import bare_node_name, elapsed
 
 #: A clause that mentions `resume`, with the comma, semicolon or line break before it.
 _RESUME_CLAUSE = re.compile(r"(?:^|[,;\n])[^,;\n]*\bresume\b")

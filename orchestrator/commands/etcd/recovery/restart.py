@@ -11,7 +11,6 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from orchestrator import suggest
 from orchestrator.cli import perform
 from orchestrator.cli.output import discard, say, warn
 from orchestrator.commands.etcd.restore import command as restores
@@ -22,7 +21,8 @@ from orchestrator.commands.etcd.restore.steps import CompareStates
 from orchestrator.engine.journal import Contents
 from orchestrator.errors import FactUnreadable, OrchestratorError
 from orchestrator.maintenance.backups.repository import Repository, temp_directory
-from orchestrator.maintenance.stored_runs.assumptions import api_responds
+from orchestrator.maintenance.runs.stored.assumptions import api_responds
+from orchestrator.messages import suggest
 from orchestrator.operations import App, RunOutcome
 
 

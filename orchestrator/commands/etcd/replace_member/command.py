@@ -36,11 +36,11 @@ from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiError, Refused
 from orchestrator.kube.model import Node, NodeAddress
 from orchestrator.maintenance.backups.snapshot_steps import recorded_hosts
-from orchestrator.maintenance.components.static_pod_steps import KUBE_COMPONENTS
 from orchestrator.maintenance.etcd import status as etcds
 from orchestrator.maintenance.etcd.hosts import EtcdHost
 from orchestrator.maintenance.etcd.member_changes import MemberParams, refuse_own_api_server
-from orchestrator.maintenance.findings import refuse_unaccepted
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import KUBE_COMPONENTS
+from orchestrator.maintenance.preflight import refuse_unaccepted
 
 #: Values of --accept.
 ACCEPTABLE = (ACCEPT_HEALTHY_MEMBER, ACCEPT_NO_SPARE, preflight.ACCEPT)

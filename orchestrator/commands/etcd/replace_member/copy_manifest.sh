@@ -1,7 +1,7 @@
 # Variables:
 #   aside          where the plan keeps manifests that must not run
 # Parameters: plan data target units
-. ./maintenance/components/etcd_data.sh
+. ./maintenance/kubeadm/components/etcd_data.sh
 set -eu; umask 077
 plan=$1
 aside=$(aside_path "$plan")

@@ -2,7 +2,7 @@
 #   aside          where the plan keeps manifests that must not run
 # The sourced functions also read the variables that are set below. `units` has NAME=UNIT for each service.
 # Parameters: plan data target units
-. ./maintenance/components/etcd_data.sh
+. ./maintenance/kubeadm/components/etcd_data.sh
 set -eu; umask 077
 plan=$1 data=$2 target=$3 units=$4
 aside=$(aside_path "$plan")

@@ -4,7 +4,7 @@
 #   join           the path prefix of the drop-in and its files
 # The sourced functions also read the variables that are set below. `units` has NAME=UNIT for each service.
 # `static_among NAME…` is true if one of these components is a static pod.
-. ./maintenance/components/static_pod_state.sh
+. ./maintenance/kubeadm/components/static_pod_state.sh
 . ./commands/etcd/replace_member/join_files.sh
 set -u
 # A control plane node may have no etcd member.

@@ -8,7 +8,6 @@ from __future__ import annotations
 import difflib
 from collections.abc import Callable, Mapping, Sequence
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.topology import Topology
@@ -26,6 +25,7 @@ from orchestrator.maintenance.etcd.hosts import EtcdHost, refuse_foreign_data, r
 from orchestrator.maintenance.etcd.members import STRAY_MESSAGE, EtcdFacts
 from orchestrator.maintenance.etcd.quorum import first_responding_member_list
 from orchestrator.maintenance.etcd.status import read_hosts
+from orchestrator.messages import suggest
 
 
 def read_all_hosts(

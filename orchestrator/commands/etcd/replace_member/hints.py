@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from orchestrator import suggest
+from orchestrator.messages import suggest
 
 #: Source: kubeadm's documentation, `kubeadm init phase certs`: it keeps files that exist.
 MISSING_CERTIFICATES_HINT = (

@@ -11,12 +11,12 @@ from orchestrator.commands.etcd.replace_member.hints import MISSING_CERTIFICATES
 from orchestrator.commands.etcd.replace_member.state import ClusterState
 from orchestrator.commands.etcd.replace_member.steps import MEMBER_HOST
 from orchestrator.errors import Refused
-from orchestrator.maintenance.components.static_pod_steps import parse_static_pods, query_args
 from orchestrator.maintenance.etcd import membership
 from orchestrator.maintenance.etcd.hosts import EtcdHost, EtcdService
 from orchestrator.maintenance.etcd.member_changes import MemberParams
 from orchestrator.maintenance.etcd.members import DEFAULT_STORAGE_VERSION, is_too_old_for
-from orchestrator.text import size
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import parse_static_pods, query_args
+from orchestrator.messages.text import size
 
 #: The free space that a new member must have, as a multiple of the database's size.
 _FREE_SPACE_FACTOR = 2

@@ -11,7 +11,7 @@
 # The sourced functions also read the variables that are set below. `units` has NAME=UNIT for each service.
 # Parameters: plan data target units cluster
 # Runs after: maintenance/etcd/with_member.sh
-. ./maintenance/components/etcd_data.sh
+. ./maintenance/kubeadm/components/etcd_data.sh
 . ./maintenance/etcd/member.sh
 . ./commands/etcd/replace_member/join_files.sh
 set -eu; umask 077

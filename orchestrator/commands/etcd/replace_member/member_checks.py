@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from orchestrator import suggest
 from orchestrator.accepting import accept_flag
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.etcd.replace_member.hints import status_or_restore_hint
@@ -13,6 +12,7 @@ from orchestrator.errors import Refused
 from orchestrator.maintenance.etcd import membership
 from orchestrator.maintenance.etcd.members import NO_LEADER, NOSPACE, MemberStatus, keys_differ, serves_reads_despite
 from orchestrator.maintenance.etcd.status import hashes
+from orchestrator.messages import suggest
 
 #: Values of --accept.
 ACCEPT_HEALTHY_MEMBER = "healthy-member"

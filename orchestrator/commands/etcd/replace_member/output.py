@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.commands.etcd.replace_member.steps import PromoteLearner, SetDataAside, StopComponents
 from orchestrator.commands.etcd.restore.summary import layout
 from orchestrator.engine.plan import Plan
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
+from orchestrator.messages import suggest
+from orchestrator.messages.text import elapsed
 from orchestrator.output.text import wrap_to_terminal
-from orchestrator.text import elapsed
 
 
 def summary(plan: Plan, accepted: Collection[str], exposed: Sequence[str] = ()) -> str:

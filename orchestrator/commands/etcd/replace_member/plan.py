@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.commands.etcd.replace_member import steps
 from orchestrator.commands.etcd.restore.plan import (
@@ -25,11 +24,12 @@ from orchestrator.commands.etcd.restore.plan import (
 from orchestrator.commands.etcd.steps import DisarmAlarms
 from orchestrator.engine.plan import History, P, Plan, PlanBuilder, Step
 from orchestrator.errors import Refused
-from orchestrator.maintenance.backup_store.records import RecordedHost
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
-from orchestrator.maintenance.components.static_pod_steps import KUBE_COMPONENTS
+from orchestrator.maintenance.backups.store.records import RecordedHost
 from orchestrator.maintenance.etcd.member_changes import MemberParams
-from orchestrator.maintenance.rolling.steps import TidyHost
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import KUBE_COMPONENTS
+from orchestrator.maintenance.run_steps import TidyHost
+from orchestrator.messages import suggest
 
 KIND = "replace-member"
 #: Seconds. etcd changes its members only after the others have been connected for five seconds.

@@ -4,7 +4,7 @@
 # The sourced functions also read the variables that are set below. `units` has NAME=UNIT for each service.
 # A mount point cannot be renamed, so its entries are moved. The file `moved` marks a complete move.
 # Parameters: plan data target units
-. ./maintenance/components/etcd_data.sh
+. ./maintenance/kubeadm/components/etcd_data.sh
 . ./commands/etcd/flush_moves.sh
 set -eu; umask 077
 plan=$1 data=$2 target=$3 units=$4

@@ -2,7 +2,7 @@
 #   join           the path prefix of the drop-in and its files
 # The sourced functions also read the variables that are set below. `units` has NAME=UNIT for each service.
 # Parameters: plan data target units
-. ./maintenance/components/etcd_data.sh
+. ./maintenance/kubeadm/components/etcd_data.sh
 . ./commands/etcd/replace_member/join_files.sh
 set -eu; umask 077
 units=$4

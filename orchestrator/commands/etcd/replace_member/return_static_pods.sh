@@ -5,7 +5,7 @@
 # The sourced functions also read the variables that are set below. `units` has NAME=UNIT for each service.
 # `static_among NAME…` is true if one of these components is a static pod.
 # Parameters: plan data target units names...
-. ./maintenance/components/etcd_data.sh
+. ./maintenance/kubeadm/components/etcd_data.sh
 set -eu; umask 077
 plan=$1 units=$4
 shift 4

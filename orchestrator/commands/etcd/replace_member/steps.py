@@ -13,7 +13,6 @@ from typing import Any
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.cluster.commands import drop_cached_facts
 from orchestrator.cluster.facts.etcd_config import ETCD_CONFIGS, joining_config, parse_etcd_configs
 from orchestrator.cluster.facts.sections import define, sections
@@ -23,8 +22,6 @@ from orchestrator.commands.etcd.restore.steps import WaitForQuorum
 from orchestrator.engine.actions import StepContext
 from orchestrator.engine.plan import Blocked, Decision, Done, History, Needed, Step, StepEffect
 from orchestrator.errors import FactUnreadable, Refused
-from orchestrator.maintenance.components import static_pod_steps as static_pods
-from orchestrator.maintenance.components.static_pod_steps import Arguments, StaticPodFacts
 from orchestrator.maintenance.etcd.member_changes import (
     MemberListFacts,
     MemberListStep,
@@ -38,8 +35,11 @@ from orchestrator.maintenance.etcd.membership import (
     manifest_for_join,
     manifest_joins_cluster,
 )
+from orchestrator.maintenance.kubeadm.components import static_pod_steps as static_pods
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import Arguments, StaticPodFacts
+from orchestrator.messages import suggest
+from orchestrator.messages.text import size
 from orchestrator.shell import script
-from orchestrator.text import size
 
 #: Reads `MemberHostFacts`. Arguments: `static_pods.query_args(params)`.
 MEMBER_HOST = define("member", script(__file__, "describe_member.sh"), 30.0)

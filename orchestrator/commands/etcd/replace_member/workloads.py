@@ -13,8 +13,8 @@ from orchestrator.engine.clock import Clock
 from orchestrator.errors import ApiError
 from orchestrator.kube.model import Pod
 from orchestrator.kube.workloads import applications, of_daemon_set
-from orchestrator.maintenance.packages.steps import host_facts
-from orchestrator.text import names
+from orchestrator.maintenance.kubeadm.packages.steps import host_facts
+from orchestrator.messages.text import names
 
 #: Source: kubelet, `syncFrequency`: it corrects the status of each pod at least once a minute.
 RETURN_S = 90.0

@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from orchestrator import suggest
 from orchestrator.kube.model import Node, Pod, Workload
 from orchestrator.kube.workloads import Application, Owners, applications
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
-from orchestrator.text import names
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 
 
 def _problem(check: str, text: str, remedy: str, *, temporary: bool = False) -> Finding:

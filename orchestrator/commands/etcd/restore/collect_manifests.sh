@@ -6,7 +6,7 @@
 #   aside          where the plan keeps manifests that must not run
 # The sourced functions also read the variables that are set below. `units` has NAME=UNIT for each service.
 # Parameters: plan data target units manifests...
-. ./maintenance/components/etcd_data.sh
+. ./maintenance/kubeadm/components/etcd_data.sh
 set -eu; umask 077
 plan=$1 units=$4
 shift 4

@@ -39,18 +39,18 @@ from orchestrator.engine import journal, runs
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiError
-from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups.decryption import check as decryption
+from orchestrator.maintenance.backups.format.contents import kubeadm_configuration
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, default_directory
 from orchestrator.maintenance.backups.snapshot_steps import recorded_hosts
-from orchestrator.maintenance.components.static_pod_steps import ControlPlane
+from orchestrator.maintenance.backups.store.records import Record
 from orchestrator.maintenance.etcd import status as etcds
 from orchestrator.maintenance.etcd.hosts import (
     manifests_to_put_back,
 )
-from orchestrator.maintenance.findings import refuse_unaccepted, worst_first
-from orchestrator.maintenance.holds.local import local_cluster_hold
-from orchestrator.maintenance.snapshot_format.contents import kubeadm_configuration
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import ControlPlane
+from orchestrator.maintenance.preflight import refuse_unaccepted, worst_first
+from orchestrator.maintenance.runs.holds.local import local_cluster_hold
 
 
 @dataclass(frozen=True, slots=True)

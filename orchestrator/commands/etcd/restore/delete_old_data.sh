@@ -8,7 +8,7 @@
 #   old_manifest   etcd.yaml from before a restore into a target
 # The sourced functions also read the variables that are set below. `units` has NAME=UNIT for each service.
 # Parameters: plan data target units
-. ./maintenance/components/etcd_data.sh
+. ./maintenance/kubeadm/components/etcd_data.sh
 . ./commands/etcd/flush_moves.sh
 set -eu; umask 077
 plan=$1 data=$2 target=$3 units=$4

@@ -11,10 +11,10 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.errors import ApiError
 from orchestrator.kube.model import Pod
 from orchestrator.kube.workloads import replicated_application
+from orchestrator.maintenance.backups.format.contents import ROOT, find_root, form_of
+from orchestrator.maintenance.backups.format.snapshot import entries
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
-from orchestrator.maintenance.snapshot_format.contents import ROOT, find_root, form_of
-from orchestrator.maintenance.snapshot_format.snapshot import entries
-from orchestrator.text import names
+from orchestrator.messages.text import names
 
 _MAX_NAMES = 12
 UNKNOWN = "unknown, because pods cannot be listed. Pods that are newer than the snapshot are replaced"

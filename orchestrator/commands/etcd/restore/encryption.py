@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from orchestrator import suggest
 from orchestrator.accepting import shown_name
 from orchestrator.cluster.connection import Connection
 from orchestrator.engine.parallel import run_all
@@ -19,7 +18,8 @@ from orchestrator.maintenance.backups.decryption.key_test import KeyTestResult, 
 from orchestrator.maintenance.backups.drill.temporary_server import ServerLocation
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
 from orchestrator.maintenance.etcd.hosts import EtcdHost
-from orchestrator.maintenance.findings import Finding, Severity, refuse_unaccepted
+from orchestrator.maintenance.preflight import Finding, Severity, refuse_unaccepted
+from orchestrator.messages import suggest
 
 
 class KeyCheck:

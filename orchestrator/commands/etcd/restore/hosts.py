@@ -10,7 +10,6 @@ import contextlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from orchestrator import suggest
 from orchestrator.cluster import topology
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.services import API_SERVER
@@ -20,18 +19,19 @@ from orchestrator.commands.etcd.restore.origin import other_cluster
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import ApiError, BadUsage, HostError, HostUnreachable, OtherMachine, Refused
 from orchestrator.kube.model import Node
-from orchestrator.maintenance.backup_store.destinations.url import match_node_path
-from orchestrator.maintenance.backup_store.records import Record
+from orchestrator.maintenance.backups.format.snapshot import Snapshot
 from orchestrator.maintenance.backups.offline_etcd import hosts_of_record
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
-from orchestrator.maintenance.components.static_pod_steps import KUBE_COMPONENTS, ControlPlane
+from orchestrator.maintenance.backups.store.destinations.url import match_node_path
+from orchestrator.maintenance.backups.store.records import Record
 from orchestrator.maintenance.etcd import status as etcds
 from orchestrator.maintenance.etcd.hosts import EtcdHost, parse_host
 from orchestrator.maintenance.etcd.members import serves_reads_despite
 from orchestrator.maintenance.etcd.queries import ETCD_HOST
 from orchestrator.maintenance.etcd.quorum import read_members
-from orchestrator.maintenance.findings import Finding
-from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import KUBE_COMPONENTS, ControlPlane
+from orchestrator.maintenance.preflight import Finding
+from orchestrator.messages import suggest
 from orchestrator.transport.locate import destination_of, network_address
 
 #: Makes the query also report manifests that were moved out of the kubelet's directory.

@@ -10,8 +10,8 @@ import msgspec
 
 from orchestrator.cluster.facts.sections import define
 from orchestrator.cluster.protocols import ClusterReader
-from orchestrator.decoding import decoder
 from orchestrator.errors import ApiError, ApiUnreachable
+from orchestrator.formats.decoding import decoder
 from orchestrator.shell import script
 
 #: The ConfigMap `kubeadm-config` from the host's own API server. No arguments.

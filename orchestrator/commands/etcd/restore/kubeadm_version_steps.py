@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.emulation import configured_trial, with_emulation
 from orchestrator.cluster.facts.kubeadm import with_version
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
@@ -19,9 +18,10 @@ from orchestrator.commands.etcd.restore.kubeadm_config import read_configuration
 from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts
 from orchestrator.kube.versions import minor, parse
-from orchestrator.maintenance.components.kubeadm_config import configured_version, write_cluster_configuration
-from orchestrator.maintenance.components.static_pod_steps import HostParams
 from orchestrator.maintenance.etcd.hosts import EtcdHost
+from orchestrator.maintenance.kubeadm.components.kubeadm_config import configured_version, write_cluster_configuration
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import HostParams
+from orchestrator.messages import suggest
 
 
 def plan_version(

@@ -8,13 +8,13 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Collection, Iterator, Mapping
 
-from orchestrator import suggest
 from orchestrator.accepting import shown_name
+from orchestrator.maintenance.backups.format.contents import config_map
+from orchestrator.maintenance.backups.format.snapshot import Snapshot
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
 from orchestrator.maintenance.etcd.hosts import EtcdHost
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
-from orchestrator.maintenance.snapshot_format.contents import config_map
-from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.messages import suggest
 
 #: The value of --accept that skips these checks.
 OTHER_CLUSTER = "other-cluster"

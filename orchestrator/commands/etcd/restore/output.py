@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from orchestrator import suggest
-from orchestrator.maintenance.findings import Finding
-from orchestrator.maintenance.snapshot_format.diff import BACK, DIFFERENT, LOST, RestoreDiff
+from orchestrator.maintenance.backups.format.diff import BACK, DIFFERENT, LOST, RestoreDiff
+from orchestrator.maintenance.preflight import Finding
+from orchestrator.messages import suggest
+from orchestrator.messages.text import elapsed, names, paragraphs, size
 from orchestrator.output.bodies import build
 from orchestrator.output.run_result import OldDataShape, RestoreGroupShape, RestoreReportShape
 from orchestrator.output.text import bullets, columns, count, wrap_to_terminal
-from orchestrator.text import elapsed, names, paragraphs, size
 
 #: Headings of the three lists of objects, by their fate in the restore.
 HEADINGS = {

@@ -14,28 +14,28 @@ from typing import Any
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.kubeadm import DEFAULT_ETCD_DATA_DIR
 from orchestrator.cluster.facts.services import API_SERVER, CONTROLLER_MANAGER, SCHEDULER
 from orchestrator.commands.etcd.restore import steps
 from orchestrator.commands.etcd.restore.kubeadm_version_steps import KeepKubeadmVersion
 from orchestrator.engine.plan import History, P, Plan, PlanBuilder, Step, StepParams
 from orchestrator.errors import GoalNotReached
-from orchestrator.maintenance.backup_store.records import RecordedHost
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.backups.steps import UnstageFiles
-from orchestrator.maintenance.components.static_pod_steps import (
+from orchestrator.maintenance.backups.store.records import RecordedHost
+from orchestrator.maintenance.etcd.hosts import MovedManifest
+from orchestrator.maintenance.health.gates.steps import HealthGate
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import (
     KUBE_COMPONENTS,
     ControlPlane,
     HostParams,
     StartStaticPods,
     StopStaticPods,
 )
-from orchestrator.maintenance.etcd.hosts import MovedManifest
-from orchestrator.maintenance.health.steps import HealthGate
-from orchestrator.maintenance.holds.model import OperatorDecision
-from orchestrator.maintenance.holds.steps import KeepHolds, NoteHolds
-from orchestrator.maintenance.rolling.steps import TidyHost
+from orchestrator.maintenance.run_steps import TidyHost
+from orchestrator.maintenance.runs.holds.model import OperatorDecision
+from orchestrator.maintenance.runs.holds.steps import KeepHolds, NoteHolds
+from orchestrator.messages import suggest
 
 KIND = "restore"
 #: Seconds to send a large snapshot over a slow link, and restore it.

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from orchestrator import suggest
 from orchestrator.accepting import shown_name
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.sections import sections
@@ -21,7 +20,6 @@ from orchestrator.commands.etcd.restore.origin import OTHER_CLUSTER, origin_find
 from orchestrator.commands.etcd.restore.situation import RestoreSituation
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import Refused
-from orchestrator.maintenance.components.static_pod_steps import STATIC_POD_FACTS
 from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.etcd import status as etcd_status
 from orchestrator.maintenance.etcd.hosts import (
@@ -32,7 +30,9 @@ from orchestrator.maintenance.etcd.hosts import (
     require_restartable_services,
 )
 from orchestrator.maintenance.etcd.members import is_too_old_for, quorum
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import STATIC_POD_FACTS
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.messages import suggest
 
 
 def find_blockers(app: Connection, situation: RestoreSituation) -> Iterator[Finding]:

@@ -8,7 +8,7 @@
 # `static_among NAME…` is true if one of these components is a static pod.
 # Parameters: plan data target units purpose snapshot name peer cluster token bump trailer
 # Runs after: maintenance/etcd/with_member.sh
-. ./maintenance/components/etcd_data.sh
+. ./maintenance/kubeadm/components/etcd_data.sh
 . ./maintenance/etcd/member_tools.sh
 . ./maintenance/etcd/restore_snapshot.sh
 set -eu; umask 077

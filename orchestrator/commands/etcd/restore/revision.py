@@ -12,10 +12,10 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.inventory import runs_on
 from orchestrator.commands.etcd.restore import plan as planner
 from orchestrator.commands.etcd.restore.steps import WaitForQuorum
+from orchestrator.maintenance.backups.format.snapshot import Snapshot
 from orchestrator.maintenance.etcd.hosts import (
     EtcdHost,
 )
-from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 
 #: Added to the live revision if it is known, to cover what clients have seen since it was read.
 MARGIN = 1_000_000

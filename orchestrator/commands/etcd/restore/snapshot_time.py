@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from orchestrator.maintenance.snapshot_format.contents import find_root, form_of
-from orchestrator.maintenance.snapshot_format.mvcc import fields
-from orchestrator.maintenance.snapshot_format.snapshot import entries
+from orchestrator.maintenance.backups.format.contents import find_root, form_of
+from orchestrator.maintenance.backups.format.mvcc import fields
+from orchestrator.maintenance.backups.format.snapshot import entries
 
 #: Source: k8s.io/apimachinery, `runtime.Unknown`: the object is field 2, after `k8s` and a zero byte.
 _MAGIC = b"k8s\0"

@@ -11,10 +11,10 @@ import shutil
 from collections.abc import Iterator
 from dataclasses import replace
 
-from orchestrator.maintenance.backup_store import records
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, default_directory, open_verified
 from orchestrator.maintenance.backups.snapshot_steps import STAGING
 from orchestrator.maintenance.backups.steps import staged_files
+from orchestrator.maintenance.backups.store import records
 
 
 def staged_snapshot(plan: str) -> str:

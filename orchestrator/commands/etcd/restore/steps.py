@@ -14,7 +14,6 @@ from typing import Any, Literal
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.cluster.commands import drop_cached_facts, run_command
 from orchestrator.cluster.facts import kubeadm, pod_logs
 from orchestrator.cluster.facts.sections import sections
@@ -37,25 +36,26 @@ from orchestrator.engine.plan import (
     StepParams,
 )
 from orchestrator.errors import BackupError, FactUnreadable, HostError
+from orchestrator.maintenance.backups.format import diff
+from orchestrator.maintenance.backups.format.diff import RestoreDiff
 from orchestrator.maintenance.backups.snapshot_steps import read_record, readable_snapshot
-from orchestrator.maintenance.components.kubeadm_config import write_cluster_configuration
-from orchestrator.maintenance.components.static_pod_steps import (
+from orchestrator.maintenance.etcd.hosts import parse_hash
+from orchestrator.maintenance.etcd.member_changes import ETCDCTL
+from orchestrator.maintenance.etcd.members import NOSPACE, EtcdFacts, find_problems, keys_differ, serves_reads_despite
+from orchestrator.maintenance.etcd.queries import ETCD_HASH
+from orchestrator.maintenance.etcd.quorum import read_members
+from orchestrator.maintenance.kubeadm.components.kubeadm_config import write_cluster_configuration
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import (
     Arguments,
     HostParams,
     HostStep,
     StaticPodFacts,
     needed_or_blocked,
 )
-from orchestrator.maintenance.etcd.hosts import parse_hash
-from orchestrator.maintenance.etcd.member_changes import ETCDCTL
-from orchestrator.maintenance.etcd.members import NOSPACE, EtcdFacts, find_problems, keys_differ, serves_reads_despite
-from orchestrator.maintenance.etcd.queries import ETCD_HASH
-from orchestrator.maintenance.etcd.quorum import read_members
-from orchestrator.maintenance.rolling.steps import left_on_host
-from orchestrator.maintenance.snapshot_format import diff
-from orchestrator.maintenance.snapshot_format.diff import RestoreDiff
+from orchestrator.maintenance.run_steps import left_on_host
+from orchestrator.messages import suggest
+from orchestrator.messages.text import size
 from orchestrator.shell import invocation, script
-from orchestrator.text import size
 
 SEND_S = 1800.0
 #: A step that replaces the data is Blocked while one of these runs.

@@ -9,9 +9,9 @@ from orchestrator.accepting import shown_name
 from orchestrator.commands.etcd.restore.snapshot_time import last_heartbeat
 from orchestrator.commands.etcd.restore.steps import CompareStates, PutOldDataBack, SwapData
 from orchestrator.engine.plan import Plan
-from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
+from orchestrator.maintenance.backups.store.records import Record
 from orchestrator.output.text import short_duration, wrap_to_terminal
 
 _DATA_LOSS = "Data loss: everything written to the cluster after the snapshot"

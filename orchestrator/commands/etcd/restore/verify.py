@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.etcd.restore.checks import RestoredCluster, findings, renewed_leases
@@ -22,10 +21,11 @@ from orchestrator.errors import ApiError, HostError
 from orchestrator.kube.model import LeaseRenewal
 from orchestrator.kube.permissions import LEADERS
 from orchestrator.kube.versions import parse
+from orchestrator.maintenance.backups.format import diff
 from orchestrator.maintenance.backups.snapshot_steps import encrypted_snapshot
-from orchestrator.maintenance.components.addons import outdated_addons
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
-from orchestrator.maintenance.snapshot_format import diff
+from orchestrator.maintenance.kubeadm.components.addons import outdated_addons
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.messages import suggest
 from orchestrator.output.run_result import OldDataShape, RestoreReportShape
 
 #: How long to wait for temporary problems. Seen: leaders after 20 s, kubelets within 10 s, pods within 30 s.

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from orchestrator.commands.etcd.restore.origin import origin_warnings
 from orchestrator.commands.etcd.restore.situation import RestoreSituation
 from orchestrator.kube.versions import parse
-from orchestrator.maintenance.backup_store.records import Record
+from orchestrator.maintenance.backups.store.records import Record
 from orchestrator.maintenance.etcd.hosts import (
     EtcdHost,
     manifests_to_put_back,

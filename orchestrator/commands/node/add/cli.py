@@ -7,7 +7,6 @@ from typing import Annotated
 
 import typer
 
-from orchestrator import suggest
 from orchestrator.cli import perform
 from orchestrator.cli.context import create_app, split_commas
 from orchestrator.cli.declare import command
@@ -15,10 +14,11 @@ from orchestrator.cli.machine_flags import Files
 from orchestrator.cli.options import Common
 from orchestrator.cli.output import say, warn
 from orchestrator.cli.result_lines import ResultDetails
-from orchestrator.maintenance.node_membership.add import command as additions
+from orchestrator.maintenance.nodes.membership.add import command as additions
+from orchestrator.messages import suggest
+from orchestrator.messages.text import elapsed
 from orchestrator.operations import App, RunOutcome
 from orchestrator.output.text import count
-from orchestrator.text import elapsed
 
 
 @command(

@@ -6,7 +6,6 @@ from typing import Annotated
 
 import typer
 
-from orchestrator import suggest
 from orchestrator.cli import perform
 from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
@@ -16,7 +15,8 @@ from orchestrator.cli.output import warn
 from orchestrator.commands.node.lost import command as losses
 from orchestrator.commands.node.lost import plan as planner
 from orchestrator.kube.durations import duration
-from orchestrator.text import elapsed
+from orchestrator.messages import suggest
+from orchestrator.messages.text import elapsed
 
 Node = Annotated[str, typer.Argument(metavar="NODE", help="The node's name.", autocompletion=complete_nodes)]
 

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.node.lost import plan as planner
 from orchestrator.commands.node.lost.facts import applications
 from orchestrator.engine.plan import Plan
 from orchestrator.kube import rancher
-from orchestrator.maintenance.drain_rules.fencing import pods_evicted_by_taint
-from orchestrator.maintenance.drain_rules.placement import cordon_of
-from orchestrator.maintenance.drain_rules.unmanaged import Unmanaged, unmanaged
+from orchestrator.maintenance.drain.rules.fencing import pods_evicted_by_taint
+from orchestrator.maintenance.drain.rules.placement import cordon_of
+from orchestrator.maintenance.drain.rules.unmanaged import Unmanaged, unmanaged
+from orchestrator.messages import suggest
 from orchestrator.output.text import count
 
 

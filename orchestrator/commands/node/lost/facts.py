@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from orchestrator.kube.model import Answer, LeaseRenewal, Node, Pod, Workload
 from orchestrator.kube.workloads import ApplicationKey, Owners
-from orchestrator.text import elapsed
+from orchestrator.messages.text import elapsed
 
 #: A kubelet renews its lease every 10 s. It counts as silent after the shorter of Kubernetes' default grace periods.
 #: Source: `--node-monitor-grace-period` of kube-controller-manager: 50 s since Kubernetes 1.32, 40 s before.

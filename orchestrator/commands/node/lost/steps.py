@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.commands.node.lost.facts import signs_of_life, unready, why_not_returned
 from orchestrator.engine.actions import Converge, StepContext, Wait
@@ -20,9 +19,10 @@ from orchestrator.engine.plan import (
     StepParams,
 )
 from orchestrator.kube.model import Node
-from orchestrator.maintenance.drain_rules.fencing import OUT_OF_SERVICE, out_of_service, pods_evicted_by_taint
-from orchestrator.maintenance.health.reachability import kubelet_problems, read_kubelet
+from orchestrator.maintenance.drain.rules.fencing import OUT_OF_SERVICE, out_of_service, pods_evicted_by_taint
+from orchestrator.maintenance.health.gates.reachability import kubelet_problems, read_kubelet
 from orchestrator.maintenance.poll import poll_until_resolved
+from orchestrator.messages import suggest
 from orchestrator.output.text import count
 
 #: The maximum number of names in a message.

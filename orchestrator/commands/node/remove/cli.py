@@ -8,7 +8,6 @@ from typing import Annotated
 
 import typer
 
-from orchestrator import suggest
 from orchestrator.accepting import accept_flag, accepted_names
 from orchestrator.cli import perform
 from orchestrator.cli.context import create_app
@@ -22,17 +21,18 @@ from orchestrator.cli.result_lines import ResultDetails
 from orchestrator.cli.roll_settings import roll_settings
 from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
-from orchestrator.maintenance.custom_checks.preflight import HEALTH_CHECK_UNAVAILABLE, STORAGE_DEGRADED
 from orchestrator.maintenance.drain.descheduler import has_descheduler
-from orchestrator.maintenance.drain_rules.params import AT_RISK
-from orchestrator.maintenance.findings import findings_text, refuse_unaccepted
-from orchestrator.maintenance.node_membership.remove import command as removals
-from orchestrator.maintenance.node_membership.remove.plan import RemoveRequest
-from orchestrator.maintenance.node_membership.remove.replicas import TOO_FEW_NODES
+from orchestrator.maintenance.drain.rules.params import AT_RISK
+from orchestrator.maintenance.health.custom.preflight import HEALTH_CHECK_UNAVAILABLE, STORAGE_DEGRADED
+from orchestrator.maintenance.nodes.membership.remove import command as removals
+from orchestrator.maintenance.nodes.membership.remove.plan import RemoveRequest
+from orchestrator.maintenance.nodes.membership.remove.replicas import TOO_FEW_NODES
+from orchestrator.maintenance.preflight import findings_text, refuse_unaccepted
 from orchestrator.maintenance.rolling.command import read_safeguards
+from orchestrator.messages import suggest
+from orchestrator.messages.text import elapsed
 from orchestrator.operations import App, RunOutcome
 from orchestrator.output.text import count
-from orchestrator.text import elapsed
 
 
 @command(

@@ -19,8 +19,8 @@ from orchestrator.commands.node.run.files import CommandArguments, files_of, on_
 from orchestrator.errors import BadUsage
 from orchestrator.kube import versions
 from orchestrator.kube.durations import duration
-from orchestrator.maintenance.host_updates.host_command import HostCommand
-from orchestrator.maintenance.host_updates.options import HostOptions, RebootPolicy
+from orchestrator.maintenance.nodes.updates.host_command import HostCommand
+from orchestrator.maintenance.nodes.updates.options import HostOptions, RebootPolicy
 
 CommandText = Annotated[
     str,

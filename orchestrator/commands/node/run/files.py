@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 from orchestrator.cluster.user_commands import FIRST_WORD, Variables, command_argv, needs_shell
 from orchestrator.errors import BadUsage
-from orchestrator.maintenance.host_updates.host_command import LocalFile
-from orchestrator.maintenance.packages.files.checksums import digest
+from orchestrator.maintenance.kubeadm.packages.files.checksums import digest
+from orchestrator.maintenance.nodes.updates.host_command import LocalFile
 
 _BYTE_ORDER_MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _HEAD_BYTES = 256

@@ -22,9 +22,9 @@ from orchestrator.commands.play.rollout.model import RolloutCluster, RunState
 from orchestrator.commands.play.rollout.round_state import RoundState
 from orchestrator.commands.play.rollout.soak import has_soaked
 from orchestrator.engine import window
-from orchestrator.maintenance.fleet.model import FleetStage
-from orchestrator.maintenance.holds.model import CLUSTER, OperatorDecision, blocking_decision
-from orchestrator.maintenance.verification.expectations import merge_baselines
+from orchestrator.maintenance.automation.fleet.model import FleetStage
+from orchestrator.maintenance.health.verification.expectations import merge_baselines
+from orchestrator.maintenance.runs.holds.model import CLUSTER, OperatorDecision, blocking_decision
 
 #: Runs in these states need complete earlier stages, approval and an open window, even if they have begun before.
 _STARTABLE = (RunState.PENDING, RunState.PAUSED, RunState.REFUSED)

@@ -13,7 +13,6 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
 
-from orchestrator import suggest
 from orchestrator.cli import command_line, playbooks
 from orchestrator.cli.context import ask_to_proceed, has_terminal
 from orchestrator.cli.detach import detach
@@ -46,13 +45,14 @@ from orchestrator.engine.events import Event
 from orchestrator.engine.json_lines import JsonLines
 from orchestrator.engine.stopping import Stop, stopping
 from orchestrator.errors import BadUsage, OrchestratorError, Paused, Refused
-from orchestrator.maintenance.fleet.model import Fleet
+from orchestrator.formats.yaml_file import near
+from orchestrator.maintenance.automation.fleet.model import Fleet
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names, without_passwords, without_secrets
 from orchestrator.operations import WORK_NEEDED
 from orchestrator.output.bodies import build
 from orchestrator.output.console import notice
 from orchestrator.output.text import count
-from orchestrator.text import names, without_passwords, without_secrets
-from orchestrator.yaml_file import near
 
 #: With `--wait`: the time between two rounds, as a share of the time waited so far, and its limits.
 _PAUSE_SHARE = 0.2

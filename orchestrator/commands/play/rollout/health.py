@@ -15,15 +15,15 @@ from orchestrator.accepting import accept_flag
 from orchestrator.commands.play.rollout.member import identity_of
 from orchestrator.commands.play.rollout.model import UNHEALTHY, RolloutCluster
 from orchestrator.errors import ApiForbidden, OrchestratorError
-from orchestrator.maintenance.custom_checks.alerts import NO_WATCHDOG
-from orchestrator.maintenance.custom_checks.ask import validate_and_run
-from orchestrator.maintenance.custom_checks.model import MAX_PROBLEMS, CheckResult
-from orchestrator.maintenance.fleet.connection import connected
-from orchestrator.maintenance.health.excuses import crash_looping
-from orchestrator.maintenance.verification.comparison import RunScope, compare
-from orchestrator.maintenance.verification.facts import ClusterHealth
-from orchestrator.maintenance.verification.reading import check_problems, read_health
-from orchestrator.text import names
+from orchestrator.maintenance.automation.fleet.connection import connected
+from orchestrator.maintenance.health.custom.alerts import NO_WATCHDOG
+from orchestrator.maintenance.health.custom.ask import validate_and_run
+from orchestrator.maintenance.health.custom.model import MAX_PROBLEMS, CheckResult
+from orchestrator.maintenance.health.gates.excuses import crash_looping
+from orchestrator.maintenance.health.verification.comparison import RunScope, compare
+from orchestrator.maintenance.health.verification.facts import ClusterHealth
+from orchestrator.maintenance.health.verification.reading import check_problems, read_health
+from orchestrator.messages.text import names
 
 #: Long enough for a restart of the API server, which should not restart a soak of several days.
 RETRY_TIMEOUT_S = 60.0

@@ -14,7 +14,6 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
-from orchestrator.child_process import ChildProcess, own_command
 from orchestrator.commands.play.rollout.member import member_environment
 from orchestrator.commands.play.rollout.model import (
     ClusterRun,
@@ -26,7 +25,8 @@ from orchestrator.commands.play.rollout.model import (
 )
 from orchestrator.engine import runs
 from orchestrator.engine.stopping import Stop
-from orchestrator.maintenance.reports import report
+from orchestrator.local.child_process import ChildProcess, own_command
+from orchestrator.maintenance.runs.reports import report
 
 #: The state of a run after `undo`.
 _UNDONE = "released"

@@ -17,9 +17,9 @@ from typing import Protocol
 
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import ApiError, BadUsage, Locked, Paused, Refused
-from orchestrator.maintenance.custom_checks.model import HealthCheck
-from orchestrator.maintenance.fleet.model import FleetCluster, FleetStage
-from orchestrator.maintenance.in_cluster.jobs import KILLED
+from orchestrator.maintenance.automation.fleet.model import FleetCluster, FleetStage
+from orchestrator.maintenance.automation.in_cluster.jobs import KILLED
+from orchestrator.maintenance.health.custom.model import HealthCheck
 
 #: The names that `--accept` takes in a rollout.
 UNHEALTHY = "Unhealthy"

@@ -12,7 +12,6 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
-from orchestrator import suggest
 from orchestrator.cli.output import warn
 from orchestrator.cli.pod_settings import LocalSettings
 from orchestrator.cluster.connection import Connection
@@ -28,9 +27,16 @@ from orchestrator.commands.play.rollout.model import (
 from orchestrator.engine import window
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import ApiForbidden, BadUsage, Interrupted, Refused
-from orchestrator.maintenance.fleet.model import JobSettings
-from orchestrator.maintenance.in_cluster.jobs import CONNECTION_ANNOTATION, JobResult, Jobs, job_result, job_spec
-from orchestrator.maintenance.in_cluster.pod import (
+from orchestrator.formats.yaml_file import read_text
+from orchestrator.maintenance.automation.fleet.model import JobSettings
+from orchestrator.maintenance.automation.in_cluster.jobs import (
+    CONNECTION_ANNOTATION,
+    JobResult,
+    Jobs,
+    job_result,
+    job_spec,
+)
+from orchestrator.maintenance.automation.in_cluster.pod import (
     FILES_DIRECTORY,
     KUBECONFIG,
     PlaybookPod,
@@ -38,7 +44,7 @@ from orchestrator.maintenance.in_cluster.pod import (
     claim_spec,
     pod_spec,
 )
-from orchestrator.yaml_file import read_text
+from orchestrator.messages import suggest
 
 ROLLOUT_LABEL = "kube-orchestrator.io/rollout"
 CLUSTER_LABEL = "kube-orchestrator.io/cluster"

@@ -7,7 +7,6 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from orchestrator import suggest
 from orchestrator.accepting import accept_flag
 from orchestrator.commands.play.rollout.model import PLAYBOOK_CHANGED, ClusterRun, FleetRollout, RunState
 from orchestrator.commands.play.rollout.proof import OUTDATED
@@ -17,10 +16,11 @@ from orchestrator.commands.play.rollout.soak import describe_samples
 from orchestrator.commands.play.rollout.status import RolloutStatus
 from orchestrator.engine import window
 from orchestrator.errors import CommandFailed, Interrupted, Paused, Refused
-from orchestrator.maintenance.holds.model import HoldState
+from orchestrator.maintenance.runs.holds.model import HoldState
+from orchestrator.messages import suggest
+from orchestrator.messages.text import elapsed, names, printable_line
 from orchestrator.output.bodies import build
 from orchestrator.output.text import bullets, columns, wrap_to_terminal
-from orchestrator.text import elapsed, names, printable_line
 
 _AGAIN = "run the same command again"
 #: Each state in which a call can leave a rollout -> its outcome in the document.

@@ -18,8 +18,8 @@ from orchestrator.commands.play.rollout.sharing import OpenCluster
 from orchestrator.engine.clock import Clock, SystemClock
 from orchestrator.engine.events import NullSink
 from orchestrator.kube.records import RETRY_TIMEOUT_S, RecordStore
-from orchestrator.maintenance.fleet.connection import connected
-from orchestrator.maintenance.fleet.model import Fleet, FleetCluster
+from orchestrator.maintenance.automation.fleet.connection import connected
+from orchestrator.maintenance.automation.fleet.model import Fleet, FleetCluster
 
 
 def inherited_flags(common: Common) -> list[str]:

@@ -19,12 +19,12 @@ from orchestrator.commands.play.rollout.model import RolloutCluster, RunExecutor
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import BadUsage, Interrupted, Refused
-from orchestrator.maintenance.fleet.model import Fleet, FleetCluster
-from orchestrator.maintenance.in_cluster.jobs import POD_NOTE
-from orchestrator.maintenance.playbooks.file import Playbook, parse
+from orchestrator.formats.yaml_file import near, read_text
+from orchestrator.maintenance.automation.fleet.model import Fleet, FleetCluster
+from orchestrator.maintenance.automation.in_cluster.jobs import POD_NOTE
+from orchestrator.maintenance.automation.playbooks.file import Playbook, parse
+from orchestrator.messages.text import names
 from orchestrator.operations import WORK_NEEDED
-from orchestrator.text import names
-from orchestrator.yaml_file import near, read_text
 
 CommandLines = list[tuple[str, ...]]
 

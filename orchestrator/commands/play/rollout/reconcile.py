@@ -11,7 +11,7 @@ from orchestrator.commands.play.rollout.model import ClusterRun, RunState
 from orchestrator.commands.play.rollout.round_state import RoundState
 from orchestrator.commands.play.rollout.soak import has_soaked
 from orchestrator.commands.play.rollout.status import FAILURES
-from orchestrator.maintenance.holds.model import OperatorDecision, abandoned_playbook, blocking_decision
+from orchestrator.maintenance.runs.holds.model import OperatorDecision, abandoned_playbook, blocking_decision
 
 
 class RunReconciler:

@@ -16,13 +16,13 @@ from pathlib import Path
 
 import msgspec
 
-from orchestrator import child_process
 from orchestrator.commands.play.rollout.model import FleetRollout
-from orchestrator.decoding import decoder
 from orchestrator.engine import journal, runs
 from orchestrator.errors import FactUnreadable, Locked, Refused
-from orchestrator.maintenance.verification.facts import ClusterHealth
-from orchestrator.paths import replace_file
+from orchestrator.formats.decoding import decoder
+from orchestrator.local import child_process
+from orchestrator.local.paths import replace_file
+from orchestrator.maintenance.health.verification.facts import ClusterHealth
 
 
 class ClusterRecord(msgspec.Struct, kw_only=True):

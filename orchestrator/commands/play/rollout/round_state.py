@@ -19,7 +19,7 @@ from orchestrator.commands.play.rollout.soak import SoakWatch
 from orchestrator.commands.play.rollout.status import RolloutStatus
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.stopping import Stop
-from orchestrator.maintenance.fleet.model import FleetStage
+from orchestrator.maintenance.automation.fleet.model import FleetStage
 
 
 @dataclass(kw_only=True)

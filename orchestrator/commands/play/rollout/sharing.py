@@ -22,22 +22,22 @@ from msgspec.structs import replace
 from orchestrator.commands.play.rollout.model import FleetRollout
 from orchestrator.commands.play.rollout.record import ClusterRecord, RecordFile
 from orchestrator.commands.play.rollout.record_merge import changed_fields, merge
-from orchestrator.decoding import decoder
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import ApiForbidden, FactUnreadable
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube.records import Records as Entries
 from orchestrator.kube.records import RecordStore as EntryStore
-from orchestrator.maintenance.fleet.marks import RolloutMark, marks_in, with_mark
-from orchestrator.maintenance.fleet.model import FleetCluster
-from orchestrator.maintenance.holds.local import local_hold
-from orchestrator.maintenance.holds.model import (
+from orchestrator.maintenance.automation.fleet.marks import RolloutMark, marks_in, with_mark
+from orchestrator.maintenance.automation.fleet.model import FleetCluster
+from orchestrator.maintenance.health.verification.facts import ClusterHealth
+from orchestrator.maintenance.runs.holds.local import local_hold
+from orchestrator.maintenance.runs.holds.model import (
     OperatorDecision,
     blocking_decision,
     decision_for,
     latest,
     with_decision,
 )
-from orchestrator.maintenance.verification.facts import ClusterHealth
 
 #: Connects to a cluster, and yields its identity and the store of its entries.
 OpenCluster = Callable[[FleetCluster], AbstractContextManager[tuple[str, EntryStore]]]

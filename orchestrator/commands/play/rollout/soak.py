@@ -19,11 +19,11 @@ from orchestrator.commands.play.rollout.record import ClusterRecord, RolloutReco
 from orchestrator.commands.play.rollout.status import RolloutStatus
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.parallel import run_all
-from orchestrator.maintenance.custom_checks.model import MAX_PROBLEMS
-from orchestrator.maintenance.fleet.model import FleetStage
-from orchestrator.maintenance.verification.expectations import recoveries, updated
+from orchestrator.maintenance.automation.fleet.model import FleetStage
+from orchestrator.maintenance.health.custom.model import MAX_PROBLEMS
+from orchestrator.maintenance.health.verification.expectations import recoveries, updated
+from orchestrator.messages.text import elapsed, names
 from orchestrator.output.text import count
-from orchestrator.text import elapsed, names
 
 #: How long to wait before a second sample confirms that a workload is unhealthy.
 RECHECK_DELAY_S = 30.0

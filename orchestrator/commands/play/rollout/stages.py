@@ -25,8 +25,8 @@ from orchestrator.commands.play.rollout.status import RolloutStatus
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import OrchestratorError
-from orchestrator.maintenance.fleet.model import FleetStage
-from orchestrator.maintenance.holds.model import HoldState
+from orchestrator.maintenance.automation.fleet.model import FleetStage
+from orchestrator.maintenance.runs.holds.model import HoldState
 
 
 class StageRunner:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from orchestrator.commands.play.rollout.model import ClusterRun, RunState
-from orchestrator.maintenance.holds.model import OperatorDecision
+from orchestrator.maintenance.runs.holds.model import OperatorDecision
 
 #: While a run is in one of these states, no new one starts in its stage.
 FAILURES = (RunState.FAILED, RunState.REFUSED, RunState.STOPPED)

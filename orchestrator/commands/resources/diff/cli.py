@@ -6,7 +6,6 @@ from typing import Annotated
 
 import typer
 
-from orchestrator import suggest
 from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import Common, From, Identity
@@ -15,6 +14,7 @@ from orchestrator.commands.resources import repository
 from orchestrator.commands.resources.diff import command as diff_command
 from orchestrator.commands.resources.diff import output as diff_output
 from orchestrator.errors import BadUsage
+from orchestrator.messages import suggest
 
 #: Exit code of a comparison that finds differences.
 DIFFERENT = 3

@@ -10,7 +10,6 @@ from typing import Any
 
 import yaml
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.resources.export.command import ExportOptions, SecretValues, export
 from orchestrator.commands.resources.export.selection import ExportSelection
@@ -25,6 +24,7 @@ from orchestrator.maintenance.exports.layout import (
     parse_path,
 )
 from orchestrator.maintenance.exports.read_export import Export, ExportedObject, read_export
+from orchestrator.messages import suggest
 from orchestrator.output.text import count
 
 

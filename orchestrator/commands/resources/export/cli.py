@@ -20,8 +20,8 @@ from orchestrator.commands.resources.export.selection import ExportSelection
 from orchestrator.commands.resources.export.store import export_to
 from orchestrator.errors import BadUsage, OrchestratorError
 from orchestrator.kube.selectors import parse_selector
-from orchestrator.maintenance.backup_store.encryption import encryptor
-from orchestrator.maintenance.backup_store.keys import resolve_recipients
+from orchestrator.maintenance.backups.store.encryption import encryptor
+from orchestrator.maintenance.backups.store.keys import resolve_recipients
 
 
 @command(

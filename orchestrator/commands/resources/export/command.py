@@ -18,7 +18,6 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.resources.export.selection import ExportSelection, choose_types, relevant_failures
 from orchestrator.commands.resources.export.unread_kinds import coverage_of, kinds_to_retain
@@ -29,6 +28,7 @@ from orchestrator.kube.manifests import is_recreated_by_kubernetes, prepare_for_
 from orchestrator.kube.objects import ApiObjects, is_refusal
 from orchestrator.maintenance.exports.files import ExportWriter, as_file
 from orchestrator.maintenance.exports.layout import ENCRYPTED_SECRET_SUFFIX, OMITTED_SECRET_SUFFIX, ObjectPath, path_of
+from orchestrator.messages import suggest
 
 #: How many kinds are read in parallel. More would only wait for the interpreter, and hold more pages in memory.
 AT_ONCE = 4

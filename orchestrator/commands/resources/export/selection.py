@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from orchestrator import suggest
 from orchestrator.errors import BadUsage
 from orchestrator.kube.discovery import Discovery, ResourceType
-from orchestrator.spelling import did_you_mean
+from orchestrator.messages import suggest
+from orchestrator.messages.spelling import did_you_mean
 
 #: API groups whose objects are metrics. Source: k8s.io/metrics.
 _METRICS_GROUPS = {"metrics.k8s.io", "custom.metrics.k8s.io", "external.metrics.k8s.io"}

@@ -17,10 +17,10 @@ from orchestrator.cluster.stores import Store
 from orchestrator.commands.resources.export.command import Exported, ExportOptions, SecretValues, export, selection_of
 from orchestrator.commands.resources.repository import ExportRecord, cluster_id, open_store, prune
 from orchestrator.errors import BadUsage, OrchestratorError
-from orchestrator.maintenance.backup_store import encryption, retention
-from orchestrator.maintenance.backup_store.destinations.url import parse_destination
-from orchestrator.maintenance.backup_store.records import RECORD_SUFFIX, Part, backup_name, encode
 from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS, Repository, temp_directory
+from orchestrator.maintenance.backups.store import encryption, retention
+from orchestrator.maintenance.backups.store.destinations.url import parse_destination
+from orchestrator.maintenance.backups.store.records import RECORD_SUFFIX, Part, backup_name, encode
 from orchestrator.maintenance.exports.files import ARCHIVE_SUFFIX
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from orchestrator.commands.resources.repository import ExportCatalogue, ExportRecord, StoredExport
-from orchestrator.maintenance.backup_store.schema import UnreadableShape
+from orchestrator.maintenance.backups.store.schema import UnreadableShape
+from orchestrator.messages.text import size
 from orchestrator.output.bodies import build, iso
 from orchestrator.output.schema import Document, Shape
 from orchestrator.output.text import bullets, columns, short_duration
-from orchestrator.text import size
 
 
 class StoredExportShape(Shape):

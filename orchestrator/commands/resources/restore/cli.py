@@ -8,7 +8,6 @@ from typing import Annotated
 
 import typer
 
-from orchestrator import suggest
 from orchestrator.cli import perform
 from orchestrator.cli.context import create_app, has_terminal, split_commas
 from orchestrator.cli.declare import command
@@ -23,7 +22,8 @@ from orchestrator.commands.resources.restore.records import Records, Result
 from orchestrator.commands.resources.restore.selection import RestoreSelection
 from orchestrator.commands.resources.restore.steps import FinishRestore
 from orchestrator.errors import BadUsage
-from orchestrator.maintenance.backup_store.encryption import decryptor
+from orchestrator.maintenance.backups.store.encryption import decryptor
+from orchestrator.messages import suggest
 from orchestrator.operations import App, RunOutcome
 
 

@@ -35,8 +35,8 @@ from orchestrator.engine.runs import plan_name, plans_with_durations
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.objects import ApiObjects
 from orchestrator.maintenance.exports.read_export import Export, read_export
+from orchestrator.messages.text import names
 from orchestrator.output.text import count
-from orchestrator.text import names
 
 #: Matches the API server's error for a cluster IP that is taken or out of range.
 _CLUSTER_IP_ERROR = re.compile(r"spec\.clusterIPs?\b")

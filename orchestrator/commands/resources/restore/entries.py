@@ -13,7 +13,6 @@ from typing import Any
 
 from msgspec import structs
 
-from orchestrator import suggest
 from orchestrator.commands.resources.restore.cluster import TargetCluster
 from orchestrator.commands.resources.restore.dependencies import RestoreDependencies
 from orchestrator.commands.resources.restore.notes import Notes
@@ -32,6 +31,7 @@ from orchestrator.commands.resources.restore.source import (
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.discovery import ResourceType
 from orchestrator.kube.manifests import LAST_APPLIED, is_recreated_by_kubernetes
+from orchestrator.messages import suggest
 
 #: The file in which objects with owners wait until the whole export has been read. They may not fit in memory.
 _OWNED = "owned"

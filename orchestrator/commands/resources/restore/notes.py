@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from orchestrator import suggest
 from orchestrator.commands.resources.restore.records import BEFORE_RUN, Records, Result
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 from orchestrator.output.text import count
-from orchestrator.text import names
 
 #: The maximum number of objects in a note. `-o json` lists them all.
 _MAX_NAMES = 20

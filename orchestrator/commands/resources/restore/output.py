@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from orchestrator.commands.resources.restore.records import Result
 from orchestrator.commands.resources.restore.steps import ApplyObjects, FinishRestore
 from orchestrator.engine.plan import Plan
+from orchestrator.messages.text import names
 from orchestrator.output.run_result import RestoredObject
 from orchestrator.output.text import count
-from orchestrator.text import names
 
 #: Outcome -> its line. Existing objects and the reasons for skipping are reported before the run.
 _OUTCOME_LABELS = {

@@ -17,8 +17,8 @@ from typing import Any
 import msgspec
 
 from orchestrator.cluster.protocols import ClusterReader
-from orchestrator.decoding import decoder
-from orchestrator.directory_lock import is_unused, locked
+from orchestrator.formats.decoding import decoder
+from orchestrator.local.directory_lock import is_unused, locked
 
 #: The wave of a result that is known before the run starts.
 BEFORE_RUN = ""

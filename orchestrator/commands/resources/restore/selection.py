@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from orchestrator.errors import BadUsage
 from orchestrator.kube.discovery import ResourceType
-from orchestrator.spelling import did_you_mean
+from orchestrator.messages.spelling import did_you_mean
 
 _SYSTEM = "kube-system"
 #: API group and resource -> its description in the note about skipping it.

@@ -25,20 +25,20 @@ from orchestrator.engine.plan import PlanBuilder, Step, StepParams
 from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import Stage, Version, minor
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
-from orchestrator.maintenance.drain_rules.params import DrainParams
-from orchestrator.maintenance.edits import comparison_steps, patches
-from orchestrator.maintenance.edits.put_back_steps import OverrideUnits, PutBackEdits
-from orchestrator.maintenance.edits.steps import KeptEdit, VerifyEdits, WritePatches
-from orchestrator.maintenance.edits.unplanned import Setting
-from orchestrator.maintenance.health.steps import HealthGate
-from orchestrator.maintenance.host_updates import plan as os_updates
-from orchestrator.maintenance.host_updates.plan import HostTask
-from orchestrator.maintenance.node_membership.add.plan import AddRequest
-from orchestrator.maintenance.node_membership.replace.plan import Replacement, replace_batch
-from orchestrator.maintenance.packages.staging_steps import STAGE_FILES_S, StageFiles
-from orchestrator.maintenance.packages.steps import InstallPackages, PrefetchPackages, SetPackageRepository
-from orchestrator.maintenance.rolling.steps import TidyHost
-from orchestrator.maintenance.verification.addon_steps import ProbeAddons
+from orchestrator.maintenance.drain.rules.params import DrainParams
+from orchestrator.maintenance.health.gates.steps import HealthGate
+from orchestrator.maintenance.health.verification.addon_steps import ProbeAddons
+from orchestrator.maintenance.kubeadm.edits import comparison_steps, patches
+from orchestrator.maintenance.kubeadm.edits.put_back_steps import OverrideUnits, PutBackEdits
+from orchestrator.maintenance.kubeadm.edits.steps import KeptEdit, VerifyEdits, WritePatches
+from orchestrator.maintenance.kubeadm.edits.unplanned import Setting
+from orchestrator.maintenance.kubeadm.packages.staging_steps import STAGE_FILES_S, StageFiles
+from orchestrator.maintenance.kubeadm.packages.steps import InstallPackages, PrefetchPackages, SetPackageRepository
+from orchestrator.maintenance.nodes.membership.add.plan import AddRequest
+from orchestrator.maintenance.nodes.membership.replace.plan import Replacement, replace_batch
+from orchestrator.maintenance.nodes.updates import plan as os_updates
+from orchestrator.maintenance.nodes.updates.plan import HostTask
+from orchestrator.maintenance.run_steps import TidyHost
 
 KUBELET_PACKAGES = ("kubelet", "kubectl")
 ALL_PACKAGES = ("kubeadm", *KUBELET_PACKAGES)

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from orchestrator.commands.upgrade.preflight.facts import ADDON_SECTIONS, Situation
 from orchestrator.commands.upgrade.preflight.settings import EDIT_KUBEADM_CONFIG
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
 
 
 def addons(situation: Situation) -> Iterator[Finding]:

@@ -13,8 +13,8 @@ from orchestrator.commands.upgrade.preflight import hosts as checks_hosts
 from orchestrator.commands.upgrade.preflight import settings as checks_settings
 from orchestrator.commands.upgrade.preflight.etcd_pin import pinned_tag
 from orchestrator.commands.upgrade.preflight.facts import Situation
-from orchestrator.maintenance.drain_rules.params import AT_RISK
-from orchestrator.maintenance.findings import Finding, unaccepted, worst_first
+from orchestrator.maintenance.drain.rules.params import AT_RISK
+from orchestrator.maintenance.preflight import Finding, unaccepted, worst_first
 from orchestrator.maintenance.rolling import safeguards
 
 _CHECKS = (

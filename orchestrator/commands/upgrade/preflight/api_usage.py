@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from orchestrator import suggest
 from orchestrator.commands.upgrade.preflight import removed_apis
 from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.kube.versions import Version, minor, parse
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.messages import suggest
 
 
 def forbidden_reads(situation: Situation) -> Iterator[Finding]:

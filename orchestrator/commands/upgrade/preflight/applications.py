@@ -10,10 +10,10 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 from orchestrator.commands.upgrade.preflight.facts import Situation
-from orchestrator.maintenance.findings import Finding, Severity
-from orchestrator.maintenance.forecast.facts import PodImpact, Verdict
-from orchestrator.maintenance.forecast.findings import forecast_findings
-from orchestrator.text import names
+from orchestrator.maintenance.drain.forecast.facts import PodImpact, Verdict
+from orchestrator.maintenance.drain.forecast.findings import forecast_findings
+from orchestrator.maintenance.preflight import Finding, Severity
+from orchestrator.messages.text import names
 
 
 def applications(situation: Situation) -> Iterator[Finding]:

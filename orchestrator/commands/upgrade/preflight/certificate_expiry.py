@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.emulation import trial_in_manifests
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import Certificate
@@ -16,7 +15,8 @@ from orchestrator.cluster.facts.limits import (
     CERTIFICATE_EXPIRY_WARNING_S,
 )
 from orchestrator.commands.upgrade.preflight.facts import Situation
-from orchestrator.maintenance.findings import Finding, Severity
+from orchestrator.maintenance.preflight import Finding, Severity
+from orchestrator.messages import suggest
 
 
 def certificates(situation: Situation) -> Iterator[Finding]:

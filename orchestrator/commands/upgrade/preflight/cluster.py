@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.commands.upgrade.preflight import stale_members
 from orchestrator.commands.upgrade.preflight.drain_effects import (
@@ -19,9 +18,10 @@ from orchestrator.commands.upgrade.preflight.drain_effects import (
 from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.commands.upgrade.preflight.version_skew import kubelets, skew
 from orchestrator.maintenance.etcd import members as etcd_members
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
-from orchestrator.text import names as format_names
-from orchestrator.text import size
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names as format_names
+from orchestrator.messages.text import size
 
 #: Fractions of etcd's quota. etcd rejects writes beyond the quota, and an upgrade needs to write.
 QUOTA_WARNING = 0.8

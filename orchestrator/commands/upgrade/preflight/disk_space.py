@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import BACKUPS
 from orchestrator.commands.upgrade.preflight.facts import Situation
-from orchestrator.maintenance.findings import Finding, Severity
-from orchestrator.text import size
+from orchestrator.maintenance.preflight import Finding, Severity
+from orchestrator.messages.text import size
 
 #: kubeadm's copies of manifests and of the kubelet's configuration, without the data of etcd.
 COPIES_BYTES = 200_000_000

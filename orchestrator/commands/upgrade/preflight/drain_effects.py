@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from orchestrator import suggest
 from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.kube.model import Pod
-from orchestrator.maintenance.drain_rules.filters import EMPTY_DIR, Reason
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
-from orchestrator.maintenance.forecast.facts import ClusterFacts, NodeForecast
-from orchestrator.maintenance.forecast.lookup import Lookup
-from orchestrator.maintenance.forecast.on_demand import opens_on_demand
-from orchestrator.text import MAX_NAMES
-from orchestrator.text import names as format_names
+from orchestrator.maintenance.drain.forecast.facts import ClusterFacts, NodeForecast
+from orchestrator.maintenance.drain.forecast.lookup import Lookup
+from orchestrator.maintenance.drain.forecast.on_demand import opens_on_demand
+from orchestrator.maintenance.drain.rules.filters import EMPTY_DIR, Reason
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.messages import suggest
+from orchestrator.messages.text import MAX_NAMES
+from orchestrator.messages.text import names as format_names
 
 
 def blocking_pdbs(situation: Situation, affected_pods: list[Pod]) -> Iterator[str]:

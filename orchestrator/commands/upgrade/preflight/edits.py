@@ -10,14 +10,13 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.commands.upgrade.preflight.settings import EDIT_KUBEADM_CONFIG
-from orchestrator.maintenance.edits.objects import PROXY_CONFIG_MAP
-from orchestrator.maintenance.edits.settings import (
+from orchestrator.maintenance.kubeadm.edits.objects import PROXY_CONFIG_MAP
+from orchestrator.maintenance.kubeadm.edits.settings import (
     KUBELET,
     UNITS,
     Edit,
@@ -27,8 +26,9 @@ from orchestrator.maintenance.edits.settings import (
     describe_edit,
     is_object,
 )
-from orchestrator.maintenance.edits.survey import SYSTEMD_RESOLV_CONF
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.maintenance.kubeadm.edits.survey import SYSTEMD_RESOLV_CONF
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.messages import suggest
 from orchestrator.output.text import count
 
 KEEP_EDITS = "--keep-edits"

@@ -9,7 +9,7 @@ from orchestrator.commands.upgrade.preflight.removed_apis import ETCD_INSTALLED_
 from orchestrator.commands.upgrade.preflight.setting_parsers import yaml_section
 from orchestrator.commands.upgrade.preflight.settings import EDIT_KUBEADM_CONFIG
 from orchestrator.kube.versions import Version, minor, parse
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
 
 #: From this version on, kubeadm writes `--feature-gates` whatever the tag is, and etcd before 3.6 exits with it.
 #: Source: kubeadm, `getEtcdCommand`; changelog of 1.36.

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from orchestrator.maintenance.edits.survey import FoundEdits
-from orchestrator.maintenance.findings import CLUSTER, Finding
+from orchestrator.maintenance.kubeadm.edits.survey import FoundEdits
+from orchestrator.maintenance.preflight import CLUSTER, Finding
 
 if TYPE_CHECKING:
     from orchestrator.cluster.facts.host import HostFacts
@@ -16,10 +16,10 @@ if TYPE_CHECKING:
     from orchestrator.commands.upgrade.preflight.removed_apis import RemovedFeature
     from orchestrator.kube.model import Budget, FieldManagerUse, Node, Pod, Workload
     from orchestrator.kube.versions import UpgradePath, Version
-    from orchestrator.maintenance.drain_rules.filters import Reason
-    from orchestrator.maintenance.edits.settings import Document, Edit
+    from orchestrator.maintenance.drain.forecast.facts import NodeForecast
+    from orchestrator.maintenance.drain.rules.filters import Reason
     from orchestrator.maintenance.etcd.members import EtcdFacts, Member
-    from orchestrator.maintenance.forecast.facts import NodeForecast
+    from orchestrator.maintenance.kubeadm.edits.settings import Document, Edit
 
 #: Addon -> its section in ClusterConfiguration.
 ADDON_SECTIONS = {"coredns": "dns", "kube-proxy": "proxy"}

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from statistics import median_low
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.kubeadm import SYSTEM_VERIFICATION
 from orchestrator.cluster.facts.limits import (
     CLOCK_ERROR_S,
@@ -25,8 +24,9 @@ from orchestrator.commands.upgrade.preflight.packages import (
     repositories,
     unreplaceable_binaries,
 )
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
-from orchestrator.text import elapsed
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.messages import suggest
+from orchestrator.messages.text import elapsed
 
 #: Source: Kubespray, `roles/kubernetes/node/templates/kubelet.env.v1beta1.j2`.
 KUBESPRAY_KUBELET_CONFIG = "/etc/kubernetes/kubelet-config.yaml"

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.commands.upgrade.preflight import removed_apis
 from orchestrator.commands.upgrade.preflight.facts import Situation
@@ -21,9 +20,10 @@ from orchestrator.commands.upgrade.preflight.setting_parsers import (
     yaml_section,
 )
 from orchestrator.kube.versions import Version
-from orchestrator.maintenance.edits.queries import KUBELET_CONFIG
-from orchestrator.maintenance.edits.settings import KUBELET
-from orchestrator.maintenance.findings import Finding, Severity
+from orchestrator.maintenance.kubeadm.edits.queries import KUBELET_CONFIG
+from orchestrator.maintenance.kubeadm.edits.settings import KUBELET
+from orchestrator.maintenance.preflight import Finding, Severity
+from orchestrator.messages import suggest
 
 #: The kubelet flags that kubeadm manages. It rewrites this file in each upgrade.
 KUBELET_ENV = "/var/lib/kubelet/kubeadm-flags.env"

@@ -11,9 +11,9 @@ from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.packages import AvailablePackages
 from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.kube.versions import minor
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
-from orchestrator.maintenance.packages.checks import expiring_keys, unusable_repository
-from orchestrator.text import names as format_names
+from orchestrator.maintenance.kubeadm.packages.checks import expiring_keys, unusable_repository
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.messages.text import names as format_names
 
 _MAX_VERSIONS_SHOWN = 3
 #: "files" needs no entry: plain binaries are always reported as fully installed (`cluster/facts/files/installed.sh`).

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from orchestrator.commands.upgrade.preflight.removed_apis import RemovedFeature
-from orchestrator.maintenance.findings import Finding, Severity
+from orchestrator.maintenance.preflight import Finding, Severity
 
 
 def removal_finding(check: str, where: str, kind: str, removed: RemovedFeature, remedy: str) -> Finding:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.commands.upgrade.preflight import removed_apis
 from orchestrator.commands.upgrade.preflight.api_usage import (
@@ -30,8 +29,9 @@ from orchestrator.commands.upgrade.preflight.setting_parsers import (
     yaml_section,
 )
 from orchestrator.kube.versions import CGROUP_V1_FAILS, CONTAINERD_1_WARNS, KUBEADM_UPGRADE, Version, minor, parse
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
-from orchestrator.text import names
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 
 EDIT_KUBEADM_CONFIG = suggest.kubectl("edit configmap kubeadm-config -n kube-system")
 

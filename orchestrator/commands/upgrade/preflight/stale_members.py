@@ -11,12 +11,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from orchestrator import suggest
 from orchestrator.commands.upgrade.preflight.facts import Membership, MembershipSurvey
 from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.etcd.members import REPAIRS_MEMBER_LIST_SINCE, EtcdFacts, Member
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
-from orchestrator.text import names
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 
 CHECK = "EtcdVersion"
 #: Earlier versions of 3.5 never overwrite a member in the v3 copy, so a promoted learner remains a learner there.

@@ -13,8 +13,8 @@ from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE
 from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.kube.versions import POLICY, Component, Version, Violation, minor, parse, violations
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
-from orchestrator.text import names as format_names
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.messages.text import names as format_names
 
 #: The components that packages install.
 PACKAGED = ("kubelet", "kubectl")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Sequence
 
-from orchestrator import suggest
 from orchestrator.accepting import accept_flag
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import HostFacts, parse_api, parse_host, parse_running_commands
@@ -15,9 +14,10 @@ from orchestrator.engine.parallel import run_all
 from orchestrator.errors import Refused
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version, parse
-from orchestrator.maintenance.components.crashes import NODE_COMPONENTS, read_failures
-from orchestrator.maintenance.packages.steps import host_facts
-from orchestrator.text import names
+from orchestrator.maintenance.kubeadm.components.crashes import NODE_COMPONENTS, read_failures
+from orchestrator.maintenance.kubeadm.packages.steps import host_facts
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 
 #: The value of --accept that skips `check_kubectl`.
 MISSING_KUBECTL = "missing-kubectl"

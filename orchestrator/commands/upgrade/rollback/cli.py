@@ -23,7 +23,7 @@ from orchestrator.commands.upgrade.rollback import command as rollbacks
 from orchestrator.commands.upgrade.rollback.settings import SettingsChoice
 from orchestrator.errors import GoalNotReached, Refused
 from orchestrator.kube.durations import duration
-from orchestrator.maintenance.drain_rules.params import AT_RISK
+from orchestrator.maintenance.drain.rules.params import AT_RISK
 
 
 @command(

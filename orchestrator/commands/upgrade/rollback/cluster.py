@@ -10,7 +10,6 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from orchestrator import suggest
 from orchestrator.accepting import accept_flag
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts import queries
@@ -46,14 +45,15 @@ from orchestrator.engine.parallel import attempt_all, run_all
 from orchestrator.errors import BadUsage, FactUnreadable, HostError, OrchestratorError, Refused
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Skew, Version, kubelet_skew, minor
-from orchestrator.maintenance.edits import comparison_steps
-from orchestrator.maintenance.edits.queries import read_host_settings
-from orchestrator.maintenance.edits.settings import RUNTIME_ENDPOINT, UNITS
 from orchestrator.maintenance.etcd.quorum import read_members
+from orchestrator.maintenance.kubeadm.edits import comparison_steps
+from orchestrator.maintenance.kubeadm.edits.queries import read_host_settings
+from orchestrator.maintenance.kubeadm.edits.settings import RUNTIME_ENDPOINT, UNITS
 from orchestrator.maintenance.rolling.command import read_safeguards
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 from orchestrator.output.text import count
-from orchestrator.text import names
 
 #: The value of --accept that lets --yes roll back more than a run that has just stopped.
 FINISHED_UPGRADE = "finished-upgrade"

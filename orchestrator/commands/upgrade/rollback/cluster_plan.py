@@ -25,16 +25,16 @@ from orchestrator.commands.upgrade.timeouts import FETCH_S, FILE_S, PACKAGE_S
 from orchestrator.engine.journal import Contents
 from orchestrator.engine.plan import Plan, PlanBuilder, Step
 from orchestrator.kube.versions import Version, minor
-from orchestrator.maintenance.api_address import plan as handover
+from orchestrator.maintenance.drain.cordon_steps import UncordonAfterMaintenance
 from orchestrator.maintenance.drain.plan import end_drains
-from orchestrator.maintenance.drain_rules.cordon_steps import UncordonAfterMaintenance
-from orchestrator.maintenance.packages.hold_steps import hold_again
-from orchestrator.maintenance.packages.steps import PrefetchPackages, SetPackageRepository
+from orchestrator.maintenance.health.verification.steps import ProbeNode
+from orchestrator.maintenance.kubeadm.api_address import plan as handover
+from orchestrator.maintenance.kubeadm.packages.hold_steps import hold_again
+from orchestrator.maintenance.kubeadm.packages.steps import PrefetchPackages, SetPackageRepository
 from orchestrator.maintenance.rolling.plan import QUICK_STEP_S, MaintenanceOptions, MaintenanceSteps
-from orchestrator.maintenance.rolling.steps import TidyHost
-from orchestrator.maintenance.undo import without_nodes
-from orchestrator.maintenance.verification.steps import ProbeNode
-from orchestrator.text import names
+from orchestrator.maintenance.run_steps import TidyHost
+from orchestrator.maintenance.runs.undo import without_nodes
+from orchestrator.messages.text import names
 
 Steps = list[Step[Any]]
 

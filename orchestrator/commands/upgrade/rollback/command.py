@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from orchestrator import suggest
 from orchestrator.cluster.cached import CachedCluster, load_cached_cluster
 from orchestrator.cluster.connection import Connection, DryRun
 from orchestrator.cluster.facts import queries
@@ -42,21 +41,22 @@ from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiUnreachable, BadUsage, Refused
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version
-from orchestrator.maintenance.api_address.facts import ApiAddress
-from orchestrator.maintenance.api_address.survey import find_address
 from orchestrator.maintenance.backups.decryption import check as decryption
-from orchestrator.maintenance.custom_checks.settings import RollSettings
-from orchestrator.maintenance.drain_rules.params import AT_RISK, DrainParams
-from orchestrator.maintenance.edits.queries import read_file
+from orchestrator.maintenance.drain.forecast.command import read_and_forecast
+from orchestrator.maintenance.drain.forecast.findings import forecast_findings
+from orchestrator.maintenance.drain.rules.params import AT_RISK, DrainParams
 from orchestrator.maintenance.etcd.hosts import refuse_foreign_data
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import read_members
 from orchestrator.maintenance.etcd.status import read_hosts
-from orchestrator.maintenance.forecast.command import read_and_forecast
-from orchestrator.maintenance.forecast.findings import forecast_findings
+from orchestrator.maintenance.health.custom.settings import RollSettings
 from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
+from orchestrator.maintenance.kubeadm.api_address.facts import ApiAddress
+from orchestrator.maintenance.kubeadm.api_address.survey import find_address
+from orchestrator.maintenance.kubeadm.edits.queries import read_file
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
-from orchestrator.maintenance.verification.earlier_runs import unfinished_run
+from orchestrator.maintenance.runs.stored.earlier_runs import unfinished_run
+from orchestrator.messages import suggest
 
 #: The values of --accept.
 ACCEPTABLE = (decryption.ACCEPT, UNKNOWN_FLAGS, MISSING_KUBECTL, FLAGS_REFUSED, cluster.FINISHED_UPGRADE)

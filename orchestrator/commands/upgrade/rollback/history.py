@@ -20,7 +20,7 @@ from orchestrator.commands.upgrade.steps import KubeletFacts, UpgradeKubelet, Up
 from orchestrator.engine.journal import Contents
 from orchestrator.engine.plan import recorded
 from orchestrator.kube.versions import Version, parse
-from orchestrator.maintenance.edits.unplanned import ComparedState
+from orchestrator.maintenance.kubeadm.edits.unplanned import ComparedState
 
 #: A host's copies by directory, the newest first.
 Copies = Mapping[str, ComparedState]

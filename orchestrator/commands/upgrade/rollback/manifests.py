@@ -18,16 +18,16 @@ import yaml
 from orchestrator.cluster.facts import emulation
 from orchestrator.kube.flags import join_flag_values
 from orchestrator.kube.versions import Version
-from orchestrator.maintenance.edits.older_manifests import (
+from orchestrator.maintenance.exports.compare import compare_objects
+from orchestrator.maintenance.kubeadm.edits.older_manifests import (
     Pod,
     set_list,
     with_kubeadm_defaults_of,
     with_kubeadm_defaults_of_version,
 )
-from orchestrator.maintenance.edits.patches import with_settings
-from orchestrator.maintenance.edits.settings import Edit, component_container, normalized_pod
-from orchestrator.maintenance.exports.compare import compare_objects
-from orchestrator.text import without_passwords
+from orchestrator.maintenance.kubeadm.edits.patches import with_settings
+from orchestrator.maintenance.kubeadm.edits.settings import Edit, component_container, normalized_pod
+from orchestrator.messages.text import without_passwords
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,8 +10,8 @@ from orchestrator.engine import runs
 from orchestrator.engine.journal import Contents, Journal
 from orchestrator.engine.plan import StepFacts
 from orchestrator.errors import Locked
-from orchestrator.maintenance.undo import has_cordoned_nodes
-from orchestrator.maintenance.verification.earlier_runs import takes_over_cordons
+from orchestrator.maintenance.runs.stored.earlier_runs import takes_over_cordons
+from orchestrator.maintenance.runs.undo import has_cordoned_nodes
 
 
 def close_rolled_back(rollback: Journal, server: str, wall: Callable[[], float]) -> None:

@@ -18,14 +18,22 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.kube.versions import Version
-from orchestrator.maintenance.edits import comparison_steps, patches, queries
-from orchestrator.maintenance.edits.objects import PROXY_CONFIG_MAP, kubeadm_rbac, with_carried_data
-from orchestrator.maintenance.edits.put_back_steps import OVERRIDE_UNITS, PutBackEdits
-from orchestrator.maintenance.edits.settings import KUBELET, UNITS, Document, Edit, as_manifest, is_object, setting_in
-from orchestrator.maintenance.edits.steps import KeptEdit
-from orchestrator.maintenance.edits.unplanned import ComparedState
+from orchestrator.maintenance.kubeadm.edits import comparison_steps, patches, queries
+from orchestrator.maintenance.kubeadm.edits.objects import PROXY_CONFIG_MAP, kubeadm_rbac, with_carried_data
+from orchestrator.maintenance.kubeadm.edits.put_back_steps import OVERRIDE_UNITS, PutBackEdits
+from orchestrator.maintenance.kubeadm.edits.settings import (
+    KUBELET,
+    UNITS,
+    Document,
+    Edit,
+    as_manifest,
+    is_object,
+    setting_in,
+)
+from orchestrator.maintenance.kubeadm.edits.steps import KeptEdit
+from orchestrator.maintenance.kubeadm.edits.unplanned import ComparedState
+from orchestrator.messages.text import names
 from orchestrator.shell import invocation
-from orchestrator.text import names
 
 
 class RestoreKubeletFiles(Converge):

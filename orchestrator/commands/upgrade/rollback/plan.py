@@ -15,14 +15,14 @@ from orchestrator.commands.upgrade.timeouts import FETCH_S, FILE_S, KUBEADM_S, P
 from orchestrator.commands.upgrade.trial.steps import store_options
 from orchestrator.engine.plan import Plan, PlanBuilder, Step
 from orchestrator.kube.versions import Version, minor
-from orchestrator.maintenance.api_address import plan as handover
-from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
-from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, UncordonAfterMaintenance
-from orchestrator.maintenance.drain_rules.params import DrainParams
-from orchestrator.maintenance.health.steps import HealthGate
+from orchestrator.maintenance.drain.cordon_steps import Cordon, UncordonAfterMaintenance
+from orchestrator.maintenance.drain.rules.params import DrainParams
+from orchestrator.maintenance.health.gates.steps import HealthGate
 from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
-from orchestrator.maintenance.packages.steps import PrefetchPackages, SetPackageRepository
+from orchestrator.maintenance.kubeadm.api_address import plan as handover
+from orchestrator.maintenance.kubeadm.api_address.facts import ApiAddress
+from orchestrator.maintenance.kubeadm.packages.steps import PrefetchPackages, SetPackageRepository
 from orchestrator.maintenance.rolling.plan import (
     API_STABLE_S,
     GATE_S,
@@ -30,7 +30,7 @@ from orchestrator.maintenance.rolling.plan import (
     MaintenanceOptions,
     MaintenanceSteps,
 )
-from orchestrator.maintenance.rolling.steps import TidyHost
+from orchestrator.maintenance.run_steps import TidyHost
 
 KIND = "rollback"
 

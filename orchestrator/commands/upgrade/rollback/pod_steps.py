@@ -12,11 +12,11 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import RunOnce, StepContext
 from orchestrator.engine.plan import Decision, History, Needed, Step, StepFacts, StepParams
 from orchestrator.kube.model import IMAGE_ERRORS, START_ERRORS, Pod
-from orchestrator.maintenance.drain_rules.classification import classify_pods
-from orchestrator.maintenance.drain_rules.filters import PodAction
-from orchestrator.maintenance.drain_rules.params import DrainParams
-from orchestrator.maintenance.health.excuses import HARMLESS_RESTARTS
-from orchestrator.text import names
+from orchestrator.maintenance.drain.rules.classification import classify_pods
+from orchestrator.maintenance.drain.rules.filters import PodAction
+from orchestrator.maintenance.drain.rules.params import DrainParams
+from orchestrator.maintenance.health.gates.excuses import HARMLESS_RESTARTS
+from orchestrator.messages.text import names
 
 _REQUEST_TIMEOUT_S = 30.0
 _FAILURES = IMAGE_ERRORS | START_ERRORS | {"CrashLoopBackOff"}

@@ -10,9 +10,9 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import FactUnreadable
-from orchestrator.maintenance.edits.put_back_steps import WRITE_OBJECTS
-from orchestrator.maintenance.edits.queries import read_all_objects
-from orchestrator.maintenance.edits.settings import KUBE_PROXY, Document
+from orchestrator.maintenance.kubeadm.edits.put_back_steps import WRITE_OBJECTS
+from orchestrator.maintenance.kubeadm.edits.queries import read_all_objects
+from orchestrator.maintenance.kubeadm.edits.settings import KUBE_PROXY, Document
 from orchestrator.shell import invocation
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import BACKUPS, KubeadmBackup
 from orchestrator.cluster.protocols import ClusterReader
@@ -18,9 +17,10 @@ from orchestrator.commands.upgrade.rollback.kubeadm_backups import RollbackTarge
 from orchestrator.commands.upgrade.rollback.settings import read_etcd_copy
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import Version
-from orchestrator.maintenance.components.static_pods import data_dir_mismatch
 from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.etcd.members import EtcdFacts
+from orchestrator.maintenance.kubeadm.components.static_pods import data_dir_mismatch
+from orchestrator.messages import suggest
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,10 +11,10 @@
 # manifest. They are variables because a resumed run recognizes the command of an earlier release by its arguments.
 # Parameters: data plan manifests...
 . ./cluster/facts/paths.sh
-. ./maintenance/components/require_etcd_data.sh
-. ./maintenance/components/kubelet.sh
+. ./maintenance/kubeadm/components/require_etcd_data.sh
+. ./maintenance/kubeadm/components/kubelet.sh
 . ./maintenance/etcd/restore_tool.sh
-. ./maintenance/components/stop.sh
+. ./maintenance/kubeadm/components/stop.sh
 set -eu; umask 077
 # From the included files: `$pods` is /etc/kubernetes/manifests, `$short_grace_s` is a few seconds, and
 # `find_restore_tool_of` sets `$restore_tool`.

@@ -10,7 +10,6 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from posixpath import basename
 
-from orchestrator import suggest
 from orchestrator.accepting import accept_flag
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
@@ -24,7 +23,8 @@ from orchestrator.commands.upgrade.rollback.manifests import OlderManifest
 from orchestrator.commands.upgrade.rollback.original_steps import Originals
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import Version
-from orchestrator.maintenance.edits import comparison_steps
+from orchestrator.maintenance.kubeadm.edits import comparison_steps
+from orchestrator.messages import suggest
 from orchestrator.shell import script
 
 READ_MANIFESTS = define("rollback-manifests", script(__file__, "read_manifests.sh"), 30.0)

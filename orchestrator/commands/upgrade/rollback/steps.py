@@ -12,7 +12,6 @@ from typing import ClassVar
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.cluster.commands import run_command
 from orchestrator.cluster.facts.emulation import configured_trial, with_emulation
 from orchestrator.cluster.facts.kubeadm import BACKUPS, CONTROL_PLANE, with_version
@@ -41,17 +40,18 @@ from orchestrator.engine.plan import (
     StepParams,
 )
 from orchestrator.errors import ApiError, CommandFailed
-from orchestrator.maintenance.components.kubeadm_config import configured_version, write_cluster_configuration
-from orchestrator.maintenance.components.static_pods import (
+from orchestrator.maintenance.etcd.quorum import wait_until_member_may_restart
+from orchestrator.maintenance.kubeadm.components.kubeadm_config import configured_version, write_cluster_configuration
+from orchestrator.maintenance.kubeadm.components.static_pods import (
     StaticPodVersions,
     describe_static_pods,
     recovery_commands,
     static_pod_versions,
 )
-from orchestrator.maintenance.etcd.quorum import wait_until_member_may_restart
-from orchestrator.maintenance.packages import steps as packages
+from orchestrator.maintenance.kubeadm.packages import steps as packages
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 from orchestrator.shell import invocation, script
-from orchestrator.text import names
 from orchestrator.transport.commands import with_environment
 
 RESTORE_STATIC_PODS = script(__file__, "restore_static_pods.sh")

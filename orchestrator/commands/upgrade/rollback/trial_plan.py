@@ -16,13 +16,13 @@ from orchestrator.commands.upgrade.trial.facts import TrialRollbackNode
 from orchestrator.commands.upgrade.trial.steps import store_options
 from orchestrator.engine.plan import Plan, PlanBuilder, Step
 from orchestrator.kube.versions import minor
-from orchestrator.maintenance.api_address import plan as handover
-from orchestrator.maintenance.api_address.facts import ApiAddress
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
-from orchestrator.maintenance.health.steps import HealthGate
-from orchestrator.maintenance.packages.steps import PrefetchPackages, SetPackageRepository
+from orchestrator.maintenance.health.gates.steps import HealthGate
+from orchestrator.maintenance.kubeadm.api_address import plan as handover
+from orchestrator.maintenance.kubeadm.api_address.facts import ApiAddress
+from orchestrator.maintenance.kubeadm.packages.steps import PrefetchPackages, SetPackageRepository
 from orchestrator.maintenance.rolling.plan import API_STABLE_S, GATE_S
-from orchestrator.maintenance.rolling.steps import TidyHost
+from orchestrator.maintenance.run_steps import TidyHost
 
 
 @dataclass(frozen=True, slots=True)

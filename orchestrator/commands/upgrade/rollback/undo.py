@@ -11,7 +11,6 @@ from typing import Any
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.commands.upgrade.rollback.kubelet_steps import RestoreKubeletConfig, replaced_files_directory
 from orchestrator.commands.upgrade.rollback.steps import (
     DowngradePackages,
@@ -24,13 +23,14 @@ from orchestrator.commands.upgrade.timeouts import FILE_S, KUBEADM_S, PACKAGE_S
 from orchestrator.engine.plan import History, Plan, PlanBuilder, Step, read_facts
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import minor, parse
-from orchestrator.maintenance.components.static_pods import StaticPodVersions
 from orchestrator.maintenance.drain import plan as drains
-from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, UncordonAfterMaintenance
-from orchestrator.maintenance.health.steps import HealthGate
-from orchestrator.maintenance.packages.steps import PackageFacts, SetPackageRepository
+from orchestrator.maintenance.drain.cordon_steps import Cordon, UncordonAfterMaintenance
+from orchestrator.maintenance.health.gates.steps import HealthGate
+from orchestrator.maintenance.kubeadm.components.static_pods import StaticPodVersions
+from orchestrator.maintenance.kubeadm.packages.steps import PackageFacts, SetPackageRepository
 from orchestrator.maintenance.rolling.plan import API_STABLE_S, GATE_S
-from orchestrator.maintenance.rolling.steps import TidyHost
+from orchestrator.maintenance.run_steps import TidyHost
+from orchestrator.messages import suggest
 
 #: Action -> why a rollback cannot be undone once such a step has begun.
 _IRREVERSIBLE = {

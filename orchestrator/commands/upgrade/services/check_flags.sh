@@ -3,7 +3,7 @@
 # starts the component, else 0; $4 the installed binary
 . ./cluster/facts/etcd_config_values.sh
 . ./commands/upgrade/try_flags.sh
-. ./maintenance/packages/files/receive.sh
+. ./maintenance/kubeadm/packages/files/receive.sh
 set -u
 component=$1 unit=$2 process=$3 installed=$4
 # Sets `$new` to the path of the new binary, and `$dir` to a temporary directory.

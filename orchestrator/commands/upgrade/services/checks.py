@@ -11,7 +11,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.services import API_SERVER, ETCD, KUBELET, PROXY, ClusterServices
 from orchestrator.commands.upgrade.preflight import stale_members
 from orchestrator.commands.upgrade.preflight.cluster import etcdctl_with_tls
@@ -28,8 +27,9 @@ from orchestrator.commands.upgrade.services.steps import SwitchService
 from orchestrator.kube.versions import POLICY, Component, Version, parse, violations
 from orchestrator.maintenance.etcd import members
 from orchestrator.maintenance.etcd.members import REPAIRS_MEMBER_LIST_SINCE
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
-from orchestrator.text import size
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.messages import suggest
+from orchestrator.messages.text import size
 
 if TYPE_CHECKING:
     from orchestrator.engine.plan import Plan

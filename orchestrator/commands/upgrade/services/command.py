@@ -36,13 +36,13 @@ from orchestrator.engine.parallel import attempt_all, run_all
 from orchestrator.engine.plan import Plan, PlanBuilder
 from orchestrator.errors import FactUnreadable, HostError, OrchestratorError, Refused
 from orchestrator.kube.versions import UpgradePath, Version
-from orchestrator.maintenance.backup_store.records import RecordedHost
+from orchestrator.maintenance.backups.store.records import RecordedHost
 from orchestrator.maintenance.etcd.disk_check import slow_disk_findings
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import first_responding_member_list
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity, worst_first
-from orchestrator.maintenance.health.leases import MAX_LEADER_LEASE_AGE_S
-from orchestrator.maintenance.packages.files.locations import FORMS, ReleaseFiles
+from orchestrator.maintenance.health.gates.leases import MAX_LEADER_LEASE_AGE_S
+from orchestrator.maintenance.kubeadm.packages.files.locations import FORMS, ReleaseFiles
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity, worst_first
 from orchestrator.transport.locate import network_address
 
 if TYPE_CHECKING:
@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     from orchestrator.cluster.protocols import ClusterReader
     from orchestrator.commands.upgrade.options import UpgradeOptions
     from orchestrator.commands.upgrade.preflight.facts import Situation
-    from orchestrator.maintenance.packages.files.facts import BinaryFile
+    from orchestrator.maintenance.kubeadm.packages.files.facts import BinaryFile
 
 #: If a Lease has not been renewed for this long, its component no longer uses leader election.
 _ABANDONED_LEASE_S = 6 * MAX_LEADER_LEASE_AGE_S

@@ -8,9 +8,9 @@ from orchestrator.cluster.facts.services import ETCD, SystemdService
 from orchestrator.commands.upgrade.schema import RecognisedService
 from orchestrator.commands.upgrade.services.facts import HostService
 from orchestrator.kube.versions import Version
+from orchestrator.messages.text import names
 from orchestrator.output.bodies import build
 from orchestrator.output.text import columns
-from orchestrator.text import names
 
 
 def document(services: Sequence[HostService]) -> list[RecognisedService]:

@@ -18,9 +18,9 @@ from orchestrator.commands.upgrade.services.steps import SwitchService
 from orchestrator.commands.upgrade.timeouts import SNAPSHOT_S
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
-from orchestrator.maintenance.packages.staging_steps import STAGE_FILES_S, StageFiles
+from orchestrator.maintenance.kubeadm.packages.staging_steps import STAGE_FILES_S, StageFiles
 from orchestrator.maintenance.rolling.plan import QUICK_STEP_S, MaintenanceOptions, MaintenanceSteps
-from orchestrator.maintenance.rolling.steps import TidyHost
+from orchestrator.maintenance.run_steps import TidyHost
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -29,9 +29,9 @@ if TYPE_CHECKING:
     from orchestrator.commands.upgrade.services.facts import HostService
     from orchestrator.engine.plan import Plan, Step
     from orchestrator.kube.versions import Stage, Version
-    from orchestrator.maintenance.backup_store.records import RecordedHost
-    from orchestrator.maintenance.drain_rules.params import DrainParams
-    from orchestrator.maintenance.packages.files.facts import BinaryFile
+    from orchestrator.maintenance.backups.store.records import RecordedHost
+    from orchestrator.maintenance.drain.rules.params import DrainParams
+    from orchestrator.maintenance.kubeadm.packages.files.facts import BinaryFile
 
     #: Returns the files that a service needs for a version: its binary first, then its tools.
     FilesFor = Callable[[HostService, Version], Sequence[BinaryFile]]

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from orchestrator import suggest
 from orchestrator.commands.upgrade.preflight import applications, cluster, hosts, settings
 from orchestrator.commands.upgrade.services import checks
 from orchestrator.commands.upgrade.services.checks import ServiceSituation
 from orchestrator.errors import BadUsage
-from orchestrator.maintenance.findings import Finding
+from orchestrator.maintenance.preflight import Finding
+from orchestrator.messages import suggest
 
 if TYPE_CHECKING:
     from orchestrator.commands.upgrade.options import UpgradeOptions

@@ -6,7 +6,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from orchestrator import suggest
 from orchestrator.cluster.cached import reuse_ssh_settings
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_running_commands
@@ -21,7 +20,8 @@ from orchestrator.commands.upgrade.services.steps import SwitchService
 from orchestrator.commands.upgrade.situation import select_hosts
 from orchestrator.engine import runs
 from orchestrator.errors import ApiUnreachable, Locked, Refused
-from orchestrator.maintenance.api_address.survey import find_address
+from orchestrator.maintenance.kubeadm.api_address.survey import find_address
+from orchestrator.messages import suggest
 
 if TYPE_CHECKING:
     from orchestrator.cluster.connection import Connection
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from orchestrator.engine.plan import Plan
     from orchestrator.kube.model import Node
     from orchestrator.kube.versions import Version
-    from orchestrator.maintenance.api_address.facts import ApiAddress
+    from orchestrator.maintenance.kubeadm.api_address.facts import ApiAddress
     from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 
 

@@ -9,11 +9,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.services import API_SERVER, ETCD
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import Version, parse
-from orchestrator.text import names
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -9,8 +9,6 @@ from __future__ import annotations
 import msgspec
 from msgspec.structs import replace
 
-from orchestrator import suggest
-from orchestrator.addresses import split_url
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.facts.services import API_SERVER, ETCD, SystemdService
@@ -30,13 +28,12 @@ from orchestrator.engine.plan import (
     StepParams,
 )
 from orchestrator.errors import CommandFailed, FactUnreadable, GoalNotReached, HostError, OrchestratorError, Refused
+from orchestrator.formats.addresses import split_url
 from orchestrator.kube.versions import Version, parse
-from orchestrator.maintenance.api_port import api_port
-from orchestrator.maintenance.components.crashes import read_failures
-from orchestrator.maintenance.drain_rules.classification import classify_pods
-from orchestrator.maintenance.drain_rules.filters import PodAction
-from orchestrator.maintenance.drain_rules.params import DrainParams
-from orchestrator.maintenance.drain_rules.placement import ignores_cordon
+from orchestrator.maintenance.drain.rules.classification import classify_pods
+from orchestrator.maintenance.drain.rules.filters import PodAction
+from orchestrator.maintenance.drain.rules.params import DrainParams
+from orchestrator.maintenance.drain.rules.placement import ignores_cordon
 from orchestrator.maintenance.etcd.members import find_problems, without_absent
 from orchestrator.maintenance.etcd.membership import why_restart_loses_quorum
 from orchestrator.maintenance.etcd.quorum import (
@@ -45,11 +42,14 @@ from orchestrator.maintenance.etcd.quorum import (
     read_members,
     wait_until_member_may_restart,
 )
-from orchestrator.maintenance.health.baseline import problems_if_temporary
-from orchestrator.maintenance.packages import steps as packages
+from orchestrator.maintenance.health.gates.baseline import problems_if_temporary
+from orchestrator.maintenance.kubeadm.api_port import api_port
+from orchestrator.maintenance.kubeadm.components.crashes import read_failures
+from orchestrator.maintenance.kubeadm.packages import steps as packages
 from orchestrator.maintenance.poll import poll_until_resolved
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 from orchestrator.shell import invocation, script
-from orchestrator.text import names
 
 SWITCH = script(__file__, "switch.sh")
 #: How long a new process must stay up, or the host rolls back. The binaries check their settings in the first second.

@@ -6,7 +6,7 @@
 # A server that stops closes its port at once, and then waits for watches that never end: the API server for 60 s.
 # Requests in flight get 2 s. Source: docs/dev/decisions/0008.
 # Parameters: unit program version before lasts port tools...
-. ./maintenance/packages/files/switch.sh
+. ./maintenance/kubeadm/packages/files/switch.sh
 . ./cluster/facts/sockets.sh
 unit=$1 program=$2 version=$3 before=$4 lasts=$5 port=$6
 shift 6

@@ -13,7 +13,7 @@ from orchestrator.commands.upgrade.services.plan import MANAGERS, NODE_COMPONENT
 from orchestrator.commands.upgrade.situation import parse_target
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import Stage, UpgradePath, Version, minor, target, upgrade_path
-from orchestrator.maintenance.packages.files.locations import ReleaseFiles
+from orchestrator.maintenance.kubeadm.packages.files.locations import ReleaseFiles
 
 if TYPE_CHECKING:
     from orchestrator.commands.upgrade.options import UpgradeOptions

@@ -27,10 +27,10 @@ from orchestrator.commands.upgrade.timeouts import FILE_S
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import PlanBuilder, Step
 from orchestrator.errors import BadUsage, Refused
-from orchestrator.maintenance.findings import Finding, Severity
-from orchestrator.maintenance.packages.sources import APT
+from orchestrator.maintenance.kubeadm.packages.sources import APT
+from orchestrator.maintenance.preflight import Finding, Severity
+from orchestrator.messages.text import names
 from orchestrator.output.text import day
-from orchestrator.text import names
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,7 +2,7 @@
 # The file is replaced atomically, and keeps its owner and mode. The old one is kept as `.bak`, which apt ignores.
 # Source: sources.list(5): the lines of a key in a stanza are indented, and an empty one is a dot.
 # Parameters: path
-. ./maintenance/packages/apt/keys.sh
+. ./maintenance/kubeadm/packages/apt/keys.sh
 set -u
 find_apt_sources
 real=$(readlink -f -- "$1") || exit

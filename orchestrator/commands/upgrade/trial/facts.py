@@ -9,7 +9,6 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.emulation import Trial, configured_trial, trial_in_manifests
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import BACKUPS, CONTROL_PLANE, KubeadmBackup, with_version
@@ -17,8 +16,9 @@ from orchestrator.commands.upgrade.options import TrialPhase
 from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import UpgradePath, Version, minor, parse
-from orchestrator.maintenance.findings import Finding, Severity
-from orchestrator.text import names
+from orchestrator.maintenance.preflight import Finding, Severity
+from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 
 #: Source: Kubernetes 1.32 is the first with version emulation, and with phases in `kubeadm upgrade apply`.
 FIRST_WITH_EMULATION = (1, 32)

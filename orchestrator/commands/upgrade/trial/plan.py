@@ -25,7 +25,7 @@ from orchestrator.commands.upgrade.trial.record import TrialOptions
 from orchestrator.commands.upgrade.trial.steps import SetEmulation, store_options
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.kube.versions import Stage, Version
-from orchestrator.maintenance.rolling.steps import TidyHost
+from orchestrator.maintenance.run_steps import TidyHost
 
 _NO_EMULATION = ""
 #: What kubeadm skips in a trial. etcd cannot be downgraded again; kubelets and kube-proxy must not be newer

@@ -15,10 +15,10 @@ from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade.options import UpgradeOptions
 from orchestrator.commands.upgrade.timeouts import KUBEADM_S
-from orchestrator.decoding import decoder
 from orchestrator.errors import FactUnreadable
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube.versions import minor
-from orchestrator.maintenance.edits.queries import read_file
+from orchestrator.maintenance.kubeadm.edits.queries import read_file
 
 #: A file, because a restore of an older snapshot would delete a ConfigMap without ending the trial.
 PATH = "/etc/kubernetes/upgrade-trial.json"

@@ -14,8 +14,8 @@ from orchestrator.commands.upgrade.trial.record import PATH
 from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.plan import Decision, Done, History, Needed, PlanBuilder, Step, StepFacts, StepParams
 from orchestrator.kube.versions import minor
-from orchestrator.maintenance.components.kubeadm_config import write_cluster_configuration
-from orchestrator.maintenance.edits.queries import read_file
+from orchestrator.maintenance.kubeadm.components.kubeadm_config import write_cluster_configuration
+from orchestrator.maintenance.kubeadm.edits.queries import read_file
 
 
 class SetEmulation(Converge):

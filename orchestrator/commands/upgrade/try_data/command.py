@@ -9,7 +9,6 @@ from collections.abc import Callable, Collection
 from dataclasses import replace
 from pathlib import Path
 
-from orchestrator import suggest
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.facts.services import API_SERVER
@@ -21,11 +20,12 @@ from orchestrator.commands.upgrade.try_data import facts
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import HostError
 from orchestrator.maintenance.backups import recovery_set
-from orchestrator.maintenance.packages.files.facts import ImageArchive
-from orchestrator.maintenance.packages.staging_steps import IMPORT_IMAGE, StageFiles
-from orchestrator.maintenance.packages.steps import PrefetchPackages
+from orchestrator.maintenance.kubeadm.packages.files.facts import ImageArchive
+from orchestrator.maintenance.kubeadm.packages.staging_steps import IMPORT_IMAGE, StageFiles
+from orchestrator.maintenance.kubeadm.packages.steps import PrefetchPackages
+from orchestrator.messages import suggest
+from orchestrator.messages.text import without_passwords
 from orchestrator.shell import invocation, script
-from orchestrator.text import without_passwords
 
 FIND_IMAGE = define("next image", script(__file__, "find_image.sh"), 60.0)
 #: Leaves nothing behind, so a dry run may run it.

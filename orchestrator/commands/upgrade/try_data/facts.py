@@ -12,12 +12,12 @@ from typing import NamedTuple
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.sections import Sections, sections
 from orchestrator.commands.upgrade.schema import ObjectProblem, TriedData
 from orchestrator.commands.upgrade.try_data.rejections import Rejection, RejectionCause, parse_rejection
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
-from orchestrator.maintenance.snapshot_format.contents import ROOT, parse_key
+from orchestrator.maintenance.backups.format.contents import ROOT, parse_key
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.messages import suggest
 from orchestrator.output.text import count
 
 UNREADABLE = "DataUnreadable"

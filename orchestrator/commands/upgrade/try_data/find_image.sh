@@ -1,7 +1,7 @@
 # $1 a version
 # Prints the image of that version's API server, the images that the host has, and the current server's manifest.
 . ./cluster/facts/frame.sh
-. ./maintenance/packages/images.sh
+. ./maintenance/kubeadm/packages/images.sh
 set -u
 make_temp_dir
 # `$dir` is that directory. The function `wanted` lists kubeadm's images; `ask NAME COMMAND…` prints output as a section.

@@ -9,7 +9,7 @@ from typing import NamedTuple
 import msgspec
 
 from orchestrator.cluster.facts.sections import Section
-from orchestrator.decoding import decoder
+from orchestrator.formats.decoding import decoder
 
 #: Errors caused by the copy, not by the object. Source: k8s.io/apiextensions-apiserver 1.36; etcd's and gRPC's clients.
 _CAUSED_BY_COPY = re.compile(r"conversion webhook for |etcdserver: |rpc error: |context (deadline|canceled)|Timeout: ")

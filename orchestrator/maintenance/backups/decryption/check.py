@@ -11,7 +11,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.parallel import run_all
@@ -23,8 +22,9 @@ from orchestrator.maintenance.backups.decryption.facts import (
     EncryptionConfiguration,
     StoredObjects,
 )
+from orchestrator.maintenance.backups.format.snapshot import entries
 from orchestrator.maintenance.backups.recovery_set import encryption_config_path
-from orchestrator.maintenance.snapshot_format.snapshot import entries
+from orchestrator.messages import suggest
 
 #: The value of --accept that skips the check.
 ACCEPT = "undecryptable-data"

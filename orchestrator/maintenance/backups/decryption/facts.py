@@ -12,10 +12,10 @@ import msgspec
 import yaml
 
 from orchestrator.cluster.facts.sections import define
-from orchestrator.decoding import convert
-from orchestrator.maintenance.snapshot_format.contents import OTHER, ROOT, Cipher, Key, parse_cipher, parse_key
+from orchestrator.formats.decoding import convert
+from orchestrator.maintenance.backups.format.contents import OTHER, ROOT, Cipher, Key, parse_cipher, parse_key
+from orchestrator.messages.text import names
 from orchestrator.shell import script
-from orchestrator.text import names
 
 #: How the host's API server will start next. No arguments.
 FIND_CONFIGURATION = define("find-encryption", script(__file__, "find_configuration.sh"), 60.0)

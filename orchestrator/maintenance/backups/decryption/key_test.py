@@ -16,8 +16,8 @@ from orchestrator.engine.host import Host
 from orchestrator.maintenance.backups.decryption.facts import DecryptionProblem, StoredObjects, wrong_secret
 from orchestrator.maintenance.backups.drill.temporary_server import ServerLocation, run_on_temporary_server
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
+from orchestrator.messages.text import shorten
 from orchestrator.shell import script
-from orchestrator.text import shorten
 
 _READ_SAMPLES = script(__file__, "read_samples.sh")
 _ERROR_CHARACTERS = 160

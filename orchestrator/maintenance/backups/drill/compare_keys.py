@@ -9,8 +9,8 @@ from orchestrator.engine.host import Host
 from orchestrator.maintenance.backups.drill import results
 from orchestrator.maintenance.backups.drill import temporary_server as server
 from orchestrator.maintenance.backups.drill.schema import DrillResult
+from orchestrator.maintenance.backups.format.snapshot import Snapshot
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
-from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
 from orchestrator.shell import script
 
 _COUNT_KEYS = script(__file__, "count_keys.sh")

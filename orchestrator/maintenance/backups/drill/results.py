@@ -11,12 +11,10 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from orchestrator import suggest
 from orchestrator.cluster.facts.pod_logs import crash_message
 from orchestrator.cluster.facts.sections import Section, Sections, sections
 from orchestrator.errors import BackupError, BadUsage
 from orchestrator.kube.versions import parse
-from orchestrator.maintenance.backup_store.records import Record
 from orchestrator.maintenance.backups.drill.schema import ApiServerShape, DrillResult
 from orchestrator.maintenance.backups.drill.script_output import (
     RestoredEtcd,
@@ -25,9 +23,11 @@ from orchestrator.maintenance.backups.drill.script_output import (
     parse_etcd,
     seconds_between,
 )
+from orchestrator.maintenance.backups.format.contents import OTHER, Kind
+from orchestrator.maintenance.backups.format.snapshot import Snapshot
+from orchestrator.maintenance.backups.store.records import Record
 from orchestrator.maintenance.etcd.members import DEFAULT_STORAGE_VERSION, is_too_old_for
-from orchestrator.maintenance.snapshot_format.contents import OTHER, Kind
-from orchestrator.maintenance.snapshot_format.snapshot import Snapshot
+from orchestrator.messages import suggest
 from orchestrator.output.bodies import build
 
 #: Kinds of which an API server deletes some objects when it starts: expired ones, and its own.

@@ -8,19 +8,19 @@ from __future__ import annotations
 
 import msgspec
 
-from orchestrator import suggest
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import OrchestratorError
-from orchestrator.maintenance.backup_store.records import Drill
 from orchestrator.maintenance.backups.drill.compare_keys import compare_keys
 from orchestrator.maintenance.backups.drill.results import inconclusive_hint, summary
 from orchestrator.maintenance.backups.drill.temporary_server import ServerLocation
+from orchestrator.maintenance.backups.format.snapshot import examine
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
 from orchestrator.maintenance.backups.snapshot_steps import read_record, staged_snapshot, write_record
 from orchestrator.maintenance.backups.steps import has_problem, save_problem
-from orchestrator.maintenance.snapshot_format.snapshot import examine
+from orchestrator.maintenance.backups.store.records import Drill
+from orchestrator.messages import suggest
 
 
 class DrillSnapshot(Converge):

@@ -11,10 +11,10 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.engine.host import STATE, Host, check_result
 from orchestrator.errors import BadUsage
 from orchestrator.maintenance.backups import recovery_set
+from orchestrator.maintenance.backups.format.contents import find_root, object_keys
 from orchestrator.maintenance.backups.offline_etcd import ensure_address_known
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot, default_directory
 from orchestrator.maintenance.backups.snapshot_steps import STAGING
-from orchestrator.maintenance.snapshot_format.contents import find_root, object_keys
 from orchestrator.shell import invocation, script
 
 _MIB = 1 << 20

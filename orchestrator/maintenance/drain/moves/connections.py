@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from orchestrator.errors import ApiForbidden
 from orchestrator.maintenance.drain.moves.queue import PROPAGATION_S
-from orchestrator.maintenance.drain_rules.moved_pods import DISCONNECTED_VALUE, HASH_LABEL
+from orchestrator.maintenance.drain.rules.moved_pods import DISCONNECTED_VALUE, HASH_LABEL
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from orchestrator.engine.clock import Clock
     from orchestrator.kube.model import MoveRecord, Pod
     from orchestrator.kube.protocols import KubeReader, KubeWriter
-    from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
+    from orchestrator.maintenance.drain.rules.eviction_strategy import EvictionStrategy
 
 #: How long a pod keeps running after it has left its Services, so that it can accept its last connections and
 #: answer their requests. Overloaded nodes have kept sending connections for another 2 s.

@@ -15,7 +15,7 @@ from orchestrator.maintenance.drain.delays import DelayReason, delay_of, max_del
 if TYPE_CHECKING:
     from orchestrator.kube.admission import Refusal
     from orchestrator.kube.model import Deployment, Pod
-    from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
+    from orchestrator.maintenance.drain.rules.eviction_strategy import EvictionStrategy
 
 
 class MoveState(StrEnum):

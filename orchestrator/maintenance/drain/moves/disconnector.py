@@ -36,7 +36,7 @@ from orchestrator.maintenance.drain.events import (
 )
 from orchestrator.maintenance.drain.eviction_queue import QueueView
 from orchestrator.maintenance.drain.moves import connections
-from orchestrator.maintenance.drain_rules.moved_pods import deployment_key_of, lost_service_labels, record_of_move
+from orchestrator.maintenance.drain.rules.moved_pods import deployment_key_of, lost_service_labels, record_of_move
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping

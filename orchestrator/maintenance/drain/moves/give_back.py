@@ -18,9 +18,9 @@ from orchestrator.kube.protocols import Evicted
 from orchestrator.maintenance.drain.moves import connections
 from orchestrator.maintenance.drain.moves.queue import replaced_pods
 from orchestrator.maintenance.drain.namespaces import pods_in_namespaces
-from orchestrator.maintenance.drain_rules.moved_pods import hash_only_record
+from orchestrator.maintenance.drain.rules.moved_pods import hash_only_record
 from orchestrator.maintenance.poll import poll_until_resolved
-from orchestrator.text import elapsed, names
+from orchestrator.messages.text import elapsed, names
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from orchestrator.engine.actions import StepContext
     from orchestrator.kube.model import Pod
     from orchestrator.kube.protocols import KubeReader, KubeWriter
-    from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
+    from orchestrator.maintenance.drain.rules.eviction_strategy import EvictionStrategy
 
 #: The timeout of one request.
 TIMEOUT_S = 30.0

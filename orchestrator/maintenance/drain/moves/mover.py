@@ -35,15 +35,15 @@ from orchestrator.maintenance.drain.kept_pods import FailedMove
 from orchestrator.maintenance.drain.moves.disconnector import Disconnector
 from orchestrator.maintenance.drain.moves.queue import MoveQueue, Overdue, WorkloadKey, workload_key
 from orchestrator.maintenance.drain.namespaces import pods_in_namespaces
-from orchestrator.maintenance.drain.stranded import stranded_workloads
-from orchestrator.maintenance.drain_rules.moved_pods import (
+from orchestrator.maintenance.drain.rules.moved_pods import (
     HASH_LABEL,
     deployment_key_of,
     hash_only_record,
     lost_service_labels,
     record_of_move,
 )
-from orchestrator.text import names
+from orchestrator.maintenance.drain.stranded import stranded_workloads
+from orchestrator.messages.text import names
 
 if TYPE_CHECKING:
     from orchestrator.kube.model import Deployment, MoveRecord, Pod, PodChange

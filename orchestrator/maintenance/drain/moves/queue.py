@@ -19,14 +19,14 @@ from typing import TYPE_CHECKING
 
 from orchestrator.maintenance.drain.delays import FAILURES, NOT_CREATED, DelayReason
 from orchestrator.maintenance.drain.moves.deployment_moves import IN_PROGRESS, DeploymentMoves, MoveState, MovingPod
-from orchestrator.maintenance.drain_rules.moved_pods import deployment_of, replica_set_of
+from orchestrator.maintenance.drain.rules.moved_pods import deployment_of, replica_set_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, MutableMapping
 
     from orchestrator.kube.admission import Refusal
     from orchestrator.kube.model import Deployment, Pod, PodChange
-    from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
+    from orchestrator.maintenance.drain.rules.eviction_strategy import EvictionStrategy
 
 #: From the moment at which a new pod is listed in an EndpointSlice until every kube-proxy sends it connections.
 PROPAGATION_S = 1.0

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 from orchestrator.engine.actions import Converge
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepFacts, StepParams
 from orchestrator.errors import ApiError, FactUnreadable
+from orchestrator.maintenance.drain.forecast.survey import survey_node
 from orchestrator.maintenance.drain.moves.give_back import finish_or_revert_moves, moving_pods
-from orchestrator.maintenance.drain_rules.params import DrainParams
-from orchestrator.maintenance.forecast.survey import survey_node
+from orchestrator.maintenance.drain.rules.params import DrainParams
 
 if TYPE_CHECKING:
     from orchestrator.engine.actions import StepContext

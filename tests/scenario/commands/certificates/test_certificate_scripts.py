@@ -8,8 +8,8 @@ import pytest
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.commands.certificates import queries
 from orchestrator.commands.certificates.facts import parse_host_certificates
-from orchestrator.maintenance.site.facts import paths_in
-from orchestrator.maintenance.site.survey import read_pods
+from orchestrator.maintenance.kubeadm.site.facts import paths_in
+from orchestrator.maintenance.kubeadm.site.survey import read_pods
 from orchestrator.shell import script
 from tests.fakes.pki import CLIENT, KUBELET, PKI, Pair, encoded
 from tests.fakes.shellhost import ShellHost

@@ -15,9 +15,9 @@ from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage
 from orchestrator.features import permissions
-from orchestrator.maintenance.findings import Severity
+from orchestrator.maintenance.preflight import Severity
+from orchestrator.messages.text import MAX_NAMES
 from orchestrator.operations import App
-from orchestrator.text import MAX_NAMES
 from tests.fakes.api import REVIEWS, Api
 from tests.fakes.certificates import Certificates
 from tests.fakes.server import ok, page, said

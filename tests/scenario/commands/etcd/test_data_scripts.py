@@ -303,7 +303,7 @@ def test_start_does_not_overwrite_a_manifest_that_somebody_put_in_place(tmp_path
     manifest = host.write(f"{PODS}/etcd.yaml", "theirs")
 
     done = host.invoke(
-        "maintenance/components/start_static_pods.sh", plan=PLAN, data=DATA, target="", units="", names=["etcd"]
+        "maintenance/kubeadm/components/start_static_pods.sh", plan=PLAN, data=DATA, target="", units="", names=["etcd"]
     )
 
     assert (done.returncode, manifest.read_text()) == (0, "theirs")

@@ -21,8 +21,8 @@ from orchestrator.errors import ApiNotFound, ApiUnreachable, BackupError, HostEr
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.backups import offline_etcd as offline
 from orchestrator.maintenance.backups.drill.temporary_server import ServerLocation, resolve_location
+from orchestrator.maintenance.backups.format.snapshot import Peer
 from orchestrator.maintenance.etcd import status as etcds
-from orchestrator.maintenance.snapshot_format.snapshot import Peer
 from tests.fakes.site_world import Desk
 
 SERVER = "https://api.example.org:6443"

@@ -11,7 +11,7 @@ from orchestrator.engine import runs
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.etcd.members import STRAY_MESSAGE
 from orchestrator.maintenance.etcd.queries import ETCD
-from orchestrator.maintenance.health.etcd import etcd_problems, find_absent_members
+from orchestrator.maintenance.health.gates.etcd import etcd_problems, find_absent_members
 from tests.fakes import statuses
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.fakes.time import FakeClock

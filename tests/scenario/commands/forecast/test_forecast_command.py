@@ -7,8 +7,8 @@ import pytest
 import yaml
 
 from orchestrator.cli.main import main
-from orchestrator.maintenance.forecast import output, plan
-from orchestrator.maintenance.forecast.schema import Forecast
+from orchestrator.maintenance.drain.forecast import output, plan
+from orchestrator.maintenance.drain.forecast.schema import Forecast
 from tests.fakes import manifests as m
 from tests.fakes.forecasts import through
 from tests.fakes.manifests import budget, deployment, node, stateful_set

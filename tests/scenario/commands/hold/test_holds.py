@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 
 from orchestrator.errors import ApiForbidden, ApiUnreachable
-from orchestrator.maintenance.holds.model import CLUSTER, HoldState, OperatorDecision, with_decision
+from orchestrator.maintenance.runs.holds.model import CLUSTER, HoldState, OperatorDecision, with_decision
 from tests.fakes.crash import Crash
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.fakes.site_world import At

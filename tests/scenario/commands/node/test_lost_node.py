@@ -10,7 +10,7 @@ from orchestrator.commands.node.lost.steps import WaitForFailover
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import GoalNotReached, Refused
 from orchestrator.kube.model import CordonRecord, NodeCondition, Taint
-from orchestrator.maintenance.drain_rules.fencing import OUT_OF_SERVICE
+from orchestrator.maintenance.drain.rules.fencing import OUT_OF_SERVICE
 from tests.fakes.application import SiteApps
 from tests.fakes.crash import Crash, Death, Life
 from tests.fakes.rancher import SERVER, lay_out

@@ -6,8 +6,8 @@ import os
 import pytest
 
 from orchestrator.engine import runs
-from orchestrator.maintenance.holds.local import save_local_hold
-from orchestrator.maintenance.holds.model import HoldState, OperatorDecision
+from orchestrator.maintenance.runs.holds.local import save_local_hold
+from orchestrator.maintenance.runs.holds.model import HoldState, OperatorDecision
 from tests.fakes.fleet import stage
 
 

@@ -6,8 +6,8 @@ from orchestrator.commands.play.rollout.model import RunState
 from orchestrator.commands.play.rollout.sharing import record_in
 from orchestrator.commands.status import decisions
 from orchestrator.errors import ApiForbidden, ApiUnreachable
-from orchestrator.maintenance.fleet.marks import marks_in
-from orchestrator.maintenance.holds.model import CLUSTER, HoldState
+from orchestrator.maintenance.automation.fleet.marks import marks_in
+from orchestrator.maintenance.runs.holds.model import CLUSTER, HoldState
 from tests.fakes.fleet import HOUR_S, stage
 
 STAGES = stage("staging", soak="1h"), stage("prod", approval=True)

@@ -3,7 +3,7 @@
 import pytest
 
 from orchestrator.commands.play.rollout.model import RunState
-from orchestrator.maintenance.custom_checks.model import CheckResult, HealthCheck
+from orchestrator.maintenance.health.custom.model import CheckResult, HealthCheck
 from tests.fakes.fleet import HOUR_S, stage
 
 STAGES = stage("staging", soak="1h"), stage("prod")

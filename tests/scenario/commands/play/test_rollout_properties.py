@@ -17,7 +17,7 @@ from hypothesis.stateful import RuleBasedStateMachine, precondition, rule, run_s
 
 from orchestrator.commands.play.rollout.model import RunState
 from orchestrator.errors import ApiUnreachable
-from orchestrator.maintenance.holds.model import HoldState
+from orchestrator.maintenance.runs.holds.model import HoldState
 from tests.fakes.crash import Crash
 from tests.fakes.fleet import HOUR_S, FakeFleet, stage
 from tests.fakes.matrix import WHOLE

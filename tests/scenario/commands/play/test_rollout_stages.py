@@ -8,7 +8,7 @@ import pytest
 from orchestrator.cli.options import Output
 from orchestrator.commands.play.rollout.model import ClusterRun, RunState
 from orchestrator.errors import ApiUnreachable
-from orchestrator.maintenance.custom_checks.model import CheckResult, HealthCheck
+from orchestrator.maintenance.health.custom.model import CheckResult, HealthCheck
 from tests.fakes.crash import Crash
 from tests.fakes.fleet import HOUR_S, stage
 from tests.fakes.screens import stable

@@ -13,8 +13,8 @@ from orchestrator.cli.playbooks import built_in_playbooks, given_variables
 from orchestrator.cli.step_hints import as_play_flags
 from orchestrator.cli.step_options import with_options
 from orchestrator.kube import kubeconfig
-from orchestrator.maintenance.playbooks.commands import command_line_of
-from orchestrator.maintenance.playbooks.file import parse
+from orchestrator.maintenance.automation.playbooks.commands import command_line_of
+from orchestrator.maintenance.automation.playbooks.file import parse
 from tests.fakes import wire
 from tests.fakes.server import ok
 

@@ -15,9 +15,9 @@ from orchestrator.cli.main import main
 from orchestrator.cluster.connection import Connection, ConnectionSettings
 from orchestrator.commands.resources.export import command as exports
 from orchestrator.commands.resources.export.selection import ExportSelection
-from orchestrator.compression import import_zstd
 from orchestrator.engine.events import NullSink
 from orchestrator.errors import ApiUnreachable
+from orchestrator.formats.compression import import_zstd
 from tests.fakes.resources import CONFIG_MAPS, DEPLOYMENTS, EVENTS, NAMESPACES, SECRETS, ResourceApi, item, resource
 from tests.fakes.server import HangUp, ok, said
 

@@ -10,7 +10,7 @@ import pyrage
 import pytest
 
 from orchestrator.cli.main import main
-from orchestrator.maintenance.backup_store import records as snapshots
+from orchestrator.maintenance.backups.store import records as snapshots
 from tests.fakes.resources import CONFIG_MAPS, NAMESPACES, SECRETS, WritableApi, item
 from tests.fakes.server import said
 

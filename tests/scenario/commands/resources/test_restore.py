@@ -9,7 +9,7 @@ import pyrage
 import pytest
 
 from orchestrator.cli.main import main
-from orchestrator.directory_lock import locked
+from orchestrator.local.directory_lock import locked
 from tests.api.command import Command
 from tests.fakes.resources import CONFIG_MAPS, DEPLOYMENTS, NAMESPACES, SECRETS, WritableApi, item, resource
 from tests.fakes.server import RETRY_TIMEOUT_S, HangUp, ok, said

@@ -9,7 +9,7 @@ import yaml
 from lab.installation import CHECKOUT
 from orchestrator import features
 from orchestrator.kube import kubeconfig, permissions
-from orchestrator.maintenance.in_cluster.pod import USER
+from orchestrator.maintenance.automation.in_cluster.pod import USER
 
 AT = ("--at", "sun,mon 02:05", "--image", "registry.example.com/orchestrator:1.0")
 
@@ -223,7 +223,7 @@ def test_what_would_fail_in_the_pod_is_refused_now(run, words, code, why):
 
 
 def test_the_image_has_the_user_and_the_tested_packages():
-    dockerfile = (CHECKOUT / "orchestrator" / "maintenance" / "in_cluster" / "Dockerfile").read_text()
+    dockerfile = (CHECKOUT / "orchestrator/maintenance/automation/in_cluster/Dockerfile").read_text()
     image, tested = ((CHECKOUT / "requirements" / name).read_text() for name in ("image.txt", "dev.txt"))
     pinned = re.compile(r"^\S+==\S+", re.MULTILINE)
 

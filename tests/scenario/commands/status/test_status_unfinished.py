@@ -10,7 +10,7 @@ from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.kube.model import CLUSTER_STOPPED
 from orchestrator.kube.session import connect
-from orchestrator.maintenance.components.static_pod_steps import StopStaticPods
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import StopStaticPods
 from tests.fakes import wire
 from tests.fakes.api import Api
 from tests.fakes.server import ok

@@ -12,9 +12,9 @@ from orchestrator.engine.journal import Journal, read
 from orchestrator.engine.plan import PlanBuilder
 from orchestrator.errors import GoalNotReached
 from orchestrator.kube.model import CordonRecord
-from orchestrator.maintenance.drain_rules.cordon_steps import Cordon, UncordonAfterMaintenance
-from orchestrator.maintenance.playbooks.steps import PlayCommand
-from orchestrator.maintenance.rolling.steps import TidyHost
+from orchestrator.maintenance.automation.playbooks.steps import PlayCommand
+from orchestrator.maintenance.drain.cordon_steps import Cordon, UncordonAfterMaintenance
+from orchestrator.maintenance.run_steps import TidyHost
 from tests.fakes.pki import SERVER
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.fakes.time import FakeClock

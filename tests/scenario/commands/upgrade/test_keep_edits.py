@@ -14,7 +14,7 @@ from orchestrator.commands.upgrade.try_data.command import TRY_DATA
 from orchestrator.engine import runs
 from orchestrator.errors import CommandFailed
 from orchestrator.kube.discovery import ResourceType
-from orchestrator.maintenance.edits.patches import SAVED_PATCH_DIR
+from orchestrator.maintenance.kubeadm.edits.patches import SAVED_PATCH_DIR
 from tests.fakes.rollbacks import NEW_FLAG
 from tests.fakes.services import section
 from tests.fakes.simulation import Simulation, kubeadm_cluster

@@ -5,8 +5,8 @@ import pytest
 from orchestrator.cluster.facts import queries
 from orchestrator.commands.upgrade.kubelet_check_steps import kubelet_check
 from orchestrator.errors import CommandFailed, GoalNotReached, Refused
-from orchestrator.maintenance.components.crashes import GIVE_UP_AFTER_S
-from orchestrator.maintenance.packages.sources import APT
+from orchestrator.maintenance.kubeadm.components.crashes import GIVE_UP_AFTER_S
+from orchestrator.maintenance.kubeadm.packages.sources import APT
 from tests.fakes import site_answers
 from tests.fakes.services import section
 from tests.fakes.simulation import Simulation, kubeadm_cluster

@@ -8,8 +8,8 @@ import pytest
 from orchestrator.engine import runs
 from orchestrator.errors import BadUsage, CommandFailed, GoalNotReached, Paused, Refused
 from orchestrator.kube.model import PROBE_LABEL, CordonRecord
-from orchestrator.maintenance.edits.comparison_steps import DIRECTORY
-from orchestrator.maintenance.edits.queries import READ_HOST_SETTINGS
+from orchestrator.maintenance.kubeadm.edits.comparison_steps import DIRECTORY
+from orchestrator.maintenance.kubeadm.edits.queries import READ_HOST_SETTINGS
 from orchestrator.operations import WORK_NEEDED
 from tests.fakes.rollbacks import keep_backups, keep_copies_of_manifests
 from tests.fakes.services import section

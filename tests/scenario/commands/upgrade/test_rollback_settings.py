@@ -7,7 +7,7 @@ from orchestrator.engine.plan import StepParams
 from orchestrator.errors import Refused
 from orchestrator.kube.model import NodeAddress
 from orchestrator.maintenance.backups.decryption.facts import LIST_STORED
-from orchestrator.maintenance.undo import plan_undo
+from orchestrator.maintenance.runs.undo import plan_undo
 from tests.fakes import encryption
 from tests.fakes.crash import Crash
 from tests.fakes.rollbacks import NEW_FLAG

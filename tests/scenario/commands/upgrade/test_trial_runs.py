@@ -8,7 +8,7 @@ import pytest
 
 from orchestrator.cli.main import main
 from orchestrator.errors import CommandFailed, Paused, Refused
-from orchestrator.maintenance.node_membership.add.command import joinable_version
+from orchestrator.maintenance.nodes.membership.add.command import joinable_version
 from tests.fakes.application import SiteApps
 from tests.fakes.crash import Crash, Life
 from tests.fakes.mentions import Mentions

@@ -9,7 +9,7 @@ from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import CommandFailed, CommandVanished, FactUnreadable, Paused, SnapshotInvalid
 from orchestrator.maintenance.backups.snapshot_steps import read_record
 from orchestrator.maintenance.hook_steps import HookCommand, NodeHooks
-from orchestrator.maintenance.rolling.steps import CLEAR
+from orchestrator.maintenance.run_steps import CLEAR
 from tests.fakes.mentions import Mentions
 from tests.fakes.site_machines import LIST, FakePackage
 from tests.fakes.site_world import SiteWorld

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestrator.maintenance.api_address.facts import KEEPALIVED
+from orchestrator.maintenance.kubeadm.api_address.facts import KEEPALIVED
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.fakes.site_address import VIRTUAL_IP, holders, use_virtual_ip
 from tests.scenario.operations.upgrades import use_services

@@ -8,7 +8,7 @@ from orchestrator.engine.events import NullSink
 from orchestrator.engine.plan import Plan
 from orchestrator.kube.replicas import PATHS
 from orchestrator.maintenance.drain import plan as planners
-from orchestrator.maintenance.reports import report
+from orchestrator.maintenance.runs.reports import report
 from orchestrator.operations import App
 from tests.fakes import wire
 from tests.fakes.api import Api

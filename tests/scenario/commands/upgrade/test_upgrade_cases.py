@@ -17,9 +17,9 @@ from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import Lane, Plan, Wave
 from orchestrator.errors import ApiForbidden, ApiThrottled, ApiUnreachable, BadUsage, HostUnreachable, Locked, Refused
 from orchestrator.kube.versions import WorkerOrder
-from orchestrator.maintenance.edits.queries import RENDER
 from orchestrator.maintenance.etcd.queries import ETCD_HOST, RESTORE_TOOL
-from orchestrator.maintenance.host_updates.options import HostOptions, RebootPolicy
+from orchestrator.maintenance.kubeadm.edits.queries import RENDER
+from orchestrator.maintenance.nodes.updates.options import HostOptions, RebootPolicy
 from tests.fakes import apt_scripts, steps
 from tests.fakes.apt_scripts import OFFERS
 from tests.fakes.mentions import Mentions
@@ -29,7 +29,7 @@ from tests.fakes.site_answers import without_restore_tool
 from tests.fakes.site_machines import FakeErrand
 from tests.fakes.time import FakeClock
 from tests.fakes.world import FLAGS
-from tests.scenario.maintenance.packages.test_locations import image, program, put
+from tests.scenario.maintenance.kubeadm.packages.test_locations import image, program, put
 
 SERVER = "https://198.18.0.11:6443"
 

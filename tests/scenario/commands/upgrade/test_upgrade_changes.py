@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from orchestrator.maintenance.edits.comparison_steps import DIRECTORY
-from orchestrator.maintenance.edits.objects import kubeadm_rbac
+from orchestrator.maintenance.kubeadm.edits.comparison_steps import DIRECTORY
+from orchestrator.maintenance.kubeadm.edits.objects import kubeadm_rbac
 from tests.fakes.rollbacks import keep_copies_of_manifests
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.fakes.site_edits import kubeadms_objects

@@ -7,7 +7,7 @@ import pytest
 from orchestrator.commands.upgrade import result
 from orchestrator.engine import runs
 from orchestrator.errors import Paused
-from orchestrator.maintenance.health.excuses import ACCEPTED, AcceptedSubjects
+from orchestrator.maintenance.health.gates.excuses import ACCEPTED, AcceptedSubjects
 from orchestrator.operations import RunOutcome
 from tests.fakes.application import SiteApp
 from tests.fakes.screens import stable

@@ -22,14 +22,14 @@ from orchestrator.errors import (
     StoreError,
 )
 from orchestrator.kube.model import Node
-from orchestrator.maintenance.backup_store import catalogue
-from orchestrator.maintenance.backup_store.destinations.directory import DirectoryStore
-from orchestrator.maintenance.backup_store.encryption import unpack
-from orchestrator.maintenance.backup_store.records import KeyHash
 from orchestrator.maintenance.backups.plan import undo
 from orchestrator.maintenance.backups.recovery_archive import read
 from orchestrator.maintenance.backups.recovery_set import CONFIGMAPS, DEFAULT_PKI, KUBELET_FILES
 from orchestrator.maintenance.backups.snapshot_steps import read_record
+from orchestrator.maintenance.backups.store import catalogue
+from orchestrator.maintenance.backups.store.destinations.directory import DirectoryStore
+from orchestrator.maintenance.backups.store.encryption import unpack
+from orchestrator.maintenance.backups.store.records import KeyHash
 from orchestrator.maintenance.etcd.hosts import parse_hash
 from orchestrator.maintenance.etcd.queries import ETCD_HASH
 from tests.fakes import boltfiles

@@ -35,13 +35,13 @@ from orchestrator.errors import (
     StoreError,
 )  # fmt: skip
 from orchestrator.kube.model import Node
-from orchestrator.maintenance.backup_store import retention
 from orchestrator.maintenance.backups import command as backups
 from orchestrator.maintenance.backups import repository as library
 from orchestrator.maintenance.backups.consistency import check_hashes
 from orchestrator.maintenance.backups.max_age import check_age
 from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.backups.recovery_set import DEFAULT_PKI
+from orchestrator.maintenance.backups.store import retention
 from orchestrator.maintenance.backups.verify import Copy, verify
 from orchestrator.maintenance.etcd import status as etcds
 from orchestrator.maintenance.etcd.queries import RESTORE_TOOL

@@ -23,12 +23,12 @@ from orchestrator.errors import (
     OrchestratorError,
     StoreError,
 )
-from orchestrator.maintenance.backup_store import catalogue
-from orchestrator.maintenance.backup_store.destinations.directory import DirectoryStore
-from orchestrator.maintenance.backup_store.encryption import unpack
 from orchestrator.maintenance.backups import repository
+from orchestrator.maintenance.backups.format.snapshot import examine
 from orchestrator.maintenance.backups.snapshot_steps import read_record
-from orchestrator.maintenance.snapshot_format.snapshot import examine
+from orchestrator.maintenance.backups.store import catalogue
+from orchestrator.maintenance.backups.store.destinations.directory import DirectoryStore
+from orchestrator.maintenance.backups.store.encryption import unpack
 from tests.fakes.crash import Crash, Life
 from tests.fakes.matrix import WHOLE
 from tests.fakes.site_machines import SECRET

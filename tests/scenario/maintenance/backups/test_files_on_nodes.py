@@ -8,10 +8,10 @@ from orchestrator.cluster.client import NodeHosts
 from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.cluster.inventory import node_at, save_nodes
 from orchestrator.errors import ApiForbidden, ApiNotFound, ApiUnreachable, SnapshotInvalid
-from orchestrator.maintenance.backup_store import records
-from orchestrator.maintenance.backup_store.records import Part, Record
+from orchestrator.maintenance.backups.format.snapshot import examine
 from orchestrator.maintenance.backups.repository import Repository, open_verified
-from orchestrator.maintenance.snapshot_format.snapshot import examine
+from orchestrator.maintenance.backups.store import records
+from orchestrator.maintenance.backups.store.records import Part, Record
 from tests.fakes.hosts import HereAsRoot, machine
 from tests.fakes.recoverysets import snapshot
 from tests.fakes.time import FakeClock

@@ -11,9 +11,9 @@ from pyrage import x25519
 from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.engine import runs
 from orchestrator.engine.events import NullSink
-from orchestrator.maintenance.backup_store import catalogue
 from orchestrator.maintenance.backups.max_age import check_age
 from orchestrator.maintenance.backups.repository import Repository
+from orchestrator.maintenance.backups.store import catalogue
 from tests.fakes.crash import Life
 from tests.fakes.metrics_file import read_backups
 from tests.fakes.s3 import FakeS3

@@ -21,8 +21,8 @@ from orchestrator.errors import (
 from orchestrator.kube.model import Budget, PodChange, Toleration
 from orchestrator.kube.protocols import BudgetExhausted, Denied, Gone, TryLater
 from orchestrator.maintenance.drain import plan as planners
+from orchestrator.maintenance.drain.rules.budgets import ONE_BUDGET
 from orchestrator.maintenance.drain.steps import Drain
-from orchestrator.maintenance.drain_rules.budgets import ONE_BUDGET
 from tests.fakes.cluster import FakeHands
 from tests.fakes.crash import Life
 from tests.fakes.world import cordon, drain

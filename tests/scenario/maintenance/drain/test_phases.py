@@ -9,8 +9,8 @@ from orchestrator.kube.model import Webhook
 from orchestrator.maintenance.drain import plan as planners
 from orchestrator.maintenance.drain.kept_pods import FailedMove
 from orchestrator.maintenance.drain.moves.give_back import await_adoption
+from orchestrator.maintenance.drain.rules.params import DrainParams
 from orchestrator.maintenance.drain.shared_state import SharedState
-from orchestrator.maintenance.drain_rules.params import DrainParams
 from tests.fakes.crash import Crash
 from tests.fakes.site_world import At
 from tests.scenario.maintenance.drain.test_moves import drain, on, web

@@ -6,7 +6,7 @@ import pytest
 
 from orchestrator.errors import GoalNotReached
 from orchestrator.kube.model import EXCLUDE_FROM_BALANCERS, LoadBalancer, PersistentVolume
-from orchestrator.maintenance.drain_rules.balancer_steps import why_still_needed
+from orchestrator.maintenance.drain.balancer_steps import why_still_needed
 from tests.fakes.crash import Crash, Life
 from tests.fakes.site_world import At, SiteWorld
 

@@ -3,7 +3,7 @@
 import pytest
 
 from orchestrator.errors import CommandFailed, GoalNotReached, LeaseLost
-from orchestrator.maintenance.components.crashes import GIVE_UP_AFTER_S
+from orchestrator.maintenance.kubeadm.components.crashes import GIVE_UP_AFTER_S
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.fakes.site_incidents import UPGRADE, when
 

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from orchestrator.errors import CommandFailed, CommandVanished, GoalNotReached, Refused
-from orchestrator.maintenance.host_updates.command_steps import RunHostCommand
-from orchestrator.maintenance.undo import plan_undo
+from orchestrator.maintenance.nodes.updates.command_steps import RunHostCommand
+from orchestrator.maintenance.runs.undo import plan_undo
 from tests.fakes.crash import Crash, Life
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.fakes.site_world import At, SiteWorld

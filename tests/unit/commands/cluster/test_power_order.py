@@ -9,8 +9,8 @@ from orchestrator.commands.cluster.order import STOPPED, RunningCluster, StagedA
 from orchestrator.errors import BadUsage
 from orchestrator.kube.model import Node, OwnerRef, Pod, PodStorage, Service, StorageKind, Taint, Toleration, Workload
 from orchestrator.kube.scheduling import Scheduling
-from orchestrator.maintenance.forecast import replacements
-from orchestrator.maintenance.forecast.facts import ClusterFacts
+from orchestrator.maintenance.drain.forecast import replacements
+from orchestrator.maintenance.drain.forecast.facts import ClusterFacts
 
 NODE = Node("node-1", "uid", "1", unschedulable=False, ready=True)
 ADMITTED = Toleration(STOPPED.key, "Exists", "", "NoSchedule")

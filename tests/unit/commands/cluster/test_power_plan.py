@@ -15,8 +15,8 @@ from orchestrator.engine.plan import Blocked, History, Plan
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.model import Node, OwnerRef, Pod, Workload
 from orchestrator.maintenance.backups import plan as backups
-from orchestrator.maintenance.forecast import replacements
-from orchestrator.maintenance.forecast.facts import ClusterFacts
+from orchestrator.maintenance.drain.forecast import replacements
+from orchestrator.maintenance.drain.forecast.facts import ClusterFacts
 
 KUBELET = ("kubelet", "kubelet.service")
 HOSTS = (

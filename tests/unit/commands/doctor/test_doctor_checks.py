@@ -4,7 +4,7 @@ import pytest
 
 from orchestrator.commands.doctor import checks
 from orchestrator.kube.server_info import Credentials, ServerAnswer
-from orchestrator.maintenance.findings import Severity
+from orchestrator.maintenance.preflight import Severity
 
 DAY = 86400.0
 NOW = 1_000_000.0

@@ -17,9 +17,9 @@ from orchestrator.cli.main import main
 from orchestrator.commands.etcd.backup import metrics, monitoring
 from orchestrator.errors import Refused
 from orchestrator.features import load, run_kind
-from orchestrator.maintenance.backup_store import records
-from orchestrator.maintenance.backup_store.records import Part, Record
 from orchestrator.maintenance.backups.repository import default_directory
+from orchestrator.maintenance.backups.store import records
+from orchestrator.maintenance.backups.store.records import Part, Record
 from orchestrator.operations import App
 from tests.fakes import boltfiles
 from tests.fakes.application import SiteApps

@@ -6,8 +6,8 @@ from orchestrator.cli.options import Output
 from orchestrator.cli.output import show
 from orchestrator.commands.etcd import output as status
 from orchestrator.commands.etcd.backup import output as backups
-from orchestrator.maintenance.backup_store import retention
-from orchestrator.maintenance.backup_store.records import Drill
+from orchestrator.maintenance.backups.store import retention
+from orchestrator.maintenance.backups.store.records import Drill
 from tests.fakes.application import SiteApps
 from tests.fakes.site import FakeSite
 from tests.fakes.terminal import on_terminal, terminal

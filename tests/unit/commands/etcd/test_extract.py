@@ -16,7 +16,7 @@ from orchestrator.commands.etcd.drill.extract import (
     parse_selection,
 )
 from orchestrator.errors import BackupError, BadUsage, FactUnreadable
-from orchestrator.maintenance.snapshot_format.contents import parse_key
+from orchestrator.maintenance.backups.format.contents import parse_key
 
 KEYS = tuple(
     parse_key(f"/registry/{path}".encode())

@@ -15,7 +15,7 @@ from orchestrator.commands.etcd.rebuild.steps import (
 from orchestrator.commands.etcd.restore.plan import initial_cluster
 from orchestrator.engine.actions import Tools
 from orchestrator.engine.plan import Blocked, Done, Needed
-from orchestrator.maintenance.components.static_pod_steps import ControlPlane
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import ControlPlane
 from tests.fakes.steps import decision_of
 from tests.fakes.time import FakeClock
 

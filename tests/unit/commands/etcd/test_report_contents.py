@@ -12,12 +12,12 @@ from orchestrator.commands.etcd.contents import cli as command
 from orchestrator.commands.etcd.contents import output as report
 from orchestrator.commands.etcd.contents.output import ChangeFilter, Side
 from orchestrator.errors import BadUsage, Refused, SnapshotInvalid
-from orchestrator.maintenance.backup_store import records
+from orchestrator.maintenance.backups.format.contents import count_objects, parse_key
+from orchestrator.maintenance.backups.format.diff import Change
+from orchestrator.maintenance.backups.format.snapshot import examine
+from orchestrator.maintenance.backups.store import records
 from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatus
-from orchestrator.maintenance.snapshot_format.contents import count_objects, parse_key
-from orchestrator.maintenance.snapshot_format.diff import Change
-from orchestrator.maintenance.snapshot_format.snapshot import examine
 from orchestrator.output import bodies
 from tests.fakes.application import SiteApps
 from tests.fakes.boltfiles import Keys, snapshot

@@ -14,15 +14,15 @@ from orchestrator.commands.etcd.drill import output as drills
 from orchestrator.engine.actions import Actions, Tools
 from orchestrator.engine.clock import SystemClock
 from orchestrator.engine.events import Event
-from orchestrator.maintenance.backup_store import records
-from orchestrator.maintenance.backup_store.catalogue import Catalogue, StoredSnapshot
-from orchestrator.maintenance.backup_store.records import Drill, Part, Record
-from orchestrator.maintenance.backup_store.retention import RetentionResult
 from orchestrator.maintenance.backups.drill.schema import ApiServerShape, DrillResult
+from orchestrator.maintenance.backups.format.snapshot import Peer, Snapshot
+from orchestrator.maintenance.backups.store import records
+from orchestrator.maintenance.backups.store.catalogue import Catalogue, StoredSnapshot
+from orchestrator.maintenance.backups.store.records import Drill, Part, Record
+from orchestrator.maintenance.backups.store.retention import RetentionResult
 from orchestrator.maintenance.backups.verify import Copy
 from orchestrator.maintenance.etcd.hosts import Etcd, parse_host
 from orchestrator.maintenance.etcd.members import EtcdFacts, parse_etcd
-from orchestrator.maintenance.snapshot_format.snapshot import Peer, Snapshot
 from orchestrator.output.bodies import build
 from orchestrator.output.console import line_of, step_label
 from tests.fakes.terminal import terminal

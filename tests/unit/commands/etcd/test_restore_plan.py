@@ -25,8 +25,8 @@ from orchestrator.engine.actions import StepContext
 from orchestrator.engine.host import Completed
 from orchestrator.engine.plan import Blocked, Done, Lane, Needed, Plan, Wave
 from orchestrator.errors import GoalNotReached, HostUnreachable
-from orchestrator.maintenance.components.static_pod_steps import ControlPlane, StartStaticPods, StopStaticPods
 from orchestrator.maintenance.etcd.hosts import MovedManifest
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import ControlPlane, StartStaticPods, StopStaticPods
 from tests.fakes import steps
 from tests.fakes.restores import restore_plan
 from tests.fakes.steps import decision_of

@@ -10,10 +10,10 @@ from orchestrator.commands.etcd.restore import output as restores
 from orchestrator.commands.etcd.restore.checks import RestoredCluster, findings, renewed_leases
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.model import Node, OwnerRef, Pod, Workload
-from orchestrator.maintenance.findings import CLUSTER, Finding, Severity
-from orchestrator.maintenance.snapshot_format import diff
-from orchestrator.maintenance.snapshot_format.contents import Key
-from orchestrator.maintenance.snapshot_format.diff import Change, ChangeGroup, RestoreDiff
+from orchestrator.maintenance.backups.format import diff
+from orchestrator.maintenance.backups.format.contents import Key
+from orchestrator.maintenance.backups.format.diff import Change, ChangeGroup, RestoreDiff
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
 from orchestrator.output import bodies
 from orchestrator.output.run_result import OldDataShape
 from orchestrator.output.text import wrap_long_lines

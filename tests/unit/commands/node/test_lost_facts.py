@@ -6,7 +6,7 @@ import pytest
 
 from orchestrator.commands.node.lost.facts import applications, signs_of_life, unready, why_not_returned
 from orchestrator.kube.model import Answer, LeaseRenewal, Node, OwnerRef, Pod, Taint, Toleration, Workload
-from orchestrator.maintenance.drain_rules.fencing import OUT_OF_SERVICE, out_of_service, pods_evicted_by_taint
+from orchestrator.maintenance.drain.rules.fencing import OUT_OF_SERVICE, out_of_service, pods_evicted_by_taint
 
 SILENT = (Answer(alive=False, text="ssh: no route"), Answer(alive=False, text="kubelet: timeout"))
 OLD, FRESH = LeaseRenewal(100.0, 400.0), LeaseRenewal(395.0, 400.0)

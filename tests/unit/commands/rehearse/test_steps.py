@@ -9,8 +9,8 @@ from orchestrator.cli.command_line import find_command, option_names
 from orchestrator.cli.main import typer_app
 from orchestrator.commands.rehearse.cli import with_canonical_flags
 from orchestrator.commands.rehearse.steps import DESTINATION_FLAGS, DROPPED_FLAGS, HOST_FLAGS, steps_for_copy
-from orchestrator.maintenance.playbooks.commands import NOT_STEPS, command_line_of
-from orchestrator.maintenance.playbooks.file import parse
+from orchestrator.maintenance.automation.playbooks.commands import NOT_STEPS, command_line_of
+from orchestrator.maintenance.automation.playbooks.file import parse
 
 ROOT = get_command(typer_app)
 

@@ -9,7 +9,7 @@ from orchestrator.kube.model import Budget, CordonRecord, FieldManager, Node, Ow
 from orchestrator.kube.selectors import Requirement, Selector
 from orchestrator.kube.versions import Skew
 from orchestrator.kube.workloads import ApplicationKey
-from orchestrator.maintenance.drain_rules.budgets import why_closed
+from orchestrator.maintenance.drain.rules.budgets import why_closed
 
 CONTROL_PLANE = Taint("node-role.kubernetes.io/control-plane", "", "NoSchedule")
 UNSCHEDULABLE = Taint("node.kubernetes.io/unschedulable", "", "NoSchedule", since=500.0)

@@ -11,8 +11,8 @@ from orchestrator.commands.status.metrics import render
 from orchestrator.commands.status.overview import LockHolder, NewestBackup
 from orchestrator.kube.server_info import Credentials
 from orchestrator.kube.versions import parse
-from orchestrator.maintenance.fleet.marks import RolloutMark, with_mark
-from orchestrator.maintenance.holds.model import CLUSTER, HoldState, OperatorDecision, with_decision
+from orchestrator.maintenance.automation.fleet.marks import RolloutMark, with_mark
+from orchestrator.maintenance.runs.holds.model import CLUSTER, HoldState, OperatorDecision, with_decision
 from tests.fakes.statuses import NOW, node, pod, status
 
 PAGE = (CHECKOUT / "docs/reference/metrics.md").read_text()

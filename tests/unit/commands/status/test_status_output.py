@@ -29,11 +29,11 @@ from orchestrator.kube.model import (
 )
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.server_info import Credentials
-from orchestrator.maintenance.drain_rules.unmanaged import UnmanagedResult, unmanaged
-from orchestrator.maintenance.findings import Severity
+from orchestrator.maintenance.drain.rules.unmanaged import UnmanagedResult, unmanaged
+from orchestrator.maintenance.preflight import Severity
+from orchestrator.messages.text import names
 from orchestrator.output import bodies
 from orchestrator.output.text import MAX_PARAGRAPH_WIDTH, columns, count, limited, wrap_long_lines
-from orchestrator.text import names
 from tests.fakes.terminal import COLUMNS, ROWS, terminal
 
 NOW = 1_795_000_000.0

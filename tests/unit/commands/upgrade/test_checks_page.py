@@ -9,7 +9,7 @@ from orchestrator.commands.upgrade.preflight.all_checks import ACCEPTABLE
 def test_every_finding_is_documented():
     sources = [
         path
-        for name in ("commands/upgrade", "maintenance/host_updates")
+        for name in ("commands/upgrade", "maintenance/nodes/updates")
         for path in (CHECKOUT / "orchestrator" / name).rglob("*.py")
     ]
     reported = {name for path in sources for name in re.findall(r'Finding\(\s*"(\w+)"', path.read_text())}

@@ -11,10 +11,10 @@ from orchestrator.commands.upgrade.preflight import all_checks
 from orchestrator.commands.upgrade.rollback.plan import RollbackRequest, rollback
 from orchestrator.engine.plan import Plan
 from orchestrator.kube.versions import parse
-from orchestrator.maintenance.findings import Severity
-from orchestrator.maintenance.packages.checks import unusable_repository
-from orchestrator.maintenance.packages.files.facts import BinaryFile, ImageArchive
-from orchestrator.maintenance.packages.staging_steps import StageFiles
+from orchestrator.maintenance.kubeadm.packages.checks import unusable_repository
+from orchestrator.maintenance.kubeadm.packages.files.facts import BinaryFile, ImageArchive
+from orchestrator.maintenance.kubeadm.packages.staging_steps import StageFiles
+from orchestrator.maintenance.preflight import Severity
 from tests.fakes.situations import node, plane, situation, worker
 from tests.fakes.world import FLAGS
 from tests.unit.commands.upgrade.test_upgrade_plan import V137, plan

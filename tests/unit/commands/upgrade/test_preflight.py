@@ -10,9 +10,9 @@ from orchestrator.commands.upgrade.preflight.facts import ClusterEdits
 from orchestrator.kube.model import OwnerRef, Workload
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.versions import Stage, parse
-from orchestrator.maintenance.drain_rules.filters import EMPTY_DIR, NO_CONTROLLER, Reason
+from orchestrator.maintenance.drain.rules.filters import EMPTY_DIR, NO_CONTROLLER, Reason
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member
-from orchestrator.maintenance.findings import Finding, Severity, unaccepted
+from orchestrator.maintenance.preflight import Finding, Severity, unaccepted
 from tests.fakes.mentions import Mentions
 from tests.fakes.situations import (
     V135,

@@ -1,7 +1,7 @@
 """Preflight checks of CoreDNS, kube-proxy and kubeadm's health check Job."""
 
 from orchestrator.commands.upgrade.preflight.facts import ClusterEdits
-from orchestrator.maintenance.findings import Severity
+from orchestrator.maintenance.preflight import Severity
 from tests.fakes.situations import only, situation
 
 POLICY = "ValidatingAdmissionPolicy 'limits' denied request: every container needs limits"

@@ -10,12 +10,12 @@ from orchestrator.commands.upgrade.options import UpgradeOptions
 from orchestrator.commands.upgrade.preflight import applications
 from orchestrator.commands.upgrade.preflight.cluster import pods
 from orchestrator.kube.versions import Stage, parse
-from orchestrator.maintenance.drain_rules.params import DrainParams
-from orchestrator.maintenance.findings import Severity
-from orchestrator.maintenance.forecast import drains
-from orchestrator.maintenance.forecast.plan import reboot_stages, stages_of
-from orchestrator.maintenance.node_membership.add.plan import WORKER, NewMachine
-from orchestrator.maintenance.node_membership.replace.plan import Replacement
+from orchestrator.maintenance.drain.forecast import drains
+from orchestrator.maintenance.drain.forecast.plan import reboot_stages, stages_of
+from orchestrator.maintenance.drain.rules.params import DrainParams
+from orchestrator.maintenance.nodes.membership.add.plan import WORKER, NewMachine
+from orchestrator.maintenance.nodes.membership.replace.plan import Replacement
+from orchestrator.maintenance.preflight import Severity
 from tests.fakes import manifests as m
 from tests.fakes.forecasts import DEFAULTS
 from tests.fakes.manifests import budget, control_plane, deployment, job, local_volume, node, stateful_set

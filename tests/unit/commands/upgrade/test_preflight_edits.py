@@ -8,9 +8,9 @@ import yaml
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.commands.upgrade.preflight.facts import ClusterEdits
 from orchestrator.kube.versions import parse
-from orchestrator.maintenance.edits.settings import KUBELET, Edit
-from orchestrator.maintenance.edits.survey import FoundEdits
-from orchestrator.maintenance.findings import Severity, findings_text
+from orchestrator.maintenance.kubeadm.edits.settings import KUBELET, Edit
+from orchestrator.maintenance.kubeadm.edits.survey import FoundEdits
+from orchestrator.maintenance.preflight import Severity, findings_text
 from tests.fakes.situations import CONFIG, CONFIGURATION, found, only, plane, situation, worker
 from tests.fakes.static_pods import static_pod
 

@@ -11,7 +11,7 @@ from orchestrator.cluster.facts.packages import SWITCHED_OFF, AvailablePackages,
 from orchestrator.commands.upgrade.preflight import all_checks
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.maintenance.etcd.members import EtcdFacts
-from orchestrator.maintenance.findings import Finding, Severity
+from orchestrator.maintenance.preflight import Finding, Severity
 from tests.fakes.mentions import Mentions
 from tests.fakes.situations import (
     DAY,

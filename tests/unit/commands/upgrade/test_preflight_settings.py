@@ -9,7 +9,7 @@ from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.commands.upgrade.preflight import removed_apis
 from orchestrator.kube.model import FieldManagerUse
 from orchestrator.kube.versions import Stage, parse
-from orchestrator.maintenance.findings import Severity, unaccepted
+from orchestrator.maintenance.preflight import Severity, unaccepted
 from tests.fakes.mentions import Mentions
 from tests.fakes.situations import (
     CONFIGURATION,

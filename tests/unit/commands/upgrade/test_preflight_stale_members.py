@@ -10,7 +10,7 @@ from orchestrator.commands.upgrade.preflight.facts import Membership, Membership
 from orchestrator.commands.upgrade.read_membership import survey_membership
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.etcd.members import Member
-from orchestrator.maintenance.findings import Severity
+from orchestrator.maintenance.preflight import Severity
 from tests.fakes.membership import membership_answer
 from tests.fakes.mentions import Mentions
 from tests.fakes.services import section

@@ -5,7 +5,7 @@ import pytest
 from orchestrator.commands.upgrade.rollback.cluster_plan import ClusterRollback, KubeletRollback, rollback
 from orchestrator.commands.upgrade.rollback.history import copy_before, last_upgrade_versions
 from orchestrator.kube.versions import parse
-from orchestrator.maintenance.edits.unplanned import ComparedState
+from orchestrator.maintenance.kubeadm.edits.unplanned import ComparedState
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from tests.fakes.world import FLAGS
 

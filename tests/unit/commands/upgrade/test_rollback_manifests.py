@@ -6,7 +6,7 @@ import yaml
 from orchestrator.cluster.facts.emulation import dump_as_kubeadm
 from orchestrator.commands.upgrade.rollback.manifests import from_current_manifest, with_current_settings
 from orchestrator.kube.versions import parse
-from orchestrator.maintenance.edits.settings import Edit
+from orchestrator.maintenance.kubeadm.edits.settings import Edit
 from tests.fakes.situations import plane
 
 ETCD_3_5 = {

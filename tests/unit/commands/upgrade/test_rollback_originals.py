@@ -7,9 +7,9 @@ import pytest
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.commands.upgrade.rollback.original_steps import Originals, Overwritten
 from orchestrator.kube.versions import parse
-from orchestrator.maintenance.edits.objects import KUBELET_CONFIG_MAP
-from orchestrator.maintenance.edits.settings import differences
-from orchestrator.maintenance.edits.unplanned import ComparedState, Setting
+from orchestrator.maintenance.kubeadm.edits.objects import KUBELET_CONFIG_MAP
+from orchestrator.maintenance.kubeadm.edits.settings import differences
+from orchestrator.maintenance.kubeadm.edits.unplanned import ComparedState, Setting
 
 SERVER, SCHEDULER = "kube-apiserver", "kube-scheduler"
 OLD, NEW = "v1.36.3", "v1.37.2"

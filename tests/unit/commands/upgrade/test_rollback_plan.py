@@ -14,8 +14,8 @@ from orchestrator.commands.upgrade.rollback_hints import rollback_hint
 from orchestrator.engine.plan import Lane, Plan, PlanBuilder, Wave
 from orchestrator.errors import ApiUnreachable, CommandTimedOut, GoalNotReached, LeaseLost, Refused
 from orchestrator.kube.versions import parse
-from orchestrator.maintenance.edits.put_back_steps import PutBackEdits
-from orchestrator.maintenance.rolling.steps import TidyHost
+from orchestrator.maintenance.kubeadm.edits.put_back_steps import PutBackEdits
+from orchestrator.maintenance.run_steps import TidyHost
 from tests.fakes import steps
 from tests.fakes.site_world import SiteWorld
 from tests.fakes.world import FLAGS

@@ -15,7 +15,7 @@ from orchestrator.commands.upgrade.trial.facts import TrialRollbackNode
 from orchestrator.commands.upgrade.trial.plan import FinishTrialMethod, TrialMethod
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import Stage, parse
-from orchestrator.maintenance.findings import Finding, Severity
+from orchestrator.maintenance.preflight import Finding, Severity
 from tests.fakes.situations import CONFIGURATION, V135, V136, V137, at, plane, situation
 from tests.fakes.upgrade_plans import upgrade
 from tests.fakes.world import FLAGS

@@ -20,7 +20,7 @@ from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member
 from orchestrator.maintenance.hook_steps import HookCommand, NodeHooks
-from orchestrator.maintenance.packages.files.facts import BinaryFile
+from orchestrator.maintenance.kubeadm.packages.files.facts import BinaryFile
 from tests.fakes.services import members, placed, section
 from tests.fakes.steps import decision_of
 from tests.fakes.world import FLAGS

@@ -5,7 +5,6 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator import suggest
 from orchestrator.commands.upgrade import output as report
 from orchestrator.commands.upgrade import summary
 from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
@@ -13,9 +12,10 @@ from orchestrator.commands.upgrade.options import UpgradeOptions
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
 from orchestrator.engine.plan import Lane, Plan, Wave
 from orchestrator.kube.versions import Stage, parse
-from orchestrator.maintenance.findings import Finding, Severity, accept_flags, findings_text, refusal
 from orchestrator.maintenance.hook_steps import HookCommand, NodeHooks
+from orchestrator.maintenance.preflight import Finding, Severity, accept_flags, findings_text, refusal
 from orchestrator.maintenance.rolling.durations import durations, node_kind, step_name
+from orchestrator.messages import suggest
 from orchestrator.output import bodies
 from tests.fakes import steps
 from tests.fakes.mentions import Mentions

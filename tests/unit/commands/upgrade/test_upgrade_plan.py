@@ -10,11 +10,11 @@ from orchestrator.commands.upgrade.options import PAUSES, UpgradeOptions, check_
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import Stage, WorkerOrder, parse
-from orchestrator.maintenance.edits.patches import SAVED_PATCH_DIR
-from orchestrator.maintenance.edits.steps import KeptEdit
 from orchestrator.maintenance.hook_steps import HookCommand, NodeHooks
-from orchestrator.maintenance.host_updates.options import SystemOptions
-from orchestrator.maintenance.host_updates.plan import HostTask
+from orchestrator.maintenance.kubeadm.edits.patches import SAVED_PATCH_DIR
+from orchestrator.maintenance.kubeadm.edits.steps import KeptEdit
+from orchestrator.maintenance.nodes.updates.options import SystemOptions
+from orchestrator.maintenance.nodes.updates.plan import HostTask
 from orchestrator.maintenance.rolling.strategy import STRATEGIES, choose_strategy
 from tests.fakes.steps import KINDS
 from tests.fakes.upgrade_plans import SETUP, upgrade

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from orchestrator.commands.upgrade.services import plan
-from orchestrator.maintenance.api_address.facts import ApiAddress
+from orchestrator.maintenance.kubeadm.api_address.facts import ApiAddress
 from tests.fakes.services import placed
 from tests.unit.commands.upgrade.test_upgrade_of_services import NEW, OPTIONS, lanes, layout, made
 

@@ -9,7 +9,6 @@ import pytest
 from lab.installation import CHECKOUT
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.errors import BackupError, BadUsage
-from orchestrator.maintenance.backup_store.records import KeyHash
 from orchestrator.maintenance.backups.drill.results import (
     add_api_server,
     check_decryption,
@@ -18,7 +17,8 @@ from orchestrator.maintenance.backups.drill.results import (
     only_decryption_failed,
     summary,
 )
-from orchestrator.maintenance.snapshot_format.contents import Kind
+from orchestrator.maintenance.backups.format.contents import Kind
+from orchestrator.maintenance.backups.store.records import KeyHash
 
 STATUS = (CHECKOUT / "tests/facts/etcd/status.three.json").read_text()
 REVISION = min(each["Status"]["header"]["revision"] for each in json.loads(STATUS))

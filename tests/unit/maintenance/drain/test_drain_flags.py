@@ -8,9 +8,9 @@ from orchestrator.commands.upgrade.rollback.plan import RollbackRequest, rollbac
 from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.drain.plan import drain
-from orchestrator.maintenance.host_updates.options import SystemOptions
-from orchestrator.maintenance.host_updates.plan import HostTask, build_plan
-from orchestrator.maintenance.node_membership.remove.plan import RemoveRequest, RemoveTarget, remove
+from orchestrator.maintenance.nodes.membership.remove.plan import RemoveRequest, RemoveTarget, remove
+from orchestrator.maintenance.nodes.updates.options import SystemOptions
+from orchestrator.maintenance.nodes.updates.plan import HostTask, build_plan
 
 PLANNERS = {
     "drain": lambda flags: drain(["n1"], owner="ann", reason="", flags=flags, timeout_s=60.0),

@@ -2,7 +2,7 @@
 
 from orchestrator.cli.drain_flags import DrainFlags, drain_params
 from orchestrator.maintenance.drain.plan import drain
-from orchestrator.maintenance.drain_rules.params import DrainParams
+from orchestrator.maintenance.drain.rules.params import DrainParams
 
 
 def test_nodes_are_drained_in_the_order_of_their_waves():

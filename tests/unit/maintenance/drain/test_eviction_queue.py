@@ -9,9 +9,9 @@ from orchestrator.kube.model import Budget, Pod, PodChange
 from orchestrator.kube.protocols import BudgetExhausted, Denied, Evicted, Gone, TryLater
 from orchestrator.kube.selectors import Selector
 from orchestrator.maintenance.drain.eviction_queue import RETRY_MAX_S, TRY_ANYWAY_S, EvictionQueue, State
+from orchestrator.maintenance.drain.rules.budgets import ALLOW_UNHEALTHY, ONE_BUDGET, OVERLAP_S, describe_wait
+from orchestrator.maintenance.drain.rules.filters import FINALIZER_GRACE_S
 from orchestrator.maintenance.drain.waits import WAITING_FOR_RESPONSE, WAITING_FOR_TURN
-from orchestrator.maintenance.drain_rules.budgets import ALLOW_UNHEALTHY, ONE_BUDGET, OVERLAP_S, describe_wait
-from orchestrator.maintenance.drain_rules.filters import FINALIZER_GRACE_S
 
 
 def pod(number, *, app="web", **fields):

@@ -9,7 +9,7 @@ from orchestrator.kube.admission import read_refusal
 from orchestrator.kube.model import Deployment, MoveRecord, OwnerRef, Pod, PodChange
 from orchestrator.maintenance.drain.delays import DelayReason
 from orchestrator.maintenance.drain.moves.queue import MoveQueue, replaced_pods
-from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
+from orchestrator.maintenance.drain.rules.eviction_strategy import EvictionStrategy
 
 OWNER = OwnerRef("ReplicaSet", "web-5d9c", "apps/v1", "u1")
 LABELS = {"app": "web", "pod-template-hash": "5d9c"}

@@ -9,7 +9,7 @@ from orchestrator.kube.protocols import Denied, Evicted
 from orchestrator.maintenance.drain.accounts import ReplacementWaits
 from orchestrator.maintenance.drain.delays import delay_of_pod, max_delay_s
 from orchestrator.maintenance.drain.eviction_queue import EvictionQueue
-from orchestrator.maintenance.drain_rules.eviction_strategy import EvictionStrategy
+from orchestrator.maintenance.drain.rules.eviction_strategy import EvictionStrategy
 
 DB = OwnerRef("StatefulSet", "db", "apps/v1")
 WALL = 10_000.0

@@ -10,13 +10,17 @@ from orchestrator.commands.etcd.replace_member import steps
 from orchestrator.commands.etcd.restore import plan as restores
 from orchestrator.engine.plan import Blocked, Done, Needed
 from orchestrator.errors import Refused
-from orchestrator.maintenance.backup_store.records import RecordedHost
 from orchestrator.maintenance.backups import plan as backups
-from orchestrator.maintenance.components.static_pod_steps import KUBE_COMPONENTS, ControlPlane, parse_static_pods
+from orchestrator.maintenance.backups.store.records import RecordedHost
 from orchestrator.maintenance.etcd.hosts import Etcd, parse_host, require_restartable_services
 from orchestrator.maintenance.etcd.member_changes import MemberParams
 from orchestrator.maintenance.etcd.members import EtcdFacts
-from orchestrator.maintenance.undo import plan_undo
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import (
+    KUBE_COMPONENTS,
+    ControlPlane,
+    parse_static_pods,
+)
+from orchestrator.maintenance.runs.undo import plan_undo
 from tests.fakes.restores import restore_plan
 from tests.fakes.steps import decision_of, stored
 

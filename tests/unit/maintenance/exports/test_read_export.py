@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from orchestrator.compression import import_zstd
 from orchestrator.errors import BadUsage
+from orchestrator.formats.compression import import_zstd
 from orchestrator.maintenance.exports.read_export import read_export
 
 

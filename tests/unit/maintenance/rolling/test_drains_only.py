@@ -1,6 +1,6 @@
 """The plan that is forecast if the hosts cannot be read."""
 
-from orchestrator.maintenance.forecast.plan import reboot_stages, stages_of
+from orchestrator.maintenance.drain.forecast.plan import reboot_stages, stages_of
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions, drains_only
 from tests.fakes.forecasts import DEFAULTS
 

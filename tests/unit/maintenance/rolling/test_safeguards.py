@@ -9,14 +9,14 @@ from orchestrator.engine.plan import Plan, PlanBuilder
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import parse
-from orchestrator.maintenance.custom_checks import preflight
-from orchestrator.maintenance.custom_checks.model import CheckResult, HealthCheck, old_problems
 from orchestrator.maintenance.drain import plan as drains
-from orchestrator.maintenance.drain_rules import interrupts
-from orchestrator.maintenance.findings import refuse_unaccepted
-from orchestrator.maintenance.host_updates.host_command import HostCommand, has_version, skew_findings
-from orchestrator.maintenance.host_updates.options import SystemOptions
-from orchestrator.maintenance.host_updates.plan import HostTask, build_plan, undo_command
+from orchestrator.maintenance.drain.rules import interrupts
+from orchestrator.maintenance.health.custom import preflight
+from orchestrator.maintenance.health.custom.model import CheckResult, HealthCheck, old_problems
+from orchestrator.maintenance.nodes.updates.host_command import HostCommand, has_version, skew_findings
+from orchestrator.maintenance.nodes.updates.options import SystemOptions
+from orchestrator.maintenance.nodes.updates.plan import HostTask, build_plan, undo_command
+from orchestrator.maintenance.preflight import refuse_unaccepted
 from orchestrator.maintenance.rolling.safeguards import Safeguards, describe
 from tests.fakes import manifests as m
 from tests.fakes.forecasts import drain

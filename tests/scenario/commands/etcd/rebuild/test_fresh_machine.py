@@ -5,7 +5,7 @@ import pytest
 from tests.fakes import scripts
 from tests.fakes.shellhost import ShellHost
 
-OCCUPIED = scripts.using("maintenance/components/occupied.sh", "set -eu; occupied /var/lib/etcd")
+OCCUPIED = scripts.using("maintenance/kubeadm/components/occupied.sh", "set -eu; occupied /var/lib/etcd")
 HEAD = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n"
 
 

@@ -28,10 +28,10 @@ from orchestrator.commands.etcd.restore.staging import clear
 from orchestrator.engine.actions import StepContext, Tools
 from orchestrator.engine.plan import Blocked, Done, History, Needed
 from orchestrator.errors import ApiForbidden, BadUsage, CommandFailed, FactUnreadable, Refused, SnapshotInvalid
-from orchestrator.maintenance.backup_store import encryption, records
-from orchestrator.maintenance.backup_store.records import Part, Record
+from orchestrator.maintenance.backups.format.snapshot import Peer
 from orchestrator.maintenance.backups.repository import Repository
-from orchestrator.maintenance.snapshot_format.snapshot import Peer
+from orchestrator.maintenance.backups.store import encryption, records
+from orchestrator.maintenance.backups.store.records import Part, Record
 from tests.fakes.encryption import NEW, SECRET, configuration, encrypted
 from tests.fakes.newmachines import NewMachine, NewMachines
 from tests.fakes.recoverysets import answer, archive, snapshot, texts

@@ -19,7 +19,7 @@ def host_with_lease(directory, holder, *, patch_code=0):
 
 def release(host):
     """Run the script, and return the patches that it sent."""
-    script = "maintenance/components/release_leases.sh"
+    script = "maintenance/kubeadm/components/release_leases.sh"
     result = host.invoke(script, plan="restore-1", data="", target="", units="", names=["kube-scheduler"])
     assert result.returncode == 0, result.stderr
     return [json.loads(call.partition("--patch=")[2]) for call in host.calls("kubectl") if "patch lease" in call]

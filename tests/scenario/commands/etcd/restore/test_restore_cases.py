@@ -16,13 +16,13 @@ from orchestrator.commands.etcd.restore.revision import MARGIN
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
 from orchestrator.errors import ApiUnreachable, BadUsage, HostUnreachable, Locked, Refused
-from orchestrator.maintenance.backup_store import records
-from orchestrator.maintenance.backup_store.records import Part, Record
+from orchestrator.maintenance.backups.format.snapshot import Peer, examine
 from orchestrator.maintenance.backups.repository import Repository, default_directory
-from orchestrator.maintenance.components.static_pod_steps import STATIC_POD_FACTS
+from orchestrator.maintenance.backups.store import records
+from orchestrator.maintenance.backups.store.records import Part, Record
 from orchestrator.maintenance.etcd.hosts import parse_host
 from orchestrator.maintenance.etcd.queries import ETCD_HOST, RESTORE_TOOL
-from orchestrator.maintenance.snapshot_format.snapshot import Peer, examine
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import STATIC_POD_FACTS
 from tests.fakes import boltfiles
 from tests.fakes.application import SiteApps
 from tests.fakes.boltfiles import field

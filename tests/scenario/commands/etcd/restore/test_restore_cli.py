@@ -11,8 +11,8 @@ from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import Lane, Plan, Step, Wave
 from orchestrator.errors import CommandFailed, HostUnreachable, Interrupted, Locked
-from orchestrator.maintenance.components.static_pod_steps import ControlPlane
 from orchestrator.maintenance.etcd.member_changes import MemberParams
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import ControlPlane
 from orchestrator.operations import App, RunOutcome
 from tests.fakes.pki import SERVER
 from tests.fakes.restores import restore_plan

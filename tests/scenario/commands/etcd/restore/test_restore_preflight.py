@@ -11,9 +11,9 @@ from orchestrator.commands.etcd.restore.encryption import KeyCheck
 from orchestrator.commands.etcd.restore.kubeadm_version_steps import KeepKubeadmVersion
 from orchestrator.engine.plan import Done, History, Needed
 from orchestrator.errors import ApiForbidden, Refused
+from orchestrator.maintenance.backups.format.snapshot import examine
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
 from orchestrator.maintenance.etcd.hosts import EtcdHost
-from orchestrator.maintenance.snapshot_format.snapshot import examine
 from tests.fakes import boltfiles
 from tests.fakes.encryption import NEW, OLD, PLAIN, SECRET, configuration, encrypted, provider
 from tests.fakes.prerequisites import prerequisites

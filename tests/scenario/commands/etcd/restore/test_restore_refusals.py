@@ -12,9 +12,9 @@ from orchestrator.commands.etcd.restore import command as restores
 from orchestrator.commands.etcd.restore.options import RestoreOptions
 from orchestrator.commands.etcd.restore.preflight import member_findings, new_directory_findings
 from orchestrator.errors import BadUsage
-from orchestrator.maintenance.backup_store.catalogue import StoredSnapshot
-from orchestrator.maintenance.backup_store.records import Part, Record
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, default_directory
+from orchestrator.maintenance.backups.store.catalogue import StoredSnapshot
+from orchestrator.maintenance.backups.store.records import Part, Record
 from orchestrator.maintenance.etcd.hosts import DataDirectory, EtcdHost
 
 PLACE = DataDirectory("/var/lib/etcd", "0:0", "700", is_mount_point=False, disk=Disk("/", 1, 1), size_bytes=1)

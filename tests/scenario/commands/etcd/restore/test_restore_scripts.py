@@ -19,7 +19,7 @@ from orchestrator.commands.etcd.restore.steps import (
 from orchestrator.engine.actions import StepContext
 from orchestrator.engine.plan import Blocked, Done, History, Needed
 from orchestrator.errors import CommandFailed, FactUnreadable, HostError
-from orchestrator.maintenance.components.static_pod_steps import ControlPlane, StartStaticPods, StopStaticPods
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import ControlPlane, StartStaticPods, StopStaticPods
 from tests.fakes.controlplanehost import DATA, MAX_CALLS, ControlPlaneHost
 from tests.fakes.matrix import sample, variants
 from tests.fakes.restores import restore_plan

@@ -14,9 +14,9 @@ from orchestrator.engine.host import Completed
 from orchestrator.engine.plan import Done, History, Needed
 from orchestrator.errors import ApiForbidden, ApiUnreachable, HostUnreachable
 from orchestrator.kube.model import LeaseRenewal, Node, OwnerRef, Pod, Workload
-from orchestrator.maintenance.backup_store import records
-from orchestrator.maintenance.components.static_pod_steps import ControlPlane
-from orchestrator.maintenance.snapshot_format import diff
+from orchestrator.maintenance.backups.format import diff
+from orchestrator.maintenance.backups.store import records
+from orchestrator.maintenance.kubeadm.components.static_pod_steps import ControlPlane
 from tests.fakes import steps
 from tests.fakes.boltfiles import Keys, snapshot
 from tests.fakes.restores import restore_plan

@@ -1,4 +1,0 @@
-# Turn keepalived off permanently. A timer from a handover would start it again, so cancel that first.
-. ./maintenance/api_address/keepalived.sh
-cancel_timers
-systemctl disable --now --quiet keepalived

@@ -1,2 +1,0 @@
-. ./maintenance/api_address/keepalived.sh
-start_keepalived

@@ -1,0 +1,1 @@
+"""Maintenance that runs unattended: playbooks, fleets, and runs in a pod."""

@@ -1,0 +1,1 @@
+"""Checks of a cluster's health before and after a node is changed."""

@@ -1,4 +1,0 @@
-# Print the processes that are changing packages or blocking a shutdown.
-. ./maintenance/host_updates/activity.sh
-set -u
-describe_activity

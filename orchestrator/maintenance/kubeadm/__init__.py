@@ -1,0 +1,1 @@
+"""What kubeadm and the operator have put on a host: packages, components, manual edits and the API address."""

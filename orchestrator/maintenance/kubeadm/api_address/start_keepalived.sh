@@ -1,0 +1,2 @@
+. ./maintenance/kubeadm/api_address/keepalived.sh
+start_keepalived

@@ -1,0 +1,47 @@
+# The images of a control plane node. The functions take KUBEADM and VERSION, and write into `$dir`.
+# The caller sets `$dir` with `make_temp_dir`.
+. ./cluster/facts/documents.sh
+. ./cluster/facts/temp_dir.sh
+. ./cluster/facts/layout.sh
+. ./maintenance/kubeadm/packages/containerd.sh
+# Print the images that kubeadm lists for that version.
+wanted() {
+  kubectl --kubeconfig=/etc/kubernetes/admin.conf --request-timeout=20s -n kube-system get configmap kubeadm-config \
+    -o 'jsonpath={.data.ClusterConfiguration}' > "$dir/now.yaml" || return
+  patched_document "$dir/now.yaml" "{\"kubernetesVersion\": \"$2\"}" > "$dir/configuration.yaml" || return
+  "$1" config images list --config "$dir/configuration.yaml"
+}
+# Filter kubeadm's pause image out of a list if containerd starts pods with another one.
+# Source: kind, `pkg/build/nodeimage/buildcontext.go`: node images contain containerd's pause image, not kubeadm's.
+without_unused_pause() {
+  awk -v used="$(containerd_setting 'sandbox(_image)?')" 'used == "" || $0 == used || !/\/pause:/'
+}
+# Write the images that the host lacks to `$dir/missing`, and those of them that it cannot do without to `$dir/needed`.
+find_missing_images() {
+  ctr --namespace k8s.io images ls -q > "$dir/present" && wanted "$1" "$2" > "$dir/wanted" || return
+  grep -vxF -f "$dir/present" "$dir/wanted" > "$dir/missing"
+  without_unused_pause < "$dir/missing" > "$dir/needed"
+}
+# Pull the missing images through the CRI, because `ctr images pull` ignores the registry mirrors and credentials.
+pull_images() {
+  find_missing_images "$1" "$2" || return
+  [ -s "$dir/needed" ] || return 0
+  socket=unix:///run/containerd/containerd.sock
+  if command -v crictl > /dev/null; then
+    while read -r image; do
+      # Like kubeadm, try again after an error.
+      for _ in 1 2 3; do
+        if crictl --runtime-endpoint "$socket" --image-endpoint "$socket" pull "$image" < /dev/null; then continue 2; fi
+      done
+      if grep -qxF -e "$image" "$dir/needed"; then echo "cannot pull $image" >&2; return 1; fi
+    done < "$dir/missing"
+    return 0
+  fi
+  # Source: kubeadm, `PullControlPlaneImages` pulls every image, including those that the host has. `DetectCRISocket`:
+  # with several runtimes on a host, it has to be told which one.
+  { printf '\n---\napiVersion: %s\n' "$(document_fields "$dir/now.yaml" '{.apiVersion}')"
+    printf 'kind: InitConfiguration\nnodeRegistration:\n  criSocket: %s\n' "$socket"
+  } >> "$dir/configuration.yaml"
+  "$1" config images pull --config "$dir/configuration.yaml" && return
+  find_missing_images "$1" "$2" && [ ! -s "$dir/needed" ]
+}

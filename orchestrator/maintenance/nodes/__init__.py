@@ -1,0 +1,1 @@
+"""Add, remove and replace nodes, and update their operating systems."""

@@ -1,0 +1,125 @@
+"""Pulling and importing images: the real scripts, with fakes for kubeadm, ctr, crictl and containerd."""
+
+import pytest
+
+from orchestrator.cluster.facts.sections import sections
+from orchestrator.commands.upgrade.steps import RUN_KUBEADM
+from orchestrator.maintenance.health.probe.facts import PAUSE_IMAGE
+from orchestrator.maintenance.kubeadm.packages.sources import FILES
+from orchestrator.maintenance.kubeadm.packages.staging_steps import IMPORT_IMAGE
+from tests.fakes import scripts
+from tests.fakes.shellhost import ShellHost
+
+SERVER, PAUSE, ETCD = (f"registry.k8s.io/{name}" for name in ("kube-apiserver:v1.34.3", "pause:3.10.1", "etcd:3.6.5-0"))
+#: Source: `containerd config dump` of 1.6 and 2.1.
+CONTAINERD_1 = '    sandbox_image = "{pause}"\n      snapshotter = "native"\n      snapshotter = ""\n'
+CONTAINERD_2 = "    snapshotter = 'native'\n      sandbox = '{pause}'\n      sandboxer = 'podsandbox'\n"
+KIND_PAUSE = "registry.k8s.io/pause:3.10"
+PULL = scripts.whole("commands/upgrade/try_data/pull_images.sh")
+
+
+def make_host(directory, *, has=(), registry=(), dump=CONTAINERD_2, pause=KIND_PAUSE, crictl=True):
+    host = ShellHost(directory / "host")
+    host.write("/images", "".join(f"{image}\n" for image in has))
+    host.write("/registry", "".join(f"{image}\n" for image in registry))
+    host.write("/dump", dump.format(pause=pause))
+    host.write("/log")
+    host.write("/etc/kubernetes/manifests/kube-apiserver.yaml", "apiVersion: v1\nkind: Pod")
+    host.program("containerd", "cat /dump")
+    host.write("/configuration", "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\n")
+    host.program("kubectl", "cat /configuration")
+    host.program("ctr", "cat /images")
+    host.program("pull", 'echo "$1" >> /log; grep -xF "$1" /registry >> /images')
+    if crictl:
+        host.program("crictl", 'pull "$6"')
+    host.program(
+        "kubeadm",
+        f"""case $* in
+          "config images list"*) printf '%s\\n' {SERVER} {PAUSE} {ETCD} ;;
+          "config images pull"*) pull {SERVER} && pull {PAUSE} && pull {ETCD} ;;
+          upgrade*) echo "$*" >> /log ;;
+        esac""",
+    )
+    return host
+
+
+def test_only_missing_images_are_pulled(tmp_path):
+    host = make_host(tmp_path, has=[SERVER, PAUSE], registry=[ETCD])
+
+    host.do(PULL, "v1.34.3")
+
+    assert host.read("/log").split() == [ETCD]
+
+
+def test_images_are_prefetched_with_the_staged_kubeadm(tmp_path):
+    host = make_host(tmp_path, has=[SERVER, PAUSE], registry=[ETCD])
+    host.write("/usr/bin/.orchestrator/v1.34.3/kubeadm", host.read("/usr/bin/kubeadm"), 0o755)
+    host.program("kubeadm", "exit 1")
+
+    host.do(FILES.script("prefetch"), "1.34", "v1.34.3", "yes")
+
+    assert host.read("/log").split() == [ETCD]
+
+
+@pytest.mark.parametrize(("dump", "crictl"), [(CONTAINERD_1, False), (CONTAINERD_2, True)])
+def test_pause_image_that_containerd_does_not_use_needs_no_registry(tmp_path, dump, crictl):
+    host = make_host(tmp_path, has=[SERVER, ETCD], dump=dump, crictl=crictl)
+
+    host.do(PULL, "v1.34.3")
+
+    assert host.read("/log") == ""
+
+
+@pytest.mark.parametrize("crictl", [True, False])
+@pytest.mark.parametrize(("pause", "succeeds"), [(KIND_PAUSE, True), (PAUSE, False)])
+def test_failed_pull_of_pause_counts_only_if_containerd_uses_it(tmp_path, crictl, pause, succeeds):
+    host = make_host(tmp_path, has=[ETCD], registry=[SERVER], pause=pause, crictl=crictl)
+
+    done = host.run(PULL, "v1.34.3")
+
+    assert (done.returncode == 0) is succeeds
+    assert SERVER in host.read("/images")
+
+
+@pytest.mark.parametrize(
+    ("has", "ignored"),
+    [([SERVER, ETCD], ["--ignore-preflight-errors=ImagePull,CreateJob"]), ([SERVER, ETCD, PAUSE], []), ([SERVER], [])],
+)
+def test_kubeadm_ignores_its_pause_checks_only_if_nothing_else_is_missing(tmp_path, has, ignored):
+    host = make_host(tmp_path, has=has)
+
+    host.do(RUN_KUBEADM, "no", "kubeadm", "upgrade", "node")
+
+    assert host.read("/log").split() == ["upgrade", "node", *ignored]
+
+
+@pytest.mark.parametrize(
+    ("dump", "usage", "flags"), [(CONTAINERD_1, "--no-unpack", ""), (CONTAINERD_2, "--local  Run locally", "--local ")]
+)
+def test_import_bypasses_the_transfer_service_where_ctr_has_one(tmp_path, dump, usage, flags):
+    host = make_host(tmp_path, dump=dump)
+    host.program("ctr", f'case $* in *--help) echo "   {usage}" ;; *) echo "$*" >> /log ;; esac')
+
+    host.do(IMPORT_IMAGE, SERVER)
+
+    assert host.read("/log") == f"--namespace k8s.io images import {flags}--snapshotter=native -\n"
+
+
+@pytest.mark.parametrize(
+    ("version", "verb"), [("1.6.20~ds1", "dump"), ("v2.0.5", "migrate"), ("2.0.0", "migrate"), ("v2.1.4", "dump")]
+)
+def test_pause_image_of_a_version_2_file_is_found(tmp_path, version, verb):
+    host = ShellHost(tmp_path)
+    host.write("/etc/containerd/config.toml", "version = 2")
+    host.program(
+        "containerd",
+        f"""case $* in
+          --version) echo "containerd github.com/containerd/containerd {version} 207ad71" ;;
+          *"config {verb}") echo "  sandbox = 'registry.example.org/pause:3.9'" ;;
+          *) echo "  sandbox = '{KIND_PAUSE}'" ;;
+        esac""",
+    )
+
+    answer = host.ask("n1", PAUSE_IMAGE, f"containerd://{version}")
+
+    assert sections(answer).text("image") == "registry.example.org/pause:3.9"
