@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING
 from lab import host, machine
 from lab.bench import upgrades
 from lab.bench.report import table
-from lab.bench.upgrades import OURS, Upgraded
+from lab.bench.upgrade_result import Upgraded
+from lab.bench.upgrades import OURS
 from lab.state import Shape
 
 if TYPE_CHECKING:

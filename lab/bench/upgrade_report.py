@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
     from pathlib import Path
 
-    from lab.bench.upgrades import Upgraded
+    from lab.bench.upgrade_result import Upgraded
 
 TOTAL = "total time"
 OUT = "worker out of service"
