@@ -25,11 +25,12 @@ def accept_flag(name: str, subject: str = "") -> str:
 
 
 def accepted_names(
-    values: Iterable[str] | None, known: Iterable[str], *, with_subject: Iterable[str] = ()
+    values: Iterable[str] | None, known: Iterable[str], *, with_subject: Iterable[str] = (), keep_unknown: bool = False
 ) -> tuple[str, ...]:
     """Return the accepted names, spelled as in `known`. Raise BadUsage for a name that the command does not have.
 
     The names in `with_subject` may be given as `NAME=SUBJECT`. Such values are skipped: see `accepted_subjects`.
+    With `keep_unknown`, other names without a subject are returned as typed.
     """
     items = _split_items(values)
     _refuse_empty_subjects(items)
@@ -42,6 +43,8 @@ def accepted_names(
             names.append(known_by_key[key])
         elif is_among(name, names_with_subject):
             continue
+        elif keep_unknown and not subject:
+            names.append(name)
         else:
             choices = sorted({shown_name(each) for each in (*known_by_key.values(), *names_with_subject)})
             raise _unknown_name_error(f"{name}={subject}" if subject else name, choices)

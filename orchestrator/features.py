@@ -28,6 +28,9 @@ class Command(NamedTuple):
     function: FunctionName = ""  # "" for a group that only has subcommands
     has_subcommands: bool = False
     hidden: bool = False  # an old name, which still works
+    #: The modules, relative to `orchestrator`, with the checks that its `--accept` can override. A package stands for
+    #: its modules. A module has the checks that it declares or imports by name.
+    checks: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)

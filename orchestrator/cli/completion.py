@@ -9,6 +9,7 @@ from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.engine import runs
 from orchestrator.engine.events import NullSink
 from orchestrator.kube import kubeconfig as files
+from orchestrator.maintenance.declared_checks import acceptable_checks
 from orchestrator.operations import App
 
 #: A completion that takes longer is worse than none.
@@ -30,6 +31,11 @@ def contexts(kubeconfig: Path | None, incomplete: str) -> list[str]:
 def run_ids(incomplete: str) -> list[str]:
     """List the runs whose IDs begin with `incomplete`, newest first."""
     return _matching(incomplete, lambda: (run.id for run in runs.listing()))
+
+
+def checks(command: str, incomplete: str) -> list[str]:
+    """List the checks that a command's `--accept` can override; as `NAME=` if one takes a subject."""
+    return _matching(incomplete, lambda: (c.name + ("=" if c.subject else "") for c in acceptable_checks(command)))
 
 
 def _matching(incomplete: str, list_names: Callable[[], Iterable[str]]) -> list[str]:

@@ -58,6 +58,14 @@ def complete_nodes(ctx: typer.Context, incomplete: str) -> list[str]:
     return completion.nodes(ctx.params.get("kubeconfig"), ctx.params.get("context"), incomplete)
 
 
+def complete_checks(ctx: typer.Context, incomplete: str) -> list[str]:
+    """List the values of `--accept`, for shell completion."""
+    from orchestrator.cli import completion  # noqa: PLC0415
+
+    command = ctx.command_path.removeprefix(ctx.find_root().command_path).strip()
+    return completion.checks(command, incomplete)
+
+
 def complete_contexts(ctx: typer.Context, incomplete: str) -> list[str]:
     """List context names, for shell completion."""
     from orchestrator.cli import completion  # noqa: PLC0415
@@ -131,9 +139,10 @@ DryRunOption = Annotated[
 Accept = Annotated[
     list[str] | None,
     typer.Option(
-        "--accept", metavar="NAME", help="Override a safety check. The error prints its name. Can be repeated."
+        "--accept", metavar="NAME", autocompletion=complete_checks,
+        help="Override a safety check. The error prints its name. Can be repeated.",
     ),
-]
+]  # fmt: skip
 Selector = Annotated[
     str,
     typer.Option(

@@ -1,4 +1,8 @@
-"""What preflight checks report, and how every command shows it and lets the user accept it. Pure."""
+"""The preflight of every command: checks, their findings, and the refusal. Pure.
+
+A check is declared as a `Check` next to its code, and yields findings. A command passes all its findings to
+`refuse_unaccepted`.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +12,9 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from orchestrator.accepting import FLAG as ACCEPT_FLAG
-from orchestrator.errors import Refused
+from orchestrator.accepting import is_among
+from orchestrator.errors import Interrupted, OrchestratorError, Refused
+from orchestrator.messages.suggest import Suggestion
 from orchestrator.messages.text import names
 from orchestrator.output.bodies import build
 from orchestrator.output.run_result import UpgradeFinding
@@ -51,6 +57,58 @@ class Finding:
     temporary: bool = False  # the problem may resolve itself within a minute
     #: Flags that resolve it instead of `--accept`, even if it is FORBIDDEN, such as `--delete-emptydir-data`.
     override_flags: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Check:
+    """The declaration of a check. docs/reference/checks.md and the values of `--accept` come from these."""
+
+    name: str  # scripts pass it to `--accept` and find it in JSON, so it can never change
+    severity: Severity  # that of its findings, unless they choose one of `also`
+    meaning: str  # what a finding means, in Markdown, for docs/reference/checks.md
+    also: tuple[Severity, ...] = ()
+    subject: str = ""  # set if it is accepted for one object at a time, as `NAME=SUBJECT`; such as `NAMESPACE/NAME`
+
+    @property
+    def severities(self) -> tuple[Severity, ...]:
+        """All that its findings can have, worst first."""
+        return tuple(each for each in Severity if each is self.severity or each in self.also)
+
+    @property
+    def can_be_accepted(self) -> bool:
+        """Whether `--accept` can override it."""
+        return Severity.ERROR in self.severities or bool(self.subject)
+
+    def is_accepted(self, accepted: Iterable[str]) -> bool:
+        """Return whether `--accept` names it, in any spelling.
+
+        Only for a plan that depends on it, or to skip a check that may itself fail or hang. `refuse_unaccepted`
+        applies `--accept` to findings.
+        """
+        return is_among(self.name, accepted)
+
+    def finding(
+        self,
+        where: str,
+        text: str,
+        remedy: str | Suggestion,
+        *,
+        severity: Severity | None = None,
+        detail: str = "",
+        workloads: tuple[str, ...] = (),
+        temporary: bool = False,
+        override_flags: tuple[str, ...] = (),
+    ) -> Finding:
+        """Return a finding of this check."""
+        severity = severity or self.severity
+        if severity not in self.severities:
+            raise ValueError(f"{self.name} does not declare the severity {severity}")
+        return Finding(self.name, severity, where, text, str(remedy), detail, workloads, temporary, override_flags)
+
+
+CHECKS_STOPPED = Check(
+    "ChecksStopped", Severity.FORBIDDEN, "this error ended the checks early, so there may be more problems"
+)
 
 
 def worst_first(findings: Iterable[Finding]) -> tuple[Finding, ...]:
@@ -151,8 +209,23 @@ def refusal(blocking: Sequence[Finding], what: str = "the upgrade") -> tuple[str
     return message, "fix the problems above, then run the command again"
 
 
-def refuse_unaccepted(findings: Iterable[Finding], accepted: Collection[str], what: str) -> None:
-    """Raise Refused if a finding blocks the run. `what` names the run, such as `the reboot`."""
-    if blocking := unaccepted(findings, accepted):
+def refuse_unaccepted(findings: Iterable[Finding], accepted: Collection[str], what: str) -> tuple[Finding, ...]:
+    """Collect the findings, and raise Refused with all that block the run. Otherwise return them, worst first.
+
+    `what` names the run, such as `the reboot`. Pass a generator: if a check raises an error after an earlier one has
+    found a problem, which may be the error's cause, the refusal lists both.
+    """
+    collected: list[Finding] = []
+    stopped: tuple[Finding, ...] = ()
+    try:
+        for finding in findings:
+            collected.append(finding)  # noqa: PERF402  keep those that come before an error
+    except OrchestratorError as err:
+        if isinstance(err, Interrupted) or not unaccepted(collected, accepted):
+            raise
+        stopped = (CHECKS_STOPPED.finding(CLUSTER, str(err), err.remedy, override_flags=err.with_flags),)
+    found = worst_first(collected)
+    if blocking := (*unaccepted(found, accepted), *stopped):
         why, remedy = refusal(blocking, what)
         raise Refused(why, remedy=remedy, with_flags=accept_flags(blocking))
+    return found

@@ -48,3 +48,11 @@ def test_flag_shows_the_name_in_camel_case():
 def test_empty_subject_does_not_accept_everything(typed):
     with pytest.raises(BadUsage, match="needs a name"):
         accepted_names([typed], KNOWN, with_subject=[AT_RISK])
+
+
+def test_unknown_names_can_be_kept_for_kubeadm():
+    values = ["disk-space,Port-6443", "at-risk=shop/db,shop/web"]
+
+    names = accepted_names(values, ["DiskSpace"], with_subject=["AtRisk"], keep_unknown=True)
+
+    assert names == ("DiskSpace", "Port-6443")

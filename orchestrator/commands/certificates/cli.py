@@ -15,7 +15,14 @@ from orchestrator.cli.declare import command
 from orchestrator.cli.fleet import FleetFlags, refuse_conflicting_options
 from orchestrator.cli.metrics_file import MetricsFile, check_output_file
 from orchestrator.cli.node_selection import NodeSelection, known_nodes
-from orchestrator.cli.options import HOSTS_UNREACHABLE, NODES, READ_ONLY_RETRY_TIMEOUT_S, Common, complete_nodes
+from orchestrator.cli.options import (
+    HOSTS_UNREACHABLE,
+    NODES,
+    READ_ONLY_RETRY_TIMEOUT_S,
+    Common,
+    complete_checks,
+    complete_nodes,
+)
 from orchestrator.cli.output import OutputFailed, say, show, warn
 from orchestrator.cli.result_lines import ResultDetails, dry_run_found_work
 from orchestrator.cluster.connection import DryRun
@@ -168,7 +175,10 @@ def renew(
     accept: Annotated[
         list[str] | None,
         typer.Option(
-            "--accept", metavar="NAME", help="Override a safety check: EtcdAlarm or Unverified. Can be repeated."
+            "--accept",
+            metavar="NAME",
+            autocompletion=complete_checks,
+            help="Override a safety check: EtcdAlarm or Unverified. Can be repeated.",
         ),
     ] = None,
     *,
@@ -281,7 +291,7 @@ def replace_ca(
         list[str] | None,
         typer.Option(
             "--accept",
-            metavar="NAME",
+            metavar="NAME", autocompletion=complete_checks,
             help="Override a safety check: EtcdAlarm, StalePods or NoCrossSigning. Can be repeated.",
         ),
     ] = None,

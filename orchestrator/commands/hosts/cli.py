@@ -11,7 +11,7 @@ from orchestrator.accepting import accepted_names
 from orchestrator.cli.context import ask_secret, create_app, has_terminal
 from orchestrator.cli.declare import command
 from orchestrator.cli.node_selection import NodeSelection
-from orchestrator.cli.options import HOSTS_UNREACHABLE, Common
+from orchestrator.cli.options import HOSTS_UNREACHABLE, Common, complete_checks
 from orchestrator.cli.output import release_output, say, show
 from orchestrator.commands.hosts import output as report
 from orchestrator.engine.host import HostKeyStatus
@@ -33,7 +33,12 @@ Hosts = Annotated[
 ]
 Accept = Annotated[
     list[str] | None,
-    typer.Option("--accept", metavar="NAME", help=f"{HOST_KEY_CHANGED}: replace known keys that have changed."),
+    typer.Option(
+        "--accept",
+        metavar="NAME",
+        autocompletion=complete_checks,
+        help=f"{HOST_KEY_CHANGED}: replace known keys that have changed.",
+    ),
 ]
 Replace = Annotated[bool, typer.Option("--replace", hidden=True, help=f"The old name of --accept {HOST_KEY_CHANGED}.")]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation. Verify the fingerprints first.")]

@@ -21,7 +21,7 @@ from orchestrator.cli.declare import command, has_own_quiet
 from orchestrator.cli.fleet import PANEL, FleetFile
 from orchestrator.cli.lock_wait import when_unlocked
 from orchestrator.cli.metrics_file import MetricsFile
-from orchestrator.cli.options import Common, DryRunChoice, Quiet, complete_contexts
+from orchestrator.cli.options import Common, DryRunChoice, Quiet, complete_checks, complete_contexts
 from orchestrator.cli.output import write
 from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.play.after_failure import handle_failure
@@ -66,6 +66,7 @@ class RolloutFlags:
         typer.Option(
             "--accept",
             metavar="NAME",
+            autocompletion=complete_checks,
             rich_help_panel=PANEL,
             help="Let the rollout continue despite Unhealthy=NAME (a check or workload), PlaybookChanged, "
             "VariableChanged=NAME or UnprovenVersion.",

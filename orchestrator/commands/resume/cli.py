@@ -9,7 +9,7 @@ import typer
 from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.exit_codes import MEANINGS
-from orchestrator.cli.options import Common, Quiet, RunId, Yes
+from orchestrator.cli.options import Common, Quiet, RunId, Yes, complete_checks
 from orchestrator.cli.output import discard, say, show
 from orchestrator.cli.perform import verification_result
 from orchestrator.cli.run_selection import resolve_last
@@ -24,7 +24,7 @@ _STOPPED_EXITS = {exit_code: MEANINGS[exit_code] for exit_code in (11, 20, 21, 3
 Accept = Annotated[
     list[str] | None,
     typer.Option(
-        "--accept", metavar="Unhealthy=NAME",
+        "--accept", metavar="Unhealthy=NAME", autocompletion=complete_checks,
         help="Continue even though this node, or this workload (NAMESPACE/NAME), is unhealthy. Can be repeated.",
     ),
 ]  # fmt: skip

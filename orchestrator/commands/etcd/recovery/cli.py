@@ -25,6 +25,7 @@ from orchestrator.cli.options import (
     Output,
     RunId,
     Snapshot,
+    complete_checks,
 )
 from orchestrator.cli.output import discard, say, warn
 from orchestrator.cli.result_lines import ResultDetails
@@ -90,6 +91,7 @@ def restore(
         typer.Option(
             "--accept",
             metavar="NAME",
+            autocompletion=complete_checks,
             help="Override a safety check: OtherCluster, OneMemberLost, UndecryptableData or FailedPreflight. Can be "
             "repeated.",
         ),
@@ -327,6 +329,7 @@ def replace_member(
         typer.Option(
             "--accept",
             metavar="NAME",
+            autocompletion=complete_checks,
             help="Override a safety check: HealthyMember, NoSpare or FailedPreflight. Can be repeated.",
         ),
     ] = None,

@@ -11,7 +11,7 @@ from orchestrator.cli import perform
 from orchestrator.cli.context import create_app, split_commas
 from orchestrator.cli.declare import command
 from orchestrator.cli.machine_flags import Files
-from orchestrator.cli.options import Common
+from orchestrator.cli.options import Common, complete_checks
 from orchestrator.cli.output import say, warn
 from orchestrator.cli.result_lines import ResultDetails
 from orchestrator.maintenance.nodes.membership.add import command as additions
@@ -44,7 +44,12 @@ def add(
     ] = None,
     accept: Annotated[
         list[str] | None,
-        typer.Option("--accept", metavar="NAME", help="Ignore this kubeadm preflight check. Can be repeated."),
+        typer.Option(
+            "--accept",
+            metavar="NAME",
+            autocompletion=complete_checks,
+            help="Ignore this kubeadm preflight check. Can be repeated.",
+        ),
     ] = None,
     files: Files = None,
     *,

@@ -15,7 +15,7 @@ from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import DrainFlags, drain_params
 from orchestrator.cli.hook_flags import HookFlags, read_hooks
 from orchestrator.cli.node_selection import NodeSelection
-from orchestrator.cli.options import Common
+from orchestrator.cli.options import Common, complete_checks
 from orchestrator.cli.output import say, warn
 from orchestrator.cli.result_lines import ResultDetails
 from orchestrator.cli.roll_settings import roll_settings
@@ -49,6 +49,7 @@ def remove(
         typer.Option(
             "--accept",
             metavar="NAME",
+            autocompletion=complete_checks,
             help="Override a safety check. NodeUnreachable: the host is down, so only remove its etcd member and Node "
             "object. ApplicationsAtRisk=NAMESPACE/NAME: continue even if this workload would block the drain or lose "
             "data. Can be repeated.",
