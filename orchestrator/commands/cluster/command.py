@@ -5,7 +5,7 @@ A stop leaves a record of the hosts and applications on each control plane node,
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
 import msgspec
@@ -35,6 +35,7 @@ from orchestrator.kube.model import Node
 from orchestrator.maintenance.backups import command as backups
 from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.drain.forecast.survey import survey_replacements
+from orchestrator.maintenance.preflight import Finding, refuse_unaccepted
 from orchestrator.messages import suggest
 from orchestrator.messages.text import names
 from orchestrator.output.bodies import utc
@@ -60,8 +61,7 @@ def prepare_stop(app: Connection, options: StopOptions, say: Say, warn: Say) -> 
     """Read the cluster. If an earlier stop has taken the API down, its record is used instead."""
     survey = survey_hosts(app, options.via, options.skipped_hosts, wait_s=0.0)
     plan_name = runs.plan_name(STOP, app.clock.wall())
-    if options.poweroff:
-        checks.check_can_power_off(app.reader, survey.hosts)
+    refuse_unaccepted(_check_stop(app, survey, options), (), "the stop")
     if survey.api_error:
         running = None
         earlier = _record_of_earlier_stop(app, survey, survey.api_error)
@@ -69,7 +69,7 @@ def prepare_stop(app: Connection, options: StopOptions, say: Say, warn: Say) -> 
         record = msgspec.structs.replace(earlier, plan=plan_name)
         backup = None
     else:
-        running = _read_stoppable_cluster(app, survey, options.skipped_hosts)
+        running = _read_cluster(app, survey.nodes, options.skipped_hosts)
         _warn_all(warn, running.forecast.notes)
         record = _new_record(app, plan_name, survey, running, options)
         _warn_all(warn, node_warnings(app, survey.nodes, options.skipped_hosts))
@@ -88,6 +88,18 @@ def prepare_stop(app: Connection, options: StopOptions, say: Say, warn: Say) -> 
     )
 
 
+def _check_stop(app: Connection, survey: PowerSurvey, options: StopOptions) -> Iterator[Finding]:
+    """Yield all that would keep the stop from finishing."""
+    if options.poweroff:
+        yield from checks.check_can_power_off(app.reader, survey.hosts)
+    if survey.api_error:  # at most, the stop completes an earlier one, which has passed the other checks
+        return
+    app.check_not_locked()
+    yield from checks.check_etcd_accepts_writes(app.reader, survey.hosts)
+    yield from checks.check_runs_outside(app.reader, {node.name for node in survey.nodes} - set(options.skipped_hosts))
+    yield from checks.check_can_stop_containers(app.reader, survey.hosts, survey.nodes)
+
+
 def _warn_all(warn: Say, warnings: Iterable[str]) -> None:
     for text in warnings:
         warn(f"warning: {text}")
@@ -99,15 +111,6 @@ def _record_of_earlier_stop(app: Connection, survey: PowerSurvey, api_error: Api
         raise api_error
     _check_api_is_down(app, survey.hosts, api_error)
     return survey.record
-
-
-def _read_stoppable_cluster(app: Connection, survey: PowerSurvey, skipped_hosts: Sequence[str]) -> RunningCluster:
-    """Read the cluster, and refuse a stop that could not finish."""
-    app.check_not_locked()
-    checks.check_etcd_accepts_writes(app.reader, survey.hosts)
-    running = _read_cluster(app, survey.nodes, skipped_hosts)
-    checks.check_stoppable(app.reader, survey.hosts, running)
-    return running
 
 
 def _new_record(

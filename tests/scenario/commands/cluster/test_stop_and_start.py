@@ -698,7 +698,7 @@ def test_poweroff_is_refused_only_for_containers_without_a_boot_of_their_own(run
     untouched = cluster.diary == []
     run(cluster, *STOP)
 
-    assert "containers: node-2 " in refused
+    assert "CannotPowerOff (node-2):" in refused
     assert untouched
 
 
