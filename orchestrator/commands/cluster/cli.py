@@ -27,6 +27,7 @@ from orchestrator.engine.plan import Plan
 from orchestrator.errors import Refused
 from orchestrator.kube.durations import duration
 from orchestrator.maintenance.backups.plan import BackupRequest
+from orchestrator.maintenance.preflight import findings_text
 from orchestrator.operations import WORK_NEEDED, App, RunOutcome
 
 _APPLICATIONS = "Applications"
@@ -163,14 +164,17 @@ def start(
     request = prepare_start(app, options, warn)
     plan = planner.start(request)
     # With a blocker, such as expired certificates, the API stays down. The services start anyway: a repair needs them.
-    if not request.api_blocker:
+    if not request.api_blockers:
         plan = perform.with_health_checks(app, plan)
     outcome = _run(app, plan, output.start_text(request, app.cluster_label, verbose=dry_run or common.verbose))
     if outcome.exit_code == WORK_NEEDED:  # only after a dry run
         summary = f"The cluster would be started{perform.result_suffix(app)}."
         perform.finish(app, outcome, common.output, "started", result_text=summary)
-    elif blocker := request.api_blocker:
-        raise Refused(f"the services were started, but the API cannot work: {blocker.why}", remedy=blocker.remedy)
+    elif request.api_blockers:
+        raise Refused(
+            f"the services were started, but the API cannot work\n{findings_text(request.api_blockers, accepted=())}",
+            remedy="fix the problems above, then run the command again",
+        )
     else:
         started = start_result(app, outcome)
         perform.finish(

@@ -189,15 +189,14 @@ def prepare_start(app: Connection, options: StartOptions, warn: Say) -> StartReq
     clocks = _read_clocks(app, survey)
     if skewed := sorted(host for host, clock in clocks.items() if abs(clock - now) > MAX_CLOCK_SKEW_S):
         warn(f"warning: the clock on {names(skewed)} differs from this machine's by more than {MAX_CLOCK_SKEW_S:g}s")
-    quorum_blocker = check_quorum(survey, skipped_hosts, warn)
-    certificate_blocker = check_certificates(survey, skipped_hosts, now, warn)
+    blockers = (*check_quorum(survey, skipped_hosts, warn), *check_certificates(survey, skipped_hosts, now, warn))
     return StartRequest(
         name=runs.plan_name(START, now),
         hosts=survey.hosts,
         record=record,
         skipped_hosts=skipped_hosts,
         api_answers=not survey.api_error,
-        api_blocker=quorum_blocker or certificate_blocker,
+        api_blockers=blockers,
         timeout_s=options.timeout_s,
         stage_timeout_s=options.stage_timeout_s,
     )

@@ -115,7 +115,7 @@ def start_text(request: StartRequest, cluster_name: str, *, verbose: bool) -> st
         ("Start etcd and the control plane", _hosts(request.hosts, max_names, control_plane=True)),
         ("Start workers", _hosts(request.hosts, max_names, control_plane=False)),
     ]
-    api_can_start = not request.api_blocker
+    api_can_start = not request.api_blockers
     if api_can_start:
         for stage in reversed(STAGES):
             in_stage = [str(each) for each in applications if each.stage == stage]

@@ -20,10 +20,11 @@ from orchestrator.commands.cluster.api_steps import START, STOP
 from orchestrator.commands.cluster.facts import ClusterHost, StopRecord
 from orchestrator.commands.cluster.host_steps import GRACE_S, Halt, StartUnits
 from orchestrator.commands.cluster.order import STAGES, STORAGE, SYSTEM, RunningCluster, StagedApplication, group_pods
-from orchestrator.engine.plan import Blocked, History, Plan, PlanBuilder, Step, StepParams
+from orchestrator.engine.plan import History, Plan, PlanBuilder, Step, StepParams
 from orchestrator.kube.model import Pod
 from orchestrator.maintenance.backups import plan as backups
 from orchestrator.maintenance.health.gates.steps import HealthGate
+from orchestrator.maintenance.preflight import Finding
 
 #: Used instead of a node name for steps that concern all nodes.
 CLUSTER = "cluster"
@@ -59,7 +60,7 @@ class StartRequest:
     skipped_hosts: tuple[str, ...] = ()
     api_answers: bool = False
     #: Why the API cannot work. The services start anyway, because a repair needs them.
-    api_blocker: Blocked | None = None
+    api_blockers: tuple[Finding, ...] = ()
     timeout_s: float | None = TIMEOUT_S
     stage_timeout_s: float = STAGE_S
     undone_run: str = ""  # the stop that `undo` reverts; "" for `cluster start`
@@ -256,11 +257,11 @@ def start(request: StartRequest) -> Plan:
         [API_SERVER, CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY],
         id_suffix="control plane",
     )
-    if not request.api_blocker:
+    if not request.api_blockers:
         build.per_host({host.name: host_steps.AwaitServer.Params(units=host.all_units) for host in servers})
     # Any host without an API server or etcd counts as a worker, even if it runs a controller manager or a scheduler.
     build.start_units(build.workers, [CONTROLLER_MANAGER, SCHEDULER, KUBELET, PROXY], id_suffix="worker")
-    if request.api_blocker:
+    if request.api_blockers:
         return build.plan(START, "start the services of the cluster")
 
     units = {host.name: host.all_units for host in build.nodes}

@@ -1,5 +1,6 @@
 """`cluster stop` and `cluster start` report independent problems in one attempt."""
 
+from tests.fakes.pki import DAY_S
 from tests.fakes.refusals import blocking_checks
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 from tests.fakes.site_etcd import ALARMS
@@ -15,3 +16,15 @@ def test_stop_reports_all_problems(tmp_path, monkeypatch):
 
     assert blocking_checks(out.err) == {"EtcdAlarm", "NoCrictl", "CannotPowerOff"}
     assert (cluster.changes, cluster.diary) == ([], [])
+
+
+def test_start_reports_all_that_keeps_the_api_down(tmp_path, monkeypatch):
+    cluster = kubeadm_cluster(2, days=(-360, 5))
+    run = Simulation(cluster, tmp_path, monkeypatch)
+    run("cluster stop --no-snapshot --yes")
+    cluster.clock.step_wall(9 * DAY_S)
+
+    out = run("cluster start --skip-node cp-2 --yes", code=20)
+
+    assert blocking_checks(out.err) == {"EtcdQuorum", "ExpiredCertificate"}
+    assert not cluster.machines["cp-1"].units.holds  # a repair needs the services

@@ -11,14 +11,17 @@ from orchestrator.commands.cluster.api_steps import DeletePods
 from orchestrator.commands.cluster.facts import ClusterHost, StopRecord
 from orchestrator.commands.cluster.host_steps import Halt, WriteRecord
 from orchestrator.commands.cluster.order import RunningCluster
-from orchestrator.engine.plan import Blocked, History, Plan
+from orchestrator.commands.cluster.start_blockers import EXPIRED_CERTIFICATE
+from orchestrator.engine.plan import History, Plan
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.model import Node, OwnerRef, Pod, Workload
 from orchestrator.maintenance.backups import plan as backups
 from orchestrator.maintenance.drain.forecast import replacements
 from orchestrator.maintenance.drain.forecast.facts import ClusterFacts
+from orchestrator.maintenance.preflight import CLUSTER
 
 KUBELET = ("kubelet", "kubelet.service")
+EXPIRED = EXPIRED_CERTIFICATE.finding(CLUSTER, "expired", "renew")
 HOSTS = (
     ClusterHost("cp", static_pods=("kube-apiserver", "kube-scheduler"), units=(KUBELET,)),
     ClusterHost("etcd", is_node=False, units=(("etcd", "etcd.service"),)),
@@ -111,9 +114,7 @@ def test_a_start_without_a_record_has_no_stages_and_one_with_expired_certificate
     start = plan.StartRequest("start-1", HOSTS, None, api_answers=True)
 
     assert waves(plan.start(start))[-3:] == ["cluster/nodes", "cluster/untaint", "cluster/applications"]
-    assert {step.action for step in plan.start(replace(start, api_blocker=Blocked("expired", "renew"))).steps()} == {
-        "power.wake"
-    }
+    assert {step.action for step in plan.start(replace(start, api_blockers=(EXPIRED,))).steps()} == {"power.wake"}
 
 
 def test_a_disabled_unit_counts_if_it_runs_or_was_stopped_by_a_stop():
@@ -151,6 +152,6 @@ def test_an_answer_that_was_cut_off_does_not_count_as_a_host_on_which_nothing_ru
 
 
 def test_a_start_without_a_working_api_announces_no_wait():
-    start = plan.StartRequest("start-1", HOSTS, None, api_blocker=Blocked("expired", "renew"))
+    start = plan.StartRequest("start-1", HOSTS, None, api_blockers=(EXPIRED,))
 
     assert "Wait" not in output.start_text(start, "prod", verbose=False)
