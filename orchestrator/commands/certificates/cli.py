@@ -8,7 +8,6 @@ from typing import Annotated
 
 import typer
 
-from orchestrator.accepting import accepted_names
 from orchestrator.cli import perform
 from orchestrator.cli.context import create_app, split_commas
 from orchestrator.cli.declare import command
@@ -27,7 +26,7 @@ from orchestrator.cli.output import OutputFailed, say, show, warn
 from orchestrator.cli.result_lines import ResultDetails, dry_run_found_work
 from orchestrator.cluster.connection import DryRun
 from orchestrator.cluster.unfinished.check import refuse_unfinished
-from orchestrator.commands.certificates import hints, hosts, preflight
+from orchestrator.commands.certificates import hints, hosts
 from orchestrator.commands.certificates import output as listing
 from orchestrator.commands.certificates.command import Options, read_own_kubeconfig
 from orchestrator.commands.certificates.execution import continue_replacement, renew_remaining_nodes, run_prepared
@@ -40,11 +39,14 @@ from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.durations import long_duration
 from orchestrator.kube.selectors import parse_selector
 from orchestrator.local.paths import replace_file
+from orchestrator.maintenance.declared_checks import parse_accept
 from orchestrator.messages import suggest
 from orchestrator.operations import App, RunOutcome
 
 #: In a renewal's metadata: the nodes that it knew about, if the API could not list them.
 _KNOWN_NODES = "seen"
+#: How that metadata spells the accepted checks. Earlier releases read it too.
+_STORED_SPELLING = {"EtcdAlarm": "etcd-alarm", "Unverified": "unverified"}
 #: The `outcome` of `replace-ca` in JSON. Scripts compare it, so it keeps its wording.
 _REPLACED = "switched to the new authorities"
 _PODS = "Pods"  # a heading in the help
@@ -198,7 +200,7 @@ def renew(
     """
     selection.check(required=False)
     selection.refuse_empty_option()
-    accepted = accepted_names(accept, (preflight.ETCD_ALARM, preflight.UNVERIFIED))
+    accepted = parse_accept("certificates renew", accept)
     options = Options(detour=flags.detour, kubeconfig=flags.update_kubeconfig, accept=accepted)
     app = create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S)
     survey = hosts.survey_hosts(app, flags.via or (), split_commas(flags.skip_nodes), say)
@@ -209,7 +211,8 @@ def renew(
     # Without the API, the list of nodes may be incomplete. A second run renews the rest once the API is back.
     renews_all = not selected
     may_miss_nodes = not survey.has_all_nodes and renews_all
-    metadata = {_KNOWN_NODES: sorted(survey.nodes), "accept": accepted} if may_miss_nodes else {}
+    stored_accept = tuple(_STORED_SPELLING.get(name, name) for name in accepted)
+    metadata = {_KNOWN_NODES: sorted(survey.nodes), "accept": stored_accept} if may_miss_nodes else {}
     first = run_prepared(app, prepared, accepted, metadata)
     outcomes = [first]
     if may_miss_nodes and has_run(first):
@@ -250,7 +253,7 @@ def resume_renewal(app: App, run: str, resume_run: Callable[[str], RunOutcome]) 
     outcome = resume_run(run)
     resumed_run = app.origin  # `resume_run` has set this to the run's journal
     if resumed_run and (known := resumed_run.meta.get(_KNOWN_NODES)):
-        renew_remaining_nodes(app, outcome, known, tuple(resumed_run.meta.get("accept", ())))
+        renew_remaining_nodes(app, outcome, known, parse_accept("certificates renew", resumed_run.meta.get("accept")))
     return outcome
 
 
@@ -318,7 +321,7 @@ def replace_ca(
         delete_emptydir_data=delete_emptydir_data,
         detour=flags.detour,
         kubeconfig=flags.update_kubeconfig,
-        accept=accepted_names(accept, (preflight.ETCD_ALARM, preflight.STALE_PODS, preflight.NO_CROSS_SIGNING)),
+        accept=parse_accept("certificates replace-ca", accept),
     )
     app = create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S)
     survey = hosts.survey_hosts(app, flags.via or (), split_commas(flags.skip_nodes), say)

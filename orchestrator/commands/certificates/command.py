@@ -26,14 +26,22 @@ from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiError, FactUnreadable, Refused
 from orchestrator.kube.rancher import K3S, RKE2
+from orchestrator.maintenance.etcd.checks import ETCD_ALARM
+from orchestrator.maintenance.etcd.members import NOSPACE, EtcdFacts
 from orchestrator.maintenance.etcd.quorum import leader_member_names
 from orchestrator.maintenance.kubeadm.api_address.survey import find_address
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity, unaccepted
 from orchestrator.messages import suggest
 from orchestrator.messages.text import names
 from orchestrator.output.text import short_duration
 
 #: A host's clock may differ by this much, which the backdating of new certificates safely covers.
 MAX_CLOCK_SKEW_S = BACKDATE_S / 2
+WRONG_CLOCK = Check(
+    "WrongClock",
+    Severity.FORBIDDEN,
+    "a host's clock differs from this machine's by more than 150s, so new certificates may not be valid there",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,8 +130,8 @@ def plan_rollout(
     notes: PlanNotes,
     *,
     restarts_servers: bool,
-) -> planner.NodeRollout:
-    """Return the order of the restarts, and note the API downtime. Refuse while etcd is out of space."""
+) -> tuple[planner.NodeRollout, list[Finding]]:
+    """Return the order of the restarts, and the etcd alarm that blocks them, if any. Note the API downtime."""
     control_planes = {host.node: host for host in survey.control_planes}
     with_valid_certificates = [
         node for node, host in control_planes.items() if not host.has_invalid_server_certificate()
@@ -133,7 +141,10 @@ def plan_rollout(
     now = app.clock.wall()
 
     etcd = preflight.read_etcd(app.reader, _etcd_query_order(with_valid_certificates, serving))
-    notes.warnings += preflight.check_alarms(etcd, accepted=_accepts_etcd_alarm(survey, options, now))
+    alarms = list(_check_alarms(etcd))
+    # Never delay the repair of invalid certificates, because `etcd disarm` may need them too.
+    blocking = [] if _uses_invalid_certificates(survey, now) else list(unaccepted(alarms, options.accept))
+    notes.warnings += [f"{alarm.text}\n{alarm.remedy}" for alarm in alarms if alarm not in blocking]
     leader = _etcd_leader_node(control_planes, serving, leader_member_names(etcd))
 
     restart_order = _restart_order(control_planes, serving, leader)
@@ -151,12 +162,12 @@ def plan_rollout(
         unready=_unready_for_other_reasons(survey, now),
     )
     if not restarts_servers:
-        return rollout
+        return rollout, blocking
 
     if not api_is_down and len(control_planes) > 1:
         rollout = replace(rollout, api_address=find_address(app.reader, control_planes, app.session.server))
     notes.summary += describe_downtime(rollout, stacked_etcd="etcd" in source.static_pod_flags)
-    return rollout
+    return rollout, blocking
 
 
 def _serving_nodes(app: Connection, nodes: Sequence[str]) -> list[str]:
@@ -180,9 +191,15 @@ def _etcd_leader_node(control_planes: Collection[str], serving: Sequence[str], l
     return next((node for node in serving if node in leader_names), "")
 
 
-def _accepts_etcd_alarm(survey: Survey, options: Options, now: float) -> bool:
-    # Never delay the repair of invalid certificates, because `etcd disarm` may need them too.
-    return _uses_invalid_certificates(survey, now) or preflight.ETCD_ALARM in options.accept
+def _check_alarms(etcd: EtcdFacts) -> Iterator[Finding]:
+    # Source: etcd, "Maintenance", "Space quota": the cluster then only accepts reads and deletes. Leases are writes.
+    if any(alarm.startswith(NOSPACE) for alarm in etcd.alarms):
+        yield ETCD_ALARM.finding(
+            CLUSTER,
+            f"etcd has the {NOSPACE} alarm, so it rejects the heartbeats that the run waits for",
+            f"to clear the alarm: {suggest.orchestrator('etcd disarm')}",
+            severity=Severity.ERROR,
+        )
 
 
 def _uses_invalid_certificates(survey: Survey, now: float) -> bool:
@@ -258,8 +275,8 @@ def with_settings(
     return replace(rollout, policy=policy, added_names=added)
 
 
-def refuse_wrong_clocks(app: Connection, survey: Survey) -> None:
-    """Refuse if clocks differ. Certificates get this machine's time, so a host that is behind would reject them."""
+def check_clocks(app: Connection, survey: Survey) -> Iterator[Finding]:
+    """Report clocks that differ. Certificates get this machine's time, so a host that is behind would reject them."""
 
     def is_skewed(node: str) -> bool:
         earliest = app.clock.wall() - MAX_CLOCK_SKEW_S
@@ -269,11 +286,13 @@ def refuse_wrong_clocks(app: Connection, survey: Survey) -> None:
 
     # The survey's clock readings may be old by now, so those that look wrong are read again.
     suspects = [node for node, host in survey.hosts.items() if abs(host.clock - app.clock.wall()) > MAX_CLOCK_SKEW_S]
-    if skewed := [node for node, off in run_all(suspects, is_skewed).items() if off]:
-        raise Refused(
-            f"the clock on {names(skewed)} differs from this machine's by more than {MAX_CLOCK_SKEW_S:g}s",
-            remedy="correct the wrong clock (timedatectl); it may be the only reason why certificates seem invalid",
-        )
+    for node, skewed in run_all(suspects, is_skewed).items():
+        if skewed:
+            yield WRONG_CLOCK.finding(
+                node,
+                f"the clock differs from this machine's by more than {MAX_CLOCK_SKEW_S:g}s",
+                "correct the wrong clock (timedatectl); it may be the only reason why certificates seem invalid",
+            )
 
 
 def read_own_kubeconfig(app: Connection) -> OwnKubeconfig:

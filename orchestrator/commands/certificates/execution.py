@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from orchestrator.accepting import shown_name
 from orchestrator.cli import perform
 from orchestrator.cli.output import discard, say, warn, write_stderr
 from orchestrator.cluster.connection import DryRun
@@ -17,7 +16,9 @@ from orchestrator.commands.certificates.renewal import prepare_renewal
 from orchestrator.commands.certificates.replacement import ReplacementOptions, prepare_replacement
 from orchestrator.commands.certificates.steps import read_host
 from orchestrator.engine.runner import Preview
+from orchestrator.errors import Refused
 from orchestrator.messages import suggest
+from orchestrator.messages.text import names
 from orchestrator.operations import App, RunOutcome
 from orchestrator.output import previews
 
@@ -37,7 +38,7 @@ def run_prepared(app: App, prepared: PreparedRun, accepted: Sequence[str], metad
             title = prepared.plan.title
             lines = list(prepared.summary)
             if accepted:
-                lines.append(f"Accepted: {', '.join(map(shown_name, accepted))}")
+                lines.append(f"Accepted: {', '.join(accepted)}")
             say(f"{title[0].upper()}{title[1:]} in cluster {app.cluster_label}")
             write_stderr("".join(f"  {line}\n" for line in lines))
 
@@ -64,7 +65,12 @@ def renew_remaining_nodes(
         survey.hosts[source] = read_host(app.reader, source)  # only for its CAs: it is not renewed again
         app.settings = replace(app.settings, yes=True)
         options = Options(detour=False, kubeconfig=False, accept=accept)
-        return run_prepared(app, prepare_renewal(app, survey, new_nodes, options), accept, metadata={})
+        try:
+            prepared = prepare_renewal(app, survey, new_nodes, options)
+        except Refused as err:
+            err.add_note(f"this only concerns {names(new_nodes)}: run {outcome.run} has renewed the other nodes")
+            raise
+        return run_prepared(app, prepared, accept, metadata={})
     for warning in describe_skipped(survey):
         warn(f"warning: {warning}")
     return None
@@ -86,6 +92,11 @@ def continue_replacement(
             break
         app.settings = replace(app.settings, yes=True)  # the user has confirmed the whole replacement
         survey = hosts.survey_hosts(app, via, skip, say=discard)
-        later = run_prepared(app, prepare_replacement(app, survey, options), options.accept, metadata={})
+        try:
+            prepared = prepare_replacement(app, survey, options)
+        except Refused as err:
+            err.add_note(f"before that, run {outcome.run} has installed the new CAs on its hosts")
+            raise
+        later = run_prepared(app, prepared, options.accept, metadata={})
         outcome = replace(later, took_s=outcome.took_s + later.took_s)
     return outcome

@@ -20,12 +20,20 @@ FEATURE = Feature(
             has_subcommands=True,
         ),
         Command(
-            "certificates renew", "Renew certificates, even if all have expired", "commands.certificates.cli:renew"
+            "certificates renew",
+            "Renew certificates, even if all have expired",
+            "commands.certificates.cli:renew",
+            checks=("commands.certificates.command", "commands.certificates.renewal"),
         ),
         Command(
             "certificates replace-ca",
             "Rotate the CAs and the service account key",
             "commands.certificates.cli:replace_ca",
+            checks=(
+                "commands.certificates.command",
+                "commands.certificates.replaceable",
+                "commands.certificates.replacement",
+            ),
         ),
     ),
     permissions={"certificates": (*need.LIST_NODES, *need.LEASE, *_VERIFICATION)},

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 
 from orchestrator.cluster.connection import Connection
@@ -16,6 +16,7 @@ from orchestrator.commands.certificates.command import (
     PlanNotes,
     PreparedRun,
     can_ask_api,
+    check_clocks,
     choose_source,
     describe_skipped,
     kubeconfig_params,
@@ -23,7 +24,6 @@ from orchestrator.commands.certificates.command import (
     read_own_kubeconfig,
     read_settings,
     refuse_unreached,
-    refuse_wrong_clocks,
     with_settings,
 )
 from orchestrator.commands.certificates.configuration import YEAR_S
@@ -37,12 +37,16 @@ from orchestrator.commands.certificates.facts import (
 )
 from orchestrator.commands.certificates.hosts import Survey
 from orchestrator.commands.certificates.own_kubeconfig import ADMIN, SUPER_ADMIN
+from orchestrator.commands.certificates.preflight import UNVERIFIED
 from orchestrator.commands.certificates.steps import Renewal
-from orchestrator.errors import Refused
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity, refuse_unaccepted
 from orchestrator.messages import suggest
 from orchestrator.messages.text import names
 from orchestrator.output import bodies
 from orchestrator.output.text import count, day, short_duration
+
+INVALID_CA = Check("InvalidCa", Severity.FORBIDDEN, "a CA has expired or is not valid yet, so a renewal cannot help")
+EXTERNAL_CA = Check("ExternalCa", Severity.FORBIDDEN, "no control plane node has the key of the cluster CA")
 
 
 def prepare_renewal(app: Connection, survey: Survey, only: Collection[str], options: Options) -> PreparedRun:
@@ -52,23 +56,27 @@ def prepare_renewal(app: Connection, survey: Survey, only: Collection[str], opti
         refuse_unreached(survey, [name for name in survey.unreached if name in only])
     else:  # unreachable workers do not block the renewal
         refuse_unreached(survey, [name for name in survey.unreached if survey.nodes[name].control_plane])
-    refuse_wrong_clocks(app, survey)
+    # The plan, and so every other check, depends on the time and on the CAs.
+    refuse_unaccepted(_check_clocks_and_cas(app, survey, source), options.accept, "the renewal")
     now = app.clock.wall()
     notes = PlanNotes(warnings=list(describe_skipped(survey)))
-    _refuse_invalid_or_external_ca(source, now)
 
     renewals = _renewals_by_node(survey, only, source, now, notes)
-    rollout = _plan_restarts(app, survey, source, renewals, options, notes)
+    rollout, alarms = _plan_restarts(app, survey, source, renewals, options, notes)
     notes.warnings += _describe_expiring_cas(source, before=now + (rollout.policy.validity_s or YEAR_S))
-    verify = preflight.UNVERIFIED not in options.accept
+    verify = not UNVERIFIED.is_accepted(options.accept)
     plan = planner.renew(rollout, renewals, verify=verify)
 
-    if renewals and verify:
-        repairs_api_access = source.node in renewals and not can_ask_api(app, source)
-        preflight.check_can_verify_nodes(
-            app.reader, source, run_repairs_api_access=repairs_api_access, offers_accept=True
-        )
-    preflight.check_restarts(app.reader, plan)
+    def check_plan() -> Iterator[Finding]:
+        yield from alarms
+        if renewals and verify:
+            repairs_api_access = source.node in renewals and not can_ask_api(app, source)
+            yield from preflight.check_can_verify_nodes(
+                app.reader, source, run_repairs_api_access=repairs_api_access, severity=Severity.ERROR
+            )
+        yield from preflight.check_restarts(app.reader, plan)
+
+    refuse_unaccepted(check_plan(), options.accept, "the renewal")
     return PreparedRun(plan, tuple(notes.summary), tuple(notes.warnings))
 
 
@@ -92,17 +100,20 @@ def _plan_restarts(
     renewals: Mapping[str, tuple[Renewal, ...]],
     options: Options,
     notes: PlanNotes,
-) -> planner.NodeRollout:
+) -> tuple[planner.NodeRollout, list[Finding]]:
     """Order the restarts. kubeadm's settings and the user's kubeconfig only matter if the control plane is renewed."""
     control_plane_paths = {
         node: [each.path for each in files] for node, files in renewals.items() if survey.hosts[node].is_control_plane
     }
     renews_control_plane = bool(control_plane_paths)
-    rollout = plan_rollout(app, survey, source, planner.RENEW, options, notes, restarts_servers=renews_control_plane)
-    if not renews_control_plane:
-        return rollout
-    rollout = with_settings(rollout, read_settings(app, survey, notes), survey, control_plane_paths, notes)
-    return _plan_kubeconfig_update(app, rollout, source, notes) if options.kubeconfig else rollout
+    rollout, alarms = plan_rollout(
+        app, survey, source, planner.RENEW, options, notes, restarts_servers=renews_control_plane
+    )
+    if renews_control_plane:
+        rollout = with_settings(rollout, read_settings(app, survey, notes), survey, control_plane_paths, notes)
+        if options.kubeconfig:
+            rollout = _plan_kubeconfig_update(app, rollout, source, notes)
+    return rollout, alarms
 
 
 def _describe_expiring_cas(source: HostCertificates, *, before: float) -> list[str]:
@@ -138,23 +149,30 @@ def _plan_host_renewals(
     return tuple(renewals)
 
 
-def _refuse_invalid_or_external_ca(source: HostCertificates, now: float) -> None:
-    for file in source.cas_with_key:
-        if not file.first.is_valid(now):
-            minikube_renews_it = source.is_copied_by_minikube(file.path) and file.first.expires <= now
-            raise Refused(
-                f"the CA {source.short_path(file.path)} {_why_invalid(file, now)}, so new certificates would not work",
-                remedy="minikube start" if minikube_renews_it else hints.replace_ca(),
-            )
+def _check_clocks_and_cas(app: Connection, survey: Survey, source: HostCertificates) -> Iterator[Finding]:
+    wrong_clocks = list(check_clocks(app, survey))
+    yield from wrong_clocks
     cluster_ca_path = source.in_pki(CaKind.CLUSTER.public_file)
     has_cluster_ca_key = any(file.path == cluster_ca_path for file in source.cas_with_key)
     if not has_cluster_ca_key:
         key_path = source.in_pki(CaKind.CLUSTER.key_file)
-        raise Refused(
+        yield EXTERNAL_CA.finding(
+            CLUSTER,
             f"no control plane node has {key_path}: an external CA issues the certificates",
-            remedy="have that CA sign the requests from `kubeadm certs generate-csr`; "
+            "have that CA sign the requests from `kubeadm certs generate-csr`; "
             f"see `{suggest.orchestrator('help certificates')}`",
         )
+    if wrong_clocks:  # a CA may only seem invalid
+        return
+    now = app.clock.wall()
+    for file in source.cas_with_key:
+        if not file.first.is_valid(now):
+            minikube_renews_it = source.is_copied_by_minikube(file.path) and file.first.expires <= now
+            yield INVALID_CA.finding(
+                CLUSTER,
+                f"the CA {source.short_path(file.path)} {_why_invalid(file, now)}, so new certificates would not work",
+                "minikube start" if minikube_renews_it else hints.replace_ca(),
+            )
 
 
 def _why_invalid(file: CertificateFile, now: float) -> str:

@@ -9,7 +9,6 @@ from collections.abc import Collection, Iterator, Sequence
 
 from cryptography import x509
 
-from orchestrator.accepting import accept_flag
 from orchestrator.commands.certificates.facts import (
     SIGNER_FILE,
     SIGNER_FLAG,
@@ -18,9 +17,19 @@ from orchestrator.commands.certificates.facts import (
     HostCertificates,
     PemCertificate,
 )
-from orchestrator.commands.certificates.preflight import NO_CROSS_SIGNING
-from orchestrator.errors import Refused
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 
+UNREPLACEABLE_CA = Check(
+    "UnreplaceableCa",
+    Severity.FORBIDDEN,
+    "something other than kubeadm manages a CA, or depends on it; `--only` replaces the others",
+)
+NO_CROSS_SIGNING = Check(
+    "NoCrossSigning",
+    Severity.ERROR,
+    "the cluster CA has `pathlen:0`, so pods would [lose API access](../how-to/certificates.md#limits) until they "
+    "restart",
+)
 #: The flags that have to point to kubeadm's files, for each CA that is replaced: CA, component, flag, allowed files.
 _FLAGS = (
     (CaKind.CLUSTER, "kube-apiserver", "client-ca-file", (CaKind.CLUSTER.public_file,)),
@@ -40,28 +49,31 @@ def default_cas(source: HostCertificates) -> tuple[CaKind, ...]:
     return tuple(ca for ca in CaKind if ca is not CaKind.ETCD or "etcd" in source.static_pod_flags)
 
 
-def refuse_unreplaceable(hosts: Collection[HostCertificates], source: HostCertificates, cas: Sequence[CaKind]) -> None:
-    """Raise Refused if one of the CAs cannot be replaced."""
+def check_replaceable(
+    hosts: Collection[HostCertificates], source: HostCertificates, cas: Sequence[CaKind]
+) -> Iterator[Finding]:
+    """Report the CAs that cannot be replaced."""
     for ca in cas:
         if why := _first_obstacle(hosts, source, ca):
             replaceable = [other for other in default_cas(source) if not _first_obstacle(hosts, source, other)]
             remedies = [f"to replace the others, pass --only {','.join(replaceable)}"] if replaceable else []
             by_minikube = source.is_copied_by_minikube(source.in_pki(ca.public_file))
             remedies.append(_BY_MINIKUBE if by_minikube else _BY_HAND)
-            raise Refused(f"the {ca} CA cannot be replaced: {why}", remedy="\n".join(remedies))
+            yield UNREPLACEABLE_CA.finding(CLUSTER, f"the {ca} CA cannot be replaced: {why}", "\n".join(remedies))
 
 
-def check_can_cross_sign(source: HostCertificates, cas: Sequence[CaKind]) -> None:
-    """Raise Refused if clients that trust only the old cluster CA would reject the new one."""
+def check_can_cross_sign(source: HostCertificates, cas: Sequence[CaKind]) -> Iterator[Finding]:
+    """Report if clients that trust only the old cluster CA would reject the new one."""
     if CaKind.CLUSTER not in cas or _allows_intermediates(source.ca(CaKind.CLUSTER)):
         return
-    remedies = [f"to accept that downtime, pass {accept_flag(NO_CROSS_SIGNING)} and omit --keep-old"]
+    remedies = ["if you accept that downtime, omit --keep-old"]
     if others := [ca for ca in cas if ca is not CaKind.CLUSTER]:
         remedies.append(f"to replace the others, pass --only {','.join(others)}")
-    raise Refused(
-        "the cluster CA cannot cross-sign a new CA, because it has pathlen:0\n"
-        "Pods, including kube-proxy, would lose API access until they restart.",
-        remedy="\n".join(remedies),
+    yield NO_CROSS_SIGNING.finding(
+        CLUSTER,
+        "the cluster CA cannot cross-sign a new CA, because it has pathlen:0. "
+        "Pods, including kube-proxy, would lose API access until they restart",
+        "\n".join(remedies),
     )
 
 

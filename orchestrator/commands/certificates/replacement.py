@@ -6,11 +6,10 @@ when each phase started.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import NoReturn
+from functools import cached_property
 
-from orchestrator.accepting import accept_flag
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.certificates import clients, hints, preflight
 from orchestrator.commands.certificates import plan as planner
@@ -19,6 +18,7 @@ from orchestrator.commands.certificates.command import (
     Options,
     PlanNotes,
     PreparedRun,
+    check_clocks,
     choose_source,
     describe_skipped,
     kubeconfig_params,
@@ -26,19 +26,29 @@ from orchestrator.commands.certificates.command import (
     read_own_kubeconfig,
     read_settings,
     refuse_unreached,
-    refuse_wrong_clocks,
     with_settings,
 )
 from orchestrator.commands.certificates.facts import ADMIN_CONF, CaKind, HostCertificates, Phase, replacement_changes
 from orchestrator.commands.certificates.hosts import Survey
 from orchestrator.commands.certificates.pods import trusts_new_cas_since
-from orchestrator.commands.certificates.replaceable import check_can_cross_sign, default_cas, refuse_unreplaceable
+from orchestrator.commands.certificates.replaceable import check_can_cross_sign, check_replaceable, default_cas
 from orchestrator.commands.certificates.steps import api_server_responds, is_restart_pending
 from orchestrator.engine.events import Event
-from orchestrator.errors import BadUsage, Refused
+from orchestrator.errors import BadUsage
 from orchestrator.maintenance.poll import PAUSE_S
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity, refuse_unaccepted
 from orchestrator.messages.text import names
 from orchestrator.output.text import short_duration
+
+API_OUTAGE = Check("ApiOutage", Severity.FORBIDDEN, "no API server is ready, and the CAs are not the cause")
+CANNOT_KEEP_OLD = Check(
+    "CannotKeepOld", Severity.FORBIDDEN, "`--keep-old` would keep CAs that are not valid, or are already being removed"
+)
+STALE_PODS = Check(
+    "StalePods",
+    Severity.ERROR,
+    "system workloads need the new CA, but [cannot be restarted safely](../how-to/certificates.md)",
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,46 +79,114 @@ def prepare_replacement(app: Connection, survey: Survey, options: ReplacementOpt
     refuse_unreached(survey, list(survey.unreached))
     is_new = not source.replacement.cas
     notes = PlanNotes(warnings=list(describe_skipped(survey)))
-    cas = _choose_cas(survey, source, options.only)
-    refuse_wrong_clocks(app, survey)
+    cas = _choose_cas(source, options.only)
+    what = "the replacement" if is_new else "the rest of the replacement"
+    # The phases, and so every other check, depend on the CAs and on the time.
+    refuse_unaccepted(_check_cas_and_clocks(app, survey, source, cas), options.accept, what)
 
-    rollout = plan_rollout(app, survey, source, planner.REPLACE, options, notes, restarts_servers=True)
-    phases = _choose_phases(app, survey, source, rollout, keep_old=options.keep_old)
-    if is_new and Phase.SWITCH in phases and preflight.NO_CROSS_SIGNING not in options.accept:
-        check_can_cross_sign(source, cas)
-    # If invalid CAs have taken the API down, this run only repairs the hosts. Clients are checked in the next one.
-    only_repairs_hosts = phases == REPAIR_ONLY_PHASES
-    repairs_api = only_repairs_hosts or rollout.api_is_down
-    if not is_new and not repairs_api:
-        _await_restart(app, source.node)
-    _check_heartbeats(app, source, repairs_api=repairs_api, is_new=is_new)
+    rollout, alarms = plan_rollout(app, survey, source, planner.REPLACE, options, notes, restarts_servers=True)
+    phases = _choose_phases(survey, source, rollout, keep_old=options.keep_old)
+    draft = _Draft(app, survey, source, options, cas, phases, rollout)
+    refuse_unaccepted(draft.check(alarms), options.accept, what)
 
     settings = read_settings(app, survey, notes)
     if settings.policy.ca_validity_s and is_new:
         notes.summary.append(f"The new CAs are valid for {short_duration(settings.policy.ca_validity_s)}")
     rollout = with_settings(rollout, settings, survey, _find_reissued(survey, source, cas), notes)
 
-    if only_repairs_hosts:
-        pod_restarts = clients.PodRestarts()
+    if phases == REPAIR_ONLY_PHASES:
         notes.summary += _describe_follow_up(options)
     else:
         if CaKind.CLUSTER in cas:
             rollout = _plan_kubeconfig_update(app, rollout, source, notes, wanted=options.kubeconfig)
-        pod_restarts = _plan_and_check_pod_restarts(app, source, cas, options)
-        _note_pod_restarts(pod_restarts, source, options, notes)
+        _note_pod_restarts(draft.pod_restarts, source, options, notes)
         notes.warnings += _warnings_about_other_clients(app, source, cas, options)
 
-    restart_params = RestartPods.Params(restart=options.restart_pods, workloads=pod_restarts.rollouts)
+    restart_params = RestartPods.Params(restart=options.restart_pods, workloads=draft.pod_restarts.rollouts)
     plan = planner.replace_cas(rollout, cas, phases, restart_params, create=is_new)
-    preflight.check_restarts(app.reader, plan)
     summary = (*_describe_scope(cas, rollout, phases, is_new=is_new), *notes.summary)
-    return PreparedRun(plan, summary, tuple(notes.warnings), pod_restarts.not_restarted)
+    return PreparedRun(plan, summary, tuple(notes.warnings), draft.pod_restarts.not_restarted)
+
+
+def _check_cas_and_clocks(
+    app: Connection, survey: Survey, source: HostCertificates, cas: Sequence[CaKind]
+) -> Iterator[Finding]:
+    if not source.replacement.cas:
+        yield from check_replaceable(survey.hosts.values(), source, cas)
+    yield from check_clocks(app, survey)
+
+
+@dataclass(frozen=True)
+class _Draft:
+    """A replacement whose phases are chosen, but not checked yet."""
+
+    app: Connection
+    survey: Survey
+    source: HostCertificates
+    options: ReplacementOptions
+    cas: tuple[CaKind, ...]
+    phases: tuple[Phase, ...]
+    rollout: planner.NodeRollout
+
+    @cached_property
+    def pod_restarts(self) -> clients.PodRestarts:
+        """Which pods restart. This reads the API, so `check` only uses it once it knows that admin.conf works."""
+        # If invalid CAs have taken the API down, this run only repairs the hosts. Clients are checked in the next one.
+        if self.phases == REPAIR_ONLY_PHASES:
+            return clients.PodRestarts()
+        restart, delete = self.options.restart_pods, self.options.delete_emptydir_data
+        return clients.plan_pod_restarts(self.app, self.source, self.cas, restart=restart, delete_emptydir_data=delete)
+
+    def check(self, alarms: Sequence[Finding]) -> Iterator[Finding]:
+        """Yield all that blocks these phases, beginning with etcd's `alarms`."""
+        app, source, phases = self.app, self.source, self.phases
+        is_new = not source.replacement.cas
+        yield from alarms
+        if self.rollout.api_is_down and not _cas_explain_outage(source, app.clock.wall()):
+            remedy = f"if certificates have expired or are not valid yet: {hints.renew()}"
+            yield API_OUTAGE.finding(CLUSTER, "no API server is ready", remedy)
+            return  # with a working API, the phases are different ones
+        # With this flag, a run only includes DROP if the API is down or DROP has already begun.
+        if self.options.keep_old and Phase.DROP in phases:
+            text = "the old CAs cannot be kept: they are not valid, or are already being removed"
+            yield CANNOT_KEEP_OLD.finding(CLUSTER, text, f"continue without --keep-old: {hints.replace_ca()}")
+            return
+        if is_new and Phase.SWITCH in phases:
+            yield from check_can_cross_sign(source, self.cas)
+        yield from self._check_with_admin_conf(has_alarm=bool(alarms))
+        # The restarts of hosts do not depend on pods, or on kubeadm's settings.
+        plan = planner.replace_cas(self.rollout, self.cas, phases, RestartPods.Params(), create=is_new)
+        yield from preflight.check_restarts(app.reader, plan)
+
+    def _check_with_admin_conf(self, *, has_alarm: bool) -> Iterator[Finding]:
+        """Check that admin.conf works on `source`, and then the heartbeats and the pods that it shows."""
+        app, source = self.app, self.source
+        is_new = not source.replacement.cas
+        if Phase.DROP in self.phases and not self.rollout.api_is_down and not self.survey.has_all_nodes:
+            text = "admin.conf cannot list the nodes"
+            yield preflight.UNVERIFIED.finding(source.node, text, hints.renew(), severity=Severity.FORBIDDEN)
+            return
+        repairs_api = self.phases == REPAIR_ONLY_PHASES or self.rollout.api_is_down
+        if not is_new and not repairs_api and _is_down_for_restart(app, source.node):
+            if has_alarm:  # the run is refused anyway, so do not wait
+                return
+            _await_restart(app, source.node)
+        if unverified := list(
+            preflight.check_can_verify_nodes(
+                app.reader, source, run_repairs_api_access=repairs_api, severity=Severity.FORBIDDEN
+            )
+        ):
+            yield from unverified
+            return
+        if is_new and not repairs_api and not has_alarm:  # an alarm also keeps leaders from renewing their leases
+            yield from preflight.check_leaders(app.reader, source)
+        removes_ca = CaKind.CLUSTER in self.cas and not self.options.keep_old
+        if removes_ca:
+            yield from _check_stale_infrastructure(self.pod_restarts, source.replacement.phase_starts)
 
 
 def _await_restart(app: Connection, node: str) -> None:
     """Wait for the API server that the checks read from. Its restart continues after a run is killed."""
-    if not _is_down_for_restart(app, node):
-        return
     app.sink.emit(Event("status.waiting", {"why": f"the API server on {node} has not finished restarting"}))
     deadline = app.clock.now() + _RESTART_WAIT_S
     while app.clock.now() < deadline and _is_down_for_restart(app, node):
@@ -118,13 +196,6 @@ def _await_restart(app: Connection, node: str) -> None:
 def _is_down_for_restart(app: Connection, node: str) -> bool:
     """Return whether a node's API server is down in a restart that an interrupted run has left unfinished."""
     return is_restart_pending(app.reader, node) and not api_server_responds(app.reader, node)
-
-
-def _check_heartbeats(app: Connection, source: HostCertificates, *, repairs_api: bool, is_new: bool) -> None:
-    """Refuse if the heartbeats that each phase waits for could not be read, or would not come."""
-    preflight.check_can_verify_nodes(app.reader, source, run_repairs_api_access=repairs_api, offers_accept=False)
-    if is_new and not repairs_api:
-        preflight.check_leaders(app.reader, source)
 
 
 def _describe_follow_up(options: ReplacementOptions) -> list[str]:
@@ -144,34 +215,27 @@ def _describe_scope(
     ]
 
 
-def _choose_cas(survey: Survey, source: HostCertificates, only: tuple[CaKind, ...]) -> tuple[CaKind, ...]:
-    """Return the CAs to replace. Raise if they cannot be replaced, or if `--only` contradicts an earlier run."""
+def _choose_cas(source: HostCertificates, only: tuple[CaKind, ...]) -> tuple[CaKind, ...]:
+    """Return the CAs to replace. Raise BadUsage if `--only` contradicts an earlier run."""
     if in_progress := source.replacement.cas:
         if only and set(only) != set(in_progress):
             raise BadUsage(
                 f"a replacement of {', '.join(in_progress)} is in progress", remedy="omit --only to finish it"
             )
         return in_progress
-    cas = only or default_cas(source)
-    refuse_unreplaceable(survey.hosts.values(), source, cas)
-    return cas
+    return only or default_cas(source)
 
 
 def _choose_phases(
-    app: Connection, survey: Survey, source: HostCertificates, rollout: planner.NodeRollout, *, keep_old: bool
+    survey: Survey, source: HostCertificates, rollout: planner.NodeRollout, *, keep_old: bool
 ) -> tuple[Phase, ...]:
-    """Return the phases of this run, or raise Refused.
+    """Return the phases of this run.
 
     TRUST, SWITCH, PODS, DROP   the usual order, from the phase that an earlier run has reached
     DROP                        the API is down, or an earlier DROP is unfinished; this also issues new certificates
     DROP, PODS                  the run after that, once all hosts have dropped the old CAs
     """
-    if rollout.api_is_down:
-        _refuse_unrelated_outage(source, app.clock.wall())
     phases = planner.phases_left(source.replacement.phase_starts, api_is_down=rollout.api_is_down, keep_old=keep_old)
-    if Phase.DROP in phases:
-        _check_can_drop_old_cas(survey, source, api_is_down=rollout.api_is_down, keep_old=keep_old)
-
     pods_follow_drop = phases == (Phase.DROP, Phase.PODS)
     if not pods_follow_drop:
         return phases
@@ -180,25 +244,10 @@ def _choose_phases(
     return phases if can_restart_pods else REPAIR_ONLY_PHASES
 
 
-def _refuse_unrelated_outage(source: HostCertificates, now: float) -> None:
-    """Refuse unless the CAs explain why the API is down: one is invalid, or the old ones are being removed."""
+def _cas_explain_outage(source: HostCertificates, now: float) -> bool:
+    """Return whether the CAs explain why the API is down: one is invalid, or the old ones are being removed."""
     has_invalid_ca = not all(file.first.is_valid(now) for file in source.cas_with_key)
-    if not has_invalid_ca and Phase.DROP not in source.replacement.phase_starts:
-        raise Refused(
-            "no API server is ready",
-            remedy=f"if certificates have expired or are not valid yet: {hints.renew()}",
-        )
-
-
-def _check_can_drop_old_cas(survey: Survey, source: HostCertificates, *, api_is_down: bool, keep_old: bool) -> None:
-    if keep_old:  # with this flag, a run only includes DROP if the API is down or DROP has already begun
-        raise Refused(
-            "the old CAs cannot be kept: they are not valid, or are already being removed",
-            remedy=f"continue without --keep-old: {hints.replace_ca()}",
-        )
-    api_lists_nodes = survey.has_all_nodes
-    if not api_is_down and not api_lists_nodes:
-        raise Refused(f"{source.node}: admin.conf cannot list the nodes", remedy=hints.renew())
+    return has_invalid_ca or Phase.DROP in source.replacement.phase_starts
 
 
 def _hosts_have_dropped_old_cas(survey: Survey, source: HostCertificates, rollout: planner.NodeRollout) -> bool:
@@ -239,20 +288,6 @@ def _plan_kubeconfig_update(
     return rollout
 
 
-def _plan_and_check_pod_restarts(
-    app: Connection, source: HostCertificates, cas: Sequence[CaKind], options: ReplacementOptions
-) -> clients.PodRestarts:
-    """Decide which pods restart. Refuse if system workloads would be left with only a removed CA."""
-    pods = clients.plan_pod_restarts(
-        app, source, cas, restart=options.restart_pods, delete_emptydir_data=options.delete_emptydir_data
-    )
-    removes_ca = CaKind.CLUSTER in cas and not options.keep_old
-    breaks_system_workloads = removes_ca and bool(pods.infrastructure)
-    if breaks_system_workloads and preflight.STALE_PODS not in options.accept:
-        _refuse_stale_infrastructure(pods, source.replacement.phase_starts)
-    return pods
-
-
 def _note_pod_restarts(
     pods: clients.PodRestarts, source: HostCertificates, options: ReplacementOptions, notes: PlanNotes
 ) -> None:
@@ -281,17 +316,20 @@ def _warnings_about_other_clients(
     return warnings
 
 
-def _refuse_stale_infrastructure(pods: clients.PodRestarts, phase_starts: Mapping[str, str]) -> NoReturn:
-    """Refuse to finish while workloads that others depend on trust only the old CA."""
-    lines = [f"  {name}: {pods.not_restarted[name]}" for name in pods.infrastructure]
+def _check_stale_infrastructure(pods: clients.PodRestarts, phase_starts: Mapping[str, str]) -> Iterator[Finding]:
+    """Report the workloads that others depend on, and that would be left with only a removed CA."""
+    if not pods.infrastructure:
+        return
     new_pods_get_new_cas = bool(trusts_new_cas_since(phase_starts))
     steps = [] if new_pods_get_new_cas else [f"pause while both CAs work: {hints.replace_ca('--keep-old')}"]
     steps += [f"restart each of them: {hints.delete_pod()}", f"finish: {hints.replace_ca()}"]
     remedies = [f"{number}. {step}" for number, step in enumerate(steps, start=1)]
     if any(name in pods.with_empty_dir for name in pods.infrastructure):
         remedies.append(f"or use --delete-emptydir-data, which deletes that data in {names(pods.with_empty_dir, 10)}")
-    remedies.append(f"or, if they do not need the API, use {accept_flag(preflight.STALE_PODS)}")
-    raise Refused(
-        "\n".join(["these system workloads need the new CA, but cannot be restarted safely:", *lines]),
-        remedy="\n".join(remedies),
+    remedies.append("only continue anyway if they do not need the API")
+    yield STALE_PODS.finding(
+        CLUSTER,
+        "these system workloads need the new CA, but cannot be restarted safely:",
+        "\n".join(remedies),
+        detail="\n".join(f"{name}: {pods.not_restarted[name]}" for name in pods.infrastructure),
     )

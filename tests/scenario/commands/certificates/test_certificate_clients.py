@@ -128,6 +128,7 @@ def test_after_the_ca_has_expired_the_hosts_are_repaired_and_no_rollout_begins_w
     run(*words, *([] if by_hand else ["--delete-emptydir-data"]))
 
     assert NETWORK in refusal
+    assert "has installed the new CAs" in refusal
     assert stopped_at == (True, [])
     assert cluster.rollouts == ([WEB] if by_hand else [NETWORK, WEB])
     assert_replaced(cluster, run, before)

@@ -20,6 +20,7 @@ from tests.fakes.pki import (
     encoded,
     kubeconfig_text,
 )
+from tests.fakes.refusals import unwrapped
 from tests.scenario.commands.certificates.checks import (
     RENEW,
     REPLACE,
@@ -302,7 +303,7 @@ def test_what_cannot_be_done_is_refused_with_its_reason(operate, words, change, 
     for host in cluster.machines.values():
         change(host)
 
-    assert why in operate(cluster)(*words, code=20).err
+    assert why in unwrapped(operate(cluster)(*words, code=20).err)
     assert cluster.changes == []
 
 

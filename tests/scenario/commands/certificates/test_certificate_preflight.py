@@ -42,8 +42,8 @@ def with_stray_manifest(cluster):
 @pytest.mark.parametrize(
     ("fault", "named"),
     [
-        (without("cp-2", "flock"), "cp-2: flock"),
-        (without("cp-2", "curl", "kubectl"), "cp-2: kubectl or curl"),
+        (without("cp-2", "flock"), "MissingBinary (cp-2): flock"),
+        (without("cp-2", "curl", "kubectl"), "MissingBinary (cp-2): kubectl or curl"),
         (without("cp-1", "kubectl"), "kubectl"),
         (forbid_the_admin, "leases is forbidden"),
         (raise_an_alarm, "orchestrator etcd disarm"),
