@@ -7,7 +7,6 @@ from typing import Annotated
 
 import typer
 
-from orchestrator.accepting import accepted_names
 from orchestrator.cli.context import ask_secret, create_app, has_terminal
 from orchestrator.cli.declare import command
 from orchestrator.cli.node_selection import NodeSelection
@@ -16,14 +15,18 @@ from orchestrator.cli.output import release_output, say, show
 from orchestrator.commands.hosts import output as report
 from orchestrator.engine.host import HostKeyStatus
 from orchestrator.errors import Refused
-from orchestrator.maintenance.preflight import finding_list, findings_text
+from orchestrator.maintenance.declared_checks import parse_accept
+from orchestrator.maintenance.preflight import Check, Severity, finding_list, findings_text
 from orchestrator.messages import suggest
 from orchestrator.operations import App
 from orchestrator.output.text import count
 from orchestrator.transport.secrets import Secrets
 
-#: The name for `--accept` that replaces known keys.
-HOST_KEY_CHANGED = "HostKeyChanged"
+HOST_KEY_CHANGED = Check(
+    "HostKeyChanged",
+    Severity.ERROR,
+    "a host's key differs from the known one; `hosts trust` replaces it if you accept that",
+)
 #: Read-only commands use a short timeout.
 RETRY_TIMEOUT_S = 5.0
 
@@ -37,10 +40,12 @@ Accept = Annotated[
         "--accept",
         metavar="NAME",
         autocompletion=complete_checks,
-        help=f"{HOST_KEY_CHANGED}: replace known keys that have changed.",
+        help=f"{HOST_KEY_CHANGED.name}: replace known keys that have changed.",
     ),
 ]
-Replace = Annotated[bool, typer.Option("--replace", hidden=True, help=f"The old name of --accept {HOST_KEY_CHANGED}.")]
+Replace = Annotated[
+    bool, typer.Option("--replace", hidden=True, help=f"The old name of --accept {HOST_KEY_CHANGED.name}.")
+]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation. Verify the fingerprints first.")]
 Parallel = Annotated[
     int, typer.Option("--parallel", metavar="N", min=1, max=256, help="Check this many hosts at the same time.")
@@ -85,7 +90,7 @@ def check(parallel: Parallel = 32, *, selection: NodeSelection, common: Common) 
 @command(
     "orchestrator hosts trust --all",
     "orchestrator hosts trust node-1 bastion",
-    f"orchestrator hosts trust node-1 --accept {HOST_KEY_CHANGED}",
+    f"orchestrator hosts trust node-1 --accept {HOST_KEY_CHANGED.name}",
     ssh=True,
     exits={
         HOSTS_UNREACHABLE: "A host is unreachable, or its key is changed or revoked",
@@ -112,7 +117,7 @@ def trust(
     from orchestrator.commands.hosts import command as ssh_hosts  # noqa: PLC0415  paramiko is slow to import
 
     selection.check()
-    replacing = HOST_KEY_CHANGED in accepted_names(accept, [HOST_KEY_CHANGED]) or replace
+    replacing = HOST_KEY_CHANGED.is_accepted(parse_accept("hosts trust", accept)) or replace
     app = create_app(common, retry_timeout_s=RETRY_TIMEOUT_S)
     located = ssh_hosts.locate_hosts(app, _selected(app, selection), for_keys=True)
     if located.api_problem:
