@@ -6,26 +6,26 @@ from typing import Annotated
 
 import typer
 
-from orchestrator.accepting import accepted_names
 from orchestrator.cli import perform
 from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import Accept, Common
 from orchestrator.errors import ApiForbidden
+from orchestrator.maintenance.declared_checks import parse_accept
 from orchestrator.maintenance.drain import plan as planners
 from orchestrator.maintenance.drain.cordon_steps import FOREIGN_CORDON
 from orchestrator.maintenance.drain.moves.give_back import moving_pods
 
 ForceOwner = Annotated[
-    bool, typer.Option("--force-owner", hidden=True, help=f"The old spelling of --accept {FOREIGN_CORDON}.")
+    bool, typer.Option("--force-owner", hidden=True, help=f"The old spelling of --accept {FOREIGN_CORDON.name}.")
 ]
 
 
 @command(
     "orchestrator uncordon node-1",
     "orchestrator uncordon -l zone=a",
-    f"orchestrator uncordon node-1 --accept {FOREIGN_CORDON}",
+    f"orchestrator uncordon node-1 --accept {FOREIGN_CORDON.name}",
     makes_changes=True,
     exits={20: "Somebody else cordoned a node; nothing was changed"},
 )
@@ -40,7 +40,7 @@ def uncordon(
 
     To remove a cordon that somebody else set, pass --accept ForeignCordon.
     """
-    force_owner |= FOREIGN_CORDON in accepted_names(accept, [FOREIGN_CORDON])
+    force_owner |= FOREIGN_CORDON.is_accepted(parse_accept("uncordon", accept))
     selection.check()
     app = create_app(common, yes=common.yes or selection.by_name)  # like kubectl, do not ask about named nodes
     names = selection.resolve(app)

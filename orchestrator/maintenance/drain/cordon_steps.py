@@ -26,14 +26,14 @@ from orchestrator.engine.plan import (
 )
 from orchestrator.kube.model import CordonRecord, Node
 from orchestrator.maintenance.drain.rules.conditions import UNCORDONED, DrainConditions
+from orchestrator.maintenance.preflight import Check, Severity
 from orchestrator.messages import suggest
 
 if TYPE_CHECKING:
     from orchestrator.engine.actions import StepContext
     from orchestrator.kube.protocols import KubeReader, KubeWriter
 
-#: The name by which `--accept` lets `uncordon` remove somebody else's cordon.
-FOREIGN_CORDON = "ForeignCordon"
+FOREIGN_CORDON = Check("ForeignCordon", Severity.ERROR, "`uncordon` would remove a cordon that somebody else set")
 _SCHEDULABLE = "mark the node schedulable again"
 _STAYS_CORDONED = "stays cordoned, as it was before this run"
 
@@ -145,7 +145,7 @@ class Uncordon(_UncordonStep):
             return Blocked(
                 f"{step.node} is {describe_cordon(facts)}",
                 f"check with {facts.owner} before you remove their cordon",
-                with_flags=(accept_flag(FOREIGN_CORDON),),
+                with_flags=(accept_flag(FOREIGN_CORDON.name),),
             )
         return Needed(describe_cordon(facts))
 
