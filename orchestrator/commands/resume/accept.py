@@ -9,10 +9,11 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 
-from orchestrator.accepting import accepted_names, accepted_subjects
+from orchestrator.accepting import accepted_subjects
 from orchestrator.engine import journal, runs
 from orchestrator.engine.journal import Contents
 from orchestrator.errors import BadUsage
+from orchestrator.maintenance.declared_checks import parse_accept
 from orchestrator.maintenance.health.gates.excuses import ACCEPTED, UNHEALTHY, AcceptedSubjects, accepted_in, subject_of
 from orchestrator.maintenance.health.verification.notes import RunBaseline, baseline_of
 from orchestrator.messages.spelling import did_you_mean
@@ -23,12 +24,12 @@ def accept_unhealthy(run: str, values: Sequence[str]) -> None:
 
     If `run` is a playbook, each of its commands has a separate run and journal, so they go to the unfinished one.
     """
-    accepted_names(values, known=(), with_subject=(UNHEALTHY,))  # raises for any other name
-    subjects = accepted_subjects(values, UNHEALTHY)
+    parse_accept("resume", values)  # raises for any other name
+    subjects = accepted_subjects(values, UNHEALTHY.name)
     lacks_subject = not subjects or "" in subjects
     if lacks_subject:
-        remedy = f"write --accept {UNHEALTHY}=NODE, or --accept {UNHEALTHY}=NAMESPACE/NAME"
-        raise BadUsage(f"--accept {UNHEALTHY} needs the name of a node or a workload", remedy=remedy)
+        remedy = f"write --accept {UNHEALTHY.name}=NODE, or --accept {UNHEALTHY.name}=NAMESPACE/NAME"
+        raise BadUsage(f"--accept {UNHEALTHY.name} needs the name of a node or a workload", remedy=remedy)
     _record_subjects(_unfinished_step_run(run) or run, subjects)
 
 
@@ -58,7 +59,7 @@ def _require_known(subject: str, contents: Contents, baseline: RunBaseline) -> N
     names = {*baseline.health.nodes, *contents.plan.nodes(), *map(subject_of, baseline.health.workloads)}
     # A subject that an error of this run has suggested is valid, even if it is not in the baseline.
     errors = (record for record in journal.records(runs.directory(contents.run)) if record["kind"] == "failed")
-    was_suggested = any(f"{UNHEALTHY}={subject}" in error["remedy"].split() for error in errors)
+    was_suggested = any(f"{UNHEALTHY.name}={subject}" in error["remedy"].split() for error in errors)
     if subject not in names and not was_suggested:
         remedy = did_you_mean(subject, names, otherwise="use a node's name, or a workload's NAMESPACE/NAME")
         raise BadUsage(f'run {contents.run} knows no node or workload "{subject}"', remedy=remedy)

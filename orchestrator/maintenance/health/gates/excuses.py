@@ -12,9 +12,15 @@ from typing import ClassVar
 from orchestrator.engine.plan import History, StepFacts, recorded
 from orchestrator.kube.model import CRASH_LOOP_S, Pod, Workload
 from orchestrator.kube.workloads import SYSTEM_NAMESPACE
+from orchestrator.maintenance.preflight import Check, Severity
 
-#: The name in `resume --accept Unhealthy=SUBJECT`.
-UNHEALTHY = "Unhealthy"
+UNHEALTHY = Check(
+    "Unhealthy",
+    Severity.ERROR,
+    "a node or a workload has [become unhealthy](../concepts/verification.md#the-comparison) since the run began, or a "
+    "health check of a rollout fails; for `resume` and `play --fleet`",
+    subject="NAME",
+)
 #: The name of the journal note that lists the accepted subjects.
 ACCEPTED = "accepted"
 #: A reboot or an outage of the API may restart a container once. More often than that is a crash loop.

@@ -110,10 +110,11 @@ def _failure(reader: ClusterReader, problems: Sequence[Regression], waited_s: fl
         lines.append(f"  and {len(texts) - _MAX_NODES} more")
     if quote := kube_proxy.last_error(read_kube_proxy_log(reader, problems[0].subject)):
         lines.append(f"kube-proxy's last error on {problems[0].subject}: {quote}")
+    accept = suggest.orchestrator("resume", run, "--accept", f"{UNHEALTHY.name}={KUBE_PROXY}")
     hints = [
         "drain no node until this is fixed: Services may not follow their pods",
         f"check kube-proxy's `server`: {suggest.kubectl('get configmap kube-proxy -n kube-system -o yaml')}",
         f"after a change: {suggest.kubectl('rollout restart daemonset kube-proxy -n kube-system')}",
-        f"if the run did not cause it: {suggest.orchestrator('resume', run, '--accept', f'{UNHEALTHY}={KUBE_PROXY}')}",
+        f"if the run did not cause it: {accept}",
     ]
     return GoalNotReached("\n".join(lines), remedy="\n".join(hints))

@@ -155,7 +155,7 @@ class _Trial:
     ) -> GoalNotReached:
         """Put the good node back into service, keep further pods off the bad ones, and return the error."""
         subjects = dict.fromkeys(subject_of(workload_by_owner[owner_key(pod)]) for pod in failed)
-        flags = [arg for subject in subjects for arg in ("--accept", f"{UNHEALTHY}={subject}")]
+        flags = [arg for subject in subjects for arg in ("--accept", f"{UNHEALTHY.name}={subject}")]
         accept = f"if the run did not cause it: {suggest.orchestrator('resume', self._run.run_id, *flags)}"
         state = f"stopped before the work on {self._step.node}" + (
             ", which is back in service" if self._uncordon() else ""

@@ -165,6 +165,6 @@ class Verifier:
             lines.append(self.probes.last_error)
         remedy = "fix that, then resume the run"
         if subjects := dict.fromkeys(each.subject for each in problems if each.subject and each.text in shown):
-            flags = [arg for subject in subjects for arg in ("--accept", f"{UNHEALTHY}={subject}")]
+            flags = [arg for subject in subjects for arg in ("--accept", f"{UNHEALTHY.name}={subject}")]
             remedy += f"\nif the run did not cause it: {suggest.orchestrator('resume', self._run.run_id, *flags)}"
         return GoalNotReached("\n".join(lines), remedy=remedy)
