@@ -3,7 +3,14 @@
 from orchestrator.features import Assumes, Command, Feature, Holding, RunKind
 
 FEATURE = Feature(
-    commands=(Command("play", "Run several commands from a playbook", "commands.play.cli:play"),),
+    commands=(
+        Command(
+            "play",
+            "Run several commands from a playbook",
+            "commands.play.cli:play",
+            checks=("commands.play.rollout.model", "maintenance.health.gates.excuses"),
+        ),
+    ),
     runs={
         "play": RunKind(
             assumes=Assumes.NOTHING,  # each of its commands has a run of its own

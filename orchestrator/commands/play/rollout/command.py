@@ -119,7 +119,7 @@ def _move_early_refusal(invocation: command_line.CommandLine, rollout_record: Ro
 def _check_request(fleet: Fleet, request: RolloutRequest) -> None:
     if not fleet.stages:
         raise BadUsage(f"{request.fleet} has no `stages`", remedy=f"see: {suggest.orchestrator('help fleets')}")
-    intake.validate_accepted(request.accept)
+    intake.parse_accepted(request.accept)  # raises for an invalid value
     if request.metrics_file:
         check_output_file(request.metrics_file)
     gated = [stage.name for stage in fleet.stages if stage.approval]

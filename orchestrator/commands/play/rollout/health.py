@@ -13,13 +13,13 @@ from functools import partial
 
 from orchestrator.accepting import accept_flag
 from orchestrator.commands.play.rollout.member import identity_of
-from orchestrator.commands.play.rollout.model import UNHEALTHY, RolloutCluster
+from orchestrator.commands.play.rollout.model import RolloutCluster
 from orchestrator.errors import ApiForbidden, OrchestratorError
 from orchestrator.maintenance.automation.fleet.connection import connected
 from orchestrator.maintenance.health.custom.alerts import NO_WATCHDOG
 from orchestrator.maintenance.health.custom.ask import validate_and_run
 from orchestrator.maintenance.health.custom.model import MAX_PROBLEMS, CheckResult
-from orchestrator.maintenance.health.gates.excuses import crash_looping
+from orchestrator.maintenance.health.gates.excuses import UNHEALTHY, crash_looping
 from orchestrator.maintenance.health.verification.comparison import RunScope, compare
 from orchestrator.maintenance.health.verification.facts import ClusterHealth
 from orchestrator.maintenance.health.verification.reading import check_problems, read_health
@@ -92,7 +92,7 @@ class HealthSample:
                 if not self._excuses_new(key, accepted):
                     failures.append(text)
             elif not ignores_preexisting and not self._excuses_preexisting(key, accepted):
-                flag = accept_flag(UNHEALTHY, _source_of(key))
+                flag = accept_flag(UNHEALTHY.name, _source_of(key))
                 failures.append(f"{text} (already before its run; to ignore that: {flag})")
         return names([*self.errors, *failures, *self._silent_watchdogs(recorded)], MAX_PROBLEMS)
 

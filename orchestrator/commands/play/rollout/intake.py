@@ -12,37 +12,26 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 
-from orchestrator.accepting import accepted_names, accepted_subjects
-from orchestrator.commands.play.rollout.model import (
-    PLAYBOOK_CHANGED,
-    UNHEALTHY,
-    UNPROVEN_VERSION,
-    VARIABLE_CHANGED,
-    FleetRollout,
-    RolloutCluster,
-)
+from orchestrator.accepting import accepted_subjects
+from orchestrator.commands.play.rollout.model import PLAYBOOK_CHANGED, FleetRollout, RolloutCluster
 from orchestrator.commands.play.rollout.proof import requested_version, variable_digests
 from orchestrator.commands.play.rollout.record import ClusterRecord, RolloutRecord
 from orchestrator.errors import BadUsage
+from orchestrator.maintenance.declared_checks import acceptable_checks, parse_accept
 
 _UNKNOWN_DIGEST = "unknown"  # matches no playbook, so the playbook counts as edited
 
 
 def parse_accepted(values: Sequence[str]) -> list[str]:
-    """Return the values of `--accept` in their standard spelling."""
-    names_with_subject = (UNHEALTHY, VARIABLE_CHANGED)
-    accepted = list(accepted_names(values, (PLAYBOOK_CHANGED, UNPROVEN_VERSION), with_subject=names_with_subject))
+    """Return the values of `--accept` in their standard spelling. Raise BadUsage if one is invalid."""
+    accepted = list(parse_accept("play", values))
+    names_with_subject = [check.name for check in acceptable_checks("play") if check.subject]
     for name in names_with_subject:
         for subject in accepted_subjects(values, name):
             if not subject:
                 raise BadUsage(f"--accept {name} needs a name", remedy=f"use --accept {name}=NAME")
             accepted.append(f"{name}={subject}")
     return accepted
-
-
-def validate_accepted(values: Sequence[str]) -> None:
-    """Raise BadUsage if a value of `--accept` is invalid."""
-    parse_accepted(values)
 
 
 def migrate(rollout_record: RolloutRecord, rollout: FleetRollout, journal_location: str, owner: str) -> None:
@@ -114,8 +103,8 @@ def accept(rollout_record: RolloutRecord, rollout: FleetRollout, accepted: Seque
     """Store `--accept` for later calls. `PlaybookChanged` only covers the edits so far."""
     for name, cluster in rollout.clusters.items():
         record = rollout_record.clusters[name]
-        record.accepted = sorted({*record.accepted, *accepted} - {PLAYBOOK_CHANGED})
-        if PLAYBOOK_CHANGED in accepted and record.is_claimed:
+        record.accepted = sorted({*record.accepted, *accepted} - {PLAYBOOK_CHANGED.name})
+        if PLAYBOOK_CHANGED.is_accepted(accepted) and record.is_claimed:
             record.steps_digest = cluster.steps_digest
             record.earlier_stages_at_start = {}  # its run is no longer compared with what the earlier stages received
 

@@ -20,12 +20,27 @@ from orchestrator.errors import ApiError, BadUsage, Locked, Paused, Refused
 from orchestrator.maintenance.automation.fleet.model import FleetCluster, FleetStage
 from orchestrator.maintenance.automation.in_cluster.jobs import KILLED
 from orchestrator.maintenance.health.custom.model import HealthCheck
+from orchestrator.maintenance.preflight import Check, Severity
 
-#: The names that `--accept` takes in a rollout.
-UNHEALTHY = "Unhealthy"
-VARIABLE_CHANGED = "VariableChanged"
-PLAYBOOK_CHANGED = "PlaybookChanged"
-UNPROVEN_VERSION = "UnprovenVersion"
+#: These hold a rollout back between two clusters, and so does `Unhealthy`.
+PLAYBOOK_CHANGED = Check(
+    "PlaybookChanged",
+    Severity.ERROR,
+    "the playbook's steps or a cluster's variables were edited after its run in a "
+    "[rollout](rollouts.md#checks-between-clusters) began",
+)
+VARIABLE_CHANGED = Check(
+    "VariableChanged",
+    Severity.ERROR,
+    "after an edit, the next cluster of a [rollout](rollouts.md#checks-between-clusters) has a value that no earlier "
+    "stage has",
+    subject="NAME",
+)
+UNPROVEN_VERSION = Check(
+    "UnprovenVersion",
+    Severity.ERROR,
+    "a [rollout](rollouts.md#checks-between-clusters) would install a version that no earlier stage runs",
+)
 
 
 class RunState(StrEnum):

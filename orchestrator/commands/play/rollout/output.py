@@ -168,7 +168,7 @@ def _unproven(status: RolloutStatus) -> RolloutVerdict | None:
         return None
     hints = [f"to run the playbook there again, {_retry_hint(status.lacking_change)}"]
     if OUTDATED in status.lacking_change.values():  # the playbook was edited
-        hints.append(f"or revert the edit; if it is harmless, add {accept_flag(PLAYBOOK_CHANGED)}")
+        hints.append(f"or revert the edit; if it is harmless, add {accept_flag(PLAYBOOK_CHANGED.name)}")
     message = f"no further cluster starts, because the change is not on {names(list(status.lacking_change))}"
     return RolloutVerdict("unproven", Refused.exit_code, message, "\n".join(hints))
 

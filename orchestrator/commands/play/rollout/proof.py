@@ -80,7 +80,7 @@ def why_variable_unproven(
     """
     if not finished:
         return ""
-    accepted = accepted_subjects(record.accepted, VARIABLE_CHANGED)
+    accepted = accepted_subjects(record.accepted, VARIABLE_CHANGED.name)
     for name, digest in variable_digests(cluster, rollout_key).items():
         if name in accepted:
             continue
@@ -93,7 +93,7 @@ def why_variable_unproven(
         # both began with `chart: 1`, but the canary was edited and has only tried `chart: 2`.
         shared_initial_value = any(other.record.first_variables.get(name) == initial_digest for other in finished)
         if was_edited or shared_initial_value:
-            flag = accept_flag(VARIABLE_CHANGED, name)
+            flag = accept_flag(VARIABLE_CHANGED.name, name)
             return f"no finished cluster has its value of `{name}`; if that is intended: {flag}"
     return ""
 
@@ -176,7 +176,7 @@ def why_version_unproven(
     cluster: RolloutCluster, record: ClusterRecord, running_text: str, finished: Sequence[FinishedCluster]
 ) -> str:
     """Return why the cluster would get a version that no earlier stage runs; "" if it would not."""
-    if not cluster.upgrade_to_by_step or not finished or UNPROVEN_VERSION in record.accepted:
+    if not cluster.upgrade_to_by_step or not finished or UNPROVEN_VERSION.is_accepted(record.accepted):
         return ""
     if proven_version(cluster, running_text, finished):
         return ""
@@ -185,10 +185,10 @@ def why_version_unproven(
         final_minor = max(_minor_after_each_step(cluster, running).values())
         return (
             f"its upgrade steps could install a {running.major}.{final_minor} release that no earlier stage runs; "
-            f"if that is intended: {accept_flag(UNPROVEN_VERSION)}"
+            f"if that is intended: {accept_flag(UNPROVEN_VERSION.name)}"
         )
     wanted = requested_version(cluster) or f"the version after {running_text}"
-    return f"no earlier stage runs {wanted}; if that is intended: {accept_flag(UNPROVEN_VERSION)}"
+    return f"no earlier stage runs {wanted}; if that is intended: {accept_flag(UNPROVEN_VERSION.name)}"
 
 
 def peer_choosing_patch(cluster: RolloutCluster, record: ClusterRecord, peers: Mapping[str, ClusterRecord]) -> str:

@@ -14,13 +14,14 @@ from typing import NamedTuple
 from orchestrator.accepting import accepted_subjects
 from orchestrator.commands.play.rollout import proof
 from orchestrator.commands.play.rollout.health import HealthSample, SampleHealth
-from orchestrator.commands.play.rollout.model import UNHEALTHY, FleetRollout, RolloutCluster
+from orchestrator.commands.play.rollout.model import FleetRollout, RolloutCluster
 from orchestrator.commands.play.rollout.record import ClusterRecord, RolloutRecord
 from orchestrator.commands.play.rollout.status import RolloutStatus
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.parallel import run_all
 from orchestrator.maintenance.automation.fleet.model import FleetStage
 from orchestrator.maintenance.health.custom.model import MAX_PROBLEMS
+from orchestrator.maintenance.health.gates.excuses import UNHEALTHY
 from orchestrator.maintenance.health.verification.expectations import recoveries, updated
 from orchestrator.messages.text import elapsed, names
 from orchestrator.output.text import count
@@ -115,7 +116,7 @@ class SoakWatch:
         return all(self.rollout_record.clusters[name].finished for name in self.rollout.clusters)
 
     def _failures(self, record: ClusterRecord, sample: HealthSample) -> _SampleFailures:
-        accepted = accepted_subjects(record.accepted, UNHEALTHY)
+        accepted = accepted_subjects(record.accepted, UNHEALTHY.name)
         # A check that was already failing proves nothing to later clusters. That no longer matters if none is left.
         ignores_preexisting = record.ignores_preexisting or self._all_finished()
         nodes_and_checks = sample.failure(
