@@ -168,6 +168,7 @@ def maintain_hosts(
         soak_s=soak_s,
         hooks=node_hooks,
         settings=health_settings,
+        gate_s=health_settings.recovery_timeout_s or None,
     )
     _plan_and_run(app, options, common, metadata, quiet=flags.quiet)
 

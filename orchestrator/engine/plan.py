@@ -37,7 +37,8 @@ class History(dict[str, StoredFacts]):
 class StepEffect(Enum):
     """A change of something that runs rely on. A run is not superseded by its own changes."""
 
-    NODE = auto()  # creates or deletes the Node object of the step's node
+    NODE_CREATED = auto()  # creates the Node object of the step's node
+    NODE_DELETED = auto()
     MEMBER_DATA = auto()  # sets the data of that node's etcd member aside. Then the run has to finish
     MEMBER = auto()  # removes that member
     DATA = auto()  # replaces the data of that node's member with that of a new etcd cluster
@@ -62,6 +63,8 @@ class StepParams(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     #: The step only checks the outcome of the others. It is dropped if no other step has work to do.
     ONLY_VERIFIES: ClassVar[bool] = False
     CHANGES: ClassVar[StepEffect | None] = None
+    #: The step upgrades the kubelet or control plane components of its node.
+    UPGRADES_COMPONENTS: ClassVar[bool] = False
 
     # ---- how a kind of step is confirmed and shown ------------------------------------------------------------------
     #: The step can lose data, so the operator confirms the plan even if it changes only one node.

@@ -73,6 +73,7 @@ def renew(rollout: NodeRollout, renewals: Mapping[str, tuple[Renewal, ...]], *, 
     if nodes and verify:
         _add_heartbeat_wait(build, rollout, nodes)
     _add_cleanup(build)
+    # `with_verification` adds a baseline before these steps, and a check of the cluster after them.
     return build.plan(RENEW, "renew certificates")
 
 
@@ -115,6 +116,7 @@ def replace_cas(
         for node in (*others, source):
             build.add(node, FinishReplacement.Params(), FILES_S)
     _add_cleanup(build)
+    # `with_verification` adds a baseline before these steps, and a check of the cluster after them.
     return build.plan(REPLACE, "replace CAs")
 
 

@@ -178,6 +178,7 @@ def stop(request: StopRequest) -> Plan:
     sync_and_power_off = host_steps.Flush.Params(poweroff=request.poweroff)
     build.on_hosts(remote_workers, sync_and_power_off)
     build.on_hosts(needed_until_the_end, sync_and_power_off)
+    # `with_verification` adds a baseline before these steps. `cluster start` compares the cluster with it.
     return build.plan(STOP, f"stop the cluster {request.cluster_name}")
 
 
@@ -279,6 +280,7 @@ def start(request: StartRequest) -> Plan:
         build.on_hosts(build.control_plane_hosts, host_steps.ForgetRecord.Params())
     if request.undone_run:
         return build.plan("release", f"undo {request.undone_run}")  # "release" is the stored kind of an undo
+    # `with_verification` adds a baseline before these steps, and a check of the cluster after them.
     return build.plan(START, "start the cluster")
 
 

@@ -136,6 +136,7 @@ def options_from_flags(
         host_updates=_host_options(flags),
         hooks=read_hooks(flags),
         settings=settings,
+        gate_s=settings.recovery_timeout_s or None,
         machines=machines,
     )
 

@@ -30,4 +30,5 @@ def upgrade(method: UpgradeMethod, path: Sequence[Stage]) -> Plan:
             method.pause_if_requested("first-worker", batch.nodes[0])
             method.soak(batch.canaries_to_soak)
     method.end(path)
+    # `with_verification` adds a baseline before these steps, and probes and checks of the cluster between them.
     return method.build.plan("upgrade", method.title(path))

@@ -64,6 +64,8 @@ class UpgradeWithKubeadm(Converge):
     class Params(StepParams, frozen=True):
         """How kubeadm upgrades the node."""
 
+        UPGRADES_COMPONENTS = True
+
         version: str
         mode: str  # `apply` on the first control plane node, `node` on the others and on workers
         accept: tuple[str, ...]  # names of kubeadm's preflight checks that may fail
@@ -368,6 +370,8 @@ class UpgradeKubelet(Converge):
 
     class Params(packages.PackagesParams, frozen=True):
         """The kubelet's packages, and the drain that precedes their upgrade."""
+
+        UPGRADES_COMPONENTS = True
 
         after: dict[str, str]  # control plane node -> the ID of the step that upgrades it
         drain: DrainParams  # the parameters of the node's drain

@@ -57,7 +57,7 @@ class MaintenanceOptions:
     machines: Machines = NO_MACHINES  # for the strategy `replace`
     accept: tuple[str, ...] = ()  # names of checks that may fail, including kubeadm's
     reboot_timeout_s: float = REBOOT_S
-    gate_s: float = GATE_S
+    gate_s: float | None = GATE_S  # how long the cluster may take to recover; None for no limit
     api_stable_s: float = API_STABLE_S  # how long API servers must respond before the next node is touched
     hooks: NodeHooks = NO_HOOKS
     settings: RollSettings = field(default_factory=RollSettings)  # what the user has configured
@@ -205,8 +205,10 @@ class MaintenanceSteps:
             api_stable_s=0.0,
             baseline_step_id=self.build.latest(baseline_node, NoteBaseline.Params),
             soak_s=soak_s,
+            recovery_s=self.options.gate_s,
         )
-        return self.build.step(node, params, 2 * soak_s + GATE_S)  # a problem restarts the timer
+        # A problem restarts the timer. If recovery has no time limit, the soak as a whole cannot have one either.
+        return self.build.step(node, params, 2 * soak_s + GATE_S if self.options.gate_s else None)
 
     def node_checks(self, node: str) -> tuple[str, ...]:
         """Return the health checks that follow the work on a node."""

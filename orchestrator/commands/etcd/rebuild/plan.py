@@ -53,6 +53,7 @@ def rebuild(
     build.on_members(steps.FinishRebuild.Params(), KUBELET_S)
     build.on_first_member(steps.WaitForNodes.Params(expected_nodes=build.etcd_nodes), NODES_S)
     build.clean_up()
+    # `with_verification` adds a baseline before these steps, and a check of the cluster after them.
     return build.plan(KIND, f"rebuild {upload.cluster_name} from {snapshot} on new machines")
 
 

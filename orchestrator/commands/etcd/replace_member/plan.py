@@ -90,6 +90,7 @@ def replace(  # noqa: PLR0913  keyword arguments with defaults
     for check in final_checks:
         build.add(node, check, GATE_S)
     build.add(snapshot_node, TidyHost.Params(), FILE_S)
+    # `with_verification` adds a baseline before these steps, and a check of the cluster after them.
     return build.plan(KIND, f"replace the etcd member on {node}")
 
 

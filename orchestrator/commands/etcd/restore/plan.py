@@ -96,6 +96,7 @@ def restore(  # noqa: PLR0913  keyword arguments with defaults
         build.add(build.api_server_nodes[0], keep_version_params, FILE_S)
     build.on_first_member(compare_params, STAGE_S)
     build.clean_up()
+    # `with_verification` adds a baseline before these steps, and a check of the cluster after them.
     return build.plan(KIND, f"restore {compare_params.snapshot_name} on {stage_params.cluster_name}")
 
 

@@ -14,6 +14,7 @@ from orchestrator.cli.machine_flags import Files
 from orchestrator.cli.options import Common, complete_checks
 from orchestrator.cli.output import say, warn
 from orchestrator.cli.result_lines import ResultDetails
+from orchestrator.cli.roll_settings import roll_settings
 from orchestrator.maintenance.nodes.membership.add import command as additions
 from orchestrator.messages import suggest
 from orchestrator.messages.text import elapsed
@@ -71,6 +72,7 @@ def add(
         taints=tuple(taint or ()),
         accept=split_commas(accept),
         files=tuple(files or ()),
+        gate_s=roll_settings().recovery_timeout_s or None,
     )
     prepared = additions.prepare(app, options, say)
     for warning in prepared.warnings:

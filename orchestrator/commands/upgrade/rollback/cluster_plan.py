@@ -110,6 +110,7 @@ def rollback(request: ClusterRollback, options: MaintenanceOptions) -> Plan:
 
     reverted = {each.node: each.to for each in request.nodes}
     planner.tidy(reverted)
+    # `with_verification` adds a baseline before these steps, and a check of the cluster after them.
     return planner.build.plan(KIND, f"roll back {names(list(reverted))} to {max(reverted.values())}")
 
 

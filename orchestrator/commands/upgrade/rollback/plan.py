@@ -81,6 +81,7 @@ def rollback(node: str, to: Version, manifest_backups: RollbackTarget | None, re
     with_hooks = request.hooks.around(build, node, lane)
     tidy = build.step(node, TidyHost.Params(), FILE_S)
     build.wave([*with_hooks, tidy])
+    # `with_verification` adds a baseline before these steps, and a check of the cluster after them.
     return build.plan(KIND, f"roll back {node} to {to}")
 
 

@@ -54,6 +54,7 @@ def rollback(request: TrialRollback) -> Plan:
         build.add(nodes[0].name, RestoreKubeadmSettings.Params(version=str(version)), FILE_S)
     # Last, so that a repository outage cannot block the rollback.
     build.wave(*(_downgrade_kubeadm(build, node, ends_trial=request.ends_trial) for node in nodes))
+    # `with_verification` adds a baseline before these steps, and a check of the cluster after them.
     return build.plan(KIND, f"roll back the trial to {version}")
 
 

@@ -334,6 +334,7 @@ def rollback(
     with_hooks = options.hooks.around(build, name, lane)
     build.wave([*with_hooks, build.step(name, TidyHost.Params(), QUICK_STEP_S)])
     target = f"etcd {to}" if services[0].component == ETCD else str(to)
+    # `with_verification` adds a baseline before these steps, and a check of the cluster after them.
     return build.plan("rollback", f"roll back {name} to {target}")
 
 

@@ -74,6 +74,8 @@ class SwitchService(Converge):
     class Params(StepParams, frozen=True):
         """A service, and the version that it gets. The binaries are already on the host."""
 
+        UPGRADES_COMPONENTS = True
+
         component: str
         unit: str
         program: str  # the path of the binary

@@ -7,14 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from orchestrator.engine.plan import Plan, Wave
+from orchestrator.engine.plan import Plan, StepEffect, Wave
 from orchestrator.maintenance.drain.cordon_steps import Cordon, UncordonAfterMaintenance
 from orchestrator.maintenance.drain.forecast.facts import NodeStage
 from orchestrator.maintenance.drain.rules.params import DrainParams
-
-#: The steps by which a node joins and leaves. Their names never change, and their modules are slow to import.
-_JOIN = "machine.join"
-_REMOVE = "remove.node"
 
 
 def stages_of(plan: Plan) -> tuple[NodeStage, ...]:
@@ -22,7 +18,7 @@ def stages_of(plan: Plan) -> tuple[NodeStage, ...]:
 
     If the plan also joins a node, as `node replace` does, every removed node counts as replaced.
     """
-    plan_joins_node = any(step.action == _JOIN for step in plan.steps())
+    plan_joins_node = any(step.params.CHANGES is StepEffect.NODE_CREATED for step in plan.steps())
     stages = (_stage(wave, plan_joins_node=plan_joins_node) for wave in plan.waves)
     empty_stage = NodeStage()
     return tuple(stage for stage in stages if stage != empty_stage)
@@ -32,7 +28,7 @@ def _stage(wave: Wave, *, plan_joins_node: bool) -> NodeStage:
     def nodes_with(action: str) -> tuple[str, ...]:
         return tuple(lane.node for lane in wave.lanes if any(step.action == action for step in lane.steps))
 
-    removed = nodes_with(_REMOVE)
+    removed = tuple(step.node for step in wave.steps() if step.params.CHANGES is StepEffect.NODE_DELETED)
     return NodeStage(
         replaced=removed if plan_joins_node else (),
         cordoned=nodes_with(Cordon.Params.ACTION),

@@ -48,6 +48,8 @@ T = TypeVar("T")
 
 #: Polling an API server for this long sends a single request.
 _ASK_ONCE_S = 0.0
+#: The condition that waits until the step's own node is Ready.
+NODE = "node"
 #: The condition that stands for the checks in `Scope.custom_checks`.
 CUSTOM = "custom"
 
@@ -90,7 +92,7 @@ def conditions(tools: Tools) -> Mapping[str, HealthCondition]:
     connections = tools.shared(PodConnections)  # so that an unreachable host causes only one timeout
     custom_checks = tools.shared(CheckWatch, tools.clock)
     return {
-        "node": HealthCondition(problems=partial(_node_problems, leases)),
+        NODE: HealthCondition(problems=partial(_node_problems, leases)),
         "components": HealthCondition(problems=_component_problems),
         "static-pods": HealthCondition(problems=_static_pod_problems),
         "api": HealthCondition(problems=_api_problems),

@@ -28,6 +28,7 @@ from orchestrator.maintenance.health.custom.watch import CheckWatch
 from orchestrator.maintenance.health.gates.baseline import Baseline, problems_if_temporary, raise_unless_temporary
 from orchestrator.maintenance.health.gates.conditions import (
     CUSTOM,
+    NODE,
     HealthCondition,
     Scope,
     api_server_problems,
@@ -281,7 +282,7 @@ def _required_components(step: Step[HealthGate.Params], checks: Collection[str])
     """Return the components of the step's node without which these checks cannot pass."""
     if "components" in checks:
         return ALL_COMPONENTS
-    for_node = NODE_COMPONENTS if "node" in checks else ()
+    for_node = NODE_COMPONENTS if NODE in checks else ()
     for_api = API_COMPONENTS if "api" in checks and step.node in step.params.control_planes else ()
     return (*for_node, *for_api)
 

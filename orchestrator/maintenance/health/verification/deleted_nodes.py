@@ -8,7 +8,7 @@ from orchestrator.engine.plan import Lane, Plan, StepFacts
 from orchestrator.errors import ApiError, ApiNotFound
 from orchestrator.maintenance.health.gates.excuses import accepted_in
 from orchestrator.maintenance.health.verification import notes
-from orchestrator.maintenance.health.verification.plan import REMOVE_NODE
+from orchestrator.maintenance.health.verification.plan import deletes_node
 from orchestrator.maintenance.health.verification.soak_steps import Soak
 
 
@@ -26,7 +26,7 @@ def why_obsolete(reader: ClusterReader, plan: Plan, journal: Journal, lane: Lane
     baseline = notes.baseline_of(history)
     if baseline is None or baseline.health is None or node not in baseline.health.nodes:  # not known at the start
         return ""
-    if any(step.action == REMOVE_NODE for step in lane.steps):  # the run itself deletes it
+    if deletes_node(lane.steps):
         return ""
     has_soak = any(step.action == Soak.name for step in lane.steps)
     may_be_our_fault = has_soak or any(

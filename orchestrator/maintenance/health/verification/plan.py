@@ -1,25 +1,38 @@
-"""Add the baseline, the probes and the comparisons to the plan of a command that changes hosts. Pure.
+"""The checks of the whole cluster that are added to the plan of a command that changes hosts. Pure.
+
+`with_verification` is called right before the preview, with the `Verification` that the command's `feature.py`
+declares. Planners cannot call it: the checks depend on what an unfinished run has changed, and on the forecast of the
+finished plan. It changes none of the planner's steps, but `probe-pods: false` drops those that only try pods.
 
 The baseline is the cluster's health before the run. A probe tries a new pod on a node. A batch is a wave that finishes
-the work on some nodes. The sample is a few nodes that stand for the whole cluster.
+the work on some nodes. The sample is a few nodes that stand for the whole cluster. A run has these steps:
+
+    RecordBaseline
+    VerifyCluster          EACH_NODE, if an unfinished run has changed other nodes
+    the planner's waves, and for EACH_NODE:
+        AwaitMovedPods     after each drain of a node that returns to service, unless it is the only batch
+        ProbeNode          before the node returns to service
+        VerifyCluster      after each batch, soak, pause and removal of a node
+    VerifyCluster          AT_THE_END and AFTER_A_REPAIR
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby
 from typing import Any
 
 import msgspec
 
-from orchestrator.engine.plan import Lane, Plan, Step, StepParams, Wave
+from orchestrator.engine.plan import Lane, Plan, Step, StepEffect, StepParams, Wave
 from orchestrator.features import Verification
 from orchestrator.maintenance.drain.balancer_steps import RejoinBalancers
 from orchestrator.maintenance.drain.cordon_steps import Cordon, UncordonAfterMaintenance
 from orchestrator.maintenance.drain.rules.params import DrainParams
 from orchestrator.maintenance.health.custom.model import HealthCheck
 from orchestrator.maintenance.health.gates.baseline_steps import NoteBaseline
+from orchestrator.maintenance.health.gates.conditions import NODE
 from orchestrator.maintenance.health.gates.steps import HealthGate
 from orchestrator.maintenance.health.probe.prober import SAMPLE_SIZE
 from orchestrator.maintenance.health.verification.addon_steps import ProbeAddons
@@ -27,13 +40,8 @@ from orchestrator.maintenance.health.verification.notes import RunBaseline
 from orchestrator.maintenance.health.verification.real_pod_steps import AwaitMovedPods, RestartSpareReplica
 from orchestrator.maintenance.health.verification.soak_steps import Soak
 from orchestrator.maintenance.health.verification.steps import ProbeNode, RecordBaseline, VerifyCluster
+from orchestrator.maintenance.run_steps import PauseRun
 
-#: Names of steps that are defined elsewhere. Journals store them, so they never change.
-REMOVE_NODE = "remove.node"
-_PAUSE = "run.pause"
-_CHANGE_COMPONENTS = frozenset({"kubeadm.upgrade", "kubeadm.rollback", "kubelet.upgrade", "service.switch"})
-#: The health condition that waits for the step's own node.
-_NODE_READY = "node"
 #: Whichever of these comes first in a lane lets requests or pods reach the node again.
 _BACK_IN_SERVICE = (RejoinBalancers.name, UncordonAfterMaintenance.name)
 #: The steps of a plan that start pods only to try them.
@@ -123,8 +131,9 @@ def _waves_with_checks(plan: Plan, request: VerificationRequest) -> Iterator[Wav
     """Yield the plan's waves with a probe before each uncordon, and a cluster check after each batch of nodes."""
     nodes_by_batch = _nodes_by_batch(plan)
     last_control_plane_batches = _last_control_plane_batches(plan, list(nodes_by_batch))
-    waves = (_with_timeouts_and_probes(wave, request) for wave in _with_real_pod_checks(plan, request))
-    for number, wave in enumerate(waves):
+    for number, unprobed in enumerate(_with_real_pod_checks(plan, request)):
+        lanes = (_with_probe(lane, request) for lane in unprobed.lanes)
+        wave = Wave(tuple(lane for lane in lanes if lane.steps))
         if wave.lanes:
             yield wave
         changed = _changed_nodes_to_check(nodes_by_batch, number)
@@ -175,12 +184,6 @@ def _with_moved_pod_check(
     return Lane(lane.node, tuple(steps))
 
 
-def _with_timeouts_and_probes(wave: Wave, request: VerificationRequest) -> Wave:
-    lanes = [_with_lane_timeouts(lane, request) for lane in wave.lanes]
-    probed_lanes = (_with_probe(lane, request) for lane in lanes)
-    return Wave(tuple(lane for lane in probed_lanes if lane.steps))
-
-
 def _changed_nodes_to_check(nodes_by_batch: dict[int, tuple[str, ...]], wave_number: int) -> tuple[str, ...]:
     """Return the nodes that a wave finishes. The last batch adds the run's first nodes, to catch delayed faults."""
     finished = nodes_by_batch.get(wave_number, ())
@@ -197,7 +200,7 @@ def _cluster_check_after(
     """Yield a check of the whole cluster, if the wave needs one."""
     steps = [step for lane in wave.lanes for step in lane.steps]
     # These steps leave no node to probe, but the last check is out of date: a node is gone, or time has passed.
-    outdates_last_check = any(step.action in (REMOVE_NODE, _PAUSE, Soak.name) for step in steps)
+    outdates_last_check = deletes_node(steps) or any(step.action in (PauseRun.name, Soak.name) for step in steps)
     if changed or outdates_last_check:
         params = VerifyCluster.Params(
             changed=changed,
@@ -219,12 +222,16 @@ def _nodes_finished_in(wave: Wave) -> tuple[str, ...]:
     for lane in wave.lanes:
         gates = [step for step in lane.steps if step.action == HealthGate.name]
         leaves_service = any(step.params.takes_node_out_of_service for step in lane.steps)
-        waits_for_own_node = any(_NODE_READY in gate.params.checks for gate in gates)  # as after a join
+        waits_for_own_node = any(NODE in gate.params.checks for gate in gates)  # as after a join
         changes_node = leaves_service or waits_for_own_node
-        is_removed = any(step.action == REMOVE_NODE for step in lane.steps)
-        if gates and changes_node and not is_removed:
+        if gates and changes_node and not deletes_node(lane.steps):
             changed.append(lane.node)
     return tuple(changed)
+
+
+def deletes_node(steps: Iterable[Step[Any]]) -> bool:
+    """Return whether one of the steps deletes its Node object."""
+    return any(step.params.CHANGES is StepEffect.NODE_DELETED for step in steps)
 
 
 def _last_control_plane_batches(plan: Plan, batch_numbers: Sequence[int]) -> set[int]:
@@ -236,7 +243,7 @@ def _last_control_plane_batches(plan: Plan, batch_numbers: Sequence[int]) -> set
 
     def upgrades_control_plane(number: int) -> bool:
         lanes = [lane for lane in plan.waves[number].lanes if lane.node in control_planes]
-        return any(step.action in _CHANGE_COMPONENTS for lane in lanes for step in lane.steps)
+        return any(step.params.UPGRADES_COMPONENTS for lane in lanes for step in lane.steps)
 
     all_series = groupby(batch_numbers, key=upgrades_control_plane)
     return {max(series) for is_control_plane, series in all_series if is_control_plane}
@@ -250,22 +257,6 @@ def _with_probe(lane: Lane, request: VerificationRequest) -> Lane:
         probe = ProbeNode.Params(only_if=back_in_service.params.only_if)
         steps.insert(steps.index(back_in_service), _step_next_to(back_in_service, probe, request))
     return Lane(lane.node, tuple(steps))
-
-
-def _with_lane_timeouts(lane: Lane, request: VerificationRequest) -> Lane:
-    return Lane(lane.node, tuple(_with_step_timeout(step, request) for step in lane.steps))
-
-
-def _with_step_timeout(step: Step[Any], request: VerificationRequest) -> Step[Any]:
-    """Give the lane's own health checks the request's timeout. The user's checks have their own timeout."""
-    if step.action == Soak.name:
-        params = msgspec.structs.replace(step.params, recovery_s=request.timeout_s)
-        # If recovery has no time limit, the soak as a whole cannot have one either.
-        return replace(step, params=params, timeout_s=step.timeout_s if request.timeout_s else None)
-    is_own_gate = step.action == HealthGate.name and not step.params.custom_checks
-    if is_own_gate or step.action in _TRY_PODS:
-        return replace(step, timeout_s=request.timeout_s)
-    return step
 
 
 def _step_next_to(

@@ -141,6 +141,7 @@ def build_plan(
     if canaries and others and options.soak_s:
         _add_soak_wave(maintenance, canaries, new_workers)
     add_maintenance_waves(maintenance, others, last_node, new_workers, canaries)
+    # `with_verification` adds a baseline before these steps, and probes and checks of the cluster between them.
     return maintenance.build.plan(options.kind, _title(queue, options))
 
 

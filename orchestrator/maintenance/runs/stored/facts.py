@@ -18,6 +18,7 @@ from orchestrator.output.text import count
 _CLOCK_SKEW_S = 300.0
 #: The health condition that checks the version of a node's kubelet.
 _NODE_CONDITION = "node"
+_NODE_CHANGES = (StepEffect.NODE_CREATED, StepEffect.NODE_DELETED)
 
 
 class NodeIdentity(msgspec.Struct, frozen=True):
@@ -78,7 +79,11 @@ def lost_nodes(run: StoredRun, now: ClusterIdentity) -> dict[str, str]:
         return {}
     names_in_use = dict.fromkeys((*run.plan.nodes(), *_assumed_control_planes(run)))
     reasons = {name: _why_lost(run, name, now.nodes.get(name)) for name in names_in_use}
-    return {name: why for name, why in reasons.items() if why and not run.has_begun(StepEffect.NODE, name)}
+    return {
+        name: why
+        for name, why in reasons.items()
+        if why and not any(run.has_begun(change, name) for change in _NODE_CHANGES)
+    }
 
 
 def _why_lost(run: StoredRun, name: str, node: NodeIdentity | None) -> str:
@@ -107,7 +112,7 @@ def _of_nodes(run: StoredRun, nodes: Mapping[str, NodeIdentity]) -> Iterator[str
     # The run no longer depends on a worker that it is done with. Checks of the whole cluster only borrow its name.
     pending = (step for step in run.plan.steps() if step.id not in run.done and not step.params.ONLY_VERIFIES)
     needed = control_planes | {step.node for step in pending}
-    deleted_by_plan = {step.node for step in run.plan.steps() if step.params.CHANGES is StepEffect.NODE}
+    deleted_by_plan = {step.node for step in run.plan.steps() if step.params.CHANGES in _NODE_CHANGES}
 
     lost = lost_nodes(run, ClusterIdentity(nodes=dict(nodes)))
     for name, why in lost.items():

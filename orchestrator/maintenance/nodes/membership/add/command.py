@@ -63,6 +63,7 @@ class AddOptions:
     taints: tuple[str, ...] = ()
     accept: tuple[str, ...] = ()  # the values of --accept: kubeadm's preflight checks that may fail
     files: tuple[str, ...] = ()  # locations of binaries to install instead of packages
+    gate_s: float | None = planner.GATE_S
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,7 +109,9 @@ def prepare(app: Connection, options: AddOptions, say: Callable[[str], None]) ->
     files = ReleaseFiles(options.files, say)
     checked = _check_hosts(app, options, plan_name, nodes, cluster, _parse_version(version), source_node=source_node)
     machines = [with_files(machine, files, version) for machine in checked.machines]
-    request = planner.AddRequest(version, control_planes, options.labels, options.taints, options.accept)
+    request = planner.AddRequest(
+        version, control_planes, options.labels, options.taints, options.accept, options.gate_s
+    )
     plan = planner.add_nodes(plan_name, machines, request)
     addition = PreparedAddition(plan, describe_addition(machines, request), checked.warnings)
     if existing_control_plane is None:

@@ -57,6 +57,7 @@ class AddRequest:
     labels: tuple[str, ...] = ()  # as `KEY=VALUE`
     taints: tuple[str, ...] = ()  # as `KEY=VALUE:EFFECT` or `KEY:EFFECT`
     accept: tuple[str, ...] = ()  # the values of --accept; see `kubeadm_checks`
+    gate_s: float | None = GATE_S  # how long a node may take to become healthy; None for no limit
 
 
 def kubeadm_checks(accept: Sequence[str]) -> tuple[str, ...]:
@@ -80,6 +81,7 @@ def add_nodes(name: str, machines: Sequence[NewMachine], request: AddRequest) ->
     for machine in control_planes:
         build.wave(join_steps(build, machine, request))
         request = replace(request, control_planes=(*request.control_planes, machine.name))
+    # `with_verification` adds a baseline before these steps, and a check of the cluster after each wave of nodes.
     return build.plan(KIND, f"add {', '.join(machine.name for machine in machines)}")
 
 
@@ -120,7 +122,7 @@ def join_steps(build: PlanBuilder, machine: NewMachine, request: AddRequest) -> 
         baseline_step_id="",  # no earlier step has recorded a baseline to compare with
         **connection_params(machine),
     )
-    yield build.step(machine.name, gate, GATE_S)
+    yield build.step(machine.name, gate, request.gate_s)
     yield build.step(machine.name, TidyHost.Params(**connection_params(machine)), SHORT_STEP_S)
 
 

@@ -236,7 +236,7 @@ class JoinCluster(Converge):
     class Params(AddParams, frozen=True, kw_only=True):
         """What the new node gets."""
 
-        CHANGES = StepEffect.NODE
+        CHANGES = StepEffect.NODE_CREATED
 
         RESULT_VERB = "added"  # what the run reports for this node
 
@@ -435,7 +435,7 @@ class UndoMachine(Converge):
     class Params(AddParams, frozen=True):
         """The host."""
 
-        CHANGES = StepEffect.NODE
+        CHANGES = StepEffect.NODE_DELETED
 
         def data_loss(self) -> str:
             """Return what the step discards."""

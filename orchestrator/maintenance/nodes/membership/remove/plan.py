@@ -166,6 +166,7 @@ def remove(name: str, targets: Sequence[RemoveTarget], request: RemoveRequest) -
     names = [target.name for target in targets]
     for target in targets:
         build.wave(remove_steps(build, target, request, already_cordoned=request.cordon_first, leaving=names))
+    # `with_verification` adds a baseline before these steps, and a check of the cluster after each wave of nodes.
     return build.plan(KIND, f"remove {names[0]}" if len(names) == 1 else f"remove {len(names)} nodes")
 
 

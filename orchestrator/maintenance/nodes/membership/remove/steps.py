@@ -351,7 +351,7 @@ class DeleteNode(Converge):
     class Params(StepParams, frozen=True):
         """No parameters: the step's node is deleted."""
 
-        CHANGES = StepEffect.NODE
+        CHANGES = StepEffect.NODE_DELETED
 
         NEEDS_CONFIRMATION = True  # the user must confirm the plan, even for a single node
         RESULT_VERB = "removed"  # what the run reports for this node

@@ -78,9 +78,8 @@ def _join(
         )
         yield maintenance.build.step(replacement.new.name, create, provisioning.timeout_s + COMMAND_EXTRA_S)
     yield from update(replacement.new)
-    yield from add.prepare_and_join_steps(
-        maintenance.build, replacement.new, replace(request, labels=replacement.labels, taints=replacement.taints)
-    )
+    request = replace(request, labels=replacement.labels, taints=replacement.taints, gate_s=maintenance.options.gate_s)
+    yield from add.prepare_and_join_steps(maintenance.build, replacement.new, request)
 
 
 def _leave(

@@ -13,7 +13,7 @@ from tests.fakes.world import FLAGS
 
 def plan_of(*waves):
     """A plan with one lane in each wave, of a node and kinds of steps."""
-    lanes = (Lane(node, tuple(Step("", kind.ACTION, node, None, None) for kind in kinds)) for node, *kinds in waves)
+    lanes = (Lane(node, tuple(Step("", kind.ACTION, node, kind, None) for kind in kinds)) for node, *kinds in waves)
     return Plan("", "", tuple(Wave((lane,)) for lane in lanes))
 
 
