@@ -159,11 +159,13 @@ class ApiError(OrchestratorError):
         status: int | None = None,
         reason: str = "",
         retry_after_s: float | None = None,
+        timed_out: bool = False,
     ) -> None:
         super().__init__(message, remedy=remedy)
         self.status = status  # the HTTP status; None if there was no response
         self.reason = reason  # the `reason` of the API's Status object; "" if there was none
         self.retry_after_s = retry_after_s  # from the header `Retry-After`
+        self.timed_out = timed_out  # the connection was open, but no response arrived in time
 
 
 class ApiUnreachable(ApiError):

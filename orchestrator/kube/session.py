@@ -344,7 +344,8 @@ class Session:
             return ApiUnauthorized(
                 f"the certificate of {self.server} cannot be trusted: {why}", remedy=failures.distrust_remedy(why)
             )
-        if isinstance(err, urllib3.exceptions.ReadTimeoutError):
+        timed_out = isinstance(err, urllib3.exceptions.ReadTimeoutError)
+        if timed_out:
             text = "no response"
             # Only mention the timeout if it was not shortened for the first contact.
             if not self._first_contact.limits_wait:
@@ -356,7 +357,9 @@ class Session:
                 f"through the proxy {proxies.shown(self.proxy)}: {text.replace(CLOSED_BY_SERVER, 'connection closed')}"
             )
             hints.insert(0, "check the proxy: proxy-url in the kubeconfig, or HTTPS_PROXY and NO_PROXY")
-        return ApiUnreachable(f"cannot reach the API at {self.server}: {text}", remedy="\n".join(hints))
+        return ApiUnreachable(
+            f"cannot reach the API at {self.server}: {text}", remedy="\n".join(hints), timed_out=timed_out
+        )
 
 
 def connect(path: str | None, context: str | None, clock: Clock | None = None) -> Session:

@@ -190,6 +190,7 @@ def test_silent_server_times_out(server, clock, sink, tmp_path):
         reader.node("n1")
 
     assert "no response" in str(caught.value)
+    assert caught.value.timed_out
 
 
 @pytest.mark.lab_full

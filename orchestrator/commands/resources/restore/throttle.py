@@ -49,7 +49,4 @@ class Throttle:
 
 
 def _is_timeout(err: OrchestratorError | None) -> bool:
-    if not isinstance(err, ApiError):
-        return False
-    client_timed_out = err.status is None and "no response" in str(err)  # the text is from `kube/session.py`
-    return client_timed_out or err.status == HTTPStatus.GATEWAY_TIMEOUT
+    return isinstance(err, ApiError) and (err.timed_out or err.status == HTTPStatus.GATEWAY_TIMEOUT)

@@ -12,17 +12,29 @@ from orchestrator.engine.parallel import attempt_all, run_all
 from orchestrator.errors import OrchestratorError
 from orchestrator.maintenance.health.gates.baseline import problems_if_temporary
 from orchestrator.maintenance.health.gates.conditions import (
+    NODE,
     HealthCondition,
     Scope,
 )
 
 
-def find_problems(reader: ClusterReader, scope: Scope, chosen: Mapping[str, HealthCondition]) -> list[str]:
-    """Run the checks that need no baseline, in parallel. Crashes of static pods are listed first."""
-    checks = {name: partial(each.problems, reader, scope) for name, each in chosen.items() if each.problems}
-    problems_by_check = run_all(checks, lambda name: run_check(checks[name]))
+def find_problems(
+    reader: ClusterReader, scope: Scope, chosen: Mapping[str, HealthCondition]
+) -> tuple[list[str], list[str]]:
+    """Run the checks that need no baseline, in parallel. Return all problems, and those of the scope's own node.
+
+    Crashes of static pods are listed first. A failure to read the node is not a problem of the node.
+    """
+    checks = {name: each.problems for name, each in chosen.items() if each.problems}
+    found: dict[str, list[str]] = {}  # only by checks that could run
+
+    def check(name: str) -> list[str]:
+        found[name] = checks[name](reader, scope)
+        return found[name]
+
+    problems_by_check = run_all(checks, lambda name: run_check(partial(check, name)))
     problems = [text for texts in problems_by_check.values() for text in texts]
-    return _crashes(reader, scope, problems_by_check) + problems
+    return _crashes(reader, scope, problems_by_check) + problems, found.get(NODE, [])
 
 
 def run_check(check: Callable[[], list[str]]) -> list[str]:

@@ -98,6 +98,7 @@ class HealthGate(Wait):
     class Facts(StepFacts, frozen=True, kw_only=True):
         #: What is wrong, whatever the baseline was.
         problems: list[str] = msgspec.field(name="wrong", default_factory=list)
+        node_problems: list[str] = []  # those of `problems` that `--accept Unhealthy=NODE` excuses
         observed: dict[str, Any] = {}  # condition -> what its comparison with the baseline has read
         #: Of all workloads. Empty during the first `EXCUSE_AFTER_S`, so that none is excused as redeployed yet.
         rollout_fingerprints: dict[str, str] = msgspec.field(name="revisions", default_factory=dict)
@@ -124,7 +125,7 @@ class HealthGate(Wait):
         """Read the problems, what `decide` compares with the baseline, and for how long the cluster was healthy."""
         chosen = self._choose_conditions(reader, step)
         scope = _scope(step)
-        problems = find_problems(reader, scope, chosen)
+        problems, node_problems = find_problems(reader, scope, chosen)
         observed = {}
         fingerprints = {}
         try:
@@ -143,6 +144,7 @@ class HealthGate(Wait):
         now = self.clock.now()
         return self.Facts(
             problems=problems,
+            node_problems=node_problems,
             observed=observed,
             rollout_fingerprints=fingerprints,
             healthy_s=self._healthy_time.elapsed_s(step.id, now),
@@ -158,7 +160,7 @@ class HealthGate(Wait):
             return Needed(self.describe(step))
         baseline = _effective_baseline(facts, step, history)
         if _may_be_unhealthy(step, history):
-            facts = _without_problems_of(step.node, facts)
+            facts = _without_node_problems(facts)
         problems = facts.problems + self._regressions(facts, baseline, step.node)
         problems += recurring_problems(facts.old_problems, history)
         if problems:
@@ -305,10 +307,9 @@ def _raise_if_crash_is_permanent(step: Step[HealthGate.Params], facts: HealthGat
         raise crash.error(step.node, recovery_commands(step, run.run_id, control_plane=is_control_plane))
 
 
-def _without_problems_of(node: str, facts: HealthGate.Facts) -> HealthGate.Facts:
+def _without_node_problems(facts: HealthGate.Facts) -> HealthGate.Facts:
     observed = {name: seen for name, seen in facts.observed.items() if name not in _NODE_CONDITIONS}
-    # Every message of `leases.node_problem` starts with the node's name.
-    problems = [text for text in facts.problems if not text.startswith(f"{node} ")]
+    problems = [text for text in facts.problems if text not in facts.node_problems]
     return msgspec.structs.replace(facts, observed=observed, problems=problems, crash=None)
 
 

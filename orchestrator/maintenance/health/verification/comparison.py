@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
 from orchestrator.maintenance.health.gates.excuses import subject_of
-from orchestrator.maintenance.health.verification.facts import CRASH_LOOP, ClusterHealth, WorkloadHealth
+from orchestrator.maintenance.health.verification.facts import ClusterHealth, WorkloadHealth
 from orchestrator.messages.text import size
 
 #: A node that keeps this share of a resource has lost nothing: its memory and disk vary a little with the kernel.
@@ -99,11 +99,7 @@ def _is_checked(node: str, after: ClusterHealth, scope: RunScope) -> bool:
 
 
 def _daemon_regressions(before: ClusterHealth, after: ClusterHealth, scope: RunScope) -> Iterator[Regression]:
-    failing_anywhere = {
-        _key_on_any_node(key, node, problem)
-        for node, problems in before.daemons.items()
-        for key, problem in problems.items()
-    }
+    failing_anywhere = {_key_on_any_node(key, node, before) for node, keys in before.daemons.items() for key in keys}
     for node, problems in after.daemons.items():
         if not _is_checked(node, after, scope) or node in scope.accepted:
             continue
@@ -111,7 +107,7 @@ def _daemon_regressions(before: ClusterHealth, after: ClusterHealth, scope: RunS
             if node in before.nodes:
                 failed_before = key in before.daemons.get(node, ())
             else:  # a new node has no baseline, so what already failed on any node is excused there
-                failed_before = _key_on_any_node(key, node, problem) in failing_anywhere
+                failed_before = _key_on_any_node(key, node, after) in failing_anywhere
             excuse = _PREEXISTING if failed_before else _spec_change_excuse(key, before, after, scope)
             yield Regression(subject_of(key), f"{key} fails on {node} ({problem})", excuse)
 
@@ -148,13 +144,12 @@ def _nodes_with_a_successor(key: str, before: ClusterHealth, after: ClusterHealt
     return gained
 
 
-def _key_on_any_node(key: str, node: str, problem: str) -> str:
+def _key_on_any_node(key: str, node: str, health: ClusterHealth) -> str:
     """Remove the node's name from the key of a static pod that cannot start, for example because its image is gone.
 
     A crashing one keeps it, so that it excuses no other: it may depend on its node, such as on a network interface.
     """
-    is_unstarted_static_pod = key.startswith("Pod ") and CRASH_LOOP not in problem
-    return key.removesuffix(f"-{node}") if is_unstarted_static_pod else key
+    return key.removesuffix(f"-{node}") if health.cannot_start_static_pod(node, key) else key
 
 
 def _required_ready(previous: WorkloadHealth, current: WorkloadHealth) -> int:

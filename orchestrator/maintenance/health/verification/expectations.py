@@ -117,6 +117,7 @@ def merge_baselines(current: ClusterHealth, earlier: ClusterHealth) -> ClusterHe
         restarts=earlier.restarts,
         checks={key: text for key, text in current.checks.items() if key in earlier.checks},
         allocatable=current.allocatable | earlier.allocatable,
+        static_pod_reasons=current.static_pod_reasons,
     )
 
 

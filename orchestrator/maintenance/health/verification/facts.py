@@ -51,6 +51,14 @@ class ClusterHealth(msgspec.Struct, frozen=True, kw_only=True):
     restarts: dict[str, int] = {}  # UID of a pod -> its restarts, if it has any
     checks: dict[str, str] = {}  # `CHECK: SUBJECT` -> the problem that one of the user's checks reports
     allocatable: dict[str, dict[str, float]] = {}  # node -> resource -> amount
+    #: Static pod in `daemons` -> the kubelet's reason, such as `ErrImagePull`. Not stored if there is no such pod.
+    static_pod_reasons: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
+
+    def cannot_start_static_pod(self, node: str, key: str) -> bool:
+        """Return whether an entry of `daemons` is a static pod that does not start, rather than one that crashes."""
+        if self.static_pod_reasons is msgspec.UNSET:  # earlier releases only stored the reason as a part of the text
+            return key.startswith("Pod ") and CRASH_LOOP not in self.daemons[node][key]
+        return key in self.static_pod_reasons and self.static_pod_reasons[key] != CRASH_LOOP
 
 
 def cluster_health(
@@ -60,12 +68,14 @@ def cluster_health(
     key_by_uid = {workload.uid: workload_key(workload) for workload in workloads}
     # The pods of Jobs and the like are expected to complete.
     lasting_pods = [pod for pod in pods if not pod.finished and not pod.completes and pod.deleting_since is None]
+    failing_static_pods = filter(_is_failing_static_pod, lasting_pods)
     return ClusterHealth(
         nodes=_node_health(nodes),
         workloads=_workload_health(workloads, lasting_pods, key_by_uid, restarting),
         daemons=_daemon_problems(lasting_pods, key_by_uid, restarting),
         restarts={pod.uid: pod.restarts for pod in pods if pod.restarts},
         allocatable=_allocatable(nodes),
+        static_pod_reasons={_static_pod_key(pod): pod.waiting_reason for pod in failing_static_pods} or msgspec.UNSET,
     )
 
 
@@ -120,11 +130,19 @@ def _daemon_problems(pods: Iterable[Pod], key_by_uid: Mapping[str, str], restart
     for pod in pods:
         owner = pod.controller
         if pod.mirror:
-            if pod.waiting_reason in _STATIC_POD_FAILURES and not pod.ready:
-                problems.setdefault(pod.node, {})[f"Pod {pod.key}"] = _pod_problem(pod, restarting)
+            if _is_failing_static_pod(pod):
+                problems.setdefault(pod.node, {})[_static_pod_key(pod)] = _pod_problem(pod, restarting)
         elif owner and owner.kind == "DaemonSet" and (problem := _pod_problem(pod, restarting)):
             problems.setdefault(pod.node, {})[_owner_key(owner, pod.namespace, key_by_uid)] = problem
     return problems
+
+
+def _is_failing_static_pod(pod: Pod) -> bool:
+    return pod.mirror and pod.waiting_reason in _STATIC_POD_FAILURES and not pod.ready
+
+
+def _static_pod_key(pod: Pod) -> str:
+    return f"Pod {pod.key}"
 
 
 def _owner_key(owner: OwnerRef, namespace: str, key_by_uid: Mapping[str, str]) -> str:
@@ -154,6 +172,7 @@ class HealthTracker:
         restarting_in = by_namespace(pod for pod in having(pods, _has_crashed) if pod.uid in restarting)
         total = ClusterHealth(nodes=_node_health(nodes), allocatable=_allocatable(nodes))
         namespaces = {}
+        static_pod_reasons: dict[str, str] = {}
         for name in sorted(pods_in.keys() | workloads_in.keys()):
             namespace_pods = pods_in.get(name, ())
             namespace_workloads = workloads_in.get(name, ())
@@ -165,8 +184,9 @@ class HealthTracker:
                 health = cluster_health((), namespace_pods, namespace_workloads, restarting)
             namespaces[name] = _NamespaceHealth(inputs, health)
             _add_namespace(total, health)
+            static_pod_reasons |= health.static_pod_reasons or {}
         self._namespaces = namespaces
-        return total
+        return msgspec.structs.replace(total, static_pod_reasons=static_pod_reasons or msgspec.UNSET)
 
 
 def _add_namespace(total: ClusterHealth, namespace: ClusterHealth) -> None:

@@ -5,6 +5,7 @@ from dataclasses import replace
 import msgspec
 import pytest
 
+from orchestrator.formats.decoding import convert
 from orchestrator.kube.model import CRASH_LOOP_S, Node, NodeCondition, OwnerRef, Pod, Taint, Workload
 from orchestrator.maintenance.health.gates import excuses
 from orchestrator.maintenance.health.gates.excuses import crash_looping
@@ -273,6 +274,25 @@ def test_static_pod_of_a_new_node_is_only_excused_if_it_cannot_start_on_a_peer_e
     [(_, found)] = verdicts(before, now, changed_nodes=["n2"])
 
     assert found == verdict
+
+
+@pytest.mark.parametrize(("reason", "cannot_start"), [("ErrImagePull", True), ("CrashLoopBackOff", False)])
+def test_baseline_of_an_earlier_release_has_the_reason_of_a_static_pod_in_its_text(reason, cannot_start):
+    stored = {"daemons": {"n1": {"Pod shop/vip-n1": f"vip-n1 is not Ready: {reason}: back-off"}}}
+
+    assert convert(stored, ClusterHealth).cannot_start_static_pod("n1", "Pod shop/vip-n1") is cannot_start
+
+
+def test_reason_of_a_static_pod_is_stored_tracked_and_merged_apart_from_its_text():
+    failing = pod(ready=False, mirror=True, waiting_reason="ErrImagePull", waiting_message="no CrashLoopBackOff")
+    found = health(failing)
+
+    stored = convert(msgspec.to_builtins(found), ClusterHealth)
+    tracked = HealthTracker().health([NODE], [failing], [], ())
+
+    for each in (stored, tracked, merge_baselines(found, found)):
+        assert each.cannot_start_static_pod("n1", "Pod shop/p")
+    assert "static_pod_reasons" not in msgspec.to_builtins(HEALTHY)
 
 
 @pytest.mark.parametrize("reason", ["", "ContainerCreating", "ContainersNotReady"])
