@@ -12,13 +12,13 @@ from typing import Any, NamedTuple
 from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import Done, display_title
 from orchestrator.engine.runner import Preview
+from orchestrator.maintenance.drain.cordon_steps import UndoCordon
+from orchestrator.maintenance.drain.rules.params import DrainParams
 from orchestrator.messages.text import elapsed
 from orchestrator.operations import RunOutcome
 
 #: Results that read well after "would be", such as `drained` and `rebuilt`, but not `partly restored`.
 _PARTICIPLE = re.compile(r"\w+(ed|built)\b")
-_DRAIN = "node.drain"
-_RESTORE_SCHEDULING = "node.restore_scheduling"
 
 
 class ResultDetails(NamedTuple):
@@ -87,7 +87,7 @@ def undo_result_text(outcome: RunOutcome, dry_run_suffix: str, *, abandoned_run:
         return f"{display_title(plan.title)}: nothing to do{dry_run_suffix}"
     original = journal.read(runs.directory(undone_run))
     lines = _cordon_lines(outcome.previews, original, dry_run_suffix)
-    only_restores_scheduling = all(preview.step.action == _RESTORE_SCHEDULING for preview in outcome.previews)
+    only_restores_scheduling = all(preview.step.action == UndoCordon.name for preview in outcome.previews)
     if lines and only_restores_scheduling:
         return "\n".join(lines)
     run = f"run {original.run} ({display_title(original.plan.title)})"
@@ -104,10 +104,12 @@ def undo_result_text(outcome: RunOutcome, dry_run_suffix: str, *, abandoned_run:
 
 def _cordon_lines(previews: Sequence[Preview], original: journal.Contents, dry_run_suffix: str) -> list[str]:
     """Return a line for each node: that the undo uncordons it, or why it does not."""
-    drained = {step.node for step in original.plan.steps() if step.action == _DRAIN and step.id in original.history}
+    drained = {
+        step.node for step in original.plan.steps() if step.action == DrainParams.ACTION and step.id in original.history
+    }
     lines = []
     for preview in previews:
-        if preview.step.action != _RESTORE_SCHEDULING:
+        if preview.step.action != UndoCordon.name:
             continue
         node = preview.step.node
         if isinstance(preview.decision, Done):

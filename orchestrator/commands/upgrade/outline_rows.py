@@ -8,9 +8,20 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
 from orchestrator.commands.upgrade.downtime import MAX_NAMES, is_already_upgraded
+from orchestrator.commands.upgrade.services.steps import SwitchService
+from orchestrator.commands.upgrade.steps import UpgradeKubelet, UpgradeWithKubeadm
+from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
+from orchestrator.maintenance.drain.cordon_steps import UncordonAfterMaintenance
+from orchestrator.maintenance.drain.rules.params import DrainParams
 from orchestrator.maintenance.kubeadm.api_address.steps import HandOverAddress
 from orchestrator.maintenance.kubeadm.packages.steps import PackagesParams
+from orchestrator.maintenance.nodes.membership.add.steps import JoinCluster
+from orchestrator.maintenance.nodes.membership.remove.steps import DeleteNode
+from orchestrator.maintenance.nodes.membership.replace.steps import CreateMachine, DestroyMachine
+from orchestrator.maintenance.nodes.updates.package_steps import InstallUpdates, UpdateMachine
+from orchestrator.maintenance.nodes.updates.reboot_steps import Reboot
 from orchestrator.maintenance.rolling.durations import restarts_api
+from orchestrator.maintenance.run_steps import PauseRun
 from orchestrator.messages.text import names
 
 if TYPE_CHECKING:
@@ -20,26 +31,26 @@ if TYPE_CHECKING:
 _ACTIVITIES = {
     "packages.key": "renew signing key",
     HandOverAddress.name: "hand over virtual IP",
-    "node.drain": "drain",
-    "kubelet.upgrade": "upgrade kubelet",
+    DrainParams.ACTION: "drain",
+    UpgradeKubelet.name: "upgrade kubelet",
     "kubeadm.rollback": "roll back control plane",
-    "system.install": "update OS",
-    "system.update": "update OS",
-    "system.reboot": "reboot",
-    "replace.create": "create machine",
-    "machine.join": "join",
-    "remove.node": "remove",
-    "replace.destroy": "destroy machine",
+    InstallUpdates.name: "update OS",
+    UpdateMachine.name: "update OS",
+    Reboot.name: "reboot",
+    CreateMachine.name: "create machine",
+    JoinCluster.name: "join",
+    DeleteNode.name: "remove",
+    DestroyMachine.name: "destroy machine",
 }
 #: Actions that concern the whole cluster, whichever node runs them.
 _CLUSTER_ACTIVITIES = {
-    "etcd.snapshot": "Back up etcd",
-    "run.pause": "Pause until you resume the run",
+    TakeSnapshot.name: "Back up etcd",
+    PauseRun.name: "Pause until you resume the run",
     "kubeadm.rollback_proxy": "Roll back kube-proxy",
 }
 _DOWNGRADE = "packages.downgrade"
 #: The actions that give a host its version, in an upgrade or a rollback.
-_SET_VERSION = ("kubeadm.upgrade", "kubelet.upgrade", _DOWNGRADE)
+_SET_VERSION = (UpgradeWithKubeadm.name, UpgradeKubelet.name, _DOWNGRADE)
 
 
 @dataclass(slots=True)
@@ -113,13 +124,13 @@ def _target_version(lane: Lane) -> str:
 def _activities(lane: Lane, plan: Plan) -> Iterator[str]:
     for step in lane.steps:
         activity = _ACTIVITIES.get(step.action, "")
-        if step.action == "kubeadm.upgrade" and restarts_api(step) and not is_already_upgraded(step, plan):
+        if step.action == UpgradeWithKubeadm.name and restarts_api(step) and not is_already_upgraded(step, plan):
             activity = "upgrade control plane"
         elif step.action == _DOWNGRADE:
             activity = f"downgrade {step.params.packages[0]}"
-        elif step.action == "node.return" and step.params.inherited_from:
+        elif step.action == UncordonAfterMaintenance.name and step.params.inherited_from:
             activity = "uncordon"
-        elif step.action == "service.switch":
+        elif step.action == SwitchService.name:
             verb = "upgrade" if plan.kind == "upgrade" else "roll back"
             _, _, component = step.id.rpartition(":")
             activity = f"{verb} {component}"

@@ -14,7 +14,11 @@ from orchestrator.cluster.unfinished import trial_output as trials
 from orchestrator.commands.upgrade import schema
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
 from orchestrator.commands.upgrade.services import output as services
+from orchestrator.commands.upgrade.services.steps import SwitchService
+from orchestrator.commands.upgrade.steps import UpgradeWithKubeadm
 from orchestrator.engine.plan import Plan, Step
+from orchestrator.maintenance.hook_steps import RunHook
+from orchestrator.maintenance.kubeadm.packages.steps import PrefetchPackages
 from orchestrator.maintenance.nodes.updates import output as host_updates
 from orchestrator.maintenance.preflight import finding_list
 from orchestrator.maintenance.rolling.durations import Durations, last_duration
@@ -70,13 +74,13 @@ def _describe_all(steps: Sequence[Step[Any]], plan: Plan, durations: Durations) 
 def _describe(step: Step[Any], plan: Plan, durations: Durations) -> str:
     text = step_label(step.action)
     id_suffix = step.id.partition(":")[2]  # the component of a switch, or the stage of a hook
-    if step.action == "packages.prefetch" and not step.params.images:
+    if step.action == PrefetchPackages.name and not step.params.images:
         text = "download packages"
-    elif step.action == "kubeadm.upgrade":
+    elif step.action == UpgradeWithKubeadm.name:
         text = f"kubeadm upgrade {step.params.mode}"
-    elif step.action == "service.switch":
+    elif step.action == SwitchService.name:
         text = f"switch {id_suffix} to {step.params.version}"
-    elif step.action == "hook.run":
+    elif step.action == RunHook.name:
         text = f"{id_suffix}-node hook"
     seconds = last_duration(step, plan, durations) or 0.0
     return text if seconds < 1 else f"{text} ({elapsed(seconds)})"

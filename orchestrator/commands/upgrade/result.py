@@ -7,13 +7,16 @@ from typing import TYPE_CHECKING
 
 from orchestrator.commands.upgrade.outline_rows import describe_rollback
 from orchestrator.commands.upgrade.rollback_hints import rollback_command
-from orchestrator.commands.upgrade.steps import UpgradeWithKubeadm
+from orchestrator.commands.upgrade.services.steps import SwitchService
+from orchestrator.commands.upgrade.steps import UpgradeKubelet, UpgradeWithKubeadm
 from orchestrator.engine import journal, runs
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot, describe_snapshot
+from orchestrator.maintenance.health.gates.steps import HealthGate
 from orchestrator.maintenance.health.verification.notes import DELETED, noted_nodes
 from orchestrator.maintenance.kubeadm.edits import comparison_steps, patches
 from orchestrator.maintenance.kubeadm.edits.steps import VerifyEdits
+from orchestrator.maintenance.nodes.membership.add.steps import JoinCluster
 from orchestrator.messages import suggest
 from orchestrator.messages.text import elapsed
 from orchestrator.output.text import count
@@ -30,14 +33,14 @@ NOT_ROLLED_BACK = "not_rolled_back"
 #: The prefix of a rollback's note about an upgrade that it has closed, and whose cordons remain. Its run ID follows.
 NEEDS_UNDO = "needs-undo/"
 #: Actions that give a node its new Kubernetes version.
-_UPGRADING = frozenset({"kubeadm.upgrade", "kubelet.upgrade", "service.switch", "machine.join"})
+_UPGRADING = frozenset({UpgradeWithKubeadm.name, UpgradeKubelet.name, SwitchService.name, JoinCluster.name})
 
 
 def last_lines(run_id: str, cluster: str, reader: ClusterReader) -> str:
     """Return what a finished run achieved, where its backup is, and how to roll back."""
     run = journal.read(runs.directory(run_id))
     plan = run.plan
-    checked = " Health checks passed." if any(step.action == "cluster.gate" for step in plan.steps()) else ""
+    checked = " Health checks passed." if any(step.action == HealthGate.name for step in plan.steps()) else ""
     headline = f"{_achievement(run, cluster)} in {elapsed(_working_time_s(run_id=run.run))}.{checked}"
     rows = [("Backup", describe_snapshot(reader, step.params.file)) for step in plan.steps_of(TakeSnapshot.Params)]
     if any(plan.steps_of(comparison_steps.SaveOriginals.Params)):
@@ -99,7 +102,7 @@ def _next_steps(run: Contents) -> list[tuple[str, str]]:
 def _upgrades_only_addons(run: Contents) -> bool:
     plan = run.plan
     upgrade_actions = {step.action for step in plan.steps()} & _UPGRADING
-    runs_only_kubeadm = upgrade_actions == {"kubeadm.upgrade"}
+    runs_only_kubeadm = upgrade_actions == {UpgradeWithKubeadm.name}
     is_trial = _starts_trial(plan) or _ends_trial(plan)
     return runs_only_kubeadm and run.meta.get(FROM_VERSION) == _target_version(plan) and not is_trial
 

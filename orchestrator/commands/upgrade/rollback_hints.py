@@ -11,12 +11,11 @@ from orchestrator.commands.upgrade.steps import UpgradeWithKubeadm, is_only_cont
 from orchestrator.engine.plan import History, Plan, Step
 from orchestrator.errors import ApiUnreachable, CommandFailed, GoalNotReached, LeaseLost, Paused, Refused
 from orchestrator.maintenance.drain.rules.params import AT_RISK, DrainParams
+from orchestrator.maintenance.nodes.membership.replace.steps import CreateMachine
 from orchestrator.messages import suggest
 
 #: After other errors, the API or a host is out of reach, or a command is still running there.
 _ERRORS_THAT_ALLOW_IT = (GoalNotReached, CommandFailed, Refused, Paused)
-#: Only `undo` removes a machine that has not finished joining.
-_CREATE_MACHINE = "replace.create"
 
 
 def rollback_hint(plan: Plan, history: History, err: Exception) -> str:
@@ -36,7 +35,8 @@ def rollback_hint(plan: Plan, history: History, err: Exception) -> str:
 
 
 def _one_command_suffices(plan: Plan, history: History) -> bool:
-    if any(step.action == _CREATE_MACHINE and step.id in history for step in plan.steps()):
+    # Only `undo` removes a machine that has not finished joining.
+    if any(step.action == CreateMachine.name and step.id in history for step in plan.steps()):
         return False
     # A trial that is only finished on some control plane nodes can neither be rolled back as a trial nor as an upgrade.
     kubeadm_steps = list(plan.steps_of(UpgradeWithKubeadm.Params))

@@ -14,14 +14,14 @@ from orchestrator.engine.journal import Contents
 from orchestrator.engine.plan import History, Plan, Step, Wave, display_title
 from orchestrator.errors import OrchestratorError, Refused
 from orchestrator.features import FunctionName, RunKind, load, run_kind
+from orchestrator.maintenance.drain.cordon_steps import Cordon, UncordonAfterMaintenance
 from orchestrator.maintenance.health.probe.cleanup_steps import remove_probes
 from orchestrator.maintenance.kubeadm.packages.hold_steps import hold_again
 from orchestrator.messages import suggest
 
 #: The name of the default planner, which only returns nodes to service.
 _UNCORDON_PLANNER: FunctionName = RunKind().undo
-_CORDON = "node.cordon"
-_UNCORDON = "node.return"
+#: Steps whose modules are slow to import.
 _BASELINE = "cluster.baseline"
 _TAKE_SNAPSHOT = "etcd.snapshot"
 _DISCARD_SNAPSHOT = "etcd.discard"
@@ -177,8 +177,8 @@ def _still_cordoned_by_node(contents: Contents) -> dict[str, bool]:
     """Return each node that the run began to cordon, and whether the run has left it cordoned."""
     is_cordoned = {}
     for step in contents.plan.steps():
-        if step.id in contents.history and step.action in (_CORDON, _UNCORDON):
-            was_uncordoned = step.action == _UNCORDON and step.id in contents.done
+        if step.id in contents.history and step.action in (Cordon.name, UncordonAfterMaintenance.name):
+            was_uncordoned = step.action == UncordonAfterMaintenance.name and step.id in contents.done
             is_cordoned[step.node] = not was_uncordoned
     return is_cordoned
 

@@ -49,6 +49,7 @@ from orchestrator.maintenance.etcd.quorum import read_members
 from orchestrator.maintenance.kubeadm.edits import comparison_steps
 from orchestrator.maintenance.kubeadm.edits.queries import read_host_settings
 from orchestrator.maintenance.kubeadm.edits.settings import RUNTIME_ENDPOINT, UNITS
+from orchestrator.maintenance.nodes.updates.package_steps import InstallUpdates, UpdateMachine
 from orchestrator.maintenance.rolling.command import read_safeguards
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.messages import suggest
@@ -63,7 +64,7 @@ _COMMAND = "upgrade rollback"
 _SOCKET_ANNOTATION = "kubeadm.alpha.kubernetes.io/cri-socket"
 _NO_SOCKET_ANNOTATION_SINCE = (1, 34)
 #: The steps of `--os-packages`.
-_OS_UPDATES = frozenset({"system.install", "system.update"})
+_OS_UPDATES = frozenset({InstallUpdates.name, UpdateMachine.name})
 
 
 @dataclass(frozen=True, slots=True)

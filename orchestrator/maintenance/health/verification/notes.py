@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from orchestrator.engine.plan import History, StepFacts, recorded
 from orchestrator.maintenance.health.custom.model import HealthCheck
+from orchestrator.maintenance.health.gates.baseline_steps import NoteBaseline
 from orchestrator.maintenance.health.probe.facts import ProbeResult
 from orchestrator.maintenance.health.verification.expectations import updated
 from orchestrator.maintenance.health.verification.facts import ClusterHealth
@@ -96,7 +97,7 @@ def changed_nodes(history: History) -> set[str]:
 
 def evicted_workloads(history: History) -> set[str]:
     """Return the workloads that had a pod on a node when its turn came, by `workload_key`."""
-    node_baselines = (facts for step_id, facts in history.items() if step_id.endswith("/cluster.note"))
+    node_baselines = (facts for step_id, facts in history.items() if step_id.endswith(f"/{NoteBaseline.name}"))
     inherited = history.get(BASELINE, {}).get("evicted", ())
     return {key for facts in node_baselines for key in facts.get("workloads", {}).values()}.union(inherited)
 

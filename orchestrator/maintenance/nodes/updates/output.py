@@ -15,6 +15,7 @@ from orchestrator.maintenance.drain.rules.params import AT_RISK
 from orchestrator.maintenance.kubeadm.api_address import output as api_address
 from orchestrator.maintenance.nodes.updates.host_command import HostCommand
 from orchestrator.maintenance.nodes.updates.plan import REBOOT_IF_REQUIRED, in_order
+from orchestrator.maintenance.nodes.updates.reboot_steps import Reboot
 from orchestrator.maintenance.preflight import Severity
 from orchestrator.maintenance.rolling import safeguards
 from orchestrator.messages.text import elapsed, names, size, without_passwords
@@ -216,7 +217,7 @@ def _pace(todo: Sequence[HostTask], options: SystemOptions, strategy: str) -> li
 def _reboot_downtime_lines(work: HostWork, last_durations_s: Mapping[tuple[str, str], float]) -> list[str]:
     lines = []
     for name in work.api_downtime_nodes:
-        last_s = last_durations_s.get(("system.reboot", name))
+        last_s = last_durations_s.get((Reboot.name, name))
         duration = f"about {elapsed(last_s)}" if last_s else USUAL_DOWNTIME
         is_certain = any(task.name == name and task.reboot is True for task in work.tasks)
         when = "while" if is_certain else "if"
