@@ -7,9 +7,17 @@ from collections.abc import Iterable, Iterator, Sequence
 from orchestrator.maintenance.drain.forecast.facts import ApplicationForecast, NodeForecast, Verdict
 from orchestrator.maintenance.drain.forecast.output import refusal
 from orchestrator.maintenance.drain.rules.params import AT_RISK
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages import suggest
 from orchestrator.messages.text import names
+
+APPLICATIONS_AT_RISK = Check(
+    AT_RISK,
+    Severity.FORBIDDEN,
+    "a workload would block a drain or lose data; a warning once you have accepted it",
+    also=(Severity.WARNING,),
+    subject="NAMESPACE/NAME",
+)
 
 _RISK = "would block a drain or lose data"
 #: The warnings: check, verdicts, what happens to the workloads, and the hint.
