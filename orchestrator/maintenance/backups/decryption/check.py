@@ -24,10 +24,14 @@ from orchestrator.maintenance.backups.decryption.facts import (
 )
 from orchestrator.maintenance.backups.format.snapshot import entries
 from orchestrator.maintenance.backups.recovery_set import encryption_config_path
+from orchestrator.maintenance.preflight import Check, Severity
 from orchestrator.messages import suggest
 
 #: The value of --accept that skips the check.
 ACCEPT = "undecryptable-data"
+UNDECRYPTABLE_DATA = Check(
+    "UndecryptableData", Severity.ERROR, "an API server would lack an encryption key for its data"
+)
 
 
 @dataclass(frozen=True, slots=True)
