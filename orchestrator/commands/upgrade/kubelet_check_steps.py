@@ -16,9 +16,14 @@ from orchestrator.errors import CommandFailed, CommandTimedOut
 from orchestrator.kube.versions import minor
 from orchestrator.maintenance.kubeadm.packages.sources import SOURCES, BinarySource
 from orchestrator.maintenance.kubeadm.packages.steps import host_facts, target_version
+from orchestrator.maintenance.preflight import Check, Severity
 
-#: With this name, `--accept` turns a rejection into a warning.
-FLAGS_REFUSED = "FlagsRefused"
+FLAGS_REFUSED = Check(
+    "FlagsRefused",
+    Severity.ERROR,
+    "[the new kubelet rejects a setting](../concepts/testing-first.md#the-kubelet-check); checked before each drain, "
+    "not in the plan",
+)
 _SUBJECT = "kubelet settings"
 
 

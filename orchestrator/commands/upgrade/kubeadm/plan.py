@@ -405,7 +405,7 @@ class KubeadmMethod(UpgradeMethod):
                 *maintenance.restore_virtual_ip(name),
             ]
 
-        check = CheckKubelet.Params(version=version, accepted=FLAGS_REFUSED in self.options.accept)
+        check = CheckKubelet.Params(version=version, accepted=FLAGS_REFUSED.is_accepted(self.options.accept))
         return [
             self.build.step(name, check, FETCH_S),
             *os_updates.install_in_service(maintenance, os_work),

@@ -153,7 +153,7 @@ class _Planner:
         def preparation() -> Steps:
             steps = self._holds_and_repository(target)
             if not target.originals:  # the old kubelet has never run with the present settings
-                check = CheckKubelet.Params(version=version, accepted=FLAGS_REFUSED in self.options.accept)
+                check = CheckKubelet.Params(version=version, accepted=FLAGS_REFUSED.is_accepted(self.options.accept))
                 steps.append(self.build.step(node, check, FETCH_S))
             return steps
 

@@ -59,7 +59,7 @@ from orchestrator.maintenance.runs.stored.earlier_runs import unfinished_run
 from orchestrator.messages import suggest
 
 #: The values of --accept.
-ACCEPTABLE = (decryption.ACCEPT, UNKNOWN_FLAGS, MISSING_KUBECTL, FLAGS_REFUSED, cluster.FINISHED_UPGRADE)
+ACCEPTABLE = (decryption.ACCEPT, UNKNOWN_FLAGS, MISSING_KUBECTL, FLAGS_REFUSED.name, cluster.FINISHED_UPGRADE)
 _COMMAND = "upgrade rollback"
 _DEFAULT_CHOICE = SettingsChoice()
 _DEFAULT_SETTINGS = RollSettings()
