@@ -84,7 +84,7 @@ def test_encryption_that_began_in_a_trial_survives_undo_and_rollback(site):
     undecryptable = site.command(*ROLLBACK, "--old-settings", code=20, timeout_s=RETRY_TIMEOUT_S).stderr
     unknown = site.command(*ROLLBACK, code=20, timeout_s=RETRY_TIMEOUT_S).stderr
     assert "--accept UndecryptableData" in undecryptable
-    assert NEW_FLAG.partition("=")[0] in unknown.partition("does not support")[2]
+    assert NEW_FLAG.partition("=")[0] in unknown.partition("UnknownFlags (")[2]
 
     # With the flag, the older API server does not start.
     process = site.command.start(*ROLLBACK, "--accept", "unknown-flags")

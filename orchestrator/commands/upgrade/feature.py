@@ -13,7 +13,12 @@ FEATURE = Feature(
         Command("upgrade plan", "Run the preflight checks and show the plan", "commands.upgrade.cli:plan"),
         Command("upgrade apply", "Upgrade the control plane, then the workers", "commands.upgrade.cli:apply"),
         Command("upgrade finish", "End a trial and complete the upgrade", "commands.upgrade.cli:finish"),
-        Command("upgrade rollback", "Roll back the last upgrade, or a node", "commands.upgrade.rollback.cli:rollback"),
+        Command(
+            "upgrade rollback",
+            "Roll back the last upgrade, or a node",
+            "commands.upgrade.rollback.cli:rollback",
+            checks=("commands.upgrade.rollback",),
+        ),
     ),
     permissions={
         "upgrade": (

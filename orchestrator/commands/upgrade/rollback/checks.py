@@ -2,25 +2,32 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
-from orchestrator.accepting import accept_flag
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import HostFacts, parse_api, parse_host, parse_running_commands
 from orchestrator.cluster.facts.kubeadm import KubeadmBackup, parse_backups
 from orchestrator.cluster.facts.sections import Query
 from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.commands.upgrade.services.rollback_target import OLD_BINARIES_MISSING, ROLLBACK_SKEW
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import Refused
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.kubeadm.components.crashes import NODE_COMPONENTS, read_failures
 from orchestrator.maintenance.kubeadm.packages.steps import host_facts
+from orchestrator.maintenance.preflight import (
+    CLUSTER,
+    Check,
+    Finding,
+    Severity,
+)
 from orchestrator.messages import suggest
 from orchestrator.messages.text import names
 
-#: The value of --accept that skips `check_kubectl`.
-MISSING_KUBECTL = "missing-kubectl"
+MISSING_KUBECTL = Check(
+    "MissingKubectl", Severity.ERROR, "a node lacks kubectl, which the last steps of its rollback need"
+)
 
 
 def read_host(reader: ClusterReader, node: str, query: Query) -> tuple[HostFacts, tuple[KubeadmBackup, ...]]:
@@ -34,14 +41,14 @@ def read_host(reader: ClusterReader, node: str, query: Query) -> tuple[HostFacts
     return parse_host(node, reader.ask(node, query)), parse_backups(answer)
 
 
-def check_kubectl(reader: ClusterReader, node: str, to: Version, accept: Collection[str]) -> None:
-    """Raise if the node that will update kubeadm's configuration has no kubectl."""
-    if not reader.layout(node).kubectl and MISSING_KUBECTL not in accept:
-        raise Refused(
-            f"{node} has no kubectl, which a rollback needs to change kubeadm's configuration; nothing was changed",
-            remedy=f"install kubectl {to} on {node}: https://kubernetes.io/docs/tasks/tools/\n"
+def check_kubectl(reader: ClusterReader, node: str, to: Version) -> Iterator[Finding]:
+    """Check that the node that will update kubeadm's configuration has kubectl."""
+    if not reader.layout(node).kubectl:
+        yield MISSING_KUBECTL.finding(
+            node,
+            "there is no kubectl, which a rollback needs to change kubeadm's configuration",
+            f"install kubectl {to} on {node}: https://kubernetes.io/docs/tasks/tools/\n"
             "or roll back the static pods now, and resume once kubectl is installed",
-            with_flags=(accept_flag(MISSING_KUBECTL),),
         )
 
 
@@ -70,30 +77,32 @@ def is_kubelet_down(reader: ClusterReader, node: Node) -> bool:
     return bool(read_failures(reader, node.name, NODE_COMPONENTS))
 
 
-def check_kubelets(nodes: Iterable[Node], to: Version, what: str) -> None:
-    """Raise if kubelets of these nodes would be newer than an API server of that version."""
+def check_kubelets(nodes: Iterable[Node], to: Version, what: str) -> Iterator[Finding]:
+    """Report if kubelets of these nodes would be newer than an API server of that version."""
     newer = []
     for node in nodes:
         version = parse(node.kubelet_version)
         if version and version.major_minor > to.major_minor:
             newer.append(f"{node.name} ({node.kubelet_version})")
     if newer:
-        raise Refused(
+        yield ROLLBACK_SKEW.finding(
+            CLUSTER,
             f"cannot roll back {what} to {to}: these kubelets would be newer than the API server: {names(newer, 10)}",
-            remedy=f"to roll them back first: {suggest.orchestrator('upgrade rollback')}\n"
+            f"to roll them back first: {suggest.orchestrator('upgrade rollback')}\n"
             f"to continue the upgrade instead: {suggest.orchestrator('upgrade apply')}",
         )
 
 
-def check_old_binaries(host: HostFacts, to: Version) -> None:
-    """Raise if a host without packages no longer has the binaries of that version."""
+def check_old_binaries(host: HostFacts, to: Version) -> Iterator[Finding]:
+    """Report if a host without packages no longer has the binaries of that version."""
     if host.install_method != "files":
         return
     binaries = host.packages  # without a package manager, these are the installed files
     changed = [name for name, binary in binaries.items() if binary.version != to]
     missing = [name for name in changed if (name, str(to)) not in host.spare_binaries]
     if missing:
-        raise Refused(
-            f"{host.node}: the {to} binaries are missing: {', '.join(missing)}; nothing was changed",
-            remedy=f"on {host.node}, put each one into .orchestrator/{to}, in the directory of the current binary",
+        yield OLD_BINARIES_MISSING.finding(
+            host.node,
+            f"the {to} binaries are missing: {', '.join(missing)}",
+            f"on {host.node}, put each one into .orchestrator/{to}, in the directory of the current binary",
         )

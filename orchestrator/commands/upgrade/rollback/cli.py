@@ -6,7 +6,6 @@ from typing import Annotated
 
 import typer
 
-from orchestrator.accepting import accepted_names
 from orchestrator.cli import perform
 from orchestrator.cli.command_line import typed_arguments
 from orchestrator.cli.context import create_app
@@ -23,7 +22,7 @@ from orchestrator.commands.upgrade.rollback import command as rollbacks
 from orchestrator.commands.upgrade.rollback.settings import SettingsChoice
 from orchestrator.errors import GoalNotReached, Refused
 from orchestrator.kube.durations import duration
-from orchestrator.maintenance.drain.rules.params import AT_RISK
+from orchestrator.maintenance.declared_checks import parse_accept
 
 
 @command(
@@ -69,7 +68,7 @@ def rollback(
     If you name the node of the only etcd member, the older etcd may need its old data, so later changes are lost; you
     are asked first. If the only API server is down, name its node, on the machine that started the upgrade.
     """
-    accepted = accepted_names(accept, rollbacks.ACCEPTABLE, with_subject=(AT_RISK,))
+    accepted = parse_accept("upgrade rollback", accept)
     choice = SettingsChoice(keep_settings, accepted, node)
     app = create_app(common)
     timeout_s = duration(drains.drain_timeout, "--drain-timeout") or None  # 0 means no limit
@@ -93,7 +92,8 @@ def rollback(
     try:
         outcome = perform.run_plan(app, prepared.plan, summary=overview, metadata=metadata)
     except Refused as err:
-        rollbacks.add_first_worker_hint(err, prepared.plan)
+        if not err.run and (hint := rollbacks.first_worker_hint(prepared)):
+            err.remedy = f"{hint}\n{err.remedy}"
         raise
     if outcome.run and any(each.is_refused for each in prepared.remainders):
         lines = ["only a part of the upgrade was rolled back", *summary.remainder_lines(prepared)]

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import NoReturn
 
 from orchestrator.accepting import accept_flag
 from orchestrator.cluster.connection import Connection
@@ -37,27 +38,52 @@ from orchestrator.commands.upgrade.rollback.kubelet_steps import changed_kubelet
 from orchestrator.commands.upgrade.rollback.plan import KIND
 from orchestrator.commands.upgrade.rollback.pod_steps import stuck_pods
 from orchestrator.commands.upgrade.rollback.proxy_steps import has_proxy_of
-from orchestrator.commands.upgrade.rollback.restore_point import choose_restore_point, choose_target
-from orchestrator.commands.upgrade.rollback.settings import SettingsChoice
+from orchestrator.commands.upgrade.rollback.restore_point import (
+    RestorePoint,
+    check_backups,
+    check_restore_point,
+    choose_restore_point,
+    find_manifests,
+)
+from orchestrator.commands.upgrade.rollback.settings import NodeManifests, SettingsChoice, read_manifests
+from orchestrator.commands.upgrade.services.rollback_target import ROLLBACK_SKEW
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Contents
-from orchestrator.engine.parallel import attempt_all, run_all
-from orchestrator.errors import BadUsage, FactUnreadable, HostError, OrchestratorError, Refused
+from orchestrator.engine.parallel import attempt_all, merge_errors, run_all
+from orchestrator.errors import BadUsage, FactUnreadable, HostError, Interrupted, OrchestratorError
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Skew, Version, kubelet_skew, minor
+from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import read_members
+from orchestrator.maintenance.kubeadm import shared_checks
 from orchestrator.maintenance.kubeadm.edits import comparison_steps
 from orchestrator.maintenance.kubeadm.edits.queries import read_host_settings
 from orchestrator.maintenance.kubeadm.edits.settings import RUNTIME_ENDPOINT, UNITS
 from orchestrator.maintenance.nodes.updates.package_steps import InstallUpdates, UpdateMachine
+from orchestrator.maintenance.preflight import (
+    CHECKS_STOPPED,
+    CLUSTER,
+    Check,
+    Finding,
+    Severity,
+    accept_flags,
+    findings_text,
+    refuse_unaccepted,
+    unaccepted,
+)
 from orchestrator.maintenance.rolling.command import read_safeguards
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.messages import suggest
 from orchestrator.messages.text import names
 from orchestrator.output.text import count
 
-#: The value of --accept that lets --yes roll back more than a run that has just stopped.
-FINISHED_UPGRADE = "finished-upgrade"
+FINISHED_UPGRADE = Check(
+    "FinishedUpgrade",
+    Severity.ERROR,
+    "`upgrade rollback --yes` would revert an upgrade that has finished, or that changed a node over a day ago; "
+    "the exit code is 2",
+)
+NO_OLDER_VERSION = Check("NoOlderVersion", Severity.FORBIDDEN, "nothing shows which version a node had before")
 _RECENT_S = 24 * 3600.0
 _COMMAND = "upgrade rollback"
 #: Source: kubernetes#129279: an upgrade moves the socket to instance-config.yaml, which older versions do not read.
@@ -122,7 +148,11 @@ def prepare_worker(
     upgraded_to = _version_to_leave(cluster, [host])
     if not _was_changed(host, upgraded_to):
         raise _nothing_to_roll_back(f"{worker} does not have {upgraded_to}, the version of the last upgrade")
-    request = ClusterRollback(upgraded_to=upgraded_to, workers=(_kubelet_rollback(cluster, host, upgraded_to),))
+    target = _kubelet_rollback(cluster, host, upgraded_to)
+    if target is None:
+        raise _nothing_to_roll_back(f"there is no sign of an older version than {upgraded_to} on {worker}")
+    refuse_unaccepted(_check_worker(cluster, host, target.to), options.accept, "the rollback")
+    request = ClusterRollback(upgraded_to=upgraded_to, workers=(target,))
     return _prepared(app, cluster, request, options, say, remainders=[])
 
 
@@ -137,33 +167,26 @@ def prepare_last_upgrade(
     say(f"Checking {count(len(nodes), 'host')}")
     cluster = _read_cluster(app, nodes, nodes)
     if not cluster.hosts:
-        raise next(iter(cluster.unreachable.values()))
+        raise merge_errors(list(cluster.unreachable.values()))
     upgraded_to = _version_to_leave(cluster, list(cluster.hosts.values()))
     changed = [host for host in cluster.hosts.values() if _was_changed(host, upgraded_to)]
     planes = [host for host in changed if _has_upgraded_control_plane(host, upgraded_to)]
 
-    refusals = dict(cluster.unreachable)
-    workers = []
-    for host in (each for each in changed if each not in planes):
-        try:
-            workers.append(_kubelet_rollback(cluster, host, upgraded_to))
-        except (Refused, BadUsage) as err:
-            refusals[host.name] = err
-    request = ClusterRollback(upgraded_to=upgraded_to, workers=tuple(workers))
-    remainders: list[Remainder] = []
-    try:
-        request = _with_control_plane(app, cluster, request, planes, options, choice, say)
-        remainders += _kept_components(cluster, request)
-    except (Refused, BadUsage) as err:
-        refusals["the control plane"] = err
+    workers, of_nodes = _choose_workers(cluster, [host for host in changed if host not in planes], upgraded_to)
+    request = ClusterRollback(upgraded_to=upgraded_to, workers=workers)
+    request, of_control_plane = _with_control_plane(app, cluster, request, planes, options, choice, say)
 
     if not request.nodes:
-        obstacles = (err for err in refusals.values() if not isinstance(err, BadUsage))
-        raise next(obstacles, _nothing_to_roll_back("there is no trial, and no upgrade is known to be in place"))
-    if app.settings.yes and FINISHED_UPGRADE not in choice.accept:
+        _refuse_everything(cluster, [*of_nodes, *of_control_plane])
+    if app.settings.yes and not FINISHED_UPGRADE.is_accepted(choice.accept):
         _refuse_finished_upgrade(cluster, changed, upgraded_to, app.clock.wall())
-    remainders = [*(_refused(what, err) for what, err in refusals.items()), *remainders]
-    return _prepared(app, cluster, request, options, say, remainders=[*remainders, *_earlier_changes(cluster, request)])
+    remainders = [
+        *(_refused(finding.where, finding) for finding in (*_unreachable(cluster), *of_nodes)),
+        *(_refused("the control plane", finding) for finding in of_control_plane),
+        *_kept_components(cluster, request),
+        *_earlier_changes(cluster, request),
+    ]
+    return _prepared(app, cluster, request, options, say, remainders=remainders)
 
 
 # ---- what the upgrade has changed ------------------------------------------------------------------------------------
@@ -176,9 +199,8 @@ def _read_cluster(app: Connection, nodes: Sequence[Node], wanted: Sequence[Node]
 
     by_name = {node.name: node for node in wanted}
     outcomes = attempt_all(by_name, read)
-    for outcome in outcomes:
-        if outcome.error and not isinstance(outcome.error, HostError):
-            raise outcome.error
+    if errors := [each.error for each in outcomes if each.error and not isinstance(each.error, HostError)]:
+        raise merge_errors(errors)
     return _UpgradedCluster(
         nodes=tuple(nodes),
         hosts={outcome.item: outcome.value for outcome in outcomes if outcome.value},
@@ -230,7 +252,7 @@ def _refuse_finished_upgrade(
     raise BadUsage(
         f"{why}; nothing was changed",
         remedy=f"to see what the rollback would do: {suggest.orchestrator(_COMMAND, '--dry-run')}",
-        with_flags=(accept_flag(FINISHED_UPGRADE),),
+        with_flags=(accept_flag(FINISHED_UPGRADE.name),),
     )
 
 
@@ -238,24 +260,51 @@ def _nothing_to_roll_back(why: str) -> BadUsage:
     return BadUsage(f"nothing to roll back: {why}", remedy=f"to see the versions: {suggest.orchestrator('status')}")
 
 
+def _no_older_version(where: str, why: str) -> Finding:
+    """Return the same as a finding, because other nodes may have something to roll back."""
+    err = _nothing_to_roll_back(why)
+    return NO_OLDER_VERSION.finding(where, str(err), err.remedy)
+
+
 # ---- workers ---------------------------------------------------------------------------------------------------------
 
 
-def _kubelet_rollback(cluster: _UpgradedCluster, host: _Host, upgraded_to: Version) -> KubeletRollback:
-    """Choose the version and the files that a node returns to. Raise if it cannot."""
+def _choose_workers(
+    cluster: _UpgradedCluster, hosts: Sequence[_Host], upgraded_to: Version
+) -> tuple[tuple[KubeletRollback, ...], list[Finding]]:
+    """Return the rollbacks of those hosts that pass their checks, and the findings that block the others."""
+    workers, blocking = [], []
+    for host in hosts:
+        target = _kubelet_rollback(cluster, host, upgraded_to)
+        if target is None:
+            blocking.append(_no_older_version(host.name, f"there is no sign of an older version than {upgraded_to}"))
+        elif findings := list(_check_worker(cluster, host, target.to)):
+            blocking += findings
+        else:
+            workers.append(target)
+    return tuple(workers), blocking
+
+
+def _check_worker(cluster: _UpgradedCluster, host: _Host, to: Version) -> Iterator[Finding]:
+    yield from check_old_binaries(host.facts, to)
+    for plane in cluster.control_planes:
+        server = plane.facts.api_server_version
+        if kubelet_skew(str(to), str(server)) is Skew.TOO_OLD:
+            yield ROLLBACK_SKEW.finding(
+                host.name,
+                f"kubelet {to} is too old for the API server on {plane.name} ({server})",
+                f"roll back the control plane first: {suggest.orchestrator(_COMMAND)}",
+            )
+            return
+
+
+def _kubelet_rollback(cluster: _UpgradedCluster, host: _Host, upgraded_to: Version) -> KubeletRollback | None:
+    """Choose the version and the files that a node returns to; None if no older version is known."""
     kubelets = history.kubelet_versions(host.facts)
     originals, to = history.copy_before(upgraded_to, host.copies) or ("", None)
     to = to or _version_without_copy(cluster, host, upgraded_to)
     if to is None:
-        raise _nothing_to_roll_back(f"there is no sign of an older version than {upgraded_to} on {host.name}")
-    check_old_binaries(host.facts, to)
-    for plane in cluster.control_planes:
-        server = plane.facts.api_server_version
-        if kubelet_skew(str(to), str(server)) is Skew.TOO_OLD:
-            raise Refused(
-                f"{host.name}: kubelet {to} is too old for the API server on {plane.name} ({server})",
-                remedy=f"roll back the control plane first: {suggest.orchestrator(_COMMAND)}",
-            )
+        return None
     announced = host.copies[originals].announced if originals else ()
     return KubeletRollback(
         host.name,
@@ -299,49 +348,87 @@ def _with_control_plane(
     options: MaintenanceOptions,
     choice: SettingsChoice,
     say: Callable[[str], None],
-) -> ClusterRollback:
-    """Add all upgraded control plane nodes to the request. Raise if any of them cannot be rolled back."""
+) -> tuple[ClusterRollback, tuple[Finding, ...]]:
+    """Add all upgraded control plane nodes to the request, or else return the findings that block any of them."""
     if not planes:
-        return request
+        return request, ()
     reader = app.reader
     control_planes = tuple(node.name for node in cluster.nodes if node.control_plane)
     if unreachable := [name for name in control_planes if name in cluster.unreachable]:
-        raise Refused(f"cannot reach {names(unreachable)}", remedy=f"fix that, then: {suggest.orchestrator(_COMMAND)}")
+        remedy = f"fix that, then: {suggest.orchestrator(_COMMAND)}"
+        return request, (shared_checks.HOST_UNKNOWN.finding(CLUSTER, f"cannot reach {names(unreachable)}", remedy),)
     if not any(host.backups or host.copies or _has_mixed_versions(host) for host in planes):
-        raise _nothing_to_roll_back("no control plane node has kubeadm's backups of an upgrade")
+        return request, (_no_older_version(CLUSTER, "no control plane node has kubeadm's backups of an upgrade"),)
     reverted = {*(each.node for each in request.workers), *(host.name for host in planes)}
     staying = [node for node in cluster.nodes if node.name not in reverted]
     etcd = read_members(reader, control_planes)
-
     order = with_broken_api_servers_first(reader, [host.name for host in planes])
+
+    checked, blocking = _check_control_plane(app, [cluster.hosts[name] for name in order], staying, etcd, choice, say)
+    if blocking:
+        return request, blocking
+
     nodes: list[ControlPlaneRollback] = []
-    for host in (cluster.hosts[name] for name in order):
-        target, to = choose_target(host.facts, host.backups)
-        try:
-            check_kubelets(staying, to, "the control plane")
-        except Refused as err:
-            err.remedy = f"fix or remove those nodes, then: {suggest.orchestrator(_COMMAND)}"
-            raise
-        point = choose_restore_point(reader, host.facts, target, to, etcd, say, keeps_data=True)
-        node_request = control_plane.check_and_describe(app, host.node, host.facts, point, options, choice, say)
+    for host, point, manifests in checked:
         node_request = replace(
-            node_request,
+            control_plane.describe(host.node, host.facts, point, manifests, options, choice, say),
             control_planes=control_planes,
             takes_snapshot=bool(etcd.statuses) and not nodes,
             updates_kubeadm_config=host.name == order[-1],
         )
-        nodes.append(ControlPlaneRollback(host.name, to, point.target, node_request))
-    check_kubectl(reader, order[-1], nodes[-1].to, choice.accept)
+        nodes.append(ControlPlaneRollback(host.name, point.version, point.target, node_request))
     try:
         reverts_proxy = has_proxy_of(reader, order[-1], str(request.upgraded_to))
     except FactUnreadable:
         reverts_proxy = True  # its step finds out, once the API server is back
-    return replace(
+    request = replace(
         request,
         control_plane_kubelets=tuple(_early_kubelets(cluster, nodes)),
         control_plane_nodes=tuple(nodes),
         reverts_proxy=reverts_proxy,
     )
+    return request, ()
+
+
+def _check_control_plane(
+    app: Connection,
+    hosts: Sequence[_Host],
+    staying: Sequence[Node],
+    etcd: EtcdFacts,
+    choice: SettingsChoice,
+    say: Callable[[str], None],
+) -> tuple[list[tuple[_Host, RestorePoint, NodeManifests]], tuple[Finding, ...]]:
+    """Return what each host returns to, and the findings that block. The `staying` nodes keep their kubelets."""
+    reader = app.reader
+    checked = []
+    findings: list[Finding] = []
+    messages: list[str] = []  # they describe the rollback, so they are only shown if it can take place
+    for host in hosts:
+        if no_backups := list(check_backups(host.facts, host.backups)):
+            findings += no_backups
+            continue
+        point = choose_restore_point(host.facts, host.backups, etcd, messages.append, keeps_data=True)
+        remedy = f"fix or remove those nodes, then: {suggest.orchestrator(_COMMAND)}"
+        findings += (
+            replace(skew, remedy=remedy) for skew in check_kubelets(staying, point.version, "the control plane")
+        )
+        try:
+            findings += check_restore_point(reader, host.facts, point, etcd)
+            manifests = read_manifests(reader, host.name, point.version, point.manifest_paths)
+            findings += control_plane.check_node(app, host.facts, manifests, choice, messages.append)
+            if host is hosts[-1]:
+                findings += check_kubectl(reader, host.name, point.version)
+            checked.append((host, point, manifests))
+        except OrchestratorError as err:
+            # If the control plane stays anyway, an error in a further check must not stop the workers' rollback.
+            if isinstance(err, Interrupted) or not unaccepted(findings, choice.accept):
+                raise
+            findings.append(CHECKS_STOPPED.finding(host.name, str(err).removeprefix(f"{host.name}: "), err.remedy))
+    blocking = unaccepted(dict.fromkeys(findings), choice.accept)
+    if not blocking:
+        for message in messages:
+            say(message)
+    return checked, blocking
 
 
 def _has_mixed_versions(host: _Host) -> bool:
@@ -360,10 +447,33 @@ def _early_kubelets(cluster: _UpgradedCluster, nodes: Sequence[ControlPlaneRollb
 # ---- where the rollback ends -----------------------------------------------------------------------------------------
 
 
-def _refused(what: str, err: OrchestratorError) -> Remainder:
-    with_flags = f"\nor add {' '.join(err.with_flags)}" if err.with_flags else ""
-    why = str(err).replace("; nothing was changed", "").removeprefix(f"{what}: ")
-    return Remainder(f"{what}: {why}", advice=err.remedy + with_flags, is_refused=True)
+def _unreachable(cluster: _UpgradedCluster) -> Iterator[Finding]:
+    for name, err in cluster.unreachable.items():
+        text = str(err).removeprefix(f"{name}: ")
+        yield shared_checks.HOST_UNKNOWN.finding(name, text, err.remedy, override_flags=err.with_flags)
+
+
+def _refuse_everything(cluster: _UpgradedCluster, blocking: Sequence[Finding]) -> NoReturn:
+    """Raise an error with the problems of all nodes, none of which can be rolled back."""
+    if cluster.unreachable:  # it keeps the exit code of a host's error
+        err = merge_errors(list(cluster.unreachable.values()))
+        if others := [finding for finding in blocking if finding.check != shared_checks.HOST_UNKNOWN.name]:
+            err.add_note("The other nodes cannot be rolled back either:")
+            for line in findings_text(others, accepted=()).splitlines():
+                err.add_note(line)
+        raise err
+    if any(finding.check != NO_OLDER_VERSION.name for finding in blocking):
+        refuse_unaccepted(blocking, accepted=(), what="the rollback")
+    raise _nothing_to_roll_back("there is no trial, and no upgrade is known to be in place")
+
+
+def _refused(what: str, finding: Finding) -> Remainder:
+    """Say that a finding keeps a node, or the control plane, at the new version."""
+    subject = what if finding.where in (what, CLUSTER) else f"{what}: {finding.where}"
+    lines = [f"{subject}: {finding.text}", *(f"  {line}" for line in finding.detail.splitlines())]
+    flags = accept_flags([finding])
+    with_flags = f"\nor add {' '.join(flags)}" if flags else ""
+    return Remainder("\n".join(lines), advice=finding.remedy + with_flags, is_refused=True)
 
 
 def _kept_components(cluster: _UpgradedCluster, request: ClusterRollback) -> Iterator[Remainder]:
@@ -374,7 +484,7 @@ def _kept_components(cluster: _UpgradedCluster, request: ClusterRollback) -> Ite
         host, current = cluster.hosts[each.node], etcd_versions[each.node]
         if current is None or each.request.etcd_version:
             continue
-        target, _ = choose_target(host.facts, host.backups)
+        target = find_manifests(host.facts, host.backups)
         advice = f"no action is needed: Kubernetes {each.to} works with it"
         if target and target.etcd_version:
             if len(etcd_versions) == 1:

@@ -7,8 +7,9 @@ older etcd cannot read the current data, kubeadm's copy of the data is restored 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from functools import cache
 
 from orchestrator.cluster.cached import CachedCluster, load_cached_cluster
 from orchestrator.cluster.connection import Connection, DryRun
@@ -17,34 +18,39 @@ from orchestrator.cluster.facts.emulation import configured_trial
 from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.unfinished.check import refuse_unfinished
-from orchestrator.commands.upgrade.kubelet_check_steps import FLAGS_REFUSED
 from orchestrator.commands.upgrade.prepared import PreparedRollback
-from orchestrator.commands.upgrade.rollback import cluster
+from orchestrator.commands.upgrade.rollback import cluster, control_plane
 from orchestrator.commands.upgrade.rollback import trial as trials
 from orchestrator.commands.upgrade.rollback.checks import (
-    MISSING_KUBECTL,
     check_kubectl,
     check_kubelets,
     is_kubelet_down,
     read_host,
     warn_about_unhealthy_api_servers,
 )
-from orchestrator.commands.upgrade.rollback.control_plane import check_and_describe
 from orchestrator.commands.upgrade.rollback.kubeadm_backups import RollbackTarget
 from orchestrator.commands.upgrade.rollback.plan import RollbackRequest, rollback, with_upgrade_cleanup
-from orchestrator.commands.upgrade.rollback.restore_point import RestorePoint, choose_restore_point, choose_target
-from orchestrator.commands.upgrade.rollback.settings import UNKNOWN_FLAGS, SettingsChoice, read_etcd_copy
+from orchestrator.commands.upgrade.rollback.restore_point import (
+    RestorePoint,
+    check_backups,
+    check_restore_point,
+    choose_restore_point,
+)
+from orchestrator.commands.upgrade.rollback.settings import (
+    SettingsChoice,
+    read_etcd_copy,
+    read_manifests,
+)
 from orchestrator.commands.upgrade.services import rollback as services
 from orchestrator.commands.upgrade.trial import record as trial_record
 from orchestrator.engine import runs
-from orchestrator.engine.plan import Plan
-from orchestrator.errors import ApiUnreachable, BadUsage, Refused
+from orchestrator.errors import ApiUnreachable, BadUsage
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version
-from orchestrator.maintenance.backups.decryption import check as decryption
 from orchestrator.maintenance.drain.forecast.command import read_and_forecast
-from orchestrator.maintenance.drain.forecast.findings import forecast_findings
-from orchestrator.maintenance.drain.rules.params import AT_RISK, DrainParams
+from orchestrator.maintenance.drain.forecast.findings import APPLICATIONS_AT_RISK, forecast_findings
+from orchestrator.maintenance.drain.rules.params import DrainParams
+from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.etcd.hosts import refuse_foreign_data
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import read_members
@@ -54,12 +60,22 @@ from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
 from orchestrator.maintenance.kubeadm.api_address.facts import ApiAddress
 from orchestrator.maintenance.kubeadm.api_address.survey import find_address
 from orchestrator.maintenance.kubeadm.edits.queries import read_file
+from orchestrator.maintenance.preflight import (
+    Check,
+    Finding,
+    Severity,
+    refuse_unaccepted,
+    unaccepted,
+)
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.maintenance.runs.stored.earlier_runs import unfinished_run
 from orchestrator.messages import suggest
 
-#: The values of --accept.
-ACCEPTABLE = (decryption.ACCEPT, UNKNOWN_FLAGS, MISSING_KUBECTL, FLAGS_REFUSED.name, cluster.FINISHED_UPGRADE)
+OTHER_ETCD_MEMBERS = Check(
+    "OtherEtcdMembers",
+    Severity.FORBIDDEN,
+    "etcd has or may have other members, but a rollback without the API, or with etcd's old data, needs the only one",
+)
 _COMMAND = "upgrade rollback"
 _DEFAULT_CHOICE = SettingsChoice()
 _DEFAULT_SETTINGS = RollSettings()
@@ -134,13 +150,14 @@ def _with_forecast(app: Connection, prepared: PreparedRollback) -> PreparedRollb
     return replace(prepared, findings=tuple(forecast_findings(read_and_forecast(app, prepared.plan))))
 
 
-def add_first_worker_hint(err: Refused, plan: Plan) -> None:
-    """Offer a way around a forecast's refusal. It cannot know that pods recover once they have left the first node."""
+def first_worker_hint(prepared: PreparedRollback) -> str:
+    """Offer a way around a forecast that blocks. It cannot know that pods recover once they leave the first node."""
+    plan = prepared.plan
     drained = [step.node for step in plan.steps_of(DrainParams)]
-    is_from_forecast = not err.run and any(AT_RISK in flag for flag in err.with_flags)
-    if is_from_forecast and len(drained) > 1 and drained[0] not in plan.control_planes:
-        command = suggest.orchestrator(_COMMAND, drained[0])
-        err.remedy = f"if pods fail on {drained[0]}, roll it back first: {command}\n{err.remedy}"
+    blocking = {finding.check for finding in unaccepted(prepared.findings, accepted=())}
+    if APPLICATIONS_AT_RISK.name in blocking and len(drained) > 1 and drained[0] not in plan.control_planes:
+        return f"if pods fail on {drained[0]}, roll it back first: {suggest.orchestrator(_COMMAND, drained[0])}"
+    return ""
 
 
 def _prepare_without_api(
@@ -186,33 +203,45 @@ def _prepare_node(
         refuse_unfinished(reader, _COMMAND, [node])
 
     host, backups = read_host(reader, node, queries.HOST_VERSIONS)
-    target, to = choose_target(host, backups)
-    check_kubelets([n for n in nodes if n.name != node and not n.control_plane], to, node)
+    refuse_unaccepted(check_backups(host, backups), choice.accept, "the rollback")
     etcd = read_members(reader, control_planes)
     if offline_cluster:
-        _check_only_member(node, etcd, offline_cluster)
+        refuse_unaccepted(_check_only_member(node, etcd, offline_cluster), choice.accept, "the rollback")
+    point = choose_restore_point(host, backups, etcd, say)
+    to = point.version
+    if offline_cluster:
         _warn_about_unreachable_nodes(offline_cluster, to, say)
-    restore_point = choose_restore_point(reader, host, target, to, etcd, say)
-    if restore_point.etcd_data_copy:
-        _check_members_known(node, etcd, control_planes)
-
-    request = check_and_describe(app, by_name[node], host, restore_point, options, choice, say, api_down=api_down)
-
+    manifests = read_manifests(reader, node, to, point.manifest_paths)
     others = [n for n in control_planes if n != node]
-    warn_about_unhealthy_api_servers(reader, node, others, say)
-    is_last_to_roll_back = all(_api_server_version(reader, other) == to for other in others)
 
+    @cache  # not asked up front, so that an unreachable node does not hide the findings
+    def is_last_to_roll_back() -> bool:
+        return all(_api_server_version(reader, other) == to for other in others)
+
+    def findings() -> Iterator[Finding]:
+        yield from check_kubelets([n for n in nodes if n.name != node and not n.control_plane], to, node)
+        yield from check_restore_point(reader, host, point, etcd)
+        if point.etcd_data_copy:
+            yield from _check_members_known(node, etcd, control_planes)
+        yield from control_plane.check_node(app, host, manifests, choice, say, etcd_data_copy=point.etcd_data_copy)
+        if not api_down and is_last_to_roll_back():
+            yield from check_kubectl(reader, node, to)
+        if point.target and point.etcd_data_copy:
+            restore_tool.require_for_image(reader, node, read_etcd_copy(reader, node, point.target.files["etcd"]).image)
+
+    refuse_unaccepted(findings(), choice.accept, "the rollback")
+
+    request = control_plane.describe(by_name[node], host, point, manifests, options, choice, say, api_down=api_down)
+    warn_about_unhealthy_api_servers(reader, node, others, say)
     request = replace(
         request,
         control_planes=control_planes,
         takes_snapshot=bool(etcd.statuses),  # only if a member responds
-        updates_kubeadm_config=is_last_to_roll_back,
+        updates_kubeadm_config=is_last_to_roll_back(),
         ends_trial=api_down and bool(read_file(reader, node, trial_record.PATH)),
         kubelet_down=not api_down and is_kubelet_down(reader, by_name[node]),
     )
-    if request.updates_kubeadm_config and not api_down:
-        check_kubectl(reader, node, to, choice.accept)
-    return _plan_with_losses(reader, node, restore_point, request)
+    return _plan_with_losses(reader, node, point, request)
 
 
 def _warn_about_unreachable_nodes(cached: CachedCluster, to: Version, say: Callable[[str], None]) -> None:
@@ -251,30 +280,33 @@ def _nodes_to_roll_back(nodes: Sequence[Node], node: str) -> list[str]:
     return [each.name for each in nodes if each.control_plane]
 
 
-def _check_only_member(node: str, etcd: EtcdFacts, cached: CachedCluster) -> None:
-    """Raise if etcd may have other members: their API servers may be up, and they have the cluster's data."""
+def _check_only_member(node: str, etcd: EtcdFacts, cached: CachedCluster) -> Iterator[Finding]:
+    """Report if etcd may have other members: their API servers may be up, and they have the cluster's data."""
     if len(etcd.members) > 1:
-        raise Refused(
-            f"{node} is one of {len(etcd.members)} etcd members, and no API server is responding",
-            remedy="point --kubeconfig at the API server of another control plane node\n"
+        yield OTHER_ETCD_MEMBERS.finding(
+            node,
+            f"this is one of {len(etcd.members)} etcd members, and no API server is responding",
+            "point --kubeconfig at the API server of another control plane node\n"
             f"to list the members: {suggest.orchestrator('etcd status')}",
         )
     # The saved node list is only known to be current if it belongs to an unfinished upgrade of this node.
     if not etcd.members and cached.node_list_may_be_stale:
-        raise Refused(
-            f"{node}: neither the API server nor etcd is responding, and other control plane nodes may have joined "
+        yield OTHER_ETCD_MEMBERS.finding(
+            node,
+            "neither the API server nor etcd is responding, and other control plane nodes may have joined "
             f"since {cached.source}",
-            remedy=f"check etcd's log on {node}; if it is the only member, roll back manually:\n"
+            f"check etcd's log on {node}; if it is the only member, roll back manually:\n"
             f"{suggest.orchestrator('help rollback')}",
         )
 
 
-def _check_members_known(node: str, etcd: EtcdFacts, control_planes: Sequence[str]) -> None:
-    """Raise if other nodes may run etcd members. Restoring the old data on only one member would split the cluster."""
+def _check_members_known(node: str, etcd: EtcdFacts, control_planes: Sequence[str]) -> Iterator[Finding]:
+    """Report if other nodes may run etcd members. Restoring the old data on only one member would split the cluster."""
     if not etcd.members and len(control_planes) > 1:
-        raise Refused(
-            f"{node}: cannot list etcd's members, and its old data can only be restored if it is the only member",
-            remedy=f"check etcd, then try again: {suggest.orchestrator('etcd status')}",
+        yield OTHER_ETCD_MEMBERS.finding(
+            node,
+            "cannot list etcd's members, and its old data can only be restored if it is the only member",
+            f"check etcd, then try again: {suggest.orchestrator('etcd status')}",
         )
 
 

@@ -2,40 +2,59 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.host import HostFacts
+from orchestrator.commands.upgrade.rollback.checks import check_old_binaries
 from orchestrator.commands.upgrade.rollback.decryption import check_decryption
 from orchestrator.commands.upgrade.rollback.plan import RollbackRequest
 from orchestrator.commands.upgrade.rollback.restore_point import RestorePoint
-from orchestrator.commands.upgrade.rollback.settings import SettingsChoice, check_settings, read_manifests
+from orchestrator.commands.upgrade.rollback.settings import NodeManifests, SettingsChoice, check_settings
 from orchestrator.kube.model import Node
+from orchestrator.maintenance.preflight import (
+    Finding,
+)
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.transport.locate import network_address, provider_of
 
 
-def check_and_describe(
+def check_node(
     app: Connection,
+    host: HostFacts,
+    manifests: NodeManifests,
+    choice: SettingsChoice,
+    say: Callable[[str], None],
+    *,
+    etcd_data_copy: str = "",
+) -> Iterator[Finding]:
+    """Report why the older version could not start on the node, or could not decrypt its data."""
+    yield from check_old_binaries(host, manifests.version)
+    if choice.keeps and (invalid := list(manifests.check_valid())):
+        yield from invalid
+        return  # the other checks need the manifests that would be generated
+    yield from check_decryption(app, manifests, choice, say, etcd_data_copy=etcd_data_copy)
+    yield from check_settings(app.reader, manifests, choice, say)
+
+
+def describe(
     node: Node,
     host: HostFacts,
     restore_point: RestorePoint,
+    manifests: NodeManifests,
     options: MaintenanceOptions,
     choice: SettingsChoice,
     say: Callable[[str], None],
     *,
     api_down: bool = False,
 ) -> RollbackRequest:
-    """Raise Refused if the older version could not start. The caller fills in what depends on the other nodes."""
-    manifests = read_manifests(app.reader, node.name, restore_point.version, restore_point.manifest_paths)
-    check_decryption(app, manifests, choice, say, etcd_data_copy=restore_point.etcd_data_copy)
-    check_settings(app.reader, manifests, choice, say)
+    """Describe the rollback of a node that has passed its checks. The caller fills in what depends on other nodes."""
     missing_images = manifests.missing_images()
     if missing_images and api_down:
         say(f"warning: the kubelet of {node.name} will have to pull {', '.join(missing_images)}")
     return RollbackRequest(
         name=options.name,
-        owner=app.owner,
+        owner=options.owner,
         api_address=options.api_address,
         drain_params=options.drain_params,
         drain_timeout_s=options.drain_timeout_s,

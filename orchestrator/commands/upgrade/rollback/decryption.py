@@ -6,17 +6,21 @@ a different EncryptionConfiguration, or etcd gets its old data, whose key may ha
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from orchestrator.accepting import accept_flag
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.commands.upgrade.rollback.settings import NodeManifests, SettingsChoice
 from orchestrator.errors import OrchestratorError
 from orchestrator.maintenance.backups.decryption import check
+from orchestrator.maintenance.backups.decryption.check import UNDECRYPTABLE_DATA
+from orchestrator.maintenance.backups.decryption.facts import summarize
 from orchestrator.maintenance.backups.recovery_set import encryption_config_path
 from orchestrator.maintenance.backups.repository import Repository, open_verified
+from orchestrator.maintenance.preflight import (
+    Finding,
+)
 
 _API_SERVER = "kube-apiserver"
 
@@ -45,8 +49,8 @@ def check_decryption(
     say: Callable[[str], None],
     *,
     etcd_data_copy: str = "",
-) -> None:
-    """Raise Refused if a key is missing. `etcd_data_copy` is the path of kubeadm's copy, if that is restored."""
+) -> Iterator[Finding]:
+    """Report missing keys. `etcd_data_copy` is the path of kubeadm's copy, if that is restored."""
     node = manifests.node
     restores_old_data = bool(etcd_data_copy)
     next_manifest = manifests.after_rollback(_API_SERVER, keep_settings=choice.keeps)
@@ -55,7 +59,7 @@ def check_decryption(
         now=_config_path(manifests.current.get(_API_SERVER)),
         after_rollback=encryption_config_path(next_manifest),
     )
-    user_accepts_risk = check.ACCEPT in choice.accept
+    user_accepts_risk = UNDECRYPTABLE_DATA.is_accepted(choice.accept)  # reading the data can take long
     if not _may_lack_keys(paths, restores_old_data=restores_old_data) or user_accepts_risk:
         return
 
@@ -73,14 +77,15 @@ def check_decryption(
     except OrchestratorError as err:  # a rollback may be what brings etcd back
         say(f"warning: cannot check that the API server can decrypt the data: {err}")
         return
-    check.require_keys(
-        app.reader,
-        stored,
-        [node],
-        what=what,
-        manifests={node: next_manifest},
-        more_remedies=_alternatives(paths, choice),
-    )
+    servers = check.read_server_keys(app.reader, stored, [node], {node: next_manifest})
+    texts, remedies = summarize({name: keys.problems for name, keys in servers.items()})
+    if texts:
+        yield UNDECRYPTABLE_DATA.finding(
+            node,
+            f"the API server would not be able to read {what}",
+            "\n".join([*remedies, *_alternatives(paths, choice)]),
+            detail="\n".join(texts),
+        )
 
 
 def _config_path(manifest: str | None) -> str | None:
@@ -96,10 +101,8 @@ def _may_lack_keys(paths: _ConfigPaths, *, restores_old_data: bool) -> bool:
 
 def _alternatives(paths: _ConfigPaths, choice: SettingsChoice) -> list[str]:
     """Return the hints that follow the one about the missing key."""
-    hints = []
     if paths.differs_from_old_settings:
-        hints.append(f"or use the settings from before the upgrade: {choice.command('--old-settings')}")
-    elif paths.differs_from_current_settings:
-        hints.append(f"or keep the current settings: {choice.command('--keep-settings')}")
-    hints.append(f"to roll back anyway: {accept_flag(check.ACCEPT)}")
-    return hints
+        return [f"or use the settings from before the upgrade: {choice.command('--old-settings')}"]
+    if paths.differs_from_current_settings:
+        return [f"or keep the current settings: {choice.command('--keep-settings')}"]
+    return []

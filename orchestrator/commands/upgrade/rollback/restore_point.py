@@ -6,21 +6,33 @@ only chosen if the older etcd cannot read the current data.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import BACKUPS, KubeadmBackup
 from orchestrator.cluster.protocols import ClusterReader
-from orchestrator.commands.upgrade.rollback.checks import check_old_binaries
 from orchestrator.commands.upgrade.rollback.kubeadm_backups import RollbackTarget, latest_version, rollback_target
 from orchestrator.commands.upgrade.rollback.settings import read_etcd_copy
-from orchestrator.errors import Refused
+from orchestrator.commands.upgrade.services.rollback_target import ETCD_DOWNGRADE
 from orchestrator.kube.versions import Version
-from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.kubeadm.components.static_pods import data_dir_mismatch
+from orchestrator.maintenance.preflight import (
+    Check,
+    Finding,
+    Severity,
+)
 from orchestrator.messages import suggest
+
+MANIFEST_BACKUPS = Check(
+    "ManifestBackups", Severity.FORBIDDEN, "kubeadm's backups lack the manifests from before the upgrade"
+)
+DATA_DIR_CHANGED = Check(
+    "DataDirChanged",
+    Severity.FORBIDDEN,
+    "the manifest from before the upgrade would start etcd on a different data directory",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,57 +54,57 @@ class RestorePoint:
         return str(self.target.etcd_version) if self.target and self.target.etcd_version else ""
 
 
-def choose_target(host: HostFacts, backups: tuple[KubeadmBackup, ...]) -> tuple[RollbackTarget | None, Version]:
-    """Return the files to restore (None if only packages changed), and the old version."""
-    target = _find_manifests(host, backups)
-    to = target.version if target else host.api_server_version
-    if to is None:
-        raise Refused(f"{host.node}: cannot determine the previous version", remedy=f"check {BACKUPS} on {host.node}")
-    return target, to
+def check_backups(host: HostFacts, backups: tuple[KubeadmBackup, ...]) -> Iterator[Finding]:
+    """Report if the version and the manifests from before the upgrade are unknown. Other checks depend on them."""
+    if find_manifests(host, backups):
+        return
+    newest = latest_version(_manifest_versions(host))
+    # The upgrade may have installed kubeadm, but left no newer manifest. Then only packages are rolled back.
+    kubeadm_is_ahead = newest and host.kubeadm and host.kubeadm > newest
+    if not kubeadm_is_ahead:
+        yield MANIFEST_BACKUPS.finding(
+            host.node,
+            f"{BACKUPS} has no complete set of manifests older than {newest}",
+            f"restore an etcd snapshot, or continue the upgrade: {suggest.orchestrator('upgrade plan')}",
+        )
+    elif host.api_server_version is None:
+        text = "cannot determine the previous version"
+        yield MANIFEST_BACKUPS.finding(host.node, text, f"check {BACKUPS} on {host.node}")
 
 
-def _find_manifests(host: HostFacts, backups: tuple[KubeadmBackup, ...]) -> RollbackTarget | None:
-    """Return the manifests from before the last upgrade; None if only packages were upgraded."""
-    current_versions = {
+def find_manifests(host: HostFacts, backups: tuple[KubeadmBackup, ...]) -> RollbackTarget | None:
+    """Return the manifests from before the last upgrade, if kubeadm's backups have them."""
+    return rollback_target(backups, _manifest_versions(host), host.kubeadm)
+
+
+def _manifest_versions(host: HostFacts) -> dict[str, Version | None]:
+    return {
         name: replace(manifest.version, vendor="") if manifest.version else None
         for name, manifest in host.manifests.items()
     }
-    target = rollback_target(backups, current_versions, host.kubeadm)
-    if target:
-        return target
-    newest = latest_version(current_versions)
-    kubeadm_is_ahead = newest and host.kubeadm and host.kubeadm > newest
-    if kubeadm_is_ahead:  # the upgrade installed kubeadm, but left no newer manifest
-        return None
-    raise Refused(
-        f"{host.node}: {BACKUPS} has no complete set of manifests older than {newest}",
-        remedy=f"restore an etcd snapshot, or continue the upgrade: {suggest.orchestrator('upgrade plan')}",
-    )
 
 
 def choose_restore_point(
-    reader: ClusterReader,
     host: HostFacts,
-    target: RollbackTarget | None,
-    to: Version,
+    backups: tuple[KubeadmBackup, ...],
     etcd: EtcdFacts,
     say: Callable[[str], None],
     *,
     keeps_data: bool = False,
 ) -> RestorePoint:
-    """Decide what happens to etcd and its data. Raise Refused if the host cannot return to that state.
+    """Choose the old version and manifests of a host that has passed `check_backups`, and what happens to etcd.
 
     With `keeps_data`, etcd keeps its version instead of getting its old data.
     """
+    target = find_manifests(host, backups)
+    to = target.version if target else host.api_server_version
+    assert to is not None  # noqa: S101  `check_backups` reports this
     # Source: kubeadm upgrades etcd first, so each API server has run with the etcd of the next version. "Version Skew
     # Policy": API servers of two consecutive minor versions may share their data.
     if keeps_data and target and _needs_old_data(host, target, etcd):
         target = target.without_etcd()
     target = _keep_etcd_if_possible(host, target, etcd, say) if target else None
-    _check_same_data_directory(reader, host, target)
-    check_old_binaries(host, to)
-    if target and _needs_old_data(host, target, etcd):
-        _check_old_data_restorable(reader, host.node, target, etcd)
+    if target and _needs_old_data(host, target, etcd) and len(etcd.members) <= 1:
         return RestorePoint(to, target, etcd_data_copy=target.etcd_data_copy)
     return RestorePoint(to, target)
 
@@ -110,18 +122,39 @@ def _keep_etcd_if_possible(
     return target
 
 
-def _check_same_data_directory(reader: ClusterReader, host: HostFacts, target: RollbackTarget | None) -> None:
-    """Raise if etcd's older manifest uses a different data directory, for example after a manual restore."""
-    if target is None or "etcd" not in target.files:
+def check_restore_point(
+    reader: ClusterReader, host: HostFacts, point: RestorePoint, etcd: EtcdFacts
+) -> Iterator[Finding]:
+    """Check that the older etcd would start on data that it can read."""
+    target = point.target
+    if target is None:
+        return
+    yield from _check_same_data_directory(reader, host, target)
+    if not _needs_old_data(host, target, etcd):
+        return
+    if len(etcd.members) > 1:
+        yield ETCD_DOWNGRADE.finding(
+            host.node,
+            f"all etcd members have been upgraded, and etcd {target.etcd_version} cannot read their data",
+            "continue the upgrade, or restore the pre-upgrade snapshot on all members",
+        )
+    elif not target.etcd_data_copy:
+        text = f"kubeadm has no backup of the etcd {target.etcd_version} data"
+        yield ETCD_DOWNGRADE.finding(host.node, text, "restore a snapshot from before the upgrade")
+
+
+def _check_same_data_directory(reader: ClusterReader, host: HostFacts, target: RollbackTarget) -> Iterator[Finding]:
+    """Report if etcd's older manifest uses a different data directory, for example after a manual restore."""
+    if "etcd" not in target.files:
         return
     path = target.files["etcd"]
     old_data_dir = read_etcd_copy(reader, host.node, path).data_dir
     if other := data_dir_mismatch(reader, host, old_data_dir):
-        raise Refused(
-            f"{host.node}: etcd's data is in {other.current_dir}, but the manifest from before the upgrade "
+        yield DATA_DIR_CHANGED.finding(
+            host.node,
+            f"etcd's data is in {other.current_dir}, but the manifest from before the upgrade "
             f"would start it on {other.new_dir}, {other.new_dir_description}",
-            remedy=f"to keep the current data, run on {host.node}: "
-            f"`sed -i 's#{other.new_dir}$#{other.current_dir}#' {path}`",
+            f"to keep the current data, run on {host.node}: `sed -i 's#{other.new_dir}$#{other.current_dir}#' {path}`",
         )
 
 
@@ -147,16 +180,3 @@ def _current_etcd_version(host: HostFacts) -> Version | None:
     if running is None and "etcd" in host.manifests:
         return host.manifests["etcd"].version
     return running
-
-
-def _check_old_data_restorable(reader: ClusterReader, node: str, target: RollbackTarget, etcd: EtcdFacts) -> None:
-    """Raise unless kubeadm's copy of etcd's data can replace the current data."""
-    if len(etcd.members) > 1:
-        raise Refused(
-            f"{node}: all etcd members have been upgraded, and etcd {target.etcd_version} cannot read their data",
-            remedy="continue the upgrade, or restore the pre-upgrade snapshot on all members",
-        )
-    if not target.etcd_data_copy:
-        text = f"{node}: kubeadm has no backup of the etcd {target.etcd_version} data"
-        raise Refused(text, remedy="restore a snapshot from before the upgrade")
-    restore_tool.require_for_image(reader, node, read_etcd_copy(reader, node, target.files["etcd"]).image)

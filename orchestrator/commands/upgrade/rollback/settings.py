@@ -1,4 +1,4 @@
-"""Read the settings that a rollback would keep or drop, and refuse if the older version cannot start with them.
+"""Read the settings that a rollback would keep or drop, and check that the older version can start with them.
 
 Settings are the flags, volumes and other fields of a static pod's manifest, apart from its image.
 """
@@ -6,11 +6,11 @@ Settings are the flags, volumes and other fields of a static pod's manifest, apa
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from posixpath import basename
+from textwrap import dedent
 
-from orchestrator.accepting import accept_flag
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
 from orchestrator.cluster.facts.kubeadm import BACKUPS
@@ -24,12 +24,33 @@ from orchestrator.commands.upgrade.rollback.original_steps import Originals
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import Version
 from orchestrator.maintenance.kubeadm.edits import comparison_steps
+from orchestrator.maintenance.preflight import (
+    Check,
+    Finding,
+    Severity,
+)
 from orchestrator.messages import suggest
 from orchestrator.shell import script
 
 READ_MANIFESTS = define("rollback-manifests", script(__file__, "read_manifests.sh"), 30.0)
-#: The value of --accept that skips the flag check.
-UNKNOWN_FLAGS = "unknown-flags"
+
+INVALID_MANIFEST = Check(
+    "InvalidManifest", Severity.FORBIDDEN, "a static pod's manifest is invalid, so a rollback cannot keep its settings"
+)
+CHANGED_SETTINGS = Check(
+    "ChangedSettings",
+    Severity.FORBIDDEN,
+    "the API server is down, and settings that changed since the upgrade may be the cause; "
+    "[choose the settings](../how-to/rollback.md#choose-the-settings)",
+)
+OLD_SETTINGS_UNKNOWN = Check(
+    "OldSettingsUnknown", Severity.FORBIDDEN, "`--old-settings` needs kubeadm's backup of a manifest, which is missing"
+)
+UNKNOWN_FLAGS = Check(
+    "UnknownFlags",
+    Severity.ERROR,
+    "the older version lacks a flag, feature gate or admission plugin that a rollback keeps; values are not checked",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,25 +84,31 @@ class NodeManifests:
     images: frozenset[str]  # on the host; empty if they cannot be listed
     originals: Originals
 
+    def check_valid(self) -> Iterator[Finding]:
+        """Report the manifests whose settings cannot be kept."""
+        for name in self._present():
+            try:
+                self._older_manifest(name)
+            except ValueError as err:
+                yield INVALID_MANIFEST.finding(
+                    self.node,
+                    f"cannot keep the settings of {name}.yaml: {err}",
+                    "fix the manifest, or use kubeadm's backup unchanged:\n"
+                    f"{suggest.orchestrator('upgrade rollback', self.node, '--old-settings')}",
+                )
+
     def manifests_to_generate(self) -> dict[str, OlderManifest]:
         """Return old-version manifests with the current settings, where settings changed or the backup is missing.
 
         Raise Refused if a manifest is invalid.
         """
-        older_manifests = {}
-        present = [name for name in self.components_to_roll_back if name in self.current]
-        for name in present:
-            try:
-                older = self._older_manifest(name)
-            except ValueError as err:
-                raise Refused(
-                    f"{self.node}: cannot keep the settings of {name}.yaml: {err}",
-                    remedy="fix the manifest, or use kubeadm's backup unchanged:\n"
-                    f"{suggest.orchestrator('upgrade rollback', self.node, '--old-settings')}",
-                ) from None
-            if older.changes or name not in self.backups:
-                older_manifests[name] = older
-        return older_manifests
+        if invalid := next(self.check_valid(), None):
+            raise Refused(f"{self.node}: {invalid.text}", remedy=invalid.remedy)
+        older_manifests = {name: self._older_manifest(name) for name in self._present()}
+        return {name: older for name, older in older_manifests.items() if older.changes or name not in self.backups}
+
+    def _present(self) -> list[str]:
+        return [name for name in self.components_to_roll_back if name in self.current]
 
     def _older_manifest(self, name: str) -> OlderManifest:
         """Return a component's manifest with the older version and the current settings."""
@@ -134,46 +161,50 @@ def read_manifests(
 
 def check_settings(
     reader: ClusterReader, host: NodeManifests, choice: SettingsChoice, say: Callable[[str], None]
-) -> None:
-    """Show the settings that differ from before the upgrade. Raise Refused if the rollback should not start."""
+) -> Iterator[Finding]:
+    """Show the settings that differ from before the upgrade, and report those that the rollback cannot use."""
     if not choice.keeps:
-        _require_backups(host, choice)
-        _announce_lost_changes(host, say)
+        if without_backup := [name for name in host.components_to_roll_back if name not in host.backups]:
+            text = f"the old settings of {', '.join(without_backup)} are unknown: {BACKUPS} has no backup"
+            yield OLD_SETTINGS_UNKNOWN.finding(host.node, text, choice.command("--keep-settings"))
+        else:
+            _announce_lost_changes(host, say)
         return
     older_manifests = host.manifests_to_generate()
     changes = _list_changes(older_manifests)
     user_has_chosen = choice.requested_keep is not None
     if changes and not user_has_chosen and _api_server_is_down(reader, host.node):
-        raise Refused(
-            f"{host.node}: the API server is down, and these settings differ from before the upgrade. They may be "
-            f"the cause, or your data may need them; nothing was changed\n{changes}",
-            remedy=f"to change only the version: {choice.command('--keep-settings')}\n"
+        yield CHANGED_SETTINGS.finding(
+            host.node,
+            "the API server is down, and these settings differ from before the upgrade. They may be the cause, or "
+            "your data may need them",
+            f"to change only the version: {choice.command('--keep-settings')}\n"
             f"to undo these changes too: {choice.command('--old-settings')}",
+            detail=dedent(changes),
         )
-    if changes:
+    elif changes:
         say(f"{host.node} keeps these settings, which differ from before the upgrade:\n{changes}")
-    if UNKNOWN_FLAGS not in choice.accept:
-        _refuse_unsupported_settings(reader, host, older_manifests, choice, say)
+    if not UNKNOWN_FLAGS.is_accepted(choice.accept):  # running the older binaries can take long
+        yield from _check_supported(reader, host, older_manifests, choice, say)
 
 
-def _refuse_unsupported_settings(
+def _check_supported(
     reader: ClusterReader,
     host: NodeManifests,
     older_manifests: Mapping[str, OlderManifest],
     choice: SettingsChoice,
     say: Callable[[str], None],
-) -> None:
+) -> Iterator[Finding]:
     unknown = []
     for name, manifest in older_manifests.items():
-        unknown += [f"  {name}: {setting}" for setting in _unknown_to_older_binary(reader, host, name, manifest, say)]
+        unknown += [f"{name}: {setting}" for setting in _unknown_to_older_binary(reader, host, name, manifest, say)]
     if unknown:
-        raise Refused(
-            "\n".join(
-                [f"{host.node}: the older version does not support these settings; nothing was changed", *unknown]
-            ),
-            remedy=f"remove them from /etc/kubernetes/manifests on {host.node}, or drop all changes:\n"
+        yield UNKNOWN_FLAGS.finding(
+            host.node,
+            "the older version does not support these settings",
+            f"remove them from /etc/kubernetes/manifests on {host.node}, or drop all changes:\n"
             f"{choice.command('--old-settings')}",
-            with_flags=(accept_flag(UNKNOWN_FLAGS),),
+            detail="\n".join(unknown),
         )
 
 
@@ -182,19 +213,11 @@ def _api_server_is_down(reader: ClusterReader, node: str) -> bool:
     return bool(problem)
 
 
-def _require_backups(host: NodeManifests, choice: SettingsChoice) -> None:
-    if without_backup := [name for name in host.components_to_roll_back if name not in host.backups]:
-        raise Refused(
-            f"{host.node}: the old settings of {', '.join(without_backup)} are unknown: {BACKUPS} has no backup",
-            remedy=choice.command("--keep-settings"),
-        )
-
-
 def _announce_lost_changes(host: NodeManifests, say: Callable[[str], None]) -> None:
-    try:
-        changes = _list_changes(host.manifests_to_generate())
-    except Refused:  # an invalid manifest cannot be compared, but the backup can still replace it
+    if any(host.check_valid()):  # an invalid manifest cannot be compared, but the backup can still replace it
         changes = "  all changes to an invalid manifest"
+    else:
+        changes = _list_changes(host.manifests_to_generate())
     if changes:
         say(f"{host.node} loses these changes; the replaced manifests stay in {BACKUPS}:\n{changes}")
 

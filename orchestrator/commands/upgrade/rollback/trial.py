@@ -5,7 +5,7 @@ In a trial, the control plane runs the new version but emulates the old one, so 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from orchestrator.cluster.connection import Connection
@@ -18,12 +18,11 @@ from orchestrator.commands.upgrade.prepared import PreparedRollback
 from orchestrator.commands.upgrade.rollback.checks import (
     check_kubectl,
     check_kubelets,
-    check_old_binaries,
     read_host,
     with_broken_api_servers_first,
 )
-from orchestrator.commands.upgrade.rollback.decryption import check_decryption
-from orchestrator.commands.upgrade.rollback.settings import SettingsChoice, check_settings, read_manifests
+from orchestrator.commands.upgrade.rollback.control_plane import check_node
+from orchestrator.commands.upgrade.rollback.settings import SettingsChoice, read_manifests
 from orchestrator.commands.upgrade.rollback.trial_plan import TrialRollback, rollback
 from orchestrator.commands.upgrade.trial import facts, record
 from orchestrator.commands.upgrade.trial.facts import TrialRollbackNode
@@ -31,6 +30,10 @@ from orchestrator.engine.parallel import attempt_all, merge_errors
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version
 from orchestrator.maintenance.etcd.quorum import read_members
+from orchestrator.maintenance.preflight import (
+    Finding,
+    refuse_unaccepted,
+)
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.transport.locate import network_address, provider_of
 
@@ -66,13 +69,22 @@ def prepare(
     nodes_to_roll_back = _rollback_targets(order, nodes, hosts_and_backups, trial)
     to = min(each.version for each in nodes_to_roll_back)
 
-    check_kubelets(nodes, to, "the cluster")
-    for each in nodes_to_roll_back:
-        _check_node(app, each, hosts[each.name], choice, say)
+    others_are_rolled_back = all(_runs_minor_version(host, to) for name, host in hosts.items() if name not in selected)
+
+    def findings() -> Iterator[Finding]:
+        yield from check_kubelets(nodes, to, "the cluster")
+        for each in nodes_to_roll_back:
+            if each.without_backup:
+                say(f"{each.name}: kubeadm's backup is missing; using the current manifests with {each.version} images")
+            manifests = read_manifests(reader, each.name, each.version, each.manifests, each.without_backup)
+            yield from check_node(app, hosts[each.name], manifests, choice, say)
+        if others_are_rolled_back:
+            yield from check_kubectl(reader, nodes_to_roll_back[0].name, to)
+
+    refuse_unaccepted(findings(), choice.accept, "the rollback")
 
     if detour is None:
         detour = _trial_used_detour(reader, control_planes, trial)
-    others_are_rolled_back = all(_runs_minor_version(host, to) for name, host in hosts.items() if name not in selected)
     request = TrialRollback(
         options.name,
         control_planes,
@@ -83,8 +95,6 @@ def prepare(
         keep_settings=choice.keeps,
         api_address=options.api_address,
     )
-    if request.ends_trial:
-        check_kubectl(reader, nodes_to_roll_back[0].name, to, choice.accept)
     return PreparedRollback(to, rollback(request), losses=(), api_address=options.api_address)
 
 
@@ -114,18 +124,6 @@ def _snapshot_node(reader: ClusterReader, hosts: Sequence[HostFacts]) -> str:
     """Return the first of these hosts that runs etcd; "" if there is none, or etcd does not respond."""
     etcd_nodes = [host.node for host in hosts if "etcd" in host.components]
     return etcd_nodes[0] if etcd_nodes and read_members(reader, etcd_nodes).statuses else ""
-
-
-def _check_node(
-    app: Connection, node: TrialRollbackNode, host: HostFacts, choice: SettingsChoice, say: Callable[[str], None]
-) -> None:
-    """Raise Refused if the old version could not start on the node, or could not read its data."""
-    check_old_binaries(host, node.version)
-    if node.without_backup:
-        say(f"{node.name}: kubeadm's backup is missing; using the current manifests with {node.version} images")
-    manifests = read_manifests(app.reader, node.name, node.version, node.manifests, node.without_backup)
-    check_decryption(app, manifests, choice, say)
-    check_settings(app.reader, manifests, choice, say)
 
 
 def _with_location(target: TrialRollbackNode, node: Node) -> TrialRollbackNode:

@@ -21,6 +21,7 @@ from orchestrator.commands.upgrade.situation import select_hosts
 from orchestrator.engine import runs
 from orchestrator.errors import ApiUnreachable, Locked, Refused
 from orchestrator.maintenance.kubeadm.api_address.survey import find_address
+from orchestrator.maintenance.preflight import Finding, refusal
 from orchestrator.messages import suggest
 
 if TYPE_CHECKING:
@@ -72,6 +73,9 @@ def prepare(
     else:
         layout = with_leaders(reader, layout)
     target = rollback_target(layout, host, etcd, nodes or ())
+    if isinstance(target, Finding):
+        why, remedy = refusal([target], "the rollback")
+        raise Refused(why, remedy=remedy)
     if target.note:
         say(target.note)
     tools_to_roll_back = _tools_with_old_binary(reader, host, target)

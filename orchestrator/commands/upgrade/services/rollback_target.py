@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from orchestrator.cluster.facts.services import API_SERVER, ETCD
-from orchestrator.errors import Refused
 from orchestrator.kube.versions import Version, parse
+from orchestrator.maintenance.preflight import Check, Finding, Severity
 from orchestrator.messages import suggest
 from orchestrator.messages.text import names
 
@@ -22,6 +22,17 @@ if TYPE_CHECKING:
     from orchestrator.commands.upgrade.services.plan import ServiceLayout
     from orchestrator.kube.model import Node
     from orchestrator.maintenance.etcd.members import EtcdFacts
+
+# The rollback of a node with kubeadm reports these too.
+OLD_BINARIES_MISSING = Check(
+    "OldBinariesMissing", Severity.FORBIDDEN, "a host without packages no longer has the binaries to roll back to"
+)
+ROLLBACK_SKEW = Check("RollbackSkew", Severity.FORBIDDEN, "the rollback would violate the version skew policy")
+ETCD_DOWNGRADE = Check(
+    "EtcdDowngrade",
+    Severity.FORBIDDEN,
+    "the older etcd cannot read the current data, and the rollback cannot restore its old data",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,8 +53,13 @@ def previous_version(instance: HostService) -> Version | None:
     return max((version for version in instance.binary.kept if installed and version < installed), default=None)
 
 
-def rollback_target(layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Sequence[Node]) -> ServiceRollbackTarget:
-    """Return what to roll back: the newest Kubernetes components; etcd if it is down, or nothing else is left."""
+def rollback_target(
+    layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Sequence[Node]
+) -> ServiceRollbackTarget | Finding:
+    """Return what to roll back: the newest Kubernetes components; etcd if it is down, or nothing else is left.
+
+    If that cannot be rolled back, return the finding that says why.
+    """
     host_services = [instance for instance in layout.services if instance.host == host]
     kubernetes = [instance for instance in host_services if instance.component != ETCD]
     newest = max((instance.service.version for instance in kubernetes if instance.service.version), default=None)
@@ -53,9 +69,10 @@ def rollback_target(layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Se
     if etcd_target := _etcd_target(host_services, etcd, only_etcd_is_left=previous_kubernetes is None):
         return etcd_target
     if previous_kubernetes is None:
-        raise Refused(
-            f"{host} has no older binaries to roll back to",
-            remedy="only binaries that `upgrade apply` replaced can be rolled back, and only by one version",
+        return OLD_BINARIES_MISSING.finding(
+            host,
+            "there are no older binaries to roll back to",
+            "only binaries that `upgrade apply` replaced can be rolled back, and only by one version",
         )
     services = tuple(instance for instance in last_upgraded if previous_version(instance) == previous_kubernetes)
     return _within_skew_policy(layout, services, nodes, current=newest, to=previous_kubernetes)
@@ -63,7 +80,7 @@ def rollback_target(layout: ServiceLayout, host: str, etcd: EtcdFacts, nodes: Se
 
 def _etcd_target(
     host_services: Sequence[HostService], etcd: EtcdFacts, *, only_etcd_is_left: bool
-) -> ServiceRollbackTarget | None:
+) -> ServiceRollbackTarget | Finding | None:
     """Return the rollback of the host's etcd; None if it has no older binary, or Kubernetes goes first."""
     member = next((instance for instance in host_services if instance.component == ETCD), None)
     is_down = member is not None and not member.service.is_running
@@ -73,8 +90,7 @@ def _etcd_target(
     previous = previous_version(member)
     if previous is None:
         return None
-    _require_readable_data(member, previous, etcd)
-    return ServiceRollbackTarget(previous, (member,))
+    return _unreadable_data(member, previous, etcd) or ServiceRollbackTarget(previous, (member,))
 
 
 def _within_skew_policy(
@@ -84,7 +100,7 @@ def _within_skew_policy(
     *,
     current: Version | None,
     to: Version,
-) -> ServiceRollbackTarget:
+) -> ServiceRollbackTarget | Finding:
     """Return a host's `services` as the target, without the API server if it would be older than its clients."""
     host = services[0].host
     newer_hosts = _hosts_with_newer_clients(layout, services, [node for node in nodes if node.name != host], to)
@@ -96,7 +112,7 @@ def _within_skew_policy(
     if only_api_server_is_left:
         command = suggest.orchestrator("upgrade rollback", newer_hosts[0])
         remedy = f"continue the upgrade, or roll those back first: {command}"
-        raise Refused(f"cannot roll back {host} to {to}: {why}", remedy=remedy)
+        return ROLLBACK_SKEW.finding(host, f"cannot roll back to {to}: {why}", remedy)
     note = f"The API server on {host} stays at {current}: {why}. Roll those back, then {host} again."
     return ServiceRollbackTarget(to, tuple(instance for instance in services if instance.component != API_SERVER), note)
 
@@ -115,20 +131,22 @@ def _hosts_with_newer_clients(
     return list(dict.fromkeys(name for name, version in clients if version and version.major_minor > to.major_minor))
 
 
-def _require_readable_data(member: HostService, to: Version, etcd: EtcdFacts) -> None:
-    """Raise if the older etcd cannot read the data. Source: etcd, "Upgrade etcd from 3.5 to 3.6", "Downgrade"."""
-    # The cluster keeps to the older minor version until its last member has the new one.
+def _unreadable_data(member: HostService, to: Version, etcd: EtcdFacts) -> Finding | None:
+    """Return a finding if the older etcd cannot read the data."""
+    # Source: etcd, "Upgrade etcd from 3.5 to 3.6", "Downgrade". The cluster keeps to the older minor version until its
+    # last member has the new one.
     minor_versions = {version.major_minor for status in etcd.statuses if (version := parse(status.version))}
-    if minor_versions and min(minor_versions) > to.major_minor:
-        if not member.service.is_running:
-            show_status = suggest.orchestrator("etcd status")
-            raise Refused(
-                f"{member.host}: etcd is down, but cannot be rolled back: the members that respond are already "
-                f"upgraded, and etcd {to} cannot read their data",
-                remedy=f"start etcd on {member.host} at the new version, then check it: {show_status}",
-            )
-        raise Refused(
-            f"{member.host}: only etcd is left to roll back, but all members are already upgraded, and "
+    if not minor_versions or min(minor_versions) <= to.major_minor:
+        return None
+    if not member.service.is_running:
+        return ETCD_DOWNGRADE.finding(
+            member.host,
+            "etcd is down, but cannot be rolled back: the members that respond are already upgraded, and "
             f"etcd {to} cannot read their data",
-            remedy="keep it, because a newer etcd works with older API servers; or follow etcd's downgrade guide",
+            f"start etcd on {member.host} at the new version, then check it: {suggest.orchestrator('etcd status')}",
         )
+    return ETCD_DOWNGRADE.finding(
+        member.host,
+        f"only etcd is left to roll back, but all members are already upgraded, and etcd {to} cannot read their data",
+        "keep it, because a newer etcd works with older API servers; or follow etcd's downgrade guide",
+    )

@@ -2,15 +2,14 @@
 
 from types import SimpleNamespace
 
-import pytest
-
 from orchestrator.commands.upgrade.rollback.decryption import check_decryption
 from orchestrator.commands.upgrade.rollback.original_steps import Originals
 from orchestrator.commands.upgrade.rollback.settings import NodeManifests, SettingsChoice
-from orchestrator.errors import Refused
 from orchestrator.kube.versions import parse
+from orchestrator.maintenance.preflight import refuse_unaccepted
 from tests.fakes import boltfiles, hosts
 from tests.fakes.encryption import NEW, OLD, SECRET, configuration, encrypted, provider
+from tests.fakes.refusals import refused_by
 from tests.fakes.site import FakeSite
 from tests.fakes.time import FakeClock
 
@@ -30,12 +29,15 @@ def check(directory, **keys):
     version = parse("1.36.3")
     manifests = NodeManifests("cp-1", version, tuple(server), server, server, frozenset(), Originals(version, {}))
     warnings = []
-    check_decryption(app, manifests, SettingsChoice(), warnings.append, etcd_data_copy=str(directory / "etcd"))
+    findings = check_decryption(
+        app, manifests, SettingsChoice(), warnings.append, etcd_data_copy=str(directory / "etcd")
+    )
+    refuse_unaccepted(findings, (), "the rollback")
     return warnings
 
 
 def test_key_that_was_removed_since_the_upgrade_refuses_the_rollback(tmp_path):
-    with pytest.raises(Refused, match='"k1"'):
+    with refused_by("UndecryptableData", match='"k1"'):
         check(tmp_path, k2=NEW)
 
 

@@ -88,7 +88,7 @@ def test_setting_that_the_older_version_does_not_know_is_refused(operator, node,
 
     assert (refused.code, refused.plan) == (20, None)
     assert [line.strip() for line in refused.err.splitlines() if "kube-apiserver: " in line] == [
-        f"kube-apiserver: {named}"
+        f"| kube-apiserver: {named}"
     ]
     assert operator.type(*ROLLBACK, "--accept", "unknown-flags").plan
     assert "--accept UnknownFlags" in refused.err

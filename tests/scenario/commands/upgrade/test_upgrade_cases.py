@@ -23,6 +23,7 @@ from orchestrator.maintenance.nodes.updates.options import HostOptions, RebootPo
 from tests.fakes import apt_scripts, steps
 from tests.fakes.apt_scripts import OFFERS
 from tests.fakes.mentions import Mentions
+from tests.fakes.refusals import refused_by
 from tests.fakes.services import section
 from tests.fakes.site import FakeSite, FakeSiteView
 from tests.fakes.site_answers import without_restore_tool
@@ -501,7 +502,7 @@ def test_rollback_refuses_a_stale_data_directory(site):
     upgraded(site, "cp-1", etcd="3.6.8-0")
     site.machines["cp-1"].data_dir = "/var/lib/etcd-from-backup"
 
-    with pytest.raises(Refused, match="/var/lib/etcd-from-backup"):
+    with refused_by("DataDirChanged", match="/var/lib/etcd-from-backup"):
         back(site)
 
 
@@ -609,7 +610,7 @@ def test_etcd_upgraded_alone_is_rolled_back_if_it_can_keep_its_data(tmp_path):
 def test_rollback_is_refused_without_a_backup_of_the_data(site):
     upgraded(site, "cp-1", data=False)
 
-    with pytest.raises(Refused, match=r"etcd v3\.6\.8"):
+    with refused_by("EtcdDowngrade", match=r"etcd v3\.6\.8"):
         back(site)
 
 
@@ -625,7 +626,7 @@ def test_newer_kubelet_blocks_the_rollback(site):
     upgraded(site, "cp-1")
     site.change_node("node-1", kubelet_version="v1.37.2")
 
-    with pytest.raises(Refused, match=r"node-1 \(v1.37.2\)"):
+    with refused_by("RollbackSkew", match=r"node-1 \(v1.37.2\)"):
         back(site)
 
 
@@ -781,7 +782,7 @@ def test_other_etcd_members_block_a_rollback_without_the_api(tmp_path, upgrading
         del machine.components["kube-apiserver"]
     upgrading().close()
 
-    with pytest.raises(Refused, match="3 etcd members"):
+    with refused_by("OtherEtcdMembers", match="3 etcd members"):
         goes_back(three)
 
 
@@ -803,7 +804,7 @@ def test_unresponsive_etcd_blocks_a_rollback_without_an_unfinished_upgrade(site,
         if why == "ended":
             journal.mark("ended")
 
-    with pytest.raises(Refused, match="upgrade-1"):
+    with refused_by("OtherEtcdMembers", match="upgrade-1"):
         goes_back(site)
 
 
@@ -851,7 +852,7 @@ def test_without_the_api_kubelet_versions_come_from_the_hosts(site, upgrading, w
     else:
         site.machines["node-2"].packages["kubelet"].version = "1.37.2"
 
-    with pytest.raises(Refused, match=r"node-2 \(v1.37.2\)"):
+    with refused_by("RollbackSkew", match=r"node-2 \(v1.37.2\)"):
         goes_back(site)
 
 
@@ -869,5 +870,5 @@ def test_old_data_is_not_restored_on_one_of_several_nodes_if_the_members_are_unk
         upgraded(site, machine.name)
         machine.faults["etcd"] = "mute"
 
-    with pytest.raises(Refused, match="cannot list etcd's members"):
+    with refused_by("OtherEtcdMembers", match="cannot list etcd's members"):
         back(site)

@@ -15,12 +15,13 @@ from orchestrator.commands.upgrade.services.plan import ServiceLayout
 from orchestrator.commands.upgrade.services.rollback_target import rollback_target
 from orchestrator.commands.upgrade.services.steps import SwitchService
 from orchestrator.engine.plan import Blocked, Done, Needed, PlanBuilder
-from orchestrator.errors import Refused
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member
 from orchestrator.maintenance.hook_steps import HookCommand, NodeHooks
 from orchestrator.maintenance.kubeadm.packages.files.facts import BinaryFile
+from orchestrator.maintenance.preflight import Finding, refuse_unaccepted
+from tests.fakes.refusals import refused_by
 from tests.fakes.services import members, placed, section
 from tests.fakes.steps import decision_of
 from tests.fakes.world import FLAGS
@@ -343,6 +344,8 @@ def new(host, *components):
 
 def rolled_back(*changed, etcd=None, nodes=()):
     back = rollback_target(layout(*changed), "b", etcd or EtcdFacts(), nodes)
+    if isinstance(back, Finding):
+        refuse_unaccepted([back], (), "the rollback")
     return str(back.to), [p.component for p in back.services], back.note
 
 
@@ -362,28 +365,28 @@ def test_the_api_server_stays_while_components_elsewhere_would_be_newer():
     _, components, note = rolled_back(*new("b", *PLANE[1:]), nodes=[node])
 
     assert (components, " x " in note) == (list(PLANE[2:]), True)
-    with pytest.raises(Refused, match=" c ") as refused:
+    with refused_by("RollbackSkew", match=" c ") as refused:
         rolled_back(*new("b", "kube-apiserver"), *new("c", "kube-scheduler"))
-    assert "upgrade rollback c" in refused.value.remedy
+    assert "upgrade rollback c" in refused.text
 
 
 def test_etcd_is_rolled_back_only_while_a_member_has_the_older_minor_version():
     member = placed("b", "etcd", "3.6.5", kept=("3.5.26",))
 
     assert rolled_back(member, etcd=members(*"abc"))[:2] == ("v3.5.26", ["etcd"])
-    with pytest.raises(Refused, match=r"etcd v3\.5\.26"):
+    with refused_by("EtcdDowngrade", match=r"etcd v3\.5\.26"):
         rolled_back(member, etcd=members(*"abc", version="3.6.5"))
 
 
 def test_refused_rollback_says_that_etcd_is_down():
     member = placed("b", "etcd", "3.6.5", kept=("3.5.26",), pid=0)
 
-    with pytest.raises(Refused, match="etcd is down"):
+    with refused_by("EtcdDowngrade", match="etcd is down"):
         rolled_back(member, *new("b", "kube-apiserver"), etcd=members(*"ac", version="3.6.5"))
 
 
 def test_rollback_needs_kept_binaries():
-    with pytest.raises(Refused, match="binaries"):
+    with refused_by("OldBinariesMissing", match="binaries"):
         rolled_back()
 
 
