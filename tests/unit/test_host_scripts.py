@@ -166,5 +166,5 @@ def test_only_the_stop_library_and_temporary_servers_kill_processes():
     assert scripts_matching(r"kill (-9|-KILL)|signal=KILL|signal_processes KILL") == {
         "maintenance/kubeadm/components/stop.sh",
         "maintenance/backups/drill/copy.sh",
-        "watch_child.sh",  # on the operator's machine
+        "local/watch_child.sh",  # on the operator's machine
     }
