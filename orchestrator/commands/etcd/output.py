@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost
-from orchestrator.maintenance.etcd.members import STRAY_MESSAGE, Member, serves_reads_despite
+from orchestrator.maintenance.etcd.members import Member, serves_reads_despite
 from orchestrator.maintenance.etcd.status import describe_stray, stray_nodes
 from orchestrator.messages.text import size
 from orchestrator.output.bodies import build, iso
@@ -62,10 +62,9 @@ def _problems(etcd: Etcd) -> list[str]:
     """Return the problems. A stray on a known node comes first, with the command that repairs it."""
     stray_messages = [describe_stray(etcd, node) for node in stray_nodes(etcd)]
     all_strays_described = all(etcd.node_of(member) for member in etcd.facts.strays)
-    problems = list(etcd.problems)
     if stray_messages and all_strays_described:  # drop the shorter messages about the same strays
-        problems = [problem for problem in problems if not problem.endswith(STRAY_MESSAGE)]
-    return [*stray_messages, *problems]
+        return [*stray_messages, *etcd.problems_except_strays]
+    return [*stray_messages, *etcd.problems]
 
 
 def _unreached(etcd: Etcd) -> list[str]:

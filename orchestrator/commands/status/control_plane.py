@@ -74,10 +74,10 @@ def with_strays(app: Connection, overview: Overview, reachable: Sequence[str]) -
     names = [member.node for member in overview.etcd.members if member.pod and member.node in reachable]
     if len(names) < 2:  # nothing to compare
         return overview
-    from orchestrator.maintenance.etcd import members, status  # noqa: PLC0415  slow, and only needed with --hosts
+    from orchestrator.maintenance.etcd import status  # noqa: PLC0415  slow, and only needed with --hosts
 
     hosts, _ = status.read_hosts(app.read_client, names, all_may_be_off=True)
-    strays = tuple(name for name, host in status.mark_strays(hosts).items() if host.problem == members.STRAY_MESSAGE)
+    strays = tuple(name for name, host in status.mark_strays(hosts).items() if host.is_stray)
     if not strays:
         return overview
     health = EtcdHealth.FAILING if overview.etcd.health is EtcdHealth.FAILING else EtcdHealth.DEGRADED

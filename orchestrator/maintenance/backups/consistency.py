@@ -8,7 +8,7 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.errors import Refused
 from orchestrator.maintenance.etcd import status as etcd_status
 from orchestrator.maintenance.etcd.hosts import Etcd
-from orchestrator.maintenance.etcd.members import CORRUPT, STRAY_MESSAGE, keys_differ
+from orchestrator.maintenance.etcd.members import CORRUPT, keys_differ
 from orchestrator.messages import suggest
 
 
@@ -37,7 +37,7 @@ def check_hashes(reader: ClusterReader, etcd: Etcd, corrupt: Sequence[str]) -> N
     # A corrupt member may be stuck at a revision that the others have compacted, and can no longer hash.
     corrupt_ids = {member.id for member in etcd.facts.members if etcd.node_of(member) in corrupt}
     revisions = [s.revision for s in etcd.facts.statuses if not s.learner and s.id not in corrupt_ids]
-    in_other_cluster = {name for name, host in etcd.hosts.items() if host.problem == STRAY_MESSAGE}
+    in_other_cluster = {name for name, host in etcd.hosts.items() if host.is_stray}
     known_to_differ = {*in_other_cluster, *corrupt}
     comparable_nodes = [name for name, host in etcd.hosts.items() if host.is_running and name not in known_to_differ]
     if len(comparable_nodes) < 2 or not revisions:

@@ -98,6 +98,7 @@ class EtcdHost:
     # The member's health
     status: MemberStatus | None = None  # the member's own status; None if it does not respond
     problem: str = "not checked"  # "" if the member is healthy, else the reason
+    is_stray: bool = False  # it serves a different etcd cluster; only known after `mark_strays`
     health_check_s: float | None = None  # how long the health check took
     #: Mean WAL fsync time and mean commit time since etcd started; None if unknown.
     sync_s: float | None = None
@@ -261,7 +262,14 @@ class Etcd:
     @property
     def problems(self) -> tuple[str, ...]:
         """All problems of hosts and members, as messages."""
-        return (*self._host_problems(), *self._member_problems())
+        return (*self._host_problems(), *self._member_problems(self.facts, self.running))
+
+    @property
+    def problems_except_strays(self) -> tuple[str, ...]:
+        """Like `problems`, but without saying that a member serves a different cluster."""
+        health = {url: why for url, why in self.facts.health.items() if url not in self.facts.stray_urls}
+        running = [(name, host) for name, host in self.running if not host.is_stray]
+        return (*self._host_problems(), *self._member_problems(replace(self.facts, health=health), running))
 
     def _host_problems(self) -> Iterator[str]:
         expired = []
@@ -283,12 +291,12 @@ class Etcd:
                 status = suggest.orchestrator("status")
                 yield f"{name}: `cluster stop` or an unfinished run keeps its services stopped; see `{status}`"
 
-    def _member_problems(self) -> Iterator[str]:
-        if self.facts.members:
-            yield from members.find_problems(self.facts)
+    def _member_problems(self, facts: EtcdFacts, running: Iterable[tuple[str, EtcdHost]]) -> Iterator[str]:
+        if facts.members:
+            yield from members.find_problems(facts)
             return
         # Without a quorum no member lists the others, but each reports its own health.
-        for name, host in self.running:
+        for name, host in running:
             yield f"{name}: etcd is running, but: {host.problem or 'it lists no members'}"
         for name, host in self.hosts.items():
             should_have_etcd = not self.external and not host.uses_external_etcd

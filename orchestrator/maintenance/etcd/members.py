@@ -110,11 +110,12 @@ class EtcdFacts:
     alarms: tuple[str, ...] = ()  # in etcd's words
     #: The host should run etcd: it has the manifest, or its API server connects to etcd on localhost.
     stacked: bool = False
+    stray_urls: tuple[str, ...] = ()  # the endpoints at which a different cluster responds
 
     @property
     def strays(self) -> tuple[Member, ...]:
         """The members at whose address a different cluster responds. They have no status."""
-        return tuple(member for member in self.members if self.problem_of(member) == STRAY_MESSAGE)
+        return tuple(member for member in self.members if set(member.client_urls) & set(self.stray_urls))
 
     @property
     def status_by_id(self) -> dict[int, MemberStatus]:
@@ -238,7 +239,7 @@ def _with_strays_marked(facts: EtcdFacts, cluster_id: int) -> EtcdFacts:
     """Drop the statuses that come from another cluster, and mark their endpoints as unhealthy."""
     strays = {status.endpoint: STRAY_MESSAGE for status in facts.statuses if is_stray(status, cluster_id)}
     statuses = tuple(status for status in facts.statuses if not is_stray(status, cluster_id))
-    return replace(facts, health={**facts.health, **strays}, statuses=statuses)
+    return replace(facts, health={**facts.health, **strays}, statuses=statuses, stray_urls=tuple(strays))
 
 
 def is_stray(status: MemberStatus, cluster: int) -> bool:

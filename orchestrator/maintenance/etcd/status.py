@@ -151,14 +151,17 @@ def mark_strays(hosts: Mapping[str, EtcdHost]) -> dict[str, EtcdHost]:
     statuses = {name: host.status for name, host in hosts.items() if host.status and host.is_static_pod_or_service}
     main_cluster_id = main_cluster(statuses.values())
     strays = {name for name, status in statuses.items() if is_stray(status, main_cluster_id)}
-    return {name: replace(host, problem=STRAY_MESSAGE) if name in strays else host for name, host in hosts.items()}
+    return {
+        name: replace(host, is_stray=True, problem=STRAY_MESSAGE) if name in strays else host
+        for name, host in hosts.items()
+    }
 
 
 def stray_nodes(etcd: Etcd) -> tuple[str, ...]:
     """Return the nodes that should have a member, but serve a different etcd cluster."""
     reported_by_peers = {etcd.node_of(member) for member in etcd.facts.strays}
     # Without an entry in the member list, only a stacked control plane node is known to need a member of this cluster.
-    self_reported = {name for name, host in etcd.hosts.items() if host.stacked and host.problem == STRAY_MESSAGE}
+    self_reported = {name for name, host in etcd.hosts.items() if host.stacked and host.is_stray}
     return tuple(name for name in etcd.hosts if name in reported_by_peers or name in self_reported)
 
 
@@ -193,7 +196,7 @@ def read_etcd(
 ) -> Etcd:
     """Ask the etcd hosts for the members. If none lists any, ask the external etcd from the API server hosts."""
     hosts = mark_strays(hosts)
-    member_hosts = [name for name, host in hosts.items() if host.is_running and host.problem != STRAY_MESSAGE]
+    member_hosts = [name for name, host in hosts.items() if host.is_running and not host.is_stray]
     facts = read_members(reader, member_hosts)
     api_server_hosts = _external_etcd_clients(hosts)
     external_urls = hosts[api_server_hosts[0]].api_server_etcd_urls if api_server_hosts else ""

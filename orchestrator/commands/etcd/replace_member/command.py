@@ -83,7 +83,7 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
         _snapshot_source(state),
         only_needs_promotion=only_needs_promotion,
         other_lost_ids=state.other_lost_ids,
-        is_stray=state.is_stray,
+        is_stray=state.host.is_stray,
         has_alarms=bool(state.facts.alarms),
         components_to_stop=components_to_stop,
         separate_api_hosts=None if etcd_is_stacked else api_hosts,  # None: the same hosts as etcd
@@ -97,7 +97,7 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
 def _member_params(plan_name: str, state: ClusterState, old_ids: tuple[str, ...]) -> MemberParams:
     # The run's lock cannot be a Lease if an alarm makes etcd reject writes. Nor if the node's etcd serves a different
     # cluster: behind a load balancer, requests may go to its API server, which does not have the Lease.
-    cannot_hold_lease = bool(state.facts.alarms) or state.is_stray
+    cannot_hold_lease = bool(state.facts.alarms) or state.host.is_stray
     return MemberParams(
         plan=plan_name,
         data_dir=data_directory_of(state.host),

@@ -22,7 +22,7 @@ from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.etcd import status as etcds
 from orchestrator.maintenance.etcd.hosts import EtcdHost, refuse_foreign_data, require_restartable_services
-from orchestrator.maintenance.etcd.members import STRAY_MESSAGE, EtcdFacts
+from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import first_responding_member_list
 from orchestrator.maintenance.etcd.status import read_hosts
 from orchestrator.messages import suggest
@@ -110,7 +110,7 @@ def _read_member_list(
     reachable = (host, *others_with_etcd.values())
     _require_etcdctl(reachable)
     _, facts = first_responding_member_list(
-        reader, [name for name, other in others_with_etcd.items() if other.problem != STRAY_MESSAGE]
+        reader, [name for name, other in others_with_etcd.items() if not other.is_stray]
     )
     _refuse_unreachable_hosts(unreachable, reachable, facts, etcd_is_service=etcd_is_service)
     if not facts.members:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from orchestrator.maintenance.etcd import membership
 from orchestrator.maintenance.etcd.hosts import EtcdHost
-from orchestrator.maintenance.etcd.members import STRAY_MESSAGE, EtcdFacts, Member, MemberStatus
+from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatus
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,14 +29,7 @@ class ClusterState:
     @property
     def responding_nodes(self) -> tuple[str, ...]:
         """The nodes of the other members that respond."""
-        return tuple(
-            name for name, host in self.other_member_hosts.items() if host.status and host.problem != STRAY_MESSAGE
-        )
-
-    @property
-    def is_stray(self) -> bool:
-        """Whether the node's etcd serves a different cluster."""
-        return self.host.problem == STRAY_MESSAGE
+        return tuple(name for name, host in self.other_member_hosts.items() if host.status and not host.is_stray)
 
     @property
     def other_members(self) -> tuple[Member, ...]:

@@ -21,7 +21,7 @@ def replacement_warnings(state: ClusterState) -> tuple[str, ...]:
         warnings.append(f"from now on, etcd needs both members: {voters[0]} and {node}")
     elif quorum_needs_all_voters:
         warnings.append(f"until the new member votes, none of {', '.join(voters)} may fail")
-    if state.is_stray:
+    if state.host.is_stray:
         warnings.append(f"{node} serves a different etcd cluster: what was written there stays only in its old data")
     if not state.target_members:
         warnings.append(f"{node} is not in the member list: a new member is added")
