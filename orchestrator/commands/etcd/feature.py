@@ -20,7 +20,12 @@ FEATURE = Feature(
         Command("etcd prune", "Delete old snapshots by a retention policy", "commands.etcd.backup.cli:prune"),
         Command("etcd drill", "Test a snapshot in a temporary etcd", "commands.etcd.drill.cli:drill"),
         Command("etcd extract", "Extract objects from a snapshot as YAML", "commands.etcd.drill.cli:extract"),
-        Command("etcd restore", "Restore etcd from a snapshot", "commands.etcd.recovery.cli:restore"),
+        Command(
+            "etcd restore",
+            "Restore etcd from a snapshot",
+            "commands.etcd.recovery.cli:restore",
+            checks=("commands.etcd.restore",),
+        ),
         Command("etcd cleanup", "Delete the old data that a restore kept", "commands.etcd.recovery.cli:cleanup"),
         Command(
             "etcd replace-member",

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.parallel import attempt_all
-from orchestrator.errors import Refused
 from orchestrator.maintenance.backups.consistency import alarm_member_id
 from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.backups.store.destinations.url import parse_destination
@@ -72,6 +71,6 @@ def api_servers_are_services(etcd: Etcd) -> bool:
 def restore_tool_warnings(reader: ClusterReader, etcd: Etcd) -> Iterator[str]:
     """Warn about members that could not restore this snapshot, while there is still time to install the tool."""
     members = [host for _, host in etcd.running if host.is_static_pod_or_service]
-    for outcome in attempt_all(members, lambda host: restore_tool.require_for_member(reader, host)):
-        if isinstance(outcome.error, Refused):
-            yield f"warning: {outcome.error}\nhint: {outcome.error.remedy}"
+    for outcome in attempt_all(members, lambda host: restore_tool.member_findings(reader, host)):
+        for finding in outcome.value or ():
+            yield f"warning: {finding.where}: {finding.text}\nhint: {finding.remedy}"

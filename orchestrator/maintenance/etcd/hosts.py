@@ -20,6 +20,7 @@ from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.etcd import members
 from orchestrator.maintenance.etcd.disk_latency import why_disk_is_slow
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberHash, MemberStatus
+from orchestrator.maintenance.preflight import Check, Finding, Severity
 from orchestrator.messages import suggest
 from orchestrator.messages.text import names
 
@@ -36,6 +37,14 @@ OLD_ADDRESS_HINT = "give the machine its old address back: the data is intact, a
 _ISSUE_AGAIN = "issue new certificates with etcd's CA, then restart the members one at a time"
 _SECONDS_PER_UNIT = {"µs": 1e-6, "ms": 1e-3, "s": 1.0}
 _LOOPBACK_URL = re.compile(r"//(127\.|localhost|\[::1\])")
+
+MISSING_MANIFEST = Check(
+    "MissingManifest", Severity.FORBIDDEN, "a static pod's manifest is missing, and cannot be moved back automatically"
+)
+FOREIGN_DATA = Check("ForeignData", Severity.FORBIDDEN, "etcd's data directory contains other files, but no etcd data")
+SERVICE_SETTINGS = Check(
+    "ServiceSettings", Severity.FORBIDDEN, "with its settings, a systemd service would not start on new etcd data"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -412,24 +421,30 @@ def _ip_addresses(hosts: Iterable[str]) -> list[str]:
 
 
 def manifests_to_put_back(host: EtcdHost) -> tuple[MovedManifest, ...]:
-    """Return the manifests that were moved away by hand. Refuse if one is ambiguous, or needed and not found."""
+    """Return the manifests that were moved away by hand, except those with several different copies."""
+    return tuple(candidates[0] for candidates in host.moved_manifests.values() if len(candidates) == 1)
+
+
+def moved_manifest_findings(host: EtcdHost) -> Iterator[Finding]:
+    """Check that no manifest that was moved away by hand is ambiguous, or needed and not found."""
     for component, candidates in host.moved_manifests.items():
         paths = [manifest.path for manifest in candidates]
-        problem = f"{host.node}: {component}.yaml is missing from {STATIC_POD_DIRECTORY}"
+        problem = f"{component}.yaml is missing from {STATIC_POD_DIRECTORY}"
         target = f"{STATIC_POD_DIRECTORY}/{component}.yaml"
         if not paths and component in ("kube-apiserver", "etcd"):
-            raise Refused(
+            yield MISSING_MANIFEST.finding(
+                host.node,
                 f"{problem}, and the restore needs it to start {component} again",
                 remedy=f"move it back to {target}, then repeat this command: the restore stops {component} itself\n"
                 f"to find it, on {host.node}: find / -xdev -name '*{component}*.y*ml*'",
             )
         if len(paths) > 1:
             moves = (f"  mv {path} {target}" for path in paths)
-            raise Refused(
+            yield MISSING_MANIFEST.finding(
+                host.node,
                 f"{problem}, and there are {len(paths)} different copies of it",
                 remedy="\n".join((f"on {host.node}, move the current one back, then repeat this command:", *moves)),
             )
-    return tuple(candidates[0] for candidates in host.moved_manifests.values() if len(candidates) == 1)
 
 
 def _moved_manifests(section: Section) -> tuple[MovedManifest, ...]:
@@ -437,43 +452,60 @@ def _moved_manifests(section: Section) -> tuple[MovedManifest, ...]:
     return tuple(MovedManifest(section.fields[0], *line.split()) for line in section.text.splitlines())
 
 
+def foreign_data_findings(host: EtcdHost) -> Iterator[Finding]:
+    """Check that the data directory, which a run is going to move, contains nothing other than etcd's data."""
+    if host.data_directory and (entries := host.data_directory.foreign_entries):
+        yield FOREIGN_DATA.finding(
+            host.node,
+            f"{host.data_directory.path} does not look like etcd's data directory: it contains "
+            f"{names(entries, 3)}, but no member directory",
+            f"correct the data directory in {host.config_source} on {host.node}, or move these files out of it",
+        )
+
+
 def refuse_foreign_data(host: EtcdHost) -> None:
     """Refuse to move a data directory that contains something other than etcd's data."""
-    if host.data_directory and (entries := host.data_directory.foreign_entries):
-        raise Refused(
-            f"{host.node}: {host.data_directory.path} does not look like etcd's data directory: it contains "
-            f"{names(entries, 3)}, but no member directory",
-            remedy=f"correct the data directory in {host.config_source} on {host.node}, or move these files out of it",
-        )
+    for finding in foreign_data_findings(host):
+        raise Refused(f"{host.node}: {finding.text}", remedy=finding.remedy)
 
 
 def require_restartable_services(host: EtcdHost) -> None:
     """Refuse a host whose services cannot be stopped, or would not start with new data."""
+    for finding in service_findings(host):
+        raise Refused(f"{host.node}: {finding.text}", remedy=finding.remedy)
+
+
+def service_findings(host: EtcdHost) -> Iterator[Finding]:
+    """Check that the host's services can be stopped, and would start with new data."""
     node = host.node
     service = host.service
     if host.stop_drop_ins:  # normally refused earlier, unless ORCHESTRATOR_IGNORE_STATES is set
-        raise Refused(
-            f"{node}: systemd drop-ins from another run would prevent its services from starting",
-            remedy=f"on {node}: rm {' '.join(host.stop_drop_ins)}; systemctl daemon-reload",
+        yield SERVICE_SETTINGS.finding(
+            node,
+            "systemd drop-ins from another run would prevent its services from starting",
+            f"on {node}: rm {' '.join(host.stop_drop_ins)}; systemctl daemon-reload",
         )
     if service is None:
         return
     if service.forces_new_cluster:
-        raise Refused(
-            f"{node}: {service.unit} sets force-new-cluster, so the member would start its own cluster",
-            remedy=f"remove that setting on {node}; to find it: systemctl cat {service.unit}",
+        yield SERVICE_SETTINGS.finding(
+            node,
+            f"{service.unit} sets force-new-cluster, so the member would start its own cluster",
+            f"remove that setting on {node}; to find it: systemctl cat {service.unit}",
         )
     if service.missing_files:
-        raise Refused(
+        yield SERVICE_SETTINGS.finding(
+            node,
             f"missing on {node}: {', '.join(service.missing_files)}",
-            remedy=f"{service.unit} needs them: copy them from a backup, or issue them again with etcd's CA",
+            f"{service.unit} needs them: copy them from a backup, or issue them again with etcd's CA",
         )
     flag_files = (value for name, value in host.flags.items() if name.endswith("-file"))
     for path in (*service.files, f"{service.binary_dir}/etcd", *flag_files):
         if path.startswith(f"{service.data_dir.rstrip('/')}/"):
-            raise Refused(
-                f"{node}: {path} is in etcd's data directory, which will be moved aside",
-                remedy=f"move it out of {service.data_dir}, and update the path in {service.unit}",
+            yield SERVICE_SETTINGS.finding(
+                node,
+                f"{path} is in etcd's data directory, which will be moved aside",
+                f"move it out of {service.data_dir}, and update the path in {service.unit}",
             )
 
 

@@ -15,9 +15,6 @@ from orchestrator.engine.parallel import run_all
 from orchestrator.maintenance.etcd.hosts import EtcdHost
 from orchestrator.maintenance.preflight import Finding
 
-#: The value of --accept that skips these checks.
-ACCEPT = facts.ACCEPT
-
 
 def find_obstacles(
     reader: ClusterReader, hosts: Mapping[str, EtcdHost], *, restarted: Collection[str], members: int, now: float

@@ -5,17 +5,20 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from orchestrator.accepting import shown_name
 from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.kube import expiry
 from orchestrator.maintenance.etcd.hosts import EtcdHost
-from orchestrator.maintenance.preflight import Finding, Severity
+from orchestrator.maintenance.preflight import Check, Finding, Severity
 from orchestrator.messages import suggest
 from orchestrator.messages.text import shorten
 from orchestrator.shell import script
 
-#: The value of --accept that skips these checks.
-ACCEPT = "failed-preflight"
+FAILED_PREFLIGHT = Check(
+    "FailedPreflight",
+    Severity.ERROR,
+    "the run would fail after stopping etcd: a binary or a kubeconfig is missing, the kubelet or the container runtime "
+    "is down, or a certificate is invalid",
+)
 
 #: The kubelet, the container runtime, and the certificates for the API server's health check. Arguments: `BINARIES`.
 PREREQUISITES = define("etcd-prerequisites", script(__file__, "describe_prerequisites.sh"), 60.0)
@@ -40,7 +43,7 @@ def _obstacle(node: str, reason: str, text: str, remedy: str) -> Finding:
 
     All obstacles share the finding name FailedPreflight, so one --accept skips them all.
     """
-    return Finding(shown_name(ACCEPT), Severity.ERROR, node, f"{reason}: {text}", remedy)
+    return FAILED_PREFLIGHT.finding(node, f"{reason}: {text}", remedy)
 
 
 def host_obstacles(host: EtcdHost, prerequisites_output: str, *, member_count: int, now: float) -> Iterator[Finding]:

@@ -43,7 +43,7 @@ from orchestrator.maintenance.kubeadm.components.static_pod_steps import KUBE_CO
 from orchestrator.maintenance.preflight import refuse_unaccepted
 
 #: Values of --accept.
-ACCEPTABLE = (ACCEPT_HEALTHY_MEMBER, ACCEPT_NO_SPARE, preflight.ACCEPT)
+ACCEPTABLE = (ACCEPT_HEALTHY_MEMBER, ACCEPT_NO_SPARE, "failed-preflight")
 
 
 def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[str], None]) -> PreparedPlan:
@@ -74,7 +74,7 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
     if member.without_api:
         _refuse_if_lease_is_held(app)
     api_hosts = _usable_api_hosts(state, hosts)
-    if preflight.ACCEPT not in accept:
+    if "failed-preflight" not in accept:
         _run_preflight(app, state, {name: hosts[name] for name in (node, *api_hosts)})
 
     plan = planner.replace(

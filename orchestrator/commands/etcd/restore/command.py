@@ -6,6 +6,7 @@ A snapshot's record is the .json file next to it, which describes its cluster.
 from __future__ import annotations
 
 import contextlib
+import re
 import secrets
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -39,7 +40,7 @@ from orchestrator.engine import journal, runs
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiError
-from orchestrator.maintenance.backups.decryption import check as decryption
+from orchestrator.maintenance.backups.decryption.check import UNDECRYPTABLE_DATA
 from orchestrator.maintenance.backups.format.contents import kubeadm_configuration
 from orchestrator.maintenance.backups.repository import Repository, VerifiedSnapshot, default_directory
 from orchestrator.maintenance.backups.snapshot_steps import recorded_hosts
@@ -49,7 +50,7 @@ from orchestrator.maintenance.etcd.hosts import (
     manifests_to_put_back,
 )
 from orchestrator.maintenance.kubeadm.components.static_pod_steps import ControlPlane
-from orchestrator.maintenance.preflight import refuse_unaccepted, worst_first
+from orchestrator.maintenance.preflight import refuse_unaccepted
 from orchestrator.maintenance.runs.holds.local import local_cluster_hold
 
 
@@ -85,7 +86,12 @@ def prepare(
         hosts = etcds.mark_strays(found.hosts)
         refuse_unfinished(app.reader, "etcd restore", hosts)
         situation = RestoreSituation(
-            plan_name=plan_name, options=options, verified=verified, hosts=hosts, is_api_up=found.is_api_up
+            plan_name=plan_name,
+            options=options,
+            verified=verified,
+            hosts=hosts,
+            is_api_up=found.is_api_up,
+            missing_members=found.missing_members,
         )
 
         warnings = _check(app, situation, say, drill=drill)
@@ -98,17 +104,16 @@ def prepare(
 def _check(app: Connection, situation: RestoreSituation, say: Callable[[str], None], *, drill: bool) -> list[str]:
     """Raise Refused with all findings. If there are none, run the slow tests of a `drill`, and return the warnings."""
     verified = situation.verified
-    findings = list(find_blockers(app, situation))
-    encryption_check = None
-    if decryption.ACCEPT not in situation.options.accept:
-        encryption_check = KeyCheck(app, verified, situation.hosts)
-        findings += encryption_check.missing_keys()
-    # The checks that --accept overrides were skipped above, so every finding counts.
-    refuse_unaccepted(worst_first(findings), accepted=(), what="the restore")
+    accepted = situation.options.accept
+    # Reading the keys can fail, and testing them is slow, so --accept skips both.
+    key_check = None if UNDECRYPTABLE_DATA.is_accepted(accepted) else KeyCheck(app, verified, situation.hosts)
+    refuse_unaccepted(find_blockers(app, situation, key_check), accepted, "the restore")
 
     warnings = list(restore_warnings(situation))
-    if encryption_check:
-        warnings += encryption_check.require_decryption(say, drill=drill)
+    if key_check:
+        wrong_keys, untested_keys = key_check.test_keys(say, drill=drill)
+        refuse_unaccepted(wrong_keys, accepted, "the restore")
+        warnings += untested_keys
     if drill:
         node = next(iter(situation.member_hosts))
         say(f"Testing the snapshot on {node}")
@@ -143,7 +148,7 @@ def _build_plan(app: Connection, situation: RestoreSituation, repository: Reposi
         diff_args=_diff_arguments(verified, repository) if given_args is None else given_args,
         skipped_nodes=situation.options.skipped_nodes,
         has_other_ca=has_other_ca(situation.hosts, verified),
-        accepted=situation.options.accept,
+        accepted=tuple(_stored_spelling(name) for name in situation.options.accept),
     )
     plan = planner.restore(
         control_planes,
@@ -157,6 +162,11 @@ def _build_plan(app: Connection, situation: RestoreSituation, repository: Reposi
         local_hold=local_cluster_hold(app.session),
     )
     return plan, warnings
+
+
+def _stored_spelling(check_name: str) -> str:
+    """Return a check's name as the plan of a restore stores it, such as `other-cluster`."""
+    return "-".join(re.findall("[A-Z][a-z]*", check_name)).lower()
 
 
 def _read_control_planes(app: Connection, situation: RestoreSituation) -> list[ControlPlane]:

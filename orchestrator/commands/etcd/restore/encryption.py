@@ -1,4 +1,4 @@
-"""Refuse a snapshot that the API servers cannot decrypt.
+"""Check that the API servers can decrypt a snapshot.
 
 The keys for encryption at rest may have been rotated since the snapshot. A quick check compares their names. A slow
 one, the `drill`, tries them in a temporary API server; a dry run skips it.
@@ -6,24 +6,25 @@ one, the `drill`, tries them in a temporary API server; a dry run skips it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from functools import cached_property
 
-from orchestrator.accepting import shown_name
 from orchestrator.cluster.connection import Connection
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import HostError
 from orchestrator.maintenance.backups.decryption import check
+from orchestrator.maintenance.backups.decryption.check import UNDECRYPTABLE_DATA
 from orchestrator.maintenance.backups.decryption.facts import DecryptionProblem
 from orchestrator.maintenance.backups.decryption.key_test import KeyTestResult, try_keys
 from orchestrator.maintenance.backups.drill.temporary_server import ServerLocation
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
 from orchestrator.maintenance.etcd.hosts import EtcdHost
-from orchestrator.maintenance.preflight import Finding, Severity, refuse_unaccepted
+from orchestrator.maintenance.preflight import Finding
 from orchestrator.messages import suggest
 
 
 class KeyCheck:
-    """Compares a snapshot's encryption with the API servers' keys. Both are read once, when it is created."""
+    """Compares a snapshot's encryption with the API servers' keys. Both are read once."""
 
     def __init__(self, app: Connection, snapshot: VerifiedSnapshot, hosts: Mapping[str, EtcdHost]) -> None:
         prefix = next((host.etcd_prefix for host in hosts.values() if host.etcd_prefix), "")
@@ -34,28 +35,32 @@ class KeyCheck:
             snapshot.path, has_checksum=snapshot.has_checksum, prefix=prefix
         )
         self._providers = {objects.cipher.provider for objects in self._stored_objects if objects.cipher}
-        # This omits the hosts where the API server's flags are unknown.
-        self._keys_by_node = check.read_server_keys(app.reader, self._stored_objects, self._servers)
 
-    def missing_keys(self) -> list[Finding]:
-        """Return a finding for each key that an API server lacks, judging by the keys' names."""
-        return [_finding(node, problem) for node, keys in self._keys_by_node.items() for problem in keys.problems]
+    @cached_property
+    def _keys_by_node(self) -> dict[str, check.ServerKeys]:
+        """The keys of each API server, except those whose flags are unknown."""
+        return check.read_server_keys(self._app.reader, self._stored_objects, self._servers)
 
-    def require_decryption(self, say: Callable[[str], None], *, drill: bool) -> list[str]:
-        """With `drill`, raise Refused if a temporary API server cannot decrypt. Return warnings about untested keys."""
+    def missing_keys(self) -> Iterator[Finding]:
+        """Yield a finding for each key that an API server lacks, judging by the keys' names."""
+        for node, keys in self._keys_by_node.items():
+            yield from (_finding(node, problem) for problem in keys.problems)
+
+    def test_keys(self, say: Callable[[str], None], *, drill: bool) -> tuple[list[Finding], list[str]]:
+        """With `drill`, try the keys in a temporary API server. Return findings, and warnings about untested keys."""
         if not self._providers:  # nothing in the snapshot is encrypted
-            return []
+            return [], []
         with_unknown_flags = [node for node in self._servers if node not in self._keys_by_node]
         results = dict.fromkeys(with_unknown_flags, KeyTestResult(why_untested="its flags are unknown"))
         if drill and self._keys_by_node:
             results |= self._test_all(say)
         findings = [_finding(node, result.problem) for node, result in results.items() if result.problem]
-        refuse_unaccepted(findings, accepted=(), what="the restore")
-        return [
+        warnings = [
             f"could not test whether the API server of {node} can decrypt the snapshot: {result.why_untested}"
             for node, result in results.items()
             if result.why_untested
         ]
+        return findings, warnings
 
     def _test_all(self, say: Callable[[str], None]) -> dict[str, KeyTestResult]:
         """Test the first host of each group, and return its result for all hosts of that group."""
@@ -88,4 +93,4 @@ class KeyCheck:
 def _finding(node: str, problem: DecryptionProblem) -> Finding:
     text = f"the API server would not be able to read the snapshot: {problem.text}"
     old_keys = f"the snapshot's recovery set contains the old keys: {suggest.orchestrator('help disaster-recovery')}"
-    return Finding(shown_name(check.ACCEPT), Severity.ERROR, node, text, f"{problem.remedy}\n{old_keys}")
+    return UNDECRYPTABLE_DATA.finding(node, text, f"{problem.remedy}\n{old_keys}")

@@ -1,4 +1,4 @@
-"""Find the hosts of a restore, with or without the API, and refuse if a member's host is unknown.
+"""Find the hosts of a restore, with or without the API, and the members whose host is unknown.
 
 A snapshot's record is the .json file next to it, which describes its cluster. A service host runs etcd or an API
 server as a systemd service, and need not be a Node.
@@ -15,7 +15,8 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.topology import Topology
-from orchestrator.commands.etcd.restore.origin import other_cluster
+from orchestrator.commands.etcd.checks import UNKNOWN_HOST
+from orchestrator.commands.etcd.restore.origin import OTHER_CLUSTER
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import ApiError, BadUsage, HostError, HostUnreachable, OtherMachine, Refused
 from orchestrator.kube.model import Node
@@ -30,7 +31,7 @@ from orchestrator.maintenance.etcd.members import serves_reads_despite
 from orchestrator.maintenance.etcd.queries import ETCD_HOST
 from orchestrator.maintenance.etcd.quorum import read_members
 from orchestrator.maintenance.kubeadm.components.static_pod_steps import KUBE_COMPONENTS, ControlPlane
-from orchestrator.maintenance.preflight import Finding
+from orchestrator.maintenance.preflight import CLUSTER, Finding
 from orchestrator.messages import suggest
 from orchestrator.transport.locate import destination_of, network_address
 
@@ -44,6 +45,7 @@ class RestoreHosts:
 
     hosts: Mapping[str, EtcdHost]
     is_api_up: bool
+    missing_members: tuple[Finding, ...] = ()  # while the API is down: one for each member that is on none of them
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,8 +89,7 @@ def _read_hosts_without_api(
     else:
         missing = _members_on_unknown_hosts(cluster.app.reader, found.hosts, verified.snapshot)
     _check_skipped_names(skipped, [*found.skippable, *(member.name for member in missing)])
-    _refuse_unless_skipped(missing, skipped)
-    return RestoreHosts(found.hosts, is_api_up=False)
+    return RestoreHosts(found.hosts, is_api_up=False, missing_members=tuple(_missing_member_findings(missing, skipped)))
 
 
 def _discover(app: Connection, verified: VerifiedSnapshot, say: Callable[[str], None]) -> Topology:
@@ -251,12 +252,11 @@ class _MissingMember:
     remedy: str
 
 
-def _refuse_unless_skipped(missing: Iterable[_MissingMember], skipped: Sequence[str]) -> None:
+def _missing_member_findings(missing: Iterable[_MissingMember], skipped: Sequence[str]) -> Iterator[Finding]:
     for member in missing:
         if member.name not in skipped:
-            raise Refused(
-                f"{member.why}, so it would keep its old data", remedy=f"{member.remedy}\n{skip_hint(member.name)}"
-            )
+            text = f"{member.why}, so it would keep its old data"
+            yield UNKNOWN_HOST.finding(CLUSTER, text, f"{member.remedy}\n{skip_hint(member.name)}")
 
 
 def _members_that_joined_later(hosts: Mapping[str, EtcdHost], record: Record) -> list[_MissingMember]:
@@ -303,4 +303,4 @@ def foreign_host_findings(app: Connection, hosts: Mapping[str, EtcdHost]) -> Ite
         has_other_ca = host.ca_sha256 not in ("", app.session.ca_sha256)
         if has_other_ca and not is_saved:
             text = f"the host would be restored, but its CA differs from the kubeconfig's CA for {app.session.server}"
-            yield other_cluster(name, text, "check --context and the snapshot")
+            yield OTHER_CLUSTER.finding(name, text, "check --context and the snapshot")

@@ -8,16 +8,16 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Collection, Iterator, Mapping
 
-from orchestrator.accepting import shown_name
 from orchestrator.maintenance.backups.format.contents import config_map
 from orchestrator.maintenance.backups.format.snapshot import Snapshot
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
 from orchestrator.maintenance.etcd.hosts import EtcdHost
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages import suggest
 
-#: The value of --accept that skips these checks.
-OTHER_CLUSTER = "other-cluster"
+OTHER_CLUSTER = Check(
+    "OtherCluster", Severity.ERROR, "the snapshot or a host belongs to a different cluster, or has a different CA"
+)
 #: Source: kubeadm's `cluster-info`; `cluster_authentication_trust_controller.go` adds CAs and removes none.
 #: Kubelets start the snapshot's pods before the controller manager updates `kube-root-ca.crt`, and client-go reads that
 #: CA only once. Seen with kube-proxy 1.33.4.
@@ -25,11 +25,6 @@ _OLD_CA_CONSEQUENCES = (
     "the restored cluster would publish the old CA. Pods such as kube-proxy could lose API access, nodes could not "
     "join, extension API servers would trust that CA again, and tokens in Secrets may be invalid"
 )
-
-
-def other_cluster(where: str, text: str, remedy: str, detail: str = "") -> Finding:
-    """Return a finding that `--accept OtherCluster` overrides."""
-    return Finding(shown_name(OTHER_CLUSTER), Severity.ERROR, where, text, remedy, detail=detail)
 
 
 def origin_findings(
@@ -67,7 +62,7 @@ def _member_findings(
 
 def _foreign_snapshot(where: str, detail: str) -> Finding:
     remedy = f"to see the cluster of each snapshot: {suggest.orchestrator('etcd list')}"
-    return other_cluster(where, "the snapshot belongs to a different cluster", remedy, detail)
+    return OTHER_CLUSTER.finding(where, "the snapshot belongs to a different cluster", remedy, detail=detail)
 
 
 def _replaced_ca(node: str, detail: str) -> Finding:
@@ -79,7 +74,7 @@ def _replaced_ca(node: str, detail: str) -> Finding:
         f"use a snapshot from after the replacement: {suggest.orchestrator('etcd list')}\n"
         f"or restore it anyway, and then run `{suggest.orchestrator('certificates replace-ca')}`"
     )
-    return other_cluster(node, text, remedy, detail)
+    return OTHER_CLUSTER.finding(node, text, remedy, detail=detail)
 
 
 def _shares_an_address(snapshot: Snapshot, hosts: Mapping[str, EtcdHost]) -> bool:
@@ -111,7 +106,7 @@ def has_other_ca(hosts: Mapping[str, EtcdHost], verified: VerifiedSnapshot) -> b
 
 def _evidence(snapshot: Snapshot, hosts: Mapping[str, EtcdHost], accept: Collection[str]) -> str:
     """Describe the evidence that a snapshot without a record belongs to this cluster. Names alone prove little."""
-    if not snapshot.members or OTHER_CLUSTER in accept:
+    if not snapshot.members or OTHER_CLUSTER.is_accepted(accept):
         return "it may belong to any cluster"
     if _shares_an_address(snapshot, hosts):
         return "only its members show that it belongs to this cluster"

@@ -2,81 +2,83 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from orchestrator.accepting import shown_name
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.commands.etcd.checks import SEPARATE_WAL, UNKNOWN_HOST, UNMANAGED_COMPONENT
 from orchestrator.commands.etcd.preflight import check as prerequisites
+from orchestrator.commands.etcd.preflight.facts import FAILED_PREFLIGHT
+from orchestrator.commands.etcd.restore.encryption import KeyCheck
 from orchestrator.commands.etcd.restore.hosts import (
     foreign_host_findings,
     members_without_host,
     skip_hint,
 )
-from orchestrator.commands.etcd.restore.options import DEFAULT_NEW_DATA_DIR, ONE_MEMBER
-from orchestrator.commands.etcd.restore.origin import OTHER_CLUSTER, origin_findings
+from orchestrator.commands.etcd.restore.options import DEFAULT_NEW_DATA_DIR
+from orchestrator.commands.etcd.restore.origin import origin_findings
 from orchestrator.commands.etcd.restore.situation import RestoreSituation
 from orchestrator.engine.parallel import run_all
-from orchestrator.errors import Refused
 from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.etcd import status as etcd_status
 from orchestrator.maintenance.etcd.hosts import (
     OLD_ADDRESS_HINT,
     EtcdHost,
-    manifests_to_put_back,
-    refuse_foreign_data,
-    require_restartable_services,
+    foreign_data_findings,
+    moved_manifest_findings,
+    service_findings,
 )
 from orchestrator.maintenance.etcd.members import is_too_old_for, quorum
 from orchestrator.maintenance.kubeadm.components.static_pod_steps import STATIC_POD_FACTS
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages import suggest
 
+NO_ETCD_HOST = Check("NoEtcdHost", Severity.FORBIDDEN, "no etcd host was found")
+NO_API_SERVER = Check("NoApiServer", Severity.FORBIDDEN, "no API server was found, and a restore has to stop them all")
+CHANGED_ADDRESS = Check("ChangedAddress", Severity.FORBIDDEN, "a host no longer has the address that etcd listens on")
+UNKNOWN_MEMBER = Check("UnknownMember", Severity.FORBIDDEN, "a member's name, address or data directory is unknown")
+NEWER_SNAPSHOT = Check("NewerSnapshot", Severity.FORBIDDEN, "a member's etcd is too old to read the snapshot")
+NEW_DATA_DIR = Check("NewDataDir", Severity.FORBIDDEN, "a member cannot use `--data-dir-mode new-path`, or this path")
+ONE_MEMBER_LOST = Check(
+    "OneMemberLost", Severity.ERROR, "etcd has quorum, so replacing the lost member is enough, and loses no writes"
+)
 
-def find_blockers(app: Connection, situation: RestoreSituation) -> Iterator[Finding]:
-    """Yield the findings that the user has not accepted. Checks that lack their facts are skipped."""
+
+def find_blockers(app: Connection, situation: RestoreSituation, key_check: KeyCheck | None) -> Iterator[Finding]:
+    """Yield the findings of all checks. Checks that lack their facts are skipped."""
     reader = app.reader
     options = situation.options
     members = situation.member_hosts
 
+    yield from situation.missing_members
     yield from _topology_findings(situation)
     for host in situation.hosts.values():
         yield from _component_findings(host)
     for host in members.values():
         yield from member_findings(host, situation.verified.snapshot.storage)
-    if prerequisites.ACCEPT not in options.accept:
+    if not FAILED_PREFLIGHT.is_accepted(options.accept):  # its queries may be what fails
         yield from prerequisites.find_obstacles(
             reader, situation.hosts, restarted=situation.hosts, members=len(members), now=app.clock.wall()
         )
     identified = {node: host for node, host in members.items() if _is_identified(host)}
-    for findings in run_all(list(identified), lambda node: _tool_findings(reader, members[node])).values():
+    for findings in run_all(
+        list(identified), lambda node: restore_tool.member_findings(reader, members[node])
+    ).values():
         yield from findings
+    if key_check:
+        yield from key_check.missing_keys()
     if not members or len(identified) < len(members):
         return  # reported above; the remaining checks need every member's name, address and directory
 
-    if OTHER_CLUSTER not in options.accept:
-        yield from origin_findings(situation.hosts, situation.verified, options.skipped_nodes)
-        if not situation.is_api_up:
-            yield from foreign_host_findings(app, situation.hosts)
-    yield from _membership_findings(reader, situation)
+    yield from origin_findings(situation.hosts, situation.verified, options.skipped_nodes)
+    if not situation.is_api_up:
+        yield from foreign_host_findings(app, situation.hosts)
+    if not situation.missing_members:  # otherwise the number of members is unknown
+        yield from _membership_findings(reader, situation)
     if options.target:
         yield from new_directory_findings(reader, situation.plan_name, members, options.target)
-
-
-def _forbidden(check: str, where: str, text: str, remedy: str) -> Finding:
-    """Return a finding that --accept cannot override."""
-    return Finding(check, Severity.FORBIDDEN, where, text, remedy)
-
-
-def _refusal_as_findings(check: str, host: EtcdHost, require: Callable[[EtcdHost], object]) -> list[Finding]:
-    """Run a check that other commands share, and that raises Refused."""
-    try:
-        require(host)
-    except Refused as err:
-        return [_forbidden(check, host.node, str(err).removeprefix(f"{host.node}: "), err.remedy)]
-    return []
 
 
 def _manual_restore_hint() -> str:
@@ -93,24 +95,20 @@ def _topology_findings(situation: RestoreSituation) -> Iterator[Finding]:
     hosts = situation.hosts
     if not situation.member_hosts:
         text = f"no etcd host was found ({next(iter(hosts.values())).api_server_etcd_urls})"
-        yield _forbidden("NoEtcdHost", CLUSTER, text, f"{etcd_status.LIST_HOSTS_HINT}\nor {_manual_restore_hint()}")
+        yield NO_ETCD_HOST.finding(CLUSTER, text, f"{etcd_status.LIST_HOSTS_HINT}\nor {_manual_restore_hint()}")
     only_etcd_hosts = all(host.is_static_pod_or_service and not host.api_server_etcd_urls for host in hosts.values())
     if only_etcd_hosts:
         text = f"no API server was found on {', '.join(hosts)}, and a restore has to stop the API servers"
-        yield _forbidden("NoApiServer", CLUSTER, text, f"for the control plane, {etcd_status.LIST_HOSTS_HINT}")
+        yield NO_API_SERVER.finding(CLUSTER, text, f"for the control plane, {etcd_status.LIST_HOSTS_HINT}")
 
 
 def _component_findings(host: EtcdHost) -> Iterator[Finding]:
     """Check that the host's components can be stopped and started again."""
-    yield from _refusal_as_findings("MissingManifest", host, _require_manifests)
-    yield from _refusal_as_findings("ServiceSettings", host, require_restartable_services)
+    yield from moved_manifest_findings(host)
+    yield from service_findings(host)
     for component in host.unmanaged_components:
         text = f"{component} is neither a static pod nor a systemd service"
-        yield _forbidden("UnmanagedComponent", host.node, text, _manual_restore_hint())
-
-
-def _require_manifests(host: EtcdHost) -> None:
-    manifests_to_put_back(host)  # raises Refused if a missing manifest cannot be put back
+        yield UNMANAGED_COMPONENT.finding(host.node, text, _manual_restore_hint())
 
 
 def member_findings(host: EtcdHost, storage_version: str) -> Iterator[Finding]:
@@ -118,27 +116,22 @@ def member_findings(host: EtcdHost, storage_version: str) -> Iterator[Finding]:
     node = host.node
     if not host.is_static_pod_or_service:
         text = "etcd is neither a static pod nor a systemd service" if host.start_method else "etcd was not found"
-        yield _forbidden("UnmanagedComponent", node, text, _manual_restore_hint())
+        yield UNMANAGED_COMPONENT.finding(node, text, _manual_restore_hint())
         return
     if host.address_problem:
-        yield _forbidden("ChangedAddress", node, host.address_problem, OLD_ADDRESS_HINT)
+        yield CHANGED_ADDRESS.finding(node, host.address_problem, OLD_ADDRESS_HINT)
     if not _is_identified(host):
         text = "etcd's data directory or member name is unknown"
-        yield _forbidden("UnknownMember", node, text, f"check {host.config_source} on {node}")
-    yield from _refusal_as_findings("ForeignData", host, refuse_foreign_data)
+        yield UNKNOWN_MEMBER.finding(node, text, f"check {host.config_source} on {node}")
+    yield from foreign_data_findings(host)
     if wal_dir := host.flags.get("wal-dir"):
-        yield _forbidden("SeparateWal", node, f"etcd has a separate --wal-dir {wal_dir}", _manual_restore_hint())
+        yield SEPARATE_WAL.finding(node, f"etcd has a separate --wal-dir {wal_dir}", _manual_restore_hint())
     if host.service and "etcdctl" not in host.tools:
-        yield _forbidden(
-            "RestoreTool", node, f"{node} has no etcdctl, which a restore needs", host.install_hint("etcdctl")
-        )
+        text = "the host has no etcdctl, which a restore needs"
+        yield restore_tool.RESTORE_TOOL_MISSING.finding(node, text, host.install_hint("etcdctl"))
     if is_too_old_for(host.binary_version, storage_version):
         text = f"etcd {host.binary_version} cannot read a snapshot with storage version {storage_version}"
-        yield _forbidden("NewerSnapshot", node, text, "upgrade the control plane first, or use an older snapshot")
-
-
-def _tool_findings(reader: ClusterReader, host: EtcdHost) -> list[Finding]:
-    return _refusal_as_findings("RestoreTool", host, lambda member: restore_tool.require_for_member(reader, member))
+        yield NEWER_SNAPSHOT.finding(node, text, "upgrade the control plane first, or use an older snapshot")
 
 
 def _membership_findings(reader: ClusterReader, situation: RestoreSituation) -> Iterator[Finding]:
@@ -154,15 +147,14 @@ def _membership_findings(reader: ClusterReader, situation: RestoreSituation) -> 
             yield from _unknown_host_findings(without_host, skipped)
             return
         skipped_members = tuple(without_host)
-    if ONE_MEMBER not in situation.options.accept:
-        yield from _quorum_findings(situation.member_hosts, skipped_members)
+    yield from _quorum_findings(situation.member_hosts, skipped_members)
 
 
 def _unknown_host_findings(peer_urls: Mapping[str, str], skipped: Sequence[str]) -> Iterator[Finding]:
     """Report the members without a host, except those that are skipped by their own name."""
     for name in sorted(peer_urls.keys() - set(skipped)):
         text = f"the host of etcd member {name} ({peer_urls[name]}) is unknown, so it would keep its old data"
-        yield _forbidden("UnknownHost", CLUSTER, text, f"{etcd_status.LIST_HOSTS_HINT}\n{skip_hint(name)}")
+        yield UNKNOWN_HOST.finding(CLUSTER, text, f"{etcd_status.LIST_HOSTS_HINT}\n{skip_hint(name)}")
 
 
 def _quorum_findings(hosts: Mapping[str, EtcdHost], skipped_members: Sequence[str]) -> Iterator[Finding]:
@@ -176,7 +168,7 @@ def _quorum_findings(hosts: Mapping[str, EtcdHost], skipped_members: Sequence[st
             f"{'is' if len(lost) == 1 else 'are'} lost. A restore would lose all later writes"
         )
         remedy = f"replace the lost member instead: {suggest.orchestrator('etcd replace-member', lost[0])}"
-        yield Finding(shown_name(ONE_MEMBER), Severity.ERROR, CLUSTER, text, remedy)
+        yield ONE_MEMBER_LOST.finding(CLUSTER, text, remedy)
 
 
 def _is_healthy(host: EtcdHost) -> bool:
@@ -196,23 +188,21 @@ def new_directory_findings(
         in_container = host.flags.get("data-dir", on_host)
         if host.service:
             text = f"etcd is a systemd service, and a restore does not change {host.service.unit}"
-            yield _forbidden("NewDataDir", node, text, use_swap)
+            yield NEW_DATA_DIR.finding(node, text, use_swap)
         elif in_container != on_host:
             text = f"etcd's container mounts {on_host} at {in_container}, unlike in kubeadm's manifest"
-            yield _forbidden("NewDataDir", node, text, use_swap)
+            yield NEW_DATA_DIR.finding(node, text, use_swap)
         elif Path(target).is_relative_to(host.data_path) or Path(host.data_path).is_relative_to(target):
             text = f"{unusable}: it overlaps the current one, {host.data_path}"
-            yield _forbidden(
-                "NewDataDir", node, text, f"choose another path, such as --data-dir {DEFAULT_NEW_DATA_DIR}-2"
-            )
+            yield NEW_DATA_DIR.finding(node, text, f"choose another path, such as --data-dir {DEFAULT_NEW_DATA_DIR}-2")
         elif _target_exists(reader, node, plan, host.data_path, target):
             text = f"{unusable}: it already exists"
-            yield _forbidden("NewDataDir", node, text, f"choose another path, such as --data-dir {target}-2")
+            yield NEW_DATA_DIR.finding(node, text, f"choose another path, such as --data-dir {target}-2")
     # The plan updates kubeadm-config from the first host.
     first = next(iter(hosts))
     if not hosts[first].service and not reader.layout(first).kubectl:
         text = "the restore needs kubectl to write the new directory to kubeadm-config"
-        yield _forbidden("NewDataDir", first, text, f"install kubectl on {first}, or remove --data-dir-mode")
+        yield NEW_DATA_DIR.finding(first, text, f"install kubectl on {first}, or remove --data-dir-mode")
 
 
 def _target_exists(reader: ClusterReader, node: str, plan: str, data_dir: str, target: str) -> bool:

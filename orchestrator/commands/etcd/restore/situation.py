@@ -11,6 +11,7 @@ from orchestrator.maintenance.etcd.hosts import (
     EtcdHost,
 )
 from orchestrator.maintenance.etcd.members import is_corrupt, serves_reads_despite
+from orchestrator.maintenance.preflight import Finding
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -22,6 +23,7 @@ class RestoreSituation:
     verified: VerifiedSnapshot
     hosts: Mapping[str, EtcdHost]  # all API server and etcd hosts, except those of --skip-node
     is_api_up: bool
+    missing_members: tuple[Finding, ...]  # see `RestoreHosts`
 
     @property
     def member_hosts(self) -> dict[str, EtcdHost]:

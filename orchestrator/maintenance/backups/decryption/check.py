@@ -27,7 +27,10 @@ from orchestrator.maintenance.backups.recovery_set import encryption_config_path
 from orchestrator.maintenance.preflight import Check, Severity
 from orchestrator.messages import suggest
 
-#: The value of --accept that skips the check.
+UNDECRYPTABLE_DATA = Check(
+    "UndecryptableData", Severity.ERROR, "an API server would lack a key that it needs to decrypt etcd's data"
+)
+#: The name of that check in stored plans.
 ACCEPT = "undecryptable-data"
 UNDECRYPTABLE_DATA = Check(
     "UndecryptableData", Severity.ERROR, "an API server would lack an encryption key for its data"

@@ -2,8 +2,12 @@
 
 import pytest
 
-from orchestrator.errors import Refused
-from orchestrator.maintenance.etcd.hosts import MovedManifest, manifests_to_put_back, parse_host
+from orchestrator.maintenance.etcd.hosts import (
+    MovedManifest,
+    manifests_to_put_back,
+    moved_manifest_findings,
+    parse_host,
+)
 
 
 def host(absent):
@@ -21,11 +25,13 @@ def test_single_copy_is_put_back():
 
 def test_scheduler_without_a_manifest_is_left_alone():
     assert manifests_to_put_back(host({"kube-scheduler": []})) == ()
+    assert list(moved_manifest_findings(host({"kube-scheduler": [], "etcd": ["/root/etcd.yaml"]}))) == []
 
 
 def test_different_copies_of_the_schedulers_manifest_are_refused():
-    with pytest.raises(Refused, match=r"kube-scheduler\.yaml is missing"):
-        manifests_to_put_back(host({"kube-scheduler": ["/root/a.yaml", "/opt/b.yaml"]}))
+    [finding] = moved_manifest_findings(host({"kube-scheduler": ["/root/a.yaml", "/opt/b.yaml"]}))
+
+    assert "kube-scheduler.yaml is missing" in finding.text
 
 
 @pytest.mark.parametrize(
@@ -36,7 +42,8 @@ def test_different_copies_of_the_schedulers_manifest_are_refused():
     ],
 )
 def test_manifest_that_cannot_be_identified_is_refused(paths, remedy):
-    with pytest.raises(Refused, match=r"cp-1: kube-apiserver\.yaml is missing") as caught:
-        manifests_to_put_back(host({"kube-apiserver": paths}))
+    [finding] = moved_manifest_findings(host({"kube-apiserver": paths}))
 
-    assert remedy in caught.value.remedy
+    assert (finding.check, finding.where) == ("MissingManifest", "cp-1")
+    assert "kube-apiserver.yaml is missing" in finding.text
+    assert remedy in finding.remedy

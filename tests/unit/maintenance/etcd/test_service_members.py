@@ -1,5 +1,7 @@
 """etcd members that are systemd services: their facts, refusals and plans."""
 
+import re
+
 import pytest
 from msgspec.structs import replace
 
@@ -9,10 +11,9 @@ from orchestrator.commands.etcd.replace_member import plan as replacements
 from orchestrator.commands.etcd.replace_member import steps
 from orchestrator.commands.etcd.restore import plan as restores
 from orchestrator.engine.plan import Blocked, Done, Needed
-from orchestrator.errors import Refused
 from orchestrator.maintenance.backups import plan as backups
 from orchestrator.maintenance.backups.store.records import RecordedHost
-from orchestrator.maintenance.etcd.hosts import Etcd, parse_host, require_restartable_services
+from orchestrator.maintenance.etcd.hosts import Etcd, parse_host, service_findings
 from orchestrator.maintenance.etcd.member_changes import MemberParams
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.kubeadm.components.static_pod_steps import (
@@ -46,13 +47,13 @@ def test_a_stopped_service_is_known_by_its_unit():
     assert (str(host.binary_version), str(host.api_server_version)) == ("v3.6.5", "v1.34.3")
     assert host.initial_cluster == (("etcd1", "https://a:2380"), ("etcd2", "https://b:2380"))
     assert host.unit_args == ("etcd=etcd.service", "kube-apiserver=api.service")
-    require_restartable_services(host)
+    assert list(service_findings(host)) == []
 
 
 def test_a_host_without_services_has_nothing_to_refuse():
     host = parse_host("a", "@@servers\n https://b:2379\n")
 
-    require_restartable_services(host)
+    assert list(service_findings(host)) == []
     assert (host.is_static_pod_or_service, host.uses_external_etcd, host.data_path, host.config_source) == (
         False,
         True,
@@ -71,21 +72,21 @@ def test_a_host_without_services_has_nothing_to_refuse():
     ],
 )
 def test_a_service_that_would_not_start_on_new_data_is_refused(host, why, remedy):
-    with pytest.raises(Refused, match=why) as caught:
-        require_restartable_services(host)
+    [finding] = service_findings(host)
 
-    assert remedy in caught.value.remedy
+    assert finding.check == "ServiceSettings"
+    assert re.search(why, finding.text)
+    assert remedy in finding.remedy
 
 
 def test_files_next_to_the_data_directory_are_fine():
-    require_restartable_services(stopped(flags=" key-file=/data/etcd-ssl/key.pem\n"))
+    assert list(service_findings(stopped(flags=" key-file=/data/etcd-ssl/key.pem\n"))) == []
 
 
 def test_service_that_another_run_holds_down_is_refused():
-    with pytest.raises(Refused) as caught:
-        require_restartable_services(stopped(holds=f" {HOLD}\n"))
+    [finding] = service_findings(stopped(holds=f" {HOLD}\n"))
 
-    assert f"rm {HOLD}" in caught.value.remedy
+    assert f"rm {HOLD}" in finding.remedy
 
 
 def test_the_status_names_units_holds_and_a_missing_client():

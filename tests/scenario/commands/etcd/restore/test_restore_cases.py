@@ -26,6 +26,7 @@ from orchestrator.maintenance.kubeadm.components.static_pod_steps import STATIC_
 from tests.fakes import boltfiles
 from tests.fakes.application import SiteApps
 from tests.fakes.boltfiles import field
+from tests.fakes.refusals import blocking_checks, unwrapped
 from tests.fakes.site import FakeSite, FakeSiteView
 from tests.fakes.site_answers import without_restore_tool
 from tests.fakes.terminal import on_terminal
@@ -522,7 +523,10 @@ def test_member_that_the_saved_node_list_lacks_is_refused(desk, etcd_runs):
     if not etcd_runs:
         desk.stop()
 
-    assert "--skip-node cp-3" in desk.refuses().remedy
+    refusal = str(desk.refuses())
+
+    assert blocking_checks(refusal) == {"UnknownHost"}
+    assert "--skip-node cp-3" in refusal
 
 
 def later(desk):
@@ -538,8 +542,9 @@ def test_member_that_joined_after_the_snapshot_is_refused_while_the_api_is_down(
 
     err = desk.refuses()
 
-    assert "cp-3 (https://198.18.0.13:2380)" in str(err)
-    assert "--skip-node cp-3" in err.remedy
+    assert "cp-3 (https://198.18.0.13:2380)" in unwrapped(str(err))
+    assert blocking_checks(str(err)) == {"UnknownHost"}
+    assert "--skip-node cp-3" in str(err)
     assert '--skip-node "cp-7"' in str(desk.refuses(BadUsage, skipped_nodes=("cp-3", "cp-7")))
     assert desk.prepare(skipped_nodes=("cp-3",)).plan.nodes() == ("cp-1", "cp-2")
 

@@ -10,7 +10,7 @@ from orchestrator.commands.etcd.preflight.facts import PREREQUISITES
 from orchestrator.commands.etcd.restore.encryption import KeyCheck
 from orchestrator.commands.etcd.restore.kubeadm_version_steps import KeepKubeadmVersion
 from orchestrator.engine.plan import Done, History, Needed
-from orchestrator.errors import ApiForbidden, Refused
+from orchestrator.errors import ApiForbidden
 from orchestrator.maintenance.backups.format.snapshot import examine
 from orchestrator.maintenance.backups.repository import VerifiedSnapshot
 from orchestrator.maintenance.etcd.hosts import EtcdHost
@@ -78,21 +78,24 @@ def check_keys(desk, host):
     desk.app.host = lambda _: host
     snapshot = VerifiedSnapshot(desk.file, "", examine(desk.file), None)
     hosts = {node: EtcdHost(node, api_server_etcd_urls="https://127.0.0.1:2379") for node in OURS}
-    return KeyCheck(desk.app, snapshot, hosts).require_decryption(desk.said.append, drill=True)
+    return KeyCheck(desk.app, snapshot, hosts).test_keys(desk.said.append, drill=True)
 
 
 def test_different_secret_under_the_same_name_is_found_with_one_test_for_equal_files(desk):
     host = KeyTestHost(section("unreadable", "secrets", "db", text="Internal error occurred: invalid padding on input"))
 
-    with pytest.raises(Refused, match='"k1"'):
-        check_keys(desk, host)
+    findings, _ = check_keys(desk, host)
 
+    assert [(each.check, each.where) for each in findings] == [("UndecryptableData", node) for node in OURS]
+    assert '"k1"' in findings[0].text
     assert host.tests == 1
 
 
 @pytest.mark.parametrize(("answer", "warnings"), [("@@end\n", 0), ("@@missing kubectl\n", 3), ("@@failed server\n", 3)])
 def test_key_test_that_cannot_run_is_only_a_warning(desk, answer, warnings):
-    assert len(check_keys(desk, KeyTestHost(answer))) == warnings
+    findings, untested = check_keys(desk, KeyTestHost(answer))
+
+    assert (findings, len(untested)) == ([], warnings)
 
 
 # ---- binaries and health checks ---------------------------------------------------------------------------------
