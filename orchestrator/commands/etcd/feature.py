@@ -31,6 +31,7 @@ FEATURE = Feature(
             "etcd replace-member",
             "Replace a lost or damaged etcd member",
             "commands.etcd.recovery.cli:replace_member",
+            checks=("commands.etcd.replace_member",),
         ),
         Command("etcd status", "Show etcd members and their health", "commands.etcd.cli:status"),
         Command("etcd defrag", "Defragment etcd, one member at a time", "commands.etcd.cli:defrag"),

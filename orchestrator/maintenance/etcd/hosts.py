@@ -469,12 +469,6 @@ def refuse_foreign_data(host: EtcdHost) -> None:
         raise Refused(f"{host.node}: {finding.text}", remedy=finding.remedy)
 
 
-def require_restartable_services(host: EtcdHost) -> None:
-    """Refuse a host whose services cannot be stopped, or would not start with new data."""
-    for finding in service_findings(host):
-        raise Refused(f"{host.node}: {finding.text}", remedy=finding.remedy)
-
-
 def service_findings(host: EtcdHost) -> Iterator[Finding]:
     """Check that the host's services can be stopped, and would start with new data."""
     node = host.node

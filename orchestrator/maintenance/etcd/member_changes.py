@@ -6,6 +6,7 @@ it once it has caught up. Both have the same name and URLs, so only their IDs te
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -22,8 +23,13 @@ from orchestrator.kube.model import Node
 from orchestrator.maintenance.etcd.membership import initial_cluster, members_of_node, obstacles_to_new_member
 from orchestrator.maintenance.etcd.quorum import first_responding_member_list
 from orchestrator.maintenance.kubeadm.components import static_pod_steps as static_pods
+from orchestrator.maintenance.preflight import Check, Finding, Severity
 from orchestrator.messages import suggest
 from orchestrator.shell import invocation, script
+
+OWN_API_SERVER = Check(
+    "OwnApiServer", Severity.FORBIDDEN, "your kubeconfig uses the API server that the run would stop or remove"
+)
 
 #: Runs etcdctl for the member on a host. Takes a timeout, such as `5s`, and etcdctl's arguments.
 ETCDCTL = script(__file__, "run_etcdctl.sh")
@@ -114,11 +120,18 @@ def change_members(
     drop_cached_facts(writer, step.node, *step.params.others)
 
 
-def refuse_own_api_server(app: Connection, node: Node, why: str) -> None:
-    """Raise Refused if this machine reaches the cluster only through the API server on `node`."""
+def own_api_server_findings(app: Connection, node: Node, why: str) -> Iterator[Finding]:
+    """Check that this machine does not reach the cluster only through the API server on `node`."""
     server = urlsplit(app.session.server).hostname
     if server in (node.name, *(a.address for a in node.addresses)):
-        raise Refused(
+        yield OWN_API_SERVER.finding(
+            node.name,
             f"this kubeconfig uses the API server of {node.name}, {why}",
-            remedy="use --kubeconfig or --context to connect to the load balancer, or to another control plane node",
+            "use --kubeconfig or --context to connect to the load balancer, or to another control plane node",
         )
+
+
+def refuse_own_api_server(app: Connection, node: Node, why: str) -> None:
+    """Raise Refused if this machine reaches the cluster only through the API server on `node`."""
+    for finding in own_api_server_findings(app, node, why):
+        raise Refused(finding.text, remedy=finding.remedy)

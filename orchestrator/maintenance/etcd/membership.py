@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 import re
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from orchestrator.cluster.facts.emulation import dump_as_kubeadm
 from orchestrator.cluster.facts.manifest import Manifest
@@ -17,6 +17,11 @@ from orchestrator.maintenance.etcd.members import (
     MemberStatus,
     quorum,
     serves_reads_despite,
+)
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
+
+MANIFEST_SETTINGS = Check(
+    "ManifestSettings", Severity.FORBIDDEN, "with the flags in etcd's manifest, a new member would not join the cluster"
 )
 
 #: A flag that makes etcd start a new cluster with its data. Some people leave it in the manifest after a disaster.
@@ -147,20 +152,44 @@ def manifest_joins_cluster(manifest: str, initial_cluster_value: str) -> bool:
     return manifest_for_join(manifest, initial_cluster_value) == manifest
 
 
+def join_findings(where: str, manifest: str) -> Iterator[Finding]:
+    """Check that `manifest_for_join` can change this manifest."""
+    parsed = Manifest("etcd", manifest)
+    # etcd ignores its flags if it has a configuration file. Source: etcd's documentation, "Configuration options".
+    can_be_rewritten = parsed.flag("initial-cluster") and not parsed.flag("config-file")
+    if not can_be_rewritten and _edited_in_place(manifest, "any-member-list") is None:
+        text = "etcd.yaml has no --initial-cluster flag in effect"
+        yield MANIFEST_SETTINGS.finding(where, text, "pass etcd's settings as flags, as kubeadm does")
+
+
 def manifest_for_join(manifest: str, initial_cluster_value: str) -> str:
     """Change etcd's manifest so that its member joins an existing cluster. No other setting changes."""
-    wanted = {"initial-cluster": initial_cluster_value, "initial-cluster-state": _EXISTING}
+    if edited := _edited_in_place(manifest, initial_cluster_value):
+        return edited
+    for finding in join_findings(CLUSTER, manifest):
+        raise Refused(finding.text, remedy=finding.remedy)
+    return _with_rewritten_yaml(manifest, _join_flags(initial_cluster_value))
+
+
+def _join_flags(initial_cluster_value: str) -> dict[str, str]:
+    return {"initial-cluster": initial_cluster_value, "initial-cluster-state": _EXISTING}
+
+
+def _edited_in_place(manifest: str, initial_cluster_value: str) -> str | None:
+    """Return the manifest with the flags to join, and with the operator's comments; None if it has to be rewritten."""
 
     def has_wanted_flags(text: str) -> bool:
+        wanted = _join_flags(initial_cluster_value)
         return all(Manifest("etcd", text).flag(name) == value for name, value in wanted.items())
 
     if has_wanted_flags(manifest):
         return manifest
+    # The variable has to be removed: etcd exits if a flag is also set as a variable.
+    # Source: etcd's documentation, "Configuration options".
     if _STATE_VARIABLE in Manifest("etcd", manifest).variables:
-        return _with_rewritten_yaml(manifest, wanted)  # this removes the variable, which would conflict with the flag
-    # Editing the lines keeps the operator's comments, but only works with one flag on each line.
-    edited = _with_edited_lines(manifest, initial_cluster_value)
-    return edited if has_wanted_flags(edited) else _with_rewritten_yaml(manifest, wanted)
+        return None
+    edited = _with_edited_lines(manifest, initial_cluster_value)  # only works with one flag on each line
+    return edited if has_wanted_flags(edited) else None
 
 
 def _with_edited_lines(manifest: str, initial_cluster_value: str) -> str:
@@ -185,12 +214,6 @@ def _with_edited_lines(manifest: str, initial_cluster_value: str) -> str:
 def _with_rewritten_yaml(manifest: str, flags: Mapping[str, str]) -> str:
     """Set the flags in the parsed manifest, and serialize it again. Comments are lost."""
     parsed = Manifest("etcd", manifest)
-    # etcd ignores its flags if it has a configuration file, and exits if a flag is also set as a variable.
-    # Source: etcd's documentation, "Configuration options".
-    if not parsed.flag("initial-cluster") or parsed.flag("config-file"):
-        raise Refused(
-            "etcd.yaml has no --initial-cluster flag in effect", remedy="pass etcd's settings as flags, as kubeadm does"
-        )
     pod = copy.deepcopy(parsed.document)
     etcd_index = parsed.spec["containers"].index(parsed.container)  # the pod may have sidecars
     container = pod["spec"]["containers"][etcd_index]

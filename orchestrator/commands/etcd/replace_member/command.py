@@ -3,23 +3,18 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from orchestrator.accepting import accepted_names
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.cluster.unfinished.check import refuse_unfinished
+from orchestrator.commands.etcd.checks import UNMANAGED_COMPONENT
 from orchestrator.commands.etcd.preflight import check as preflight
+from orchestrator.commands.etcd.preflight.facts import FAILED_PREFLIGHT
+from orchestrator.commands.etcd.replace_member import host_checks, member_checks
 from orchestrator.commands.etcd.replace_member import plan as planner
 from orchestrator.commands.etcd.replace_member.discovery import find_host, read_all_hosts, read_and_check_state
-from orchestrator.commands.etcd.replace_member.host_checks import check_host, refuse_missing_files
-from orchestrator.commands.etcd.replace_member.member_checks import (
-    ACCEPT_HEALTHY_MEMBER,
-    ACCEPT_NO_SPARE,
-    check_other_members,
-    refuse_healthy_member,
-)
 from orchestrator.commands.etcd.replace_member.output import summary
 from orchestrator.commands.etcd.replace_member.state import (
     ClusterState,
@@ -33,22 +28,20 @@ from orchestrator.commands.etcd.replace_member.workloads import wait_for_pods, w
 from orchestrator.commands.etcd.restore.command import PreparedPlan
 from orchestrator.engine import runs
 from orchestrator.engine.plan import Plan
-from orchestrator.errors import ApiError, Refused
+from orchestrator.errors import ApiError
 from orchestrator.kube.model import Node, NodeAddress
 from orchestrator.maintenance.backups.snapshot_steps import recorded_hosts
+from orchestrator.maintenance.declared_checks import parse_accept
 from orchestrator.maintenance.etcd import status as etcds
-from orchestrator.maintenance.etcd.hosts import EtcdHost
-from orchestrator.maintenance.etcd.member_changes import MemberParams, refuse_own_api_server
+from orchestrator.maintenance.etcd.hosts import EtcdHost, foreign_data_findings, service_findings
+from orchestrator.maintenance.etcd.member_changes import MemberParams, own_api_server_findings
 from orchestrator.maintenance.kubeadm.components.static_pod_steps import KUBE_COMPONENTS
-from orchestrator.maintenance.preflight import refuse_unaccepted
-
-#: Values of --accept.
-ACCEPTABLE = (ACCEPT_HEALTHY_MEMBER, ACCEPT_NO_SPARE, "failed-preflight")
+from orchestrator.maintenance.preflight import Finding, refuse_unaccepted
 
 
 def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[str], None]) -> PreparedPlan:
     """Run all safety checks, and build the plan."""
-    accept = accepted_names(accept, ACCEPTABLE)
+    accept = parse_accept("etcd replace-member", accept)
     reader = app.reader
     nodes = etcds.read_nodes(app)
     etcds.refuse_embedded(nodes)  # k3s and RKE2 manage their own datastore
@@ -60,22 +53,35 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
 
     etcd_is_stacked = any(host.stacked for host in hosts.values())
     components_to_stop = KUBE_COMPONENTS if etcd_is_stacked else _dependent_components(state.host)
-    if components_to_stop:
-        refuse_own_api_server(app, _as_node(state, nodes), "which is stopped during the replacement")
-    check_other_members(reader, state, accept)
     only_needs_promotion = is_started_learner(state)
-    if not only_needs_promotion:
-        refuse_healthy_member(reader, state, accept)
-        check_host(state)
-
     plan_name = runs.new_id(planner.KIND, app.clock.wall())
     member = _member_params(plan_name, state, old_ids=() if only_needs_promotion else state.target_ids)
-    refuse_missing_files(reader, node, member, components_to_stop)
-    if member.without_api:
-        _refuse_if_lease_is_held(app)
     api_hosts = _usable_api_hosts(state, hosts)
-    if "failed-preflight" not in accept:
-        _run_preflight(app, state, {name: hosts[name] for name in (node, *api_hosts)})
+
+    def findings() -> Iterator[Finding]:
+        yield from service_findings(state.host)
+        yield from foreign_data_findings(state.host)
+        unmanaged = state.host.unmanaged_components if components_to_stop and not etcd_is_stacked else ()
+        for component in unmanaged:
+            text = f"{component} is neither a static pod nor a systemd service"
+            yield UNMANAGED_COMPONENT.finding(node, text, "replace the member by hand")
+        if components_to_stop:
+            yield from own_api_server_findings(app, _as_node(state, nodes), "which is stopped during the replacement")
+        yield from _member_findings(app, state, accept)
+        if not only_needs_promotion:
+            yield from host_checks.host_findings(state)
+        stops_api_server = bool(components_to_stop) and API_SERVER not in unmanaged
+        yield from host_checks.missing_file_findings(reader, node, member, stops_api_server=stops_api_server)
+        if member.without_api:
+            _refuse_if_lease_is_held(app)
+        if not FAILED_PREFLIGHT.is_accepted(accept):  # its queries may be what fails
+            checked = {name: hosts[name] for name in (node, *api_hosts)}
+            members = len(state.other_member_hosts) + 1
+            yield from preflight.find_obstacles(
+                reader, checked, restarted=[node], members=members, now=app.clock.wall()
+            )
+
+    refuse_unaccepted(findings(), accept, "the replacement")
 
     plan = planner.replace(
         node,
@@ -92,6 +98,16 @@ def prepare(app: Connection, node: str, accept: Sequence[str], say: Callable[[st
     warnings = replacement_warnings(state)
     with_downtime = workloads_with_downtime(reader, node) if components_to_stop and etcd_is_stacked else ()
     return PreparedPlan(plan_name, plan, warnings, summary(plan, accept, with_downtime))
+
+
+def _member_findings(app: Connection, state: ClusterState, accept: Collection[str]) -> Iterator[Finding]:
+    if duplicates := list(member_checks.duplicate_identity_findings(state)):
+        yield from duplicates
+        return  # it is unclear which members are the others
+    yield from member_checks.other_member_findings(app.reader, state)
+    # This check asks the member for a hash, which may hang if it is damaged after all.
+    if not is_started_learner(state) and not member_checks.HEALTHY_MEMBER.is_accepted(accept):
+        yield from member_checks.healthy_member_findings(app.reader, state)
 
 
 def _member_params(plan_name: str, state: ClusterState, old_ids: tuple[str, ...]) -> MemberParams:
@@ -114,14 +130,6 @@ def _refuse_if_lease_is_held(app: Connection) -> None:
     """Check explicitly that no other run holds the Lease, because this run will not take it."""
     with contextlib.suppress(ApiError):  # no other run can continue without the API either
         app.check_not_locked()
-
-
-def _run_preflight(app: Connection, state: ClusterState, hosts: Mapping[str, EtcdHost]) -> None:
-    member_count = len(state.other_member_hosts) + 1
-    obstacles = preflight.find_obstacles(
-        app.reader, hosts, restarted=[state.node], members=member_count, now=app.clock.wall()
-    )
-    refuse_unaccepted(obstacles, accepted=(), what="the replacement")
 
 
 def wait_for_node_pods(app: Connection, plan: Plan, say: Callable[[str], None]) -> str | None:
@@ -164,11 +172,6 @@ def _dependent_components(host: EtcdHost) -> tuple[str, ...]:
     must_restart_api_server = _uses_only_own_member(host) or unit_is_down
     if not must_restart_api_server:
         return ()
-    if unmanaged := host.unmanaged_components:
-        raise Refused(
-            f"{host.node}: {unmanaged[0]} is neither a static pod nor a systemd service",
-            remedy="replace the member by hand",
-        )
     if runs_as_unit:
         return tuple(name for name in KUBE_COMPONENTS if name in host.units)
     return KUBE_COMPONENTS

@@ -21,7 +21,7 @@ from orchestrator.commands.etcd.replace_member.state import ClusterState, data_d
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.etcd import status as etcds
-from orchestrator.maintenance.etcd.hosts import EtcdHost, refuse_foreign_data, require_restartable_services
+from orchestrator.maintenance.etcd.hosts import EtcdHost
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import first_responding_member_list
 from orchestrator.maintenance.etcd.status import read_hosts
@@ -78,8 +78,6 @@ def _check_member_setup(
     node: str, host: EtcdHost, other_hosts: Mapping[str, EtcdHost], *, etcd_is_service: bool
 ) -> None:
     """Refuse unless the node's member is a static pod or a systemd service, with known settings."""
-    require_restartable_services(host)
-    refuse_foreign_data(host)
     if etcd_is_service and not host.is_static_pod_or_service:
         others = ", ".join(name for name, other in other_hosts.items() if other.is_static_pod_or_service)
         what = "its etcd is not a systemd service" if host.has_etcd else "it has no etcd member"

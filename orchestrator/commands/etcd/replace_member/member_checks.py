@@ -1,112 +1,122 @@
-"""Refuse to replace an etcd member if the other members cannot take a new one, or if it is healthy."""
+"""Check that the other etcd members can take a new one, and that the member to replace is not healthy."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator
 
-from orchestrator.accepting import accept_flag
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.etcd.replace_member.hints import status_or_restore_hint
 from orchestrator.commands.etcd.replace_member.state import ClusterState, target_status
-from orchestrator.errors import Refused
+from orchestrator.maintenance.etcd import checks as shared  # not by name: --accept would offer them
 from orchestrator.maintenance.etcd import membership
 from orchestrator.maintenance.etcd.members import NO_LEADER, NOSPACE, MemberStatus, keys_differ, serves_reads_despite
 from orchestrator.maintenance.etcd.status import hashes
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages import suggest
 
-#: Values of --accept.
-ACCEPT_HEALTHY_MEMBER = "healthy-member"
-ACCEPT_NO_SPARE = "no-spare"
+HEALTHY_MEMBER = Check("HealthyMember", Severity.ERROR, "the etcd member to replace shows no sign of damage")
+NO_SPARE = Check("NoSpare", Severity.ERROR, "etcd would lose quorum if the new member failed")
+DUPLICATE_MEMBER = Check(
+    "DuplicateMember", Severity.FORBIDDEN, "the etcd member to replace has the name or address of another one"
+)
+DIFFERENT_KEYS = Check(
+    "DifferentKeys", Severity.FORBIDDEN, "etcd members have different keys, or their keys cannot be compared"
+)
 
 
-def check_other_members(reader: ClusterReader, state: ClusterState, accept: Sequence[str]) -> None:
-    _refuse_duplicate_identity(state)
-    _refuse_unhealthy_others(state)
-    _refuse_unrelated_alarms(state)
-    if ACCEPT_NO_SPARE not in accept:
-        _require_spare_member(state)
-    _refuse_different_keys(reader, state)
-
-
-def _refuse_duplicate_identity(state: ClusterState) -> None:
+def duplicate_identity_findings(state: ClusterState) -> Iterator[Finding]:
+    """Check that no other host has the member to replace."""
     for name, host in state.other_member_hosts.items():
         for member in state.target_members:
             if member.name == host.member_name or set(member.peer_urls) & set(host.peer_urls):
-                raise Refused(
+                yield DUPLICATE_MEMBER.finding(
+                    state.node,
                     f"member {member.id:x} has the same name or address as {name}",
-                    remedy=f"compare --name and --initial-advertise-peer-urls in {host.config_source} on "
+                    f"compare --name and --initial-advertise-peer-urls in {host.config_source} on "
                     f"{state.node} and {name}",
                 )
 
 
-def _refuse_unhealthy_others(state: ClusterState) -> None:
-    """Refuse if etcd would reject a new member because of the other members.
+def other_member_findings(reader: ClusterReader, state: ClusterState) -> Iterator[Finding]:
+    """Check that the other members can take a new one."""
+    health_findings = [*_unhealthy_member_findings(state), *_unrelated_alarm_findings(state)]
+    yield from health_findings
+    yield from _spare_member_findings(state)
+    if not health_findings:  # an unhealthy member may return no hash, and a corrupt one has a different hash
+        yield from _key_findings(reader, state)
+
+
+def _unhealthy_member_findings(state: ClusterState) -> Iterator[Finding]:
+    """Check that etcd would not reject a new member because of the other members.
 
     Recent etcd versions tolerate a second lost member if the rest still form a quorum. That is not an obstacle, and
     only gets a warning. In every other case, etcd needs all other members.
     """
     unhealthy = membership.obstacles_to_new_member(state.facts, removed=state.target_ids)
     if unhealthy:
-        raise Refused(
-            f"the replacement needs all other members, but not all are healthy: {'; '.join(unhealthy)}",
-            remedy=status_or_restore_hint(),
-        )
+        text = f"the replacement needs all other members, but not all are healthy: {'; '.join(unhealthy)}"
+        yield shared.ETCD_HEALTH.finding(CLUSTER, text, status_or_restore_hint(), severity=Severity.FORBIDDEN)
 
 
-def _refuse_unrelated_alarms(state: ClusterState) -> None:
-    """Refuse the alarms that replacing this member cannot resolve."""
+def _unrelated_alarm_findings(state: ClusterState) -> Iterator[Finding]:
+    """Report the alarms that replacing this member cannot resolve."""
     for alarm in state.facts.alarms:
-        if alarm.startswith(NOSPACE):
-            raise Refused(f"etcd has an active alarm: {alarm}", remedy=suggest.orchestrator("etcd disarm"))
         # Source: etcd, `corrupt.go`: if no majority has equal hashes, the alarm is on member 0.
         member_id = alarm.rpartition(" ")[2]
-        if member_id not in ("0", *state.target_ids):
-            raise Refused(f"another member has an active alarm: {alarm}", remedy="replace that member first")
+        if alarm.startswith(NOSPACE):
+            text = f"etcd has an active alarm: {alarm}"
+            yield shared.ETCD_ALARM.finding(CLUSTER, text, suggest.orchestrator("etcd disarm"))
+        elif member_id not in ("0", *state.target_ids):
+            text = f"another member has an active alarm: {alarm}"
+            yield shared.ETCD_ALARM.finding(CLUSTER, text, "replace that member first")
 
 
-def _require_spare_member(state: ClusterState) -> None:
-    """Refuse unless the others keep their quorum if the new member fails."""
+def _spare_member_findings(state: ClusterState) -> Iterator[Finding]:
+    """Check that the others keep their quorum if the new member fails."""
     voters = len(state.other_members)
     if not membership.tolerates_new_member(voters):
-        raise Refused(
+        yield NO_SPARE.finding(
+            CLUSTER,
             f"only {voters} other member is left: once the new one votes, the API goes down if either of them fails",
-            remedy=f"take a backup, and add a third member soon: {suggest.orchestrator('etcd backup')}\nthen run:",
-            with_flags=[accept_flag(ACCEPT_NO_SPARE)],
+            f"take a backup, and add a third member soon: {suggest.orchestrator('etcd backup')}",
         )
 
 
-def _refuse_different_keys(reader: ClusterReader, state: ClusterState) -> None:
-    """Refuse unless the others have the same keys: the new member copies them from one of the others."""
-    hash_by_node = hashes(reader, state.responding_nodes, min(s.revision for s in state.other_statuses))
+def _key_findings(reader: ClusterReader, state: ClusterState) -> Iterator[Finding]:
+    """Check that the others have the same keys: the new member copies them from one of the others."""
+    revision = min((s.revision for s in state.other_statuses), default=0)
+    hash_by_node = hashes(reader, state.responding_nodes, revision)
     answered = {name: each for name, each in hash_by_node.items() if each}
     if without_hash := [name for name in hash_by_node if name not in answered]:
-        raise Refused(
+        yield DIFFERENT_KEYS.finding(
+            CLUSTER,
             f"cannot compare the keys of the other members: no hash from {', '.join(without_hash)}",
-            remedy=f"try again; if this persists, check the members: {suggest.orchestrator('etcd status')}",
+            f"try again; if this persists, check the members: {suggest.orchestrator('etcd status')}",
         )
     if keys_differ(answered.values()):
         listed = ", ".join(f"{name} {each.hash:x}" for name, each in sorted(answered.items()))
-        raise Refused(
+        yield DIFFERENT_KEYS.finding(
+            CLUSTER,
             f"the other members do not have the same keys: {listed}",
-            remedy=f"check the members: {suggest.orchestrator('etcd status')}\n"
+            f"check the members: {suggest.orchestrator('etcd status')}\n"
             f"if no majority has the same keys: {suggest.orchestrator('etcd restore last')}",
         )
 
 
-def refuse_healthy_member(reader: ClusterReader, state: ClusterState, accept: Sequence[str]) -> None:
-    """Refuse to replace a member that shows no sign of damage."""
+def healthy_member_findings(reader: ClusterReader, state: ClusterState) -> Iterator[Finding]:
+    """Check that the member to replace shows a sign of damage."""
     status = target_status(state)
-    if ACCEPT_HEALTHY_MEMBER in accept or status is None or _shows_damage(state, status):
+    if status is None or _shows_damage(state, status):
         return
     revision = min(s.revision for s in (*state.other_statuses, status))
     hash_by_node = hashes(reader, (state.node, *state.responding_nodes), revision)
     if keys_differ(filter(None, hash_by_node.values())):
         return
     keys = "has the same keys as the others" if all(hash_by_node.values()) else "its keys could not be compared"
-    raise Refused(
-        f"the member on {state.node} is healthy: it responds, votes, and {keys}",
-        remedy=f"to find the broken member: {suggest.orchestrator('etcd status')}\nto replace this one anyway, run:",
-        with_flags=[accept_flag(ACCEPT_HEALTHY_MEMBER)],
+    yield HEALTHY_MEMBER.finding(
+        state.node,
+        f"the member is healthy: it responds, votes, and {keys}",
+        f"to find the broken member: {suggest.orchestrator('etcd status')}",
     )
 
 

@@ -24,6 +24,7 @@ from orchestrator.shell import command_line
 from tests.fakes.crash import Crash, Death, Life
 from tests.fakes.matrix import sample
 from tests.fakes.prerequisites import prerequisites
+from tests.fakes.refusals import refused_by
 from tests.fakes.replacing import LOST, RingWorld
 from tests.fakes.site_world import At
 
@@ -348,10 +349,10 @@ def test_learner_in_sync_is_promoted_without_stopping_anything(world, desk):
 def test_healthy_member_is_replaced_only_if_accepted(world, desk):
     following(world, votes=True)
 
-    with pytest.raises(Refused, match="cp-3") as caught:
+    with refused_by("HealthyMember", match="cp-3") as refusal:
         prepare(desk)
 
-    assert caught.value.with_flags == ("--accept HealthyMember",)
+    assert refusal.with_flags == ("--accept HealthyMember",)
     for name in ("HealthyMember", "healthy-member"):
         assert "member.remove" in actions_of(prepare(desk, name).plan)
 
@@ -380,7 +381,7 @@ def test_alarm_of_a_corrupt_member_is_cleared_after_its_removal(world, desk):
 def test_other_alarms_block_the_replacement(world, desk, number, alarm, says):
     world.site.alarms = [{"memberID": number, "alarm": alarm}]
 
-    with pytest.raises(Refused, match=says):
+    with refused_by("EtcdAlarm", match=says):
         prepare(desk)
 
 
@@ -395,7 +396,7 @@ def test_cluster_wide_alarm_does_not_block_the_replacement(world, desk):
 def test_other_members_must_have_the_same_keys(world, desk):
     world.site.machines["cp-2"].faults["etcd"] = "differs"
 
-    with pytest.raises(Refused, match=r"keys: cp-1 .*, cp-2 "):
+    with refused_by("DifferentKeys", match=r"keys: cp-1 .*, cp-2 "):
         prepare(desk)
 
 
@@ -439,24 +440,24 @@ def test_single_remaining_member_needs_no_spare_to_be_accepted(world, desk):
     site.silent.add("cp-2")
     desk.reader = world.site.reader()
 
-    with pytest.raises(Refused) as caught:
+    with refused_by("NoSpare") as refusal:
         prepare(desk)
 
-    assert caught.value.with_flags == ("--accept NoSpare",)
+    assert refusal.with_flags == ("--accept NoSpare",)
     assert any("cp-1" in text and "cp-3" in text for text in prepare(desk, "no-spare").warnings)
 
 
 def test_too_little_disk_space_is_refused(world, desk):
     world.site.room = 1000
 
-    with pytest.raises(Refused, match=r"/var/lib/etcd.* 1 kB.* 134 MB"):
+    with refused_by("DiskSpace", match=r"/var/lib/etcd.* 1 kB.* 134 MB"):
         prepare(desk)
 
 
 def test_host_whose_kubelet_would_not_start_the_new_member_is_refused(world, desk):
     world.site.machines[LOST].answers = {PREREQUISITES: lambda: prerequisites(kubelet="LoadState=masked")}
 
-    with pytest.raises(Refused, match=f"KubeletDown: .*{LOST}"):
+    with refused_by("FailedPreflight", match=f"KubeletDown: .*{LOST}"):
         prepare(desk)
 
     assert "member.remove" in actions_of(prepare(desk, "failed-preflight").plan)
@@ -520,55 +521,69 @@ def test_unknown_node_is_refused_with_suggestions(desk, node, hint):
     assert hint in caught.value.remedy
 
 
-def test_nothing_else_can_be_accepted(desk):
-    with pytest.raises(BadUsage, match='invalid --accept "anything"'):
-        prepare(desk, "anything")
+@pytest.mark.parametrize("name", ["anything", "EtcdAlarm", "DiskSpace"])
+def test_nothing_else_can_be_accepted(desk, name):
+    with pytest.raises(BadUsage, match=f'invalid --accept "{name}"'):
+        prepare(desk, name)
 
 
 def test_kubeconfig_that_points_to_the_same_node_is_refused(world, desk):
     desk.session.server = f"https://{world.site.nodes[LOST].internal_ip or LOST}:6443"
 
-    with pytest.raises(Refused, match=r"kubeconfig.*cp-3"):
+    with refused_by("OwnApiServer", match=r"kubeconfig.*cp-3"):
         prepare(desk)
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "says", "remedy"),
+    ("old", "new", "check", "says", "remedy"),
     [
-        ("--name=", "--wal-dir=/log\n    - --name=", "--wal-dir", "by hand"),
-        ("--name=", "--force-new-cluster\n    - --name=", "--force-new-cluster", "etcd.yaml"),
-        ("--initial-cluster=", "--initial-cluster ", "--initial-cluster", "as flags"),
-        ("etcd:3.6.8-0", "etcd:3.4.9-0", "3.4.9", "image"),
-        ("--name=cp-3", "--name=cp-2", "cp-2", "--name"),
-        ("--initial-advertise-peer-urls", "--x", "peer URL", "etcd.yaml"),
+        ("--name=", "--wal-dir=/log\n    - --name=", "SeparateWal", "--wal-dir", "by hand"),
+        ("--name=", "--force-new-cluster\n    - --name=", "ManifestSettings", "--force-new-cluster", "etcd.yaml on"),
+        ("--initial-cluster=", "--initial-cluster ", "ManifestSettings", "--initial-cluster", "as flags"),
+        ("etcd:3.6.8-0", "etcd:3.4.9-0", "EtcdTooOld", "3.4.9", "image"),
+        ("--name=cp-3", "--name=cp-2", "DuplicateMember", "cp-2", "--name"),
     ],
 )
-def test_unsupported_manifest_is_refused(world, desk, old, new, says, remedy):
+def test_unsupported_manifest_is_refused(world, desk, old, new, check, says, remedy):
     world.site.write("/etc/kubernetes/manifests/etcd.yaml", world.site.manifest.replace(old, new, 1))
 
-    with pytest.raises(Refused, match=says) as caught:
+    with refused_by(check, match=f"{says}.*hint: .*{remedy}"):
         prepare(desk)
 
-    assert remedy in caught.value.remedy
+
+def test_member_without_a_peer_url_is_refused(world, desk):
+    manifest = world.site.manifest.replace("--initial-advertise-peer-urls", "--x", 1)
+    world.site.write("/etc/kubernetes/manifests/etcd.yaml", manifest)
+
+    with pytest.raises(Refused, match="peer URL") as caught:
+        prepare(desk)
+
+    assert "etcd.yaml" in caught.value.remedy
 
 
-@pytest.mark.parametrize("name", ["etcd", "kube-apiserver"])
-def test_missing_manifest_points_to_an_earlier_run(world, desk, name):
-    world.site.at(f"/etc/kubernetes/manifests/{name}.yaml").unlink()
+def test_missing_etcd_manifest_points_to_an_earlier_run(world, desk):
+    world.site.at("/etc/kubernetes/manifests/etcd.yaml").unlink()
 
-    with pytest.raises(Refused, match=name) as caught:
+    with pytest.raises(Refused, match="etcd") as caught:
         prepare(desk)
 
     assert "orchestrator runs" in caught.value.remedy
 
 
+def test_missing_api_server_manifest_points_to_an_earlier_run(world, desk):
+    world.site.at("/etc/kubernetes/manifests/kube-apiserver.yaml").unlink()
+
+    with refused_by("MissingManifest", match="kube-apiserver.*hint: .*orchestrator runs"):
+        prepare(desk)
+
+
 def test_missing_certificate_is_reported_with_the_command_that_creates_it(world, desk):
     world.site.at("/etc/kubernetes/pki/etcd/peer.crt").unlink()
 
-    with pytest.raises(Refused, match=r"cp-3: /etc/kubernetes/pki/etcd/peer\.crt") as caught:
+    with refused_by("EtcdCertificates", match=r"cp-3: /etc/kubernetes/pki/etcd/peer\.crt") as refusal:
         prepare(desk)
 
-    assert "kubeadm init phase certs etcd-server" in caught.value.remedy
+    assert "kubeadm init phase certs etcd-server" in refusal.text
 
 
 def test_preparation_changes_nothing(world, desk):
@@ -610,7 +625,7 @@ def test_only_a_successful_replacement_can_be_cleaned_up(plan, tmp_path, monkeyp
         with pytest.raises(BadUsage, match="run-2"):
             cleanup("run-2")
     else:
-        with pytest.raises(Refused, match="run-1"):
+        with refused_by("OldDataNeeded", match="run-1"):
             cleanup("run-1")
 
 
