@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.etcd.replace_member import plan as replacements
@@ -10,8 +10,13 @@ from orchestrator.commands.etcd.restore import plan as restores
 from orchestrator.commands.etcd.restore.steps import DeleteOldData
 from orchestrator.engine import journal, runs
 from orchestrator.engine.plan import Plan, StepFacts
-from orchestrator.errors import BadUsage, Refused
+from orchestrator.errors import BadUsage
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity, refuse_unaccepted
 from orchestrator.messages import suggest
+
+OLD_DATA_NEEDED = Check(
+    "OldDataNeeded", Severity.FORBIDDEN, "the run has not finished or was undone, so its old etcd data is needed"
+)
 
 _CLEANUP_PLANNERS = {restores.KIND: restores.cleanup, replacements.KIND: replacements.cleanup}
 #: The kinds of runs that keep old data.
@@ -28,19 +33,26 @@ def cleanup_plan(app: Connection, name: str, kinds: Collection[str] = KINDS) -> 
         raise BadUsage(
             f"{run_id} is not a run of {commands}", remedy=f"to find the run: {suggest.orchestrator('runs')}"
         )
-    was_undone = run_journal.last == "released"  # the last entry of an undone run
-    if was_undone and not run_journal.superseded:  # a superseded run is only closed, and keeps its old data
-        raise Refused(
-            f"{run_id} was undone, so its old data is in use again",
-            remedy=f"to see which directories are left: {suggest.orchestrator('help disaster-recovery')}",
-        )
-    if not run_journal.ended and not run_journal.superseded:
-        raise Refused(
-            f"{run_id} has not finished, so its old data is still needed",
-            remedy=f"finish it first: {suggest.orchestrator('resume', run_id)}",
-        )
+    refuse_unaccepted(_findings(run_journal), (), "the cleanup")
     app.use_cluster_of_run(run_journal)
     return _CLEANUP_PLANNERS[run_journal.plan.kind](run_id, run_journal.plan)
+
+
+def _findings(run: journal.Contents) -> Iterator[Finding]:
+    if run.superseded:  # it was only closed, and keeps its old data
+        return
+    if run.last == "released":  # the last entry of an undone run
+        yield OLD_DATA_NEEDED.finding(
+            CLUSTER,
+            f"{run.run} was undone, so its old data is in use again",
+            f"to see which directories are left: {suggest.orchestrator('help disaster-recovery')}",
+        )
+    elif not run.ended:
+        yield OLD_DATA_NEEDED.finding(
+            CLUSTER,
+            f"{run.run} has not finished, so its old data is still needed",
+            f"finish it first: {suggest.orchestrator('resume', run.run)}",
+        )
 
 
 def record_cleanup(app: Connection, run: str) -> None:
