@@ -18,7 +18,11 @@ from orchestrator.maintenance.backups.backup_warnings import (
     restore_tool_warnings,
     snapshot_warnings,
 )
-from orchestrator.maintenance.backups.consistency import check_hashes, corrupt_nodes, refuse_lone_member
+from orchestrator.maintenance.backups.consistency import (
+    corrupt_nodes,
+    hash_findings,
+    lone_member_findings,
+)
 from orchestrator.maintenance.backups.locking import check_no_other_run, choose_lock_node
 from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS, Repository, default_directory
@@ -32,6 +36,7 @@ from orchestrator.maintenance.backups.survey import survey_etcd
 from orchestrator.maintenance.backups.verify import find_unusable
 from orchestrator.maintenance.etcd.hosts import Etcd
 from orchestrator.maintenance.etcd.members import serves_reads_despite
+from orchestrator.maintenance.preflight import Finding, refuse_unaccepted
 from orchestrator.messages import suggest
 
 #: Partial files older than this were left by killed runs.
@@ -51,14 +56,17 @@ def prepare(app: Connection, request: BackupRequest, log: Callable[[str], None])
         log(f"{name} is unreachable: {why.removeprefix(f'{name}: ')}")
     if request.node in etcd.unreached:
         raise HostUnreachable(etcd.unreached[request.node], remedy=suggest.orchestrator("hosts check", request.node))
-    node = _choose_consistent_node(app.reader, etcd, request.node, log)
+    corrupt = corrupt_nodes(etcd)
+    if _is_etcd_on_other_hosts(etcd):
+        node = _choose_client_node(etcd, request.node, corrupt)
+    else:
+        node = _choose_member_node(etcd, request.node, corrupt)
 
     # A scheduled backup first removes the temporary files that earlier ones left behind, which frees their space.
     is_scheduled = request.reason == "scheduled"
     earlier_scheduled_runs = list(earlier_runs.scheduled_backups(app.session.server)) if is_scheduled else []
     superseded_plans = earlier_runs.plans_with_local_files(earlier_scheduled_runs)
-    free_space.check_local(etcd, node, superseded_plans)
-    free_space.check_destinations(app.reader, request, etcd.hosts[node], log)
+    refuse_unaccepted(_findings(app.reader, etcd, request, node, superseded_plans, log), (), "the backup")
     for text in (*snapshot_warnings(etcd, node, request), *restore_tool_warnings(app.reader, etcd)):
         log(text)
 
@@ -103,22 +111,24 @@ def _resolve_request(request: BackupRequest) -> BackupRequest:
     return replace(request, recipients=recipients, destinations=urls)
 
 
-def _choose_consistent_node(reader: ClusterReader, etcd: Etcd, requested_node: str, log: Callable[[str], None]) -> str:
-    """Choose the node of the snapshot. If it is unclear which member has the right data, the user must choose."""
-    if not requested_node:
-        refuse_lone_member(etcd)
-    corrupt = corrupt_nodes(etcd)
-    if _is_etcd_on_other_hosts(etcd):
-        node = _choose_client_node(etcd, requested_node, corrupt)
+def _findings(
+    reader: ClusterReader,
+    etcd: Etcd,
+    request: BackupRequest,
+    node: str,
+    superseded_plans: Sequence[str],
+    log: Callable[[str], None],
+) -> Iterator[Finding]:
+    """Check a backup from `node`. If it is unclear which member has the right data, the user must choose one."""
+    different_keys = hash_findings(reader, etcd, corrupt_nodes(etcd))
+    if request.node:
+        for finding in different_keys:
+            log(f"{finding.text}; using {node} because of --via")
     else:
-        node = _choose_member_node(etcd, requested_node, corrupt)
-    try:
-        check_hashes(reader, etcd, corrupt)
-    except Refused as err:
-        if not requested_node:
-            raise
-        log(f"{err}; using {node} because of --via")
-    return node
+        yield from lone_member_findings(etcd)
+        yield from different_keys
+    yield from free_space.local_findings(etcd, node, superseded_plans)
+    yield from free_space.destination_findings(reader, request, etcd.hosts[node], log)
 
 
 def destinations(urls: Sequence[str]) -> tuple[str, ...]:

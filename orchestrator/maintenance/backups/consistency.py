@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from orchestrator.cluster.protocols import ClusterReader
-from orchestrator.errors import Refused
 from orchestrator.maintenance.etcd import status as etcd_status
+from orchestrator.maintenance.etcd.checks import DIFFERENT_KEYS
 from orchestrator.maintenance.etcd.hosts import Etcd
 from orchestrator.maintenance.etcd.members import CORRUPT, keys_differ
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages import suggest
 
+LONE_MEMBER = Check(
+    "LoneMember",
+    Severity.FORBIDDEN,
+    "the only etcd member that responds may have lost its data; `--via` overrides this",
+)
 
-def refuse_lone_member(etcd: Etcd) -> None:
-    """Refuse a member that lists only itself, while other members exist that cannot be asked.
+
+def lone_member_findings(etcd: Etcd) -> Iterator[Finding]:
+    """Report a member that lists only itself, while other members exist that cannot be asked.
 
     It may have lost its data, and started a new etcd cluster.
     """
@@ -24,16 +31,17 @@ def refuse_lone_member(etcd: Etcd) -> None:
     others = [*unresponsive, *etcd.unreached]
     is_stacked_member = bool(node) and etcd.hosts[node].stacked
     if is_stacked_member and others:
-        raise Refused(
-            f"etcd on {node} does not list {', '.join(others)} as members: it may have lost its data, and started a "
-            "new cluster",
-            remedy=f"check the members: {suggest.orchestrator('etcd status')}\nif {node} has the cluster's data, run:",
-            with_flags=[f"--via {node}"],
+        yield LONE_MEMBER.finding(
+            node,
+            f"etcd does not list {', '.join(others)} as members: it may have lost its data, and started a new cluster",
+            f"check the members: {suggest.orchestrator('etcd status')}\n"
+            f"if {node} has the cluster's data, add --via {node}",
+            override_flags=(f"--via {node}",),
         )
 
 
-def check_hashes(reader: ClusterReader, etcd: Etcd, corrupt: Sequence[str]) -> None:
-    """Refuse if members have different keys at one revision, because no snapshot would represent the cluster."""
+def hash_findings(reader: ClusterReader, etcd: Etcd, corrupt: Sequence[str]) -> Iterator[Finding]:
+    """Check that the members have the same keys at one revision. Otherwise no snapshot would represent the cluster."""
     # A corrupt member may be stuck at a revision that the others have compacted, and can no longer hash.
     corrupt_ids = {member.id for member in etcd.facts.members if etcd.node_of(member) in corrupt}
     revisions = [s.revision for s in etcd.facts.statuses if not s.learner and s.id not in corrupt_ids]
@@ -47,7 +55,8 @@ def check_hashes(reader: ClusterReader, etcd: Etcd, corrupt: Sequence[str]) -> N
     hashes = {name: response for name, response in responses.items() if response}
     if keys_differ(hashes.values()):
         listed = ", ".join(f"{name} {response.hash:x}" for name, response in sorted(hashes.items()))
-        raise Refused(
+        yield DIFFERENT_KEYS.finding(
+            CLUSTER,
             f"the etcd members have different data at revision {revision}: {listed}",
             remedy="one of them is corrupt: compare them with `etcdctl endpoint hashkv --cluster`, "
             "then choose a good one with --via HOST",

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.errors import (
     ApiError,
     BackupError,
     HostError,
-    Refused,
 )
 from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.backups.repository import default_directory
@@ -21,6 +20,8 @@ from orchestrator.maintenance.backups.store.destinations.url import (
     parse_destination,
 )
 from orchestrator.maintenance.etcd.hosts import Etcd, EtcdHost
+from orchestrator.maintenance.kubeadm.shared_checks import DISK_SPACE
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
 from orchestrator.messages import suggest
 from orchestrator.messages.text import size
 
@@ -30,8 +31,8 @@ _LOCAL_SPACE_FACTOR = 2.2
 _BEST_COMPRESSION_RATIO = 10
 
 
-def check_local(etcd: Etcd, node: str, superseded_plans: Sequence[str]) -> None:
-    """Refuse if this machine has too little space to download a snapshot from `node`.
+def local_findings(etcd: Etcd, node: str, superseded_plans: Sequence[str]) -> Iterator[Finding]:
+    """Check that this machine has enough space to download a snapshot from `node`.
 
     `superseded_plans` are failed backups. The new one first deletes their temporary files, so those count as free.
     """
@@ -46,9 +47,11 @@ def check_local(etcd: Etcd, node: str, superseded_plans: Sequence[str]) -> None:
         free += sum(path.stat().st_size for path in staged_files(default_directory() / STAGING, plan))
     needed = _LOCAL_SPACE_FACTOR * size_bytes
     if free < needed:
-        raise Refused(
+        yield DISK_SPACE.finding(
+            CLUSTER,
             f"{directory} has {size(free)} free, but the backup needs {size(needed)} for temporary files",
             remedy="free up space there, or point XDG_STATE_HOME to another disk",
+            severity=Severity.FORBIDDEN,
         )
 
 
@@ -60,10 +63,10 @@ def _minimum_bytes(host: EtcdHost, *, uncompressed: bool) -> int:
     return host.status.in_use_bytes // _BEST_COMPRESSION_RATIO
 
 
-def check_destinations(
+def destination_findings(
     reader: ClusterReader, request: BackupRequest, host: EtcdHost, log: Callable[[str], None]
-) -> None:
-    """Refuse if no destination has enough space. Log the full ones; the run reports unreachable ones."""
+) -> Iterator[Finding]:
+    """Check that at least one destination has enough space. Log the full ones; the run reports unreachable ones."""
     shortages = []
     for url in request.destinations:
         destination = parse_destination(url)
@@ -78,10 +81,13 @@ def check_destinations(
             qualifier = "" if uncompressed else "at least "
             shortages.append(f"{url} has {size(free)} free, but the snapshot needs {qualifier}{size(needed)}")
     if len(shortages) == len(request.destinations):
-        raise Refused(
+        yield DISK_SPACE.finding(
+            CLUSTER,
             "; ".join(shortages),
             remedy="choose another destination with --to, or free up space\n"
             f"to see what could be deleted: {suggest.orchestrator('etcd prune --keep last=7 --dry-run')}",
+            severity=Severity.FORBIDDEN,
         )
+        return
     for line in shortages:
         log(line)

@@ -5,6 +5,9 @@ from __future__ import annotations
 from orchestrator.maintenance.preflight import Check, Severity
 
 ETCD_ALARM = Check("EtcdAlarm", Severity.FORBIDDEN, "etcd has an active alarm", also=(Severity.ERROR,))
+DIFFERENT_KEYS = Check(
+    "DifferentKeys", Severity.FORBIDDEN, "etcd members have different keys, or their keys cannot be compared"
+)
 ETCD_HEALTH = Check("EtcdHealth", Severity.ERROR, "an etcd member is unhealthy", also=(Severity.FORBIDDEN,))
 ETCD_QUORUM = Check(
     "EtcdQuorum",

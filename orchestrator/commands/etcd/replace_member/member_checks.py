@@ -19,9 +19,6 @@ NO_SPARE = Check("NoSpare", Severity.ERROR, "etcd would lose quorum if the new m
 DUPLICATE_MEMBER = Check(
     "DuplicateMember", Severity.FORBIDDEN, "the etcd member to replace has the name or address of another one"
 )
-DIFFERENT_KEYS = Check(
-    "DifferentKeys", Severity.FORBIDDEN, "etcd members have different keys, or their keys cannot be compared"
-)
 
 
 def duplicate_identity_findings(state: ClusterState) -> Iterator[Finding]:
@@ -88,14 +85,14 @@ def _key_findings(reader: ClusterReader, state: ClusterState) -> Iterator[Findin
     hash_by_node = hashes(reader, state.responding_nodes, revision)
     answered = {name: each for name, each in hash_by_node.items() if each}
     if without_hash := [name for name in hash_by_node if name not in answered]:
-        yield DIFFERENT_KEYS.finding(
+        yield shared.DIFFERENT_KEYS.finding(
             CLUSTER,
             f"cannot compare the keys of the other members: no hash from {', '.join(without_hash)}",
             f"try again; if this persists, check the members: {suggest.orchestrator('etcd status')}",
         )
     if keys_differ(answered.values()):
         listed = ", ".join(f"{name} {each.hash:x}" for name, each in sorted(answered.items()))
-        yield DIFFERENT_KEYS.finding(
+        yield shared.DIFFERENT_KEYS.finding(
             CLUSTER,
             f"the other members do not have the same keys: {listed}",
             f"check the members: {suggest.orchestrator('etcd status')}\n"

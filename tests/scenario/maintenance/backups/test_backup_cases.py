@@ -37,7 +37,7 @@ from orchestrator.errors import (
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.backups import command as backups
 from orchestrator.maintenance.backups import repository as library
-from orchestrator.maintenance.backups.consistency import check_hashes
+from orchestrator.maintenance.backups.consistency import hash_findings
 from orchestrator.maintenance.backups.max_age import check_age
 from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.backups.recovery_set import DEFAULT_PKI
@@ -48,6 +48,7 @@ from orchestrator.maintenance.etcd.queries import RESTORE_TOOL
 from tests.fakes.crash import Life
 from tests.fakes.lease import FakeLeases
 from tests.fakes.metrics_file import read_backups
+from tests.fakes.refusals import refused_by
 from tests.fakes.site import FakeSiteView
 from tests.fakes.site_answers import without_restore_tool
 from tests.fakes.site_machines import snapshot_of
@@ -135,7 +136,7 @@ def test_without_any_member_that_is_healthy_it_is_refused_with_the_reasons(desk)
 def test_members_that_differ_are_refused_by_name(three):
     three.site.machines["cp-3"].faults["etcd"] = "differs"
 
-    with pytest.raises(Refused, match=r"revision 4: cp-1 (\w+), cp-2 \1, cp-3 (?!\1)"):
+    with refused_by("DifferentKeys", match=r"revision 4: cp-1 (\w+), cp-2 \1, cp-3 (?!\1)"):
         three.prepare()
 
 
@@ -283,7 +284,7 @@ def test_remaining_members_must_have_the_same_keys(three):
     three.site.alarms = [{"memberID": 2, "alarm": 2}]
     three.site.machines["cp-3"].faults["etcd"] = "differs"
 
-    with pytest.raises(Refused, match=r"revision 4: cp-1 (\w+), cp-3 (?!\1)"):
+    with refused_by("DifferentKeys", match=r"revision 4: cp-1 (\w+), cp-3 (?!\1)"):
         three.prepare()
 
 
@@ -293,8 +294,9 @@ def test_corrupt_member_does_not_choose_the_revision_to_compare(three):
     statuses = tuple(msgspec.structs.replace(s, revision=1) if s.id == 2 else s for s in etcd.facts.statuses)
     etcd = replace(etcd, facts=replace(etcd.facts, statuses=statuses))
 
-    with pytest.raises(Refused, match="revision 4"):
-        check_hashes(three.app.reader, etcd, corrupt=["cp-2"])
+    [finding] = hash_findings(three.app.reader, etcd, corrupt=["cp-2"])
+
+    assert "revision 4" in finding.text
 
 
 def test_single_corrupt_member_is_refused(desk):
@@ -536,12 +538,10 @@ def test_destinations_that_are_all_too_full_are_refused_before_a_run(desk, compr
     directory = desk.url(name.removesuffix("/now.db"))
     desk.site.full.add(directory)
 
-    with pytest.raises(Refused) as caught:
+    with refused_by("DiskSpace", match=f"{needed} hint: .*etcd prune") as refusal:
         desk.prepare(name, compress=compress)
 
-    assert str(caught.value).startswith(desk.url(name))
-    assert str(caught.value).endswith(needed)
-    assert "etcd prune" in caught.value.remedy
+    assert desk.url(name) in refusal.text
 
 
 def test_one_full_destination_is_only_a_warning(desk):
