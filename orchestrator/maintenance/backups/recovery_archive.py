@@ -199,13 +199,18 @@ def pack_for_node(
             is_parked = is_manifest and is_kubeadm_pod(Manifest(path, file.content.decode()))
             target = f"{parked_manifests_dir}/{posixpath.basename(path)}" if is_parked else path
             content = file.content
-            if is_manifest or path in source.info.kubelet_files:
+            if is_adapted_to_node(path, source):
                 content = recovery_set.file_for_node(path, content.decode(), source.info, node, members).encode()
             _add(tar, f"{HOST}{target}", replace(file, content=content))
         if tool := source.info.restore_tool:
             _add(tar, ETCDUTL_PATH, replace(source.files[tool], mode=0o700, uid=0, gid=0))
         _add(tar, CONFIGURATION, ArchivedFile(recovery_set.init_configuration(source.info, node).encode()))
     return archive.getvalue()
+
+
+def is_adapted_to_node(path: str, source: RecoverySet) -> bool:
+    """Return whether `pack_for_node` replaces the node's name and address in this file."""
+    return path.startswith(f"{MANIFESTS}/") or path in source.info.kubelet_files
 
 
 def _is_kubeconfig(path: str) -> bool:

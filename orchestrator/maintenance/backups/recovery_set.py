@@ -13,7 +13,7 @@ replaced.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 import msgspec
@@ -24,6 +24,7 @@ from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.errors import FactUnreadable, Refused
 from orchestrator.formats.decoding import decoder
 from orchestrator.maintenance.kubeadm.api_port import api_port
+from orchestrator.maintenance.preflight import Check, Finding, Severity
 from orchestrator.messages import suggest
 
 #: A rebuild creates kubeadm's default layout. A set may have its certificates elsewhere: see `layout_of`.
@@ -325,14 +326,26 @@ def _first_match(pattern: re.Pattern[str], text: str) -> str:
 # ---- adapt files to another node --------------------------------------------------------------------------------
 
 
+DUAL_STACK_SET = Check(
+    "DualStackSet", Severity.FORBIDDEN, "the recovery set is from a node with two addresses, and rebuilds only that one"
+)
+
+
+def second_address_findings(path: str, text: str, info: RecoverySetInfo, node: NewMember) -> Iterator[Finding]:
+    """Check that `file_for_node` can adapt a file of the set to `node`."""
+    if node.name != info.node and _DUAL_STACK_NODE_IP.search(text):
+        yield DUAL_STACK_SET.finding(
+            node.name,
+            f"{path} of {info.node} sets two node addresses, and the second address of {node.name} is unknown",
+            f"rebuild only {info.node}, then run `kubeadm join --control-plane` on {node.name}",
+        )
+
+
 def file_for_node(path: str, text: str, info: RecoverySetInfo, node: NewMember, members: Iterable[NewMember]) -> str:
     """Return a file of the set as `node` needs it. On the same node with the same members it stays as it is."""
+    for finding in second_address_findings(path, text, info, node):
+        raise Refused(finding.text, remedy=finding.remedy)
     if node.name != info.node:
-        if _DUAL_STACK_NODE_IP.search(text):
-            raise Refused(
-                f"{path} of {info.node} sets two node addresses, and the second address of {node.name} is unknown",
-                remedy=f"rebuild only {info.node}, then run `kubeadm join --control-plane` on {node.name}",
-            )
         text = _rename_node_in_flags(text, info.node, node.name)
         text = _replace_whole(text, info.address, node.address)
     if path.endswith("/etcd.yaml"):

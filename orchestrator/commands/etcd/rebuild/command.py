@@ -9,7 +9,7 @@ record is the .json file next to it, which describes its cluster.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -17,8 +17,9 @@ from urllib.parse import urlsplit
 from orchestrator.accepting import accepted_names
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.kubeadm import cluster_name
+from orchestrator.commands.etcd.rebuild import checks
 from orchestrator.commands.etcd.rebuild import plan as planner
-from orchestrator.commands.etcd.rebuild.checks import check_backup, check_machines, refuse_if_api_is_up
+from orchestrator.commands.etcd.rebuild.encryption import kms_warnings, read_stored_objects
 from orchestrator.commands.etcd.rebuild.facts import MACHINE_STATE, parse_machine
 from orchestrator.commands.etcd.rebuild.source import LocalSnapshot, RebuildSource, read_backup
 from orchestrator.commands.etcd.rebuild.steps import RestoreMemberData, UploadFiles
@@ -30,11 +31,12 @@ from orchestrator.engine import runs
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage, OrchestratorError
 from orchestrator.kube.model import Node
-from orchestrator.maintenance.backups.decryption import check as decryption
+from orchestrator.maintenance.backups.decryption.check import UNDECRYPTABLE_DATA
 from orchestrator.maintenance.backups.recovery_archive import RecoverySet
 from orchestrator.maintenance.backups.recovery_set import NewMember, provider_id_for
 from orchestrator.maintenance.backups.repository import Repository
 from orchestrator.maintenance.kubeadm.components.static_pod_steps import ControlPlane
+from orchestrator.maintenance.preflight import Finding, refuse_unaccepted
 from orchestrator.maintenance.runs.holds.local import local_cluster_hold
 from orchestrator.maintenance.runs.holds.model import OperatorDecision
 from orchestrator.output.text import count
@@ -54,21 +56,28 @@ def prepare(
 
     `onto` are the node names of the new machines. Without `recovery_set`, the set next to the snapshot is used.
     """
-    accept = accepted_names(accept, (decryption.ACCEPT,))
+    accept = accepted_names(accept, [UNDECRYPTABLE_DATA.name])  # the other names of `etcd restore` do not apply
     plan_name = runs.new_id(planner.KIND, app.clock.wall())
     with cleared_after_error(plan_name):
-        refuse_if_api_is_up(app, say)
+        say("Checking that the API is down")
+        refuse_unaccepted(checks.running_api_findings(app), accept, "the rebuild")  # before anything is downloaded
         say("Verifying the snapshot and the recovery set")
         backup = read_backup(repository, snapshot_name, recovery_set, plan_name)
         snapshot = backup.snapshot
         members = _members(snapshot, onto)
         control_planes = [_control_plane(member, backup.recovery) for member in members]
-        warnings = check_backup(app, backup, members, accept)
-
+        # Reading the snapshot's objects can fail, so --accept skips it.
+        stored_objects = None if UNDECRYPTABLE_DATA.is_accepted(accept) else read_stored_objects(backup)
         app.machines.add_nodes([Node.at(p.name, p.address, p.provider_id) for p in control_planes])
-        say(f"Checking {count(len(members), 'machine')}")
-        check_machines(app, backup.recovery, snapshot, members, plan_name)
 
+        def findings() -> Iterator[Finding]:
+            yield from checks.backup_findings(backup, members, stored_objects)
+            say(f"Checking {count(len(members), 'machine')}")
+            yield from checks.machine_findings(app, backup.recovery, snapshot, members, plan_name)
+
+        refuse_unaccepted(findings(), accept, "the rebuild")
+
+        warnings = (*checks.backup_warnings(app, backup, members), *kms_warnings(stored_objects or ()))
         plan = _build_plan(plan_name, backup, control_planes, local_cluster_hold(app.session))
         summary = rebuild_summary(plan, snapshot.display_name, snapshot.record, accepted=accept, now=app.clock.wall())
         return PreparedPlan(plan_name, plan, warnings, summary)

@@ -35,6 +35,7 @@ from orchestrator.maintenance.backups.store.records import Part, Record
 from tests.fakes.encryption import NEW, SECRET, configuration, encrypted
 from tests.fakes.newmachines import NewMachine, NewMachines
 from tests.fakes.recoverysets import answer, archive, snapshot, texts
+from tests.fakes.refusals import refused_by
 from tests.fakes.time import FakeClock
 
 NAME = "prod-20270115T100000Z-r2"
@@ -135,7 +136,7 @@ def test_staged_files_stay_encrypted_and_are_deleted_if_the_run_does_not_start(d
 def test_rebuild_is_refused_if_neither_the_set_nor_a_machine_has_a_restore_tool(desk):
     desk.store(found={path: text for path, text in texts().items() if path != "tools/etcdutl"})
 
-    with pytest.raises(Refused, match=r"etcdutl.*registry\.k8s\.io/etcd:3\.6\.8-0"):
+    with refused_by("RestoreTool", match=r"etcdutl.*registry\.k8s\.io/etcd:3\.6\.8-0"):
         desk.prepare()
 
 
@@ -143,10 +144,10 @@ def test_rebuild_is_refused_if_neither_the_set_nor_a_machine_has_a_restore_tool(
 def test_rebuild_is_refused_if_the_set_cannot_decrypt_the_snapshot(desk, value):
     desk.store(objects=[(SECRET, value)])
 
-    with pytest.raises(Refused, match=r'aescbc key "k[01]"') as refusal:
+    with refused_by("UndecryptableData", match=r'aescbc key "k[01]"') as refusal:
         desk.prepare()
 
-    assert (desk.staged, refusal.value.with_flags) == ([], ("--accept UndecryptableData",))
+    assert (desk.staged, refusal.with_flags) == ([], ("--accept UndecryptableData",))
     for name in ("UndecryptableData", "undecryptable-data"):
         assert desk.prepare(accept=[name]).plan.nodes() == ALL
 
@@ -214,12 +215,18 @@ def refused(desk, kind, said, *words, **more):
     assert desk.staged == []
 
 
+def blocked(desk, check, said):
+    with refused_by(check, match=said):
+        desk.prepare()
+    assert desk.staged == []
+
+
 def test_running_cluster_is_not_rebuilt(desk):
     desk.world.nodes_there = ()
-    refused(desk, Refused, "0 nodes.*--onto")
+    blocked(desk, "ApiIsUp", "0 nodes.*--onto")
 
     desk.world.nodes_there = ApiForbidden("you may not", remedy="ask")
-    refused(desk, Refused, "you may not.*--onto")
+    blocked(desk, "ApiIsUp", "you may not.*--onto")
 
 
 def test_invalid_arguments_are_refused(desk):
@@ -258,7 +265,7 @@ def test_file_that_differs_from_its_record_is_refused(desk):
 def test_a_set_of_another_cluster_is_refused(desk):
     desk.store(ca_sha256="1" * 64)
 
-    refused(desk, Refused, "CA.*1111")
+    blocked(desk, "OtherRecoverySet", "CA.*1111")
 
 
 def test_set_that_cannot_be_adapted_to_other_nodes_is_refused_first(desk):
@@ -266,14 +273,14 @@ def test_set_that_cannot_be_adapted_to_other_nodes_is_refused_first(desk):
     found["/var/lib/kubelet/kubeadm-flags.env"] = '"--node-ip=198.18.0.11,fd00::1"'
     desk.store(found=found)
 
-    refused(desk, Refused, "address")
+    blocked(desk, "DualStackSet", "address")
 
 
 def test_problems_of_all_machines_are_reported_together(desk):
     desk.world.machines["cp-1"].heads = ["occupied /etc/kubernetes/kubelet.conf"]
     desk.world.machines["cp-3"].changes = {"kubeadm": "v1.37.2"}
 
-    refused(desk, Refused, r"cp-1: .*/etc/kubernetes/kubelet.conf\ncp-3: kubeadm .*v1.37.2")
+    blocked(desk, "UnsuitableMachine", r"\(cp-1\): .*/etc/kubernetes/kubelet.conf.*\(cp-3\): kubeadm .*v1.37.2")
 
 
 # ---- on a machine -----------------------------------------------------------------------------------------------
