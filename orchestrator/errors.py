@@ -39,10 +39,22 @@ OrchestratorError                1  base class, never raised itself
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import ClassVar
 
 from orchestrator.messages.suggest import Suggestion
 from orchestrator.messages.text import without_passwords
+
+
+@dataclass(frozen=True, slots=True)
+class ResumeHint:
+    """A hint that leads to resuming the run. Use it for an error after which a restore may be undone automatically."""
+
+    fix: str  # what to do first, such as `fix that on cp-1`. Only this still applies after an undo
+    then: str = "resume"
+
+    def __str__(self) -> str:
+        return f"{self.fix}, then {self.then}"
 
 
 class OrchestratorError(Exception):
@@ -56,9 +68,11 @@ class OrchestratorError(Exception):
     retryable: ClassVar[bool] = False
     run: str = ""  # the run that this error stopped, which can be resumed or undone; "" if there is none
 
-    def __init__(self, message: str, *, remedy: str | Suggestion, with_flags: Sequence[str] = ()) -> None:
+    def __init__(self, message: str, *, remedy: str | Suggestion | ResumeHint, with_flags: Sequence[str] = ()) -> None:
         super().__init__(without_passwords(message))
         self.remedy = str(remedy)  # the hint: an instruction or a command to paste; never empty
+        #: If the hint leads to resuming the run: what to do before that. Otherwise "".
+        self.fix = remedy.fix if isinstance(remedy, ResumeHint) else ""
         #: Flags that would let the command continue, such as `--force`. The typed command is printed with them.
         self.with_flags = tuple(with_flags)
 
@@ -133,7 +147,7 @@ class HostLacks(HostError):
 class CommandFailed(HostError):
     """A command exited with an unexpected status."""
 
-    def __init__(self, message: str, *, remedy: str | Suggestion, rc: int = 1) -> None:
+    def __init__(self, message: str, *, remedy: str | Suggestion | ResumeHint, rc: int = 1) -> None:
         super().__init__(message, remedy=remedy)
         self.rc = rc  # 128 plus the signal's number if a signal killed the command
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from orchestrator.cluster.protocols import ClusterWriter
 from orchestrator.engine.host import Completed, check_result
+from orchestrator.errors import ResumeHint
 
 
 def run_command(
@@ -15,7 +16,7 @@ def run_command(
     argv: Sequence[str],
     *,
     timeout_s: float,
-    remedy: str = "",
+    remedy: str | ResumeHint = "",
     stdin: bytes | Path = b"",
     repeatable: bool = True,
     private: bool = False,

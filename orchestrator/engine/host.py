@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol, Required, TypedDict, TypeVar, Unpack
 
-from orchestrator.errors import CommandFailed
+from orchestrator.errors import CommandFailed, ResumeHint
 from orchestrator.messages.text import without_passwords
 from orchestrator.shell import script_name
 
@@ -222,7 +222,7 @@ def describe_command(argv: Sequence[str], label: str = "") -> str:
     return f"`{format_command(argv)}`"
 
 
-def check_result(host: Host, done: Completed, *, remedy: str = "") -> Completed:
+def check_result(host: Host, done: Completed, *, remedy: str | ResumeHint = "") -> Completed:
     """Return `done`, or raise CommandFailed if its exit status is not 0."""
     if done.rc == 0:
         return done

@@ -33,7 +33,16 @@ from typing import Any, Self
 import msgspec
 
 from orchestrator.engine.plan import History, Plan, StepFacts, StoredFacts
-from orchestrator.errors import BadUsage, FactUnreadable, Locked, OrchestratorError, Paused, Refused, describe_error
+from orchestrator.errors import (
+    BadUsage,
+    FactUnreadable,
+    Locked,
+    OrchestratorError,
+    Paused,
+    Refused,
+    ResumeHint,
+    describe_error,
+)
 from orchestrator.local import child_process
 from orchestrator.local.paths import fsync_directory, fsync_file
 from orchestrator.messages import suggest
@@ -454,5 +463,5 @@ def _refusing_on_write_error(directory: Path) -> Iterator[None]:
     except OSError as err:
         raise Refused(
             f"cannot write the journal of run {directory.name}: {err.strerror}; no further change was started",
-            remedy=f"free disk space or fix the permissions of {err.filename or directory.parent}, then resume",
+            remedy=ResumeHint(f"free disk space or fix the permissions of {err.filename or directory.parent}"),
         ) from err

@@ -168,6 +168,7 @@ class Lease:
                 f"run {self.run} lost the cluster's lock: {self._why_lost}; no further change was started",
                 remedy="resume the run once no other run holds the lock",
             )
+            lost.fix = "fix the cause"
             lost.api_was_down = self._lost_to_api_outage
             raise lost
 

@@ -349,6 +349,7 @@ class Blocked:
     unblocked_by: str = ""
     preview_reason: str = ""  # the reason that the preview shows in this case
     with_flags: tuple[str, ...] = field(default=(), kw_only=True)  # flags that would unblock it, such as `--force`
+    fix: str = field(default="", kw_only=True)  # see `OrchestratorError.fix`
 
 
 Decision = Done | Needed | Blocked

@@ -57,7 +57,15 @@ from orchestrator.engine.plan import (
 )
 from orchestrator.engine.positions import count_steps, nodes_taken_out, progress_texts, step_positions
 from orchestrator.engine.stopping import Stop
-from orchestrator.errors import GoalNotReached, Interrupted, OrchestratorError, Paused, Refused, describe_error
+from orchestrator.errors import (
+    GoalNotReached,
+    Interrupted,
+    OrchestratorError,
+    Paused,
+    Refused,
+    ResumeHint,
+    describe_error,
+)
 from orchestrator.messages import suggest
 from orchestrator.messages.text import elapsed
 
@@ -237,7 +245,9 @@ def execute(  # noqa: PLR0913  the engine knows no cluster, so the caller passes
 
 
 def _refusal(blocked: Blocked) -> Refused:
-    return Refused(blocked.why, remedy=blocked.remedy, with_flags=blocked.with_flags)
+    refused = Refused(blocked.why, remedy=blocked.remedy, with_flags=blocked.with_flags)
+    refused.fix = blocked.fix
+    return refused
 
 
 @dataclass(frozen=True, slots=True)
@@ -584,7 +594,7 @@ class _Run:
         if not isinstance(decision, Done):
             raise GoalNotReached(
                 f'{step.node}: step "{action.label}" timed out after {elapsed(step.timeout_s or 0)}: {decision.why}',
-                remedy="fix the cause, then resume the run; the timeout starts again",
+                remedy=ResumeHint("fix the cause", "resume the run; the timeout starts again"),
             )
         return decision
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Collection
 from dataclasses import replace
 from enum import StrEnum
@@ -48,8 +47,6 @@ from orchestrator.messages.text import bare_node_name, elapsed
 from orchestrator.operations import WORK_NEEDED, App, RunOutcome
 from orchestrator.output import bodies
 
-#: A clause that mentions `resume`, with the comma, semicolon or line break before it.
-_RESUME_CLAUSE = re.compile(r"(?:^|[,;\n])[^,;\n]*\bresume\b")
 #: Released values of `outcome`, which scripts may depend on.
 _CLEANED_UP_IN_JSON = "confirmed"
 _REPAIRED_IN_JSON = "cared for"
@@ -302,18 +299,10 @@ def undo_failed_restore(app: App, err: OrchestratorError) -> None:
             app.undo(err.run, on_preview=lambda _: None)
             err.run = ""  # so that the error no longer offers to resume or undo the run
             err.add_note("the restore was undone: the cluster has its old data")
-            err.remedy = _hint_after_undo(err.remedy)
+            if err.fix:
+                err.remedy = f"{err.fix}, then restore again"
     except OrchestratorError as other:
         err.add_note(f"the restore could not be undone: {other}")
-
-
-def _hint_after_undo(hint: str) -> str:
-    """Turn "fix that on cp-1, then resume; or undo the run" into "fix that on cp-1, then restore again"."""
-    clause = _RESUME_CLAUSE.search(hint)
-    if clause is None:
-        return hint
-    first_step = hint[: clause.start()] or "fix the cause"
-    return f"{first_step}, then restore again"
 
 
 @command(

@@ -14,7 +14,7 @@ from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.host import plan_directory
 from orchestrator.engine.plan import Step
-from orchestrator.errors import FactUnreadable
+from orchestrator.errors import FactUnreadable, ResumeHint
 
 #: Makes the query also report manifests that were moved out of the kubelet's directory.
 _INCLUDE_MOVED = "moved"
@@ -25,7 +25,7 @@ def manifest_for_target(reader: ClusterReader, step: Step[Any]) -> Manifest:
     manifests = parse_host_manifests(reader.ask(step.node, HOST_MANIFESTS, _INCLUDE_MOVED))
     # The operator may have stopped etcd before the restore, by moving its manifest out of the kubelet's directory.
     manifest = manifests.of("etcd") or next(iter(manifests.moved_by_hand.get("etcd", ())), None)
-    remedy = f"fix that on {step.node}, then resume; or undo the run, which puts everything back"
+    remedy = ResumeHint(f"fix that on {step.node}", "resume; or undo the run, which puts everything back")
     if manifest is None:
         raise FactUnreadable(f"{step.node}: etcd.yaml is missing", remedy=remedy)
     try:

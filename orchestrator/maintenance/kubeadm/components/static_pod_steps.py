@@ -29,7 +29,7 @@ from orchestrator.engine.plan import (
     StepFacts,
     StepParams,
 )
-from orchestrator.errors import CommandFailed, FactUnreadable
+from orchestrator.errors import CommandFailed, FactUnreadable, ResumeHint
 from orchestrator.kube.permissions import LEADERS
 from orchestrator.maintenance.kubeadm.components.crashes import NODE_COMPONENTS, read_failures
 from orchestrator.shell import invocation, script
@@ -159,7 +159,7 @@ class ScriptStep(Converge):
     ) -> None:
         """Run any script on the step's host."""
         argv = invocation(script_text, **self.common_arguments(step.params), **arguments)
-        remedy = f"fix that on {step.node}, then resume{self.undo_hint}"
+        remedy = ResumeHint(f"fix that on {step.node}", f"resume{self.undo_hint}")
         run_command(writer, step.node, argv, timeout_s=step.timeout_s or 600.0, remedy=remedy, stdin=stdin)
 
 
@@ -170,7 +170,7 @@ class HostStep(ScriptStep):
         output = sections(reader.ask(step.node, STATIC_POD_FACTS, *query_args(step.params)))
         if "end" not in output:
             raise FactUnreadable(
-                f"{step.node}: the host's response is incomplete", remedy=f"check {step.node}, then resume"
+                f"{step.node}: the host's response is incomplete", remedy=ResumeHint(f"check {step.node}")
             )
         return parse_static_pods(output)
 
@@ -195,8 +195,9 @@ def needed_or_blocked(
     if not running:
         return Needed(why)
     remedy = "resume the run, which stops it first" if stop_step_id else "stop it, then resume"
+    fix = "fix the cause" if stop_step_id else "stop it"
     return Blocked(
-        f"{step.node}: {', '.join(running)} is running", remedy, unblocked_by=stop_step_id, preview_reason=why
+        f"{step.node}: {', '.join(running)} is running", remedy, unblocked_by=stop_step_id, preview_reason=why, fix=fix
     )
 
 

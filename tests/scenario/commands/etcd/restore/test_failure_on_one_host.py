@@ -20,6 +20,8 @@ def test_failure_on_one_host_is_undone_on_all(tmp_path, monkeypatch, script):
 
     assert "Input/output error" in failed.err
     assert "the restore was undone" in failed.err
+    assert "hint: fix that on cp-2, then restore again" in failed.err
+    assert "resume" not in failed.err
     assert etcd.data_of(site) == {"original"}
     assert etcd.has_one_copy_of_the_data(site)
     assert shortcomings(site, OLD) == []

@@ -10,7 +10,7 @@ from orchestrator.commands.etcd.replace_member.plan import replace as replace_me
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
 from orchestrator.engine.plan import Lane, Plan, Step, Wave
-from orchestrator.errors import CommandFailed, HostUnreachable, Interrupted, Locked
+from orchestrator.errors import CommandFailed, HostUnreachable, Interrupted, Locked, ResumeHint
 from orchestrator.maintenance.etcd.member_changes import MemberParams
 from orchestrator.maintenance.kubeadm.components.static_pod_steps import ControlPlane
 from orchestrator.operations import App, RunOutcome
@@ -30,7 +30,7 @@ class Desk:
     def __init__(self, capsys):
         self._capsys = capsys
         self.released, self.unreleased = [], None
-        self.fails = CommandFailed("cp-1: no", remedy="fix cp-1, then resume")
+        self.fails = CommandFailed("cp-1: no", remedy=ResumeHint("fix cp-1"))
 
     def _make_app(self, *args, **kwargs):
         desk = self
@@ -80,16 +80,6 @@ def test_resumed_restore_that_fails_before_etcd_starts_is_undone(desk, until):
     assert "undone" in found.err
     assert "resume" not in found.err
     assert "hint: fix cp-1, then restore again" in found.err
-
-
-@pytest.mark.parametrize(
-    "remedy",
-    ["to continue: orchestrator resume last", "resume the run, which stops it", f"run `orchestrator resume {RUN}`"],
-)
-def test_hint_to_resume_is_replaced_after_the_undo(desk, remedy):
-    desk.fails = CommandFailed("cp-1: etcd runs", remedy=remedy)
-
-    assert "hint: fix the cause, then restore again" in desk.resume(until="restore.swap").err
 
 
 def test_other_hints_are_kept_after_the_undo(desk):
