@@ -26,7 +26,7 @@ _SHIM = "/usr/bin/containerd-shim-runc-v2"
 _ADDRESSES = "/run/cni-addresses/lab"
 _DROP_UDP = "FORWARD -p udp -j DROP"
 _NODE_PORT = 30080
-_DROP_NODE_PORT = f"PREROUTING -i eth0 -p tcp -d $(hostname -I | cut -d' ' -f1) --dport {_NODE_PORT} -j DROP"
+_DROP_NODE_PORT = f"PREROUTING -i eth0 -p tcp -m addrtype --dst-type LOCAL --dport {_NODE_PORT} -j DROP"
 _KUBELET_CONFIG, _KUBELET_FLAGS = "/var/lib/kubelet/config.yaml", "/etc/default/kubelet"
 _RESTART_KUBELET = "systemctl restart kubelet"
 #: It comes before the real one in the kubelet's PATH.

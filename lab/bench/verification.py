@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     from lab.upgrades.access import Access
 
 _CHECKS = ("cluster.baseline", "node.probe", "cluster.verify")
+#: The wait for the applications' own pods on a changed node. A run waits once, so it is no cost per node.
+_REAL_PODS = ("pods.moved", "pods.restart")
 _RUNS = 3
 _REBOOT_S = 300.0
 #: How long after the loop the application's pods are counted.
@@ -44,7 +46,7 @@ def _bench(args: argparse.Namespace) -> int:
         faults.deploy_agent(access)
         env = environ(access, Path(home)) | {"KUBECONFIG": str(access.cluster.kubeconfig)}
         costs = table(
-            ("whole run, s", "baseline, s", "probes, s", "comparisons, s", "added per node, s"),
+            ("whole run, s", "baseline, s", "probes, s", "comparisons, s", "added per node, s", "real pods, s"),
             [_cost(access, env) for _ in range(_RUNS)],
         )
         print(costs, flush=True)
@@ -68,7 +70,8 @@ def _cost(access: Access, env: dict[str, str]) -> list[str]:
     steps = [event for event in events if event["event"] == "step.finished"]
     spent_s = [sum(step["took_s"] for step in steps if step["action"] == action) for action in _CHECKS]
     whole_s = next(event["took_s"] for event in events if event["event"] == "run.finished")
-    return [f"{seconds:.1f}" for seconds in (whole_s, *spent_s, sum(spent_s) / len(workers))]
+    real_pods_s = sum(step["took_s"] for step in steps if step["action"] in _REAL_PODS)
+    return [f"{seconds:.1f}" for seconds in (whole_s, *spent_s, sum(spent_s) / len(workers), real_pods_s)]
 
 
 def _plain_loop(access: Access, name: str) -> list[str]:
