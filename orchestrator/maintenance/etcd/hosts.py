@@ -13,7 +13,6 @@ from orchestrator.cluster.facts.host import Disk
 from orchestrator.cluster.facts.host_manifests import STATIC_POD_DIRECTORY
 from orchestrator.cluster.facts.manifest import Manifest, parse_manifests
 from orchestrator.cluster.facts.sections import Section, Sections, sections
-from orchestrator.errors import Refused
 from orchestrator.kube.expiry import of_certificate
 from orchestrator.kube.pem import load_certificates
 from orchestrator.kube.versions import Version, parse
@@ -461,12 +460,6 @@ def foreign_data_findings(host: EtcdHost) -> Iterator[Finding]:
             f"{names(entries, 3)}, but no member directory",
             f"correct the data directory in {host.config_source} on {host.node}, or move these files out of it",
         )
-
-
-def refuse_foreign_data(host: EtcdHost) -> None:
-    """Refuse to move a data directory that contains something other than etcd's data."""
-    for finding in foreign_data_findings(host):
-        raise Refused(f"{host.node}: {finding.text}", remedy=finding.remedy)
 
 
 def service_findings(host: EtcdHost) -> Iterator[Finding]:

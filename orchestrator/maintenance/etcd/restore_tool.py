@@ -10,7 +10,6 @@ from collections.abc import Iterator
 
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader
-from orchestrator.errors import Refused
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.etcd.hosts import EtcdHost
 from orchestrator.maintenance.etcd.queries import RESTORE_TOOL
@@ -36,12 +35,6 @@ def member_findings(reader: ClusterReader, host: EtcdHost) -> list[Finding]:
 def image_findings(reader: ClusterReader, node: str, image: str) -> list[Finding]:
     """Check that the node can restore data for the etcd in `image`, instead of its current member."""
     return list(_tool_findings(node, reader.ask(node, RESTORE_TOOL, image)))
-
-
-def require_for_image(reader: ClusterReader, node: str, image: str) -> None:
-    """Raise Refused unless the node can restore data for the etcd in `image`, instead of its current member."""
-    for finding in image_findings(reader, node, image):
-        raise Refused(f"{node}: {finding.text}", remedy=finding.remedy)
 
 
 def _tool_findings(node: str, output: str) -> Iterator[Finding]:

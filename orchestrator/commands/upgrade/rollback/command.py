@@ -51,7 +51,7 @@ from orchestrator.maintenance.drain.forecast.command import read_and_forecast
 from orchestrator.maintenance.drain.forecast.findings import APPLICATIONS_AT_RISK, forecast_findings
 from orchestrator.maintenance.drain.rules.params import DrainParams
 from orchestrator.maintenance.etcd import restore_tool
-from orchestrator.maintenance.etcd.hosts import refuse_foreign_data
+from orchestrator.maintenance.etcd.hosts import foreign_data_findings
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.etcd.quorum import read_members
 from orchestrator.maintenance.etcd.status import read_hosts
@@ -227,7 +227,8 @@ def _prepare_node(
         if not api_down and is_last_to_roll_back():
             yield from check_kubectl(reader, node, to)
         if point.target and point.etcd_data_copy:
-            restore_tool.require_for_image(reader, node, read_etcd_copy(reader, node, point.target.files["etcd"]).image)
+            image = read_etcd_copy(reader, node, point.target.files["etcd"]).image
+            yield from restore_tool.image_findings(reader, node, image)
 
     refuse_unaccepted(findings(), choice.accept, "the rollback")
 
@@ -270,7 +271,7 @@ def _api_server_version(reader: ClusterReader, node: str) -> Version | None:
 def _require_data_directory(reader: ClusterReader, node: str, target: RollbackTarget) -> str:
     """Return the directory that gets etcd's old data, with symlinks resolved. Raise if it has other contents."""
     hosts, _ = read_hosts(reader, [node])
-    refuse_foreign_data(hosts[node])
+    refuse_unaccepted(foreign_data_findings(hosts[node]), (), "the rollback")
     return hosts[node].data_path or read_etcd_copy(reader, node, target.files["etcd"]).data_dir
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.parallel import run_all
-from orchestrator.errors import FactUnreadable, Refused
+from orchestrator.errors import FactUnreadable
 from orchestrator.maintenance.backups.decryption import facts
 from orchestrator.maintenance.backups.decryption.facts import (
     DEFAULT_PREFIX,
@@ -29,11 +29,6 @@ from orchestrator.messages import suggest
 
 UNDECRYPTABLE_DATA = Check(
     "UndecryptableData", Severity.ERROR, "an API server would lack a key that it needs to decrypt etcd's data"
-)
-#: The name of that check in stored plans.
-ACCEPT = "undecryptable-data"
-UNDECRYPTABLE_DATA = Check(
-    "UndecryptableData", Severity.ERROR, "an API server would lack an encryption key for its data"
 )
 
 
@@ -107,28 +102,3 @@ def _configuration_path(reader: ClusterReader, node: str) -> str | None:
     if "manifest" in parts:
         return encryption_config_path(parts["manifest"][0].text)
     return parts.text("service") if "service" in parts else None
-
-
-def require_keys(
-    reader: ClusterReader,
-    stored: Sequence[StoredObjects],
-    nodes: Sequence[str],
-    *,
-    what: str,
-    manifests: Mapping[str, str] = {},
-    more_remedies: Sequence[str] = (),
-) -> dict[str, ServerKeys]:
-    """Raise Refused unless each API server has a key with the right name for all objects. `what` describes the data."""
-    servers = read_server_keys(reader, stored, nodes, manifests)
-    refuse_problems({node: keys.problems for node, keys in servers.items()}, what, more_remedies)
-    return servers
-
-
-def refuse_problems(
-    problems: Mapping[str, Sequence[DecryptionProblem]], what: str, more_remedies: Sequence[str] = ()
-) -> None:
-    """Raise Refused if any node has a problem."""
-    texts, remedies = facts.summarize(problems)
-    if texts:
-        message = "\n".join((f"the API server would not be able to read {what}", *(f"  {text}" for text in texts)))
-        raise Refused(message, remedy="\n".join((*remedies, *more_remedies)))

@@ -6,7 +6,6 @@ import re
 import pytest
 import yaml
 
-from orchestrator.errors import Refused
 from orchestrator.maintenance.backups.decryption import check, facts
 from tests.fakes.encryption import NEW, OLD, SECRET, configuration, encrypted, provider, read_on_host
 from tests.fakes.shellhost import ShellHost
@@ -54,15 +53,22 @@ def test_no_part_of_a_secret_leaves_the_host(tmp_path, text):
     assert facts.parse_configuration(re.sub("(?m)^ ", "", shown)).unreadable(STORED) == ()
 
 
+def problems(host, stored, **options):
+    """Return what the API server could not decrypt, and the hints."""
+    keys = check.read_server_keys(host, stored, ["cp-1"], **options)["cp-1"]
+    texts, hints = facts.summarize({"cp-1": keys.problems})
+    return "\n".join(texts), "\n".join(hints)
+
+
 @pytest.mark.parametrize("flags", [[f"{FLAG}=/keys/enc.yaml"], [FLAG, "/keys/enc.yaml"]])
 @pytest.mark.parametrize("directory", ["manifests", "orchestrator-restore-1"])
 def test_static_pod_has_the_file_that_its_manifest_mounts(host, flags, directory):
     host.write("/srv/keys/enc.yaml", FILE)
     host.write(f"/etc/kubernetes/{directory}/kube-apiserver.yaml", manifest(*flags))
 
-    servers = check.require_keys(host, STORED, ["cp-1"], what="the snapshot")
+    servers = check.read_server_keys(host, STORED, ["cp-1"])
 
-    assert servers["cp-1"].path == "/srv/keys/enc.yaml"
+    assert (servers["cp-1"].path, servers["cp-1"].problems) == ("/srv/keys/enc.yaml", ())
 
 
 def test_stopped_service_has_the_file_of_its_unit(host):
@@ -78,25 +84,26 @@ def test_stopped_service_has_the_file_of_its_unit(host):
         esac""",
     )
 
-    with pytest.raises(Refused) as caught:
-        check.require_keys(host, STORED, ["cp-1"], what="the snapshot")
+    _, hint = problems(host, STORED)
 
-    assert all(word in caught.value.remedy for word in ("cp-1", '"k1"', "/srv/keys/enc.yaml"))
+    assert all(word in hint for word in ("cp-1", '"k1"', "/srv/keys/enc.yaml"))
 
 
 def test_missing_file_is_refused(host):
     host.write("/etc/kubernetes/manifests/kube-apiserver.yaml", manifest(f"{FLAG}=/keys/enc.yaml"))
 
-    with pytest.raises(Refused, match=r"srv/keys/enc\.yaml"):
-        check.require_keys(host, (), ["cp-1"], what="the snapshot")
+    text, _ = problems(host, ())
+
+    assert "srv/keys/enc.yaml" in text
 
 
 def test_given_manifest_counts_instead_of_the_present_one(host):
     host.write("/srv/keys/enc.yaml", FILE)
     host.write("/etc/kubernetes/manifests/kube-apiserver.yaml", manifest(f"{FLAG}=/keys/enc.yaml"))
 
-    with pytest.raises(Refused, match=FLAG):
-        check.require_keys(host, STORED, ["cp-1"], what="the data", manifests={"cp-1": manifest()})
+    text, _ = problems(host, STORED, manifests={"cp-1": manifest()})
+
+    assert FLAG in text
 
 
 def test_host_without_an_api_server_is_left_out(host):

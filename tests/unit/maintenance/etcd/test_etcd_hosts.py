@@ -7,17 +7,19 @@ from msgspec import structs
 
 from lab.installation import CHECKOUT
 from orchestrator.cluster.facts.host import Disk
-from orchestrator.errors import FactUnreadable, Refused
+from orchestrator.errors import FactUnreadable
 from orchestrator.maintenance.etcd.hosts import (
     OLD_ADDRESS_HINT,
     DataDirectory,
     Etcd,
     EtcdHost,
+    foreign_data_findings,
     parse_hash,
     parse_host,
-    refuse_foreign_data,
 )
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member, parse_etcd
+from orchestrator.maintenance.preflight import refuse_unaccepted
+from tests.fakes.refusals import refused_by
 
 FACTS = CHECKOUT / "tests/facts/hosts"
 PLANES = ("dev-control-plane", "dev-control-plane2")
@@ -417,12 +419,12 @@ def with_entries(*entries):
 @pytest.mark.parametrize("entries", [(), ("lost+found",), ("member", "notes.txt")])
 def test_empty_directory_and_etcds_data_may_be_moved(entries):
     assert with_entries(*entries).data_directory.foreign_entries == ()
-    refuse_foreign_data(with_entries(*entries))
+    assert list(foreign_data_findings(with_entries(*entries))) == []
 
 
 def test_directory_with_other_files_is_not_moved():
-    with pytest.raises(Refused, match=r"/data .* ca\.key"):
-        refuse_foreign_data(with_entries("ca.key", "lost+found"))
+    with refused_by("ForeignData", match=r"/data .* ca\.key"):
+        refuse_unaccepted(foreign_data_findings(with_entries("ca.key", "lost+found")), (), "the restore")
 
 
 @pytest.mark.parametrize(

@@ -9,11 +9,13 @@ from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.commands.etcd.restore import plan as restore
 from orchestrator.commands.etcd.restore.hosts import describe_control_plane
 from orchestrator.commands.etcd.restore.steps import UpdateKubeadmDataDir
-from orchestrator.errors import CommandFailed, Refused
-from orchestrator.maintenance.etcd.hosts import parse_host, refuse_foreign_data
+from orchestrator.errors import CommandFailed
+from orchestrator.maintenance.etcd.hosts import foreign_data_findings, parse_host
 from orchestrator.maintenance.etcd.queries import ETCD_HOST
+from orchestrator.maintenance.preflight import refuse_unaccepted
 from tests.fakes import scripts
 from tests.fakes.controlplanehost import DATA, ControlPlaneHost
+from tests.fakes.refusals import refused_by
 from tests.fakes.restores import restore_plan
 from tests.fakes.shellhost import ShellHost
 from tests.fakes.static_pods import restyled, static_pod
@@ -118,7 +120,7 @@ def test_damaged_or_empty_data_directory_is_accepted(tmp_path, entries):
     for name in entries:
         (restored.host.data / name).mkdir()
 
-    refuse_foreign_data(described(restored.host))
+    assert list(foreign_data_findings(described(restored.host))) == []
     restored.do(restored.steps("restore.swap"))
 
     assert restored.host.read(f"{DATA}/member/snap/db") == "new"
@@ -144,8 +146,8 @@ def test_directory_with_other_contents_is_refused_before_a_run(tmp_path):
     host = ControlPlaneHost(tmp_path)
     (host.data / "member").rename(host.data / "photos")
 
-    with pytest.raises(Refused, match=f"{DATA} .* photos"):
-        refuse_foreign_data(described(host))
+    with refused_by("ForeignData", match=f"{DATA} .* photos"):
+        refuse_unaccepted(foreign_data_findings(described(host)), (), "the restore")
 
 
 @pytest.mark.lab_full
