@@ -57,6 +57,7 @@ class Finding:
     temporary: bool = False  # the problem may resolve itself within a minute
     #: Flags that resolve it instead of `--accept`, even if it is FORBIDDEN, such as `--delete-emptydir-data`.
     override_flags: tuple[str, ...] = ()
+    suggested_flag: str = ""  # a flag that avoids the problem, such as `--keep-edits`; the remedy mentions it
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +88,7 @@ class Check:
         """
         return is_among(self.name, accepted)
 
-    def finding(
+    def finding(  # noqa: PLR0913  the fields of a finding
         self,
         where: str,
         text: str,
@@ -98,12 +99,15 @@ class Check:
         workloads: tuple[str, ...] = (),
         temporary: bool = False,
         override_flags: tuple[str, ...] = (),
+        suggested_flag: str = "",
     ) -> Finding:
         """Return a finding of this check."""
         severity = severity or self.severity
         if severity not in self.severities:
             raise ValueError(f"{self.name} does not declare the severity {severity}")
-        return Finding(self.name, severity, where, text, str(remedy), detail, workloads, temporary, override_flags)
+        return Finding(
+            self.name, severity, where, text, str(remedy), detail, workloads, temporary, override_flags, suggested_flag
+        )
 
 
 CHECKS_STOPPED = Check(

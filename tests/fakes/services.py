@@ -1,7 +1,7 @@
 """systemd services, as hosts report them and as plans store them."""
 
 from orchestrator.cluster.facts.services import SystemdService
-from orchestrator.commands.upgrade.services.facts import HostBinary, HostService
+from orchestrator.commands.upgrade.facts import HostBinary, HostService
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatus
 

@@ -26,7 +26,7 @@ from tests.fakes.metrics_file import read_backups
 from tests.fakes.site import FakeSite
 from tests.fakes.site_machines import snapshot_of
 from tests.fakes.site_outcome import shortcomings
-from tests.fakes.upgrade_plans import SETUP, upgrade
+from tests.fakes.upgrade_plans import FACTS, upgrade
 from tests.fakes.world import FLAGS, World
 
 
@@ -94,8 +94,8 @@ class SiteWorld(World):
 
     def upgrade(self, *versions, workers=True, new=False, hosts=(), **request):
         """Plan an upgrade through these versions. `hosts` lists other work on the hosts, as in `system.plan`."""
-        setup = {"configuration": self.site.reader().kubeadm_configuration()}
-        setup |= {name: request.pop(name) for name in SETUP & request.keys()}
+        facts = {"configuration": self.site.reader().kubeadm_configuration()}
+        facts |= {name: request.pop(name) for name in FACTS & request.keys()}
         asked = UpgradeOptions(
             **{
                 "name": "upgrade-1",
@@ -109,7 +109,7 @@ class SiteWorld(World):
         hops = [Stage(parse(version), workers or version == versions[-1]) for version in versions]
         work = {host.name: host for host in hosts}
         targets = [replace(target, os_work=work.get(target.name)) for target in self.targets(new=new)]
-        return upgrade(targets, hops, asked, **setup)
+        return upgrade(targets, hops, asked, **facts)
 
     # ---- backups ----------------------------------------------------------------------------------------------------
 

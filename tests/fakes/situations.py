@@ -8,8 +8,8 @@ from msgspec import structs
 
 from orchestrator.cluster.facts import host as hostfacts
 from orchestrator.cluster.facts.packages import AvailablePackages
+from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.preflight import all_checks
-from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.kube.model import Budget, Node, OwnerRef, Pod, Taint
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.versions import Stage, parse
@@ -89,7 +89,7 @@ def situation(*hosts, to=(V137,), **changes):
     planes = [h.node for h in hosts if h.control_plane]
     hops = tuple(Stage(v, workers=True) for v in to)
     available = {n: {f"{v.major}.{v.minor}": AvailablePackages({v: f"{v}-1.1"}, "") for v in to} for n in names}
-    made = Situation(
+    made = UpgradeFacts(
         nodes=tuple(node(n) for n in names),
         hosts={h.node: h for h in hosts},
         etcd=etcd(len(planes)),

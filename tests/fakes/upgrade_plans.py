@@ -1,12 +1,13 @@
 """Plans of upgrades with kubeadm."""
 
-from dataclasses import fields
-
-from orchestrator.commands.upgrade.kubeadm.plan import KubeadmMethod, KubeadmSetup
+from orchestrator.commands.upgrade.facts import UpgradeFacts
+from orchestrator.commands.upgrade.kubeadm.plan import KubeadmMethod
 from orchestrator.commands.upgrade.plan import upgrade as plan_upgrade
+from orchestrator.engine.plan import PlanBuilder
 
-SETUP = {field.name for field in fields(KubeadmSetup)}
+#: The facts that tests pass among the options.
+FACTS = {"configuration", "replacements", "trial_since", "outdated_addons", "safeguards", "api_address"}
 
 
-def upgrade(nodes, path, options, method=KubeadmMethod, **setup):
-    return plan_upgrade(method(KubeadmSetup(nodes, **setup), options), path)
+def upgrade(nodes, path, options, method=KubeadmMethod, **facts):
+    return plan_upgrade(method(PlanBuilder(plan=options.name), options, UpgradeFacts(**facts), nodes), path)

@@ -31,71 +31,17 @@ from orchestrator.operations import App
 MIN_KUBEADM_TIMEOUT_S = 60.0
 
 
-def plan_or_apply_options(
-    app: App, flags: UpgradeFlags, selection: NodeSelection, machines: MachineFlags, drains: DrainFlags, *, trial: bool
-) -> UpgradeOptions:
-    """Return the options of `upgrade plan` and `upgrade apply`.
-
-    A `trial` upgrades only the control plane, so it takes no node selection. `upgrade finish` does the rest later.
-    """
-    options = options_from_flags(app, flags, machines, drains)
-    if not trial:
-        return select_nodes(app, options, selection)
-    _refuse_flags_in_trial(flags, options, selection)
-    selection.refuse_empty_option()
-    return replace(options, trial_phase=TrialPhase.BEGIN, canary=0, soak_s=0.0)  # their settings apply to the finish
-
-
-def _refuse_flags_in_trial(flags: UpgradeFlags, options: UpgradeOptions, selection: NodeSelection) -> None:
-    """Refuse the arguments that only apply once `upgrade finish` upgrades the nodes."""
-    host_update_flag = "--os-packages" if flags.os_packages else "--reboot"
-    node_only_arguments = [
-        ("--nodes", bool(options.nodes)),
-        ("a node name", bool(selection.nodes)),
-        ("--canary", bool(flags.canary)),
-        ("--soak", bool(flags.soak and options.soak_s)),
-        ("--selector", bool(selection.selector)),
-        ("--skip-node", bool(selection.skip_nodes)),
-        (host_update_flag, bool(options.host_updates)),
-        (f"--strategy {flags.strategy}", flags.strategy != "rolling"),
-        (f"--pause-after {flags.pause_after}", flags.pause_after not in ("", "first-control-plane")),
-    ]
-    for argument, is_given in node_only_arguments:
-        if is_given:
-            raise BadUsage(
-                f"{argument} cannot be used with --trial, which upgrades only the control plane",
-                remedy=f"leave it out now, and pass it to `{suggest.orchestrator('upgrade finish')}` later",
-            )
-
-
-def select_nodes(app: App, options: UpgradeOptions, selection: NodeSelection) -> UpgradeOptions:
-    """Add the node selection. Names are checked later, because they may be hosts that are not nodes."""
-    if any(_is_blank(argument) for argument in selection.nodes or ()):
-        # An unset shell variable must not turn the upgrade of one node into an upgrade of all.
-        raise BadUsage("a node name is empty", remedy="pass node names, or none to upgrade all nodes")
-    named = _node_names([*(selection.nodes or ()), *options.nodes])  # the arguments, and --nodes
-    selection = replace(selection, nodes=list(named))
-    selection.check(required=False)
-    selection.refuse_empty_option()
-    nodes = selection.resolve(app) if selection.selector else named
-    return replace(options, nodes=nodes, skipped=_node_names(selection.skip_nodes or []))
-
-
-def _is_blank(argument: str) -> bool:
-    """Return whether an argument contains no name, such as "", `,` or `node/`."""
-    return not _node_names([argument])
-
-
-def _node_names(values: list[str]) -> tuple[str, ...]:
-    """Split comma-separated names, and drop `node/` prefixes, empty names and duplicates."""
-    names = (bare_node_name(name.strip()) for name in ",".join(values).split(","))
-    return tuple(dict.fromkeys(name for name in names if name))
-
-
 def options_from_flags(
-    app: App, flags: UpgradeFlags, machine_flags: MachineFlags, drains: DrainFlags
+    app: App,
+    flags: UpgradeFlags,
+    selection: NodeSelection,
+    machine_flags: MachineFlags,
+    drains: DrainFlags,
+    trial_phase: TrialPhase,
+    *,
+    redirect_api_clients: bool = True,
 ) -> UpgradeOptions:
-    """Validate the flags and convert them to options, without contacting the cluster."""
+    """Validate the flags and convert them to options. Only `--selector` needs the cluster."""
     accept = accepted_checks(flags.accept)
     if "" in accepted_subjects(flags.accept, AT_RISK):  # given without =WORKLOAD, so it applies to all
         accept += (AT_RISK,)
@@ -111,13 +57,15 @@ def options_from_flags(
         raise BadUsage(text, remedy="use 5m or more, or the default of 30m")
     settings = roll_settings()
     canary, soak_s = canary_and_soak_s(settings, flags.canary, flags.soak)
+    if trial_phase is TrialPhase.BEGIN:
+        _refuse_flags_in_trial(flags, selection, soak_s)
+        canary, soak_s = 0, 0.0  # their settings apply to the finish
     return UpgradeOptions(
         name=runs.plan_name("upgrade", app.clock.wall()),
         owner=app.owner,
         to=flags.to,
         files=tuple(flags.files or ()),
-        nodes=_node_names([flags.node_list]),
-        accept=accept,
+        accept=tuple(sorted(accept)),
         trusted_keys=tuple(map(parse_fingerprint, flags.trust_key or ())),
         strategy=flags.strategy,
         workers=workers_mode(flags.workers),
@@ -138,7 +86,56 @@ def options_from_flags(
         settings=settings,
         gate_s=settings.recovery_timeout_s or None,
         machines=machines,
+        trial_phase=trial_phase,
+        redirect_api_clients=redirect_api_clients,
+        skipped=_node_names(selection.skip_nodes or []),
+        nodes=_selected_names(app, flags, selection),  # last, so that mistakes show before the cluster is contacted
     )
+
+
+def _refuse_flags_in_trial(flags: UpgradeFlags, selection: NodeSelection, soak_s: float) -> None:
+    """Refuse the arguments that only apply once `upgrade finish` upgrades the nodes."""
+    host_update_flag = "--os-packages" if flags.os_packages else "--reboot"
+    node_only_arguments = [
+        ("--nodes", bool(_node_names([flags.node_list]))),
+        ("a node name", bool(selection.nodes)),
+        ("--canary", bool(flags.canary)),
+        ("--soak", bool(flags.soak and soak_s)),
+        ("--selector", bool(selection.selector)),
+        ("--skip-node", bool(selection.skip_nodes)),
+        (host_update_flag, bool(_host_options(flags))),
+        (f"--strategy {flags.strategy}", flags.strategy != "rolling"),
+        (f"--pause-after {flags.pause_after}", flags.pause_after not in ("", "first-control-plane")),
+    ]
+    for argument, is_given in node_only_arguments:
+        if is_given:
+            raise BadUsage(
+                f"{argument} cannot be used with --trial, which upgrades only the control plane",
+                remedy=f"leave it out now, and pass it to `{suggest.orchestrator('upgrade finish')}` later",
+            )
+
+
+def _selected_names(app: App, flags: UpgradeFlags, selection: NodeSelection) -> tuple[str, ...]:
+    """Return the selected nodes. Names are checked later, because they may be hosts that are not nodes."""
+    if any(_is_blank(argument) for argument in selection.nodes or ()):
+        # An unset shell variable must not turn the upgrade of one node into an upgrade of all.
+        raise BadUsage("a node name is empty", remedy="pass node names, or none to upgrade all nodes")
+    named = _node_names([*(selection.nodes or ()), flags.node_list])  # the arguments, and --nodes
+    selection = replace(selection, nodes=list(named))
+    selection.check(required=False)
+    selection.refuse_empty_option()
+    return selection.resolve(app) if selection.selector else named
+
+
+def _is_blank(argument: str) -> bool:
+    """Return whether an argument contains no name, such as "", `,` or `node/`."""
+    return not _node_names([argument])
+
+
+def _node_names(values: list[str]) -> tuple[str, ...]:
+    """Split comma-separated names, and drop `node/` prefixes, empty names and duplicates."""
+    names = (bare_node_name(name.strip()) for name in ",".join(values).split(","))
+    return tuple(dict.fromkeys(name for name in names if name))
 
 
 def _host_options(flags: UpgradeFlags) -> HostOptions | None:

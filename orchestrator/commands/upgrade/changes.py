@@ -5,7 +5,7 @@ from __future__ import annotations
 import difflib
 from collections.abc import Iterator, Sequence
 
-from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.kube.versions import Version
 from orchestrator.maintenance.kubeadm.edits import objects
 from orchestrator.maintenance.kubeadm.edits.settings import (
@@ -42,23 +42,23 @@ _NEW_DEFAULTS = {
 _FIRST_PATCH_WITH_BINDING = {(1, 33): 12, (1, 34): 8, (1, 35): 5, (1, 36): 1}
 
 
-def version_changes(situation: Situation) -> list[str]:
-    """Return what the new versions explain. The exact values are only known once their kubeadm is installed."""
-    if not situation.hops:
+def version_changes(facts: UpgradeFacts) -> list[str]:
+    """Return what kubeadm's new versions explain. The exact values are only known once they are installed."""
+    if not facts.hops or not facts.uses_kubeadm:
         return []
     lines = []
-    if any(host.control_plane for host in situation.hosts_to_upgrade):
-        components = "the control plane" if situation.skips_etcd else "the control plane, etcd, CoreDNS and kube-proxy"
-        lines.append(f"the images of {components} become those of {situation.target}")
-        if situation.renews_certificates:
+    if any(host.control_plane for host in facts.hosts_to_upgrade):
+        components = "the control plane" if facts.skips_etcd else "the control plane, etcd, CoreDNS and kube-proxy"
+        lines.append(f"the images of {components} become those of {facts.target}")
+        if facts.renews_certificates:
             lines.append("kubeadm renews the certificates of the control plane, also in its kubeconfigs")
-    installed = [host.installed_version for host in situation.hosts_to_upgrade if host.installed_version]
+    installed = [host.installed_version for host in facts.hosts_to_upgrade if host.installed_version]
     oldest = min(installed, default=None)
-    for hop in situation.hops:
+    for hop in facts.hops:
         if oldest is None or oldest.major_minor < hop.to.major_minor:
             lines += _NEW_DEFAULTS.get(hop.to.major_minor, ())
     had_binding = oldest is not None and _creates_kubelet_client_binding(oldest)
-    if not had_binding and any(_creates_kubelet_client_binding(hop.to) for hop in situation.hops):
+    if not had_binding and any(_creates_kubelet_client_binding(hop.to) for hop in facts.hops):
         lines.append("a ClusterRoleBinding gives the API server access to the kubelets")
     return lines
 
@@ -69,31 +69,31 @@ def _creates_kubelet_client_binding(version: Version) -> bool:
     return version.major_minor > max(_FIRST_PATCH_WITH_BINDING)
 
 
-def version_note(situation: Situation) -> Iterator[Finding]:
+def version_note(facts: UpgradeFacts) -> Iterator[Finding]:
     """List the changes that come with the new version."""
-    if lines := version_changes(situation):
-        text = f"changes that come with {situation.target}"
+    if lines := version_changes(facts):
+        text = f"changes that come with {facts.target}"
         yield Finding("VersionChanges", Severity.NOTE, CLUSTER, text, "", "\n".join(lines))
 
 
-def changed_settings(situation: Situation) -> dict[str, list[Edit]]:
+def changed_settings(facts: UpgradeFacts) -> dict[str, list[Edit]]:
     """Return, by node or for `CLUSTER`, the edits that are not kept, and what kubeadm's configuration changes."""
     changed = {}
-    for where, found in situation.edits.by_place.items():
-        kept = found.keepable if situation.keeps_edits else ()
+    for where, found in facts.edits.by_place.items():
+        kept = found.keepable if facts.keeps_edits else ()
         changed[where] = [each for each in (*found.edits, *found.changes) if each not in kept]
     return changed
 
 
-def unified_diff(situation: Situation) -> str:
+def unified_diff(facts: UpgradeFacts) -> str:
     """Return the changes with one setting on each line, and without secrets. Nodes with the same ones share a diff."""
     places_by_diff: dict[tuple[str, tuple[str, ...]], list[str]] = {}
-    for where, changes in changed_settings(situation).items():
-        found = situation.edits.by_place[where]
+    for where, changes in changed_settings(facts).items():
+        found = facts.edits.by_place[where]
         for target in dict.fromkeys(change.target for change in changes):
             hunks = _hunks(target, found.current[target], [each for each in changes if each.target == target])
             places_by_diff.setdefault((target, hunks), []).append(where)
-    lines = [f"# {line}" for line in version_changes(situation)]
+    lines = [f"# {line}" for line in version_changes(facts)]
     for (target, hunks), places in places_by_diff.items():
         title = f"{names(places)}: {objects.reference_of(target)}"
         lines += [f"--- {title}", f"+++ {title}, after the upgrade", *hunks]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import replace
 from typing import Annotated, Any
 
 import typer
@@ -23,15 +22,16 @@ from orchestrator.cli.output import discard, say, show
 from orchestrator.cli.result_lines import ResultDetails
 from orchestrator.cli.upgrade_flags import Detour, FinishFlags, OnTrial, TryData, UpgradeFlags
 from orchestrator.cluster.connection import DryRun
-from orchestrator.commands.upgrade import command as upgrades
 from orchestrator.commands.upgrade import output as upgrade_output
 from orchestrator.commands.upgrade import summary as screens
-from orchestrator.commands.upgrade.arguments import options_from_flags, plan_or_apply_options, select_nodes
+from orchestrator.commands.upgrade.arguments import options_from_flags
+from orchestrator.commands.upgrade.changes import unified_diff
 from orchestrator.commands.upgrade.fleet import show_fleet
 from orchestrator.commands.upgrade.kept_flags import with_checked_flags
 from orchestrator.commands.upgrade.managed import check_through_api
 from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions
 from orchestrator.commands.upgrade.preflight.edits import KEEP_EDITS
+from orchestrator.commands.upgrade.prepare import prepare
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
 from orchestrator.commands.upgrade.result import FROM_VERSION, last_lines
 from orchestrator.commands.upgrade.try_data.command import with_data_check
@@ -78,9 +78,10 @@ def plan(
         show_fleet(fleet_flags.clusters(common), common)
         return
     app = create_app(common, dry_run=DryRun.CLIENT)
-    options = plan_or_apply_options(app, flags, selection, machines, drains, trial=trial)
+    phase = TrialPhase.BEGIN if trial else TrialPhase.NONE
+    options = options_from_flags(app, flags, selection, machines, drains, phase)
     try:
-        prepared = upgrades.prepare(app, options, say)
+        prepared = prepare(app, options, say)
     except ManagedElsewhere:
         checked = check_through_api(app, options)
         show(common.output, checked.document(), checked.text(verbose=common.verbose))
@@ -91,20 +92,20 @@ def plan(
             show(common.output, checked.document(), checked.text(verbose=common.verbose))
         raise
     if try_data:
-        prepared = _try_new_versions(app, prepared, options, say, pull_images=True)
+        prepared = _try_new_versions(app, prepared, say, pull_images=True)
     past_durations = _past_durations()
     text = screens.plan_screen(
         prepared,
         past_durations,
         app.cluster_label,
-        _apply_command(prepared, options),
+        _apply_command(prepared),
         app.clock.wall(),
         verbose=common.verbose,
     )
     if common.output.for_people:
         say("")
     if diff and common.output.for_people:
-        show(common.output, {}, f"{prepared.diff or '# no settings are compared'}\n\n", verbatim=True)
+        show(common.output, {}, f"{unified_diff(prepared.facts) or '# no settings are compared'}\n\n", verbatim=True)
     show(common.output, upgrade_output.document(prepared, past_durations), text)
     if prepared.blocking_findings:
         if hint := _resume_hint(app):
@@ -113,11 +114,11 @@ def plan(
 
 
 def _try_new_versions(
-    app: App, prepared: PreparedUpgrade, options: UpgradeOptions, log: Callable[[str], None], *, pull_images: bool
+    app: App, prepared: PreparedUpgrade, log: Callable[[str], None], *, pull_images: bool
 ) -> PreparedUpgrade:
     """Check on the hosts that each new version can read a copy of the data, and knows the component flags that stay."""
-    prepared = with_data_check(app, prepared, options.accept, log, fetch=pull_images)
-    return with_checked_flags(app.reader, prepared, options.accept)
+    prepared = with_data_check(app, prepared, log, fetch=pull_images)
+    return with_checked_flags(app.reader, prepared)
 
 
 def _past_durations() -> Durations:
@@ -126,13 +127,13 @@ def _past_durations() -> Durations:
     return durations(earlier_upgrades)
 
 
-def _apply_command(prepared: PreparedUpgrade, options: UpgradeOptions) -> suggest.Suggestion:
+def _apply_command(prepared: PreparedUpgrade) -> suggest.Suggestion:
     """Return the `upgrade apply` that carries out this plan: with the same options, and pinned to its version."""
     # Leave out options such as -o and -v.
     kept = [argument for argument in typed_arguments() if argument.option not in (*DISPLAY_OPTIONS, "--diff")]
     args = [word for argument in kept for word in argument.args]
-    if prepared.hops and not options.to:  # an upgrade has one hop for each minor version
-        final_version = prepared.hops[-1].to
+    if prepared.facts.hops and not prepared.options.to:  # an upgrade has one hop for each minor version
+        final_version = prepared.facts.hops[-1].to
         args += ["--to", str(final_version).removeprefix("v")]
     return suggest.orchestrator("upgrade apply", *args)
 
@@ -170,8 +171,10 @@ def apply(
     """
     metadata = run_metrics.write_on_exit(metrics_file, common, command="upgrade apply")
     app = create_app(common, quiet=quiet)
-    options = plan_or_apply_options(app, flags, selection, machines, drains, trial=trial)
-    options = replace(options, redirect_api_clients=redirect_api_clients)
+    phase = TrialPhase.BEGIN if trial else TrialPhase.NONE
+    options = options_from_flags(
+        app, flags, selection, machines, drains, phase, redirect_api_clients=redirect_api_clients
+    )
     _upgrade(app, options, common.output, metadata, try_data=try_data)
 
 
@@ -204,8 +207,8 @@ def finish(
     """
     metadata = run_metrics.write_on_exit(metrics_file, common, command="upgrade finish")
     app = create_app(common, quiet=quiet)
-    options = select_nodes(app, options_from_flags(app, flags, machines, drains), selection)
-    _upgrade(app, replace(options, trial_phase=TrialPhase.FINISH), common.output, metadata, try_data=try_data)
+    options = options_from_flags(app, flags, selection, machines, drains, TrialPhase.FINISH)
+    _upgrade(app, options, common.output, metadata, try_data=try_data)
 
 
 def _upgrade(
@@ -214,14 +217,14 @@ def _upgrade(
     """Run the preflight checks, ask for confirmation, and upgrade."""
     log = discard if app.settings.quiet else say
     dry_run = app.settings.dry_run is not DryRun.NONE
-    prepared = upgrades.prepare(app, options, log, _confirm_key if has_terminal() else None)
+    prepared = prepare(app, options, log, _confirm_key if has_terminal() else None)
     for line in screens.trial_status(prepared, app.clock.wall()):
         log(line)
     if prepared.blocked_by_trial:
         worst_finding = prepared.findings[0]  # they are sorted by severity
         raise Refused(f"{worst_finding.text}; nothing was changed", remedy=worst_finding.remedy)
     if try_data and not prepared.blocking_findings:
-        prepared = _try_new_versions(app, prepared, options, log, pull_images=not dry_run)
+        prepared = _try_new_versions(app, prepared, log, pull_images=not dry_run)
     if prepared.blocking_findings:
         raise _refusal(app, prepared)
     if text := findings_to_show(app, prepared.findings, prepared.accepted):
@@ -233,7 +236,7 @@ def _upgrade(
         confirmation = _confirmation_text(app, prepared)
     if confirmation and dry_run:  # otherwise, the prompt shows it
         log(confirmation)
-    run_metadata = {**(metadata or {}), FROM_VERSION: str(prepared.current)}
+    run_metadata = {**(metadata or {}), FROM_VERSION: str(prepared.facts.current)}
     # Even with nothing to do: the result document and the exit code come from the outcome.
     outcome = perform.run_plan(app, prepared.plan, summary=confirmation, metadata=run_metadata)
     perform.finish(app, outcome, output, "upgraded", result_text=_result_text(app, outcome))

@@ -40,14 +40,14 @@ def upgrade_api_downtime(upgrade: PreparedUpgrade) -> str:
     restarts = bool(restarted_api_nodes(upgrade.plan))
     outages = []
     if restarts and (single_control_plane := by_check.get("SingleControlPlane")):
-        per_version = " for each version" if len(upgrade.hops) > 1 else ""
+        per_version = " for each version" if len(upgrade.facts.hops) > 1 else ""
         outages.append(f"15-45s{per_version} while {single_control_plane.where} is upgraded")
     elif restarts and "EtcdQuorum" in by_check:
         outages.append("up to a minute each time an etcd member restarts")
-    rebooting_nodes = upgrade.host_updates.api_downtime_nodes  # only those whose reboot takes the API down
+    rebooting_nodes = upgrade.facts.host_updates.api_downtime_nodes  # only those whose reboot takes the API down
     if rebooting_nodes:
         outages.append(f"while {names(list(rebooting_nodes), MAX_NAMES)} reboots")
-    outages += _address_outages(upgrade.api_address, upgrade.plan)
+    outages += _address_outages(upgrade.facts.api_address, upgrade.plan)
     is_single_restart_outage = len(outages) == 1 and not rebooting_nodes  # a reboot also stops the node's pods
     if is_single_restart_outage:
         return f"{outages[0]}; pods keep running"

@@ -13,8 +13,8 @@ from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE, disables, load_yaml_mapping
 from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.commands.upgrade.facts import ADDON_SECTIONS, ClusterEdits, UpgradeFacts
 from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
-from orchestrator.commands.upgrade.preflight.facts import ADDON_SECTIONS, ClusterEdits, Situation
 from orchestrator.engine import journal, runs
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import FactUnreadable, HostError
@@ -217,13 +217,10 @@ def with_edits(node: UpgradeNode, edits: ClusterEdits, *, keeps_edits: bool) -> 
     )
 
 
-def next_server_flags(situation: Situation) -> dict[str, tuple[str, ...]]:
-    """Return the flags of each control plane node's API server after the upgrade, if they are known."""
-    flags = {}
-    for host in situation.control_plane_hosts:
-        if pod := situation.next_documents(host.node).get(API_SERVER):
-            flags[host.node] = tuple(f"--{name}={value}" for name, value in as_manifest(API_SERVER, pod).flags)
-    return flags
+def next_server_flags(facts: UpgradeFacts, node: str) -> tuple[str, ...]:
+    """Return the flags of a node's API server after the upgrade; () if they are not known."""
+    pod = facts.next_documents(node).get(API_SERVER)
+    return tuple(f"--{name}={value}" for name, value in as_manifest(API_SERVER, pod).flags) if pod else ()
 
 
 def kept_flags(edits: ClusterEdits) -> dict[str, tuple[str, ...]]:

@@ -6,33 +6,36 @@ longer knows one. Asking a new binary requires its image, so this only checks ve
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator, Mapping, Sequence
 
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.commands.upgrade.edits import kept_flags
 from orchestrator.commands.upgrade.known_flags import unknown_settings
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
+from orchestrator.commands.upgrade.schema import TriedData
 from orchestrator.commands.upgrade.try_data.command import FIND_IMAGE
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
 
+#: Component -> the flags that were added to it by hand.
+_KeptFlags = Mapping[str, tuple[str, ...]]
 
-def with_checked_flags(reader: ClusterReader, upgrade: PreparedUpgrade, accept: Collection[str]) -> PreparedUpgrade:
+
+def with_checked_flags(reader: ClusterReader, upgrade: PreparedUpgrade) -> PreparedUpgrade:
     """Report each flag that a new version rejects. The preflight only has a fixed list of well-known removed flags."""
-    findings = _check_all_versions(reader, upgrade) if upgrade.kept_flags else []
-    return upgrade.with_findings(findings, accept)
+    flags = kept_flags(upgrade.facts.edits) if upgrade.options.keeps_edits else {}
+    return upgrade.with_findings(_check_all_versions(reader, upgrade.tried_data, flags) if flags else [])
 
 
-def _check_all_versions(reader: ClusterReader, upgrade: PreparedUpgrade) -> list[Finding]:
+def _check_all_versions(reader: ClusterReader, tried_data: Sequence[TriedData], kept: _KeptFlags) -> list[Finding]:
     # The data check (`--try-data`) has one result for each new version, with the node that pulled its images.
-    outcomes = attempt_all(
-        upgrade.tried_data, lambda tried: list(_check_on_node(reader, upgrade, tried.node, tried.version))
-    )
+    outcomes = attempt_all(tried_data, lambda tried: list(_check_on_node(reader, kept, tried.node, tried.version)))
     findings: list[Finding] = []
     for outcome in outcomes:
         findings += outcome.value or ()
         if outcome.error:
-            findings.append(_not_checked(", ".join(upgrade.kept_flags), outcome.item.version, str(outcome.error)))
+            findings.append(_not_checked(", ".join(kept), outcome.item.version, str(outcome.error)))
     return findings
 
 
@@ -42,11 +45,11 @@ def _not_checked(component: str, version: str, why: str) -> Finding:
     return Finding("FlagsNotChecked", Severity.WARNING, CLUSTER, text, remedy)
 
 
-def _check_on_node(reader: ClusterReader, upgrade: PreparedUpgrade, node: str, version: str) -> Iterator[Finding]:
+def _check_on_node(reader: ClusterReader, kept: _KeptFlags, node: str, version: str) -> Iterator[Finding]:
     parts = sections(reader.ask(node, FIND_IMAGE, version))
     api_server_image = parts.text("api-server-image")
     host_images = parts.text("host-images").split()
-    for component, flags in upgrade.kept_flags.items():
+    for component, flags in kept.items():
         image = _image_of(component, api_server_image)
         if image not in host_images:
             yield _not_checked(component, version, f"{node} does not have its image")

@@ -8,8 +8,8 @@ from typing import Any
 from orchestrator.cluster.facts import packages
 from orchestrator.cluster.facts.sections import Query, define
 from orchestrator.cluster.protocols import ClusterReader
-from orchestrator.commands.upgrade.preflight.kubelet_settings import EDIT_KUBELET_CONFIG
-from orchestrator.commands.upgrade.services.facts import RefusalKind, RefusedSetting, parse_flag_check
+from orchestrator.commands.upgrade.facts import RefusalKind, RefusedSetting
+from orchestrator.commands.upgrade.services.facts import parse_flag_check
 from orchestrator.engine.actions import Wait
 from orchestrator.engine.plan import Blocked, Decision, Done, History, Step, StepFacts, StepParams
 from orchestrator.errors import CommandFailed, CommandTimedOut
@@ -17,6 +17,7 @@ from orchestrator.kube.versions import minor
 from orchestrator.maintenance.kubeadm.packages.sources import SOURCES, BinarySource
 from orchestrator.maintenance.kubeadm.packages.steps import host_facts, target_version
 from orchestrator.maintenance.preflight import Check, Severity
+from orchestrator.messages import suggest
 
 FLAGS_REFUSED = Check(
     "FlagsRefused",
@@ -24,6 +25,8 @@ FLAGS_REFUSED = Check(
     "[the new kubelet rejects a setting](../concepts/testing-first.md#the-kubelet-check); checked before each drain, "
     "not in the plan",
 )
+#: In each upgrade, kubeadm writes the kubelet's configuration file from this ConfigMap.
+EDIT_KUBELET_CONFIG = suggest.kubectl("edit configmap kubelet-config -n kube-system")
 _SUBJECT = "kubelet settings"
 
 

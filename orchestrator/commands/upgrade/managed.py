@@ -11,9 +11,11 @@ from dataclasses import dataclass, replace
 
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.upgrade import schema
-from orchestrator.commands.upgrade.options import UpgradeOptions
+from orchestrator.commands.upgrade.facts import UpgradeFacts
+from orchestrator.commands.upgrade.method import maintenance_options
+from orchestrator.commands.upgrade.options import UpgradeOptions, parse_target
 from orchestrator.commands.upgrade.preflight import applications, cluster, settings
-from orchestrator.commands.upgrade.situation import HostSurvey, parse_target, read_situation
+from orchestrator.commands.upgrade.survey import read_api_and_workloads
 from orchestrator.errors import ApiError
 from orchestrator.kube import versions
 from orchestrator.kube.managed import managed_cluster
@@ -93,12 +95,9 @@ def check_through_api(app: Connection, options: UpgradeOptions) -> ApiOnlyPlan:
     selected = tuple(name for name in requested if name not in options.skipped)
     path = (Stage(target, workers=True),) if target else ()
     try:
-        no_hosts = HostSurvey(nodes, hosts={}, clocks={}, unreachable={})
-        situation = read_situation(
-            app, no_hosts, drains_only(options, selected), control_planes=(), current=current, path=path
-        )
-        situation = replace(situation, upgrading=selected)
-        findings += (finding for check in _CHECKS for finding in check(situation))
+        facts = UpgradeFacts(nodes=nodes, upgrading=selected, current=current, hops=path)
+        facts = read_api_and_workloads(app, facts, drains_only(maintenance_options(options, facts), selected))
+        findings += (finding for check in _CHECKS for finding in check(facts))
         findings += read_safeguards(app.reader, options.settings, nodes, max_unavailable=1).findings
     except ApiError as err:
         unchecked.insert(0, f"removed APIs, and what the drains would do: {err}")

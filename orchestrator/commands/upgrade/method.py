@@ -10,11 +10,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+import msgspec
+
+from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.options import UpgradeOptions
 from orchestrator.engine.plan import PlanBuilder, Step
 from orchestrator.kube.versions import Stage, Version
 from orchestrator.maintenance.health.gates.baseline_steps import NoteBaseline
-from orchestrator.maintenance.rolling.plan import MaintenanceSteps
+from orchestrator.maintenance.rolling.plan import MaintenanceOptions, MaintenanceSteps
 from orchestrator.maintenance.run_steps import PauseRun
 
 Steps = list[Step[Any]]
@@ -29,16 +32,42 @@ class WorkerBatch:
     canaries_to_soak: Sequence[str] = ()  # the canaries, if this is their last batch and others follow
 
 
+def maintenance_options(options: UpgradeOptions, facts: UpgradeFacts) -> MaintenanceOptions:
+    """Return the input of the steps that all node maintenance shares: drains, hooks and health checks."""
+    drain_params, max_unavailable = options.drain_params, options.max_unavailable
+    if facts.at_once:  # all workers are drained together, ignoring PDBs
+        drain_params = msgspec.structs.replace(drain_params, disable_eviction=True)
+        max_unavailable = max(1, facts.worker_count)
+    return MaintenanceOptions(
+        options.name,
+        options.owner,
+        drain_params,
+        options.drain_timeout_s,
+        max_unavailable=max_unavailable,
+        canary=options.canary,
+        soak_s=options.soak_s,
+        accept=options.accept,
+        gate_s=options.gate_s,
+        hooks=options.hooks,
+        safeguards=facts.safeguards,
+        api_address=facts.api_address,
+    )
+
+
 class UpgradeMethod(ABC):
     """Adds the waves that install a version. `plan.upgrade` decides in which order they are added.
 
     A step belongs to the wave that is added next, so create steps only right before their wave.
     """
 
-    def __init__(self, build: PlanBuilder, control_planes: Sequence[str], options: UpgradeOptions) -> None:
+    def __init__(
+        self, build: PlanBuilder, options: UpgradeOptions, facts: UpgradeFacts, control_planes: Sequence[str]
+    ) -> None:
         self.build = build
         self.options = options
-        self.maintenance = MaintenanceSteps(build, tuple(control_planes), options, reason="Kubernetes upgrade")
+        self.maintenance = MaintenanceSteps(
+            build, tuple(control_planes), maintenance_options(options, facts), reason="Kubernetes upgrade"
+        )
         self.pause_after = options.pause_after  # "" once the pause is in the plan
 
     def title(self, path: Sequence[Stage]) -> str:
@@ -79,7 +108,7 @@ class UpgradeMethod(ABC):
         return canary_batches + self._split(others)
 
     def _split(self, workers: Sequence[str]) -> list[WorkerBatch]:
-        size = self.options.max_unavailable
+        size = self.maintenance.options.max_unavailable
         batches = []
         for start in range(0, len(workers), size):
             end = start + size

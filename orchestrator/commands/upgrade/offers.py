@@ -11,8 +11,8 @@ from orchestrator.cluster.facts import kubeadm
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.packages import KUBERNETES_BINARIES, AvailablePackages, parse_available
 from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.commands.upgrade.facts import PinnedEtcd
 from orchestrator.commands.upgrade.pinned_etcd import ask_pinned_etcd
-from orchestrator.commands.upgrade.preflight.facts import PinnedEtcd
 from orchestrator.engine.parallel import run_all
 from orchestrator.errors import OrchestratorError, Refused
 from orchestrator.kube.versions import UpgradePath, Version, minor

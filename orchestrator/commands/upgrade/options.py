@@ -5,17 +5,19 @@ In a trial, the control plane runs the new version but emulates the old one, so 
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 
 from orchestrator.commands.upgrade.timeouts import KUBEADM_S
 from orchestrator.errors import BadUsage
-from orchestrator.kube.versions import (
-    WorkerOrder,
-)
+from orchestrator.kube.versions import Version, WorkerOrder, is_version, parse
+from orchestrator.maintenance.drain.rules.params import DrainParams
+from orchestrator.maintenance.health.custom.settings import RollSettings
+from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
 from orchestrator.maintenance.kubeadm.edits.patches import SAVED_PATCH_DIR
 from orchestrator.maintenance.nodes.updates.options import HostOptions
-from orchestrator.maintenance.rolling.plan import MaintenanceOptions
+from orchestrator.maintenance.rolling.plan import GATE_S
+from orchestrator.maintenance.rolling.provisioning import NO_MACHINES, Machines
 from orchestrator.maintenance.rolling.strategy import check_strategy
 
 PAUSES = ("first-control-plane", "control-planes", "first-worker")
@@ -30,12 +32,26 @@ class TrialPhase(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class UpgradeOptions(MaintenanceOptions):
-    """The options of `upgrade plan`, `upgrade apply` and `upgrade finish`."""
+class UpgradeOptions:
+    """What the user asked of `upgrade plan`, `apply` or `finish`. What follows for a cluster is in `UpgradeFacts`."""
 
+    name: str  # the name of the plan, also in files on hosts
+    owner: str  # the owner of the cordons
+    drain_params: DrainParams
+    drain_timeout_s: float | None
+    nodes: tuple[str, ...] = ()  # nodes and other hosts to upgrade; () means all
     to: str = ""  # a minor or a patch version; "" for the newest patch of the next minor version
     skipped: tuple[str, ...] = ()  # nodes and other hosts to leave out
     files: tuple[str, ...] = ()  # where to find the binaries for hosts without packages
+    accept: tuple[str, ...] = ()  # names of checks that may fail, including kubeadm's
+    strategy: str = "rolling"  # for workers; one of `STRATEGIES`, which include `auto`
+    machines: Machines = NO_MACHINES  # for the strategy `replace`
+    max_unavailable: int = 1  # workers out of service at once
+    canary: int = 0  # how many workers go first; the rest follow once the cluster has been healthy for `soak_s`
+    soak_s: float = 0.0
+    gate_s: float | None = GATE_S  # how long the cluster may take to recover; None for no limit
+    hooks: NodeHooks = NO_HOOKS
+    settings: RollSettings = field(default_factory=RollSettings)  # what the user has configured
     workers: WorkerOrder = WorkerOrder.EACH_HOP
     pause_after: str = ""  # one of `PAUSES`, or ""
     host_updates: HostOptions | None = None  # OS updates and reboots; None for neither
@@ -69,3 +85,13 @@ def workers_mode(text: str) -> WorkerOrder:
         return WorkerOrder(text)
     except ValueError as err:
         raise BadUsage(f'invalid --workers "{text}"', remedy="use each-hop or last") from err
+
+
+def parse_target(to: str, current: Version) -> Version:
+    """Parse `--to`. Without one, the target is the next minor version."""
+    if not to:
+        return Version(current.major, current.minor + 1, 0)
+    wanted = parse(to)
+    if wanted is None or not is_version(to):
+        raise BadUsage(f'invalid --to "{to}"', remedy="use a minor or patch version, such as 1.37 or 1.37.2")
+    return wanted

@@ -12,6 +12,7 @@ from typing import Any
 
 from orchestrator.cluster.unfinished import trial_output as trials
 from orchestrator.commands.upgrade import schema
+from orchestrator.commands.upgrade.changes import unified_diff
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
 from orchestrator.commands.upgrade.services import output as services
 from orchestrator.commands.upgrade.services.steps import SwitchService
@@ -30,14 +31,18 @@ from orchestrator.output.text import wrap_to_terminal
 
 def document(upgrade: PreparedUpgrade, durations: Durations) -> schema.UpgradePlan:
     """Return the JSON document of `upgrade plan`."""
+    facts = upgrade.facts
     return build(
         schema.UpgradePlan,
         upgrade,
-        current=str(upgrade.current),
-        hops=[schema.HopShape(str(hop.to), hop.workers) for hop in upgrade.hops],
-        strategy_why=upgrade.strategy_reason,
-        services=services.document(upgrade.services),
-        etcd_hops=[str(version) for version in upgrade.etcd],
+        current=str(facts.current),
+        hops=[schema.HopShape(str(hop.to), hop.workers) for hop in facts.hops],
+        strategy=facts.strategy,
+        behind=facts.behind,
+        diff=unified_diff(facts),
+        strategy_why=facts.strategy_reason,
+        services=services.document(facts.layout.services),
+        etcd_hops=[str(version) for version in facts.etcd_hops],
         findings=finding_list(upgrade.findings, upgrade.accepted),
         steps=[
             schema.PlannedStep(number, step.node, step.action, step.id, last_duration(step, upgrade.plan, durations))
@@ -45,8 +50,8 @@ def document(upgrade: PreparedUpgrade, durations: Durations) -> schema.UpgradePl
             for lane in wave.lanes
             for step in lane.steps
         ],
-        trial=trials.document(upgrade.trial),
-        hosts=host_updates.document(upgrade.host_updates) if upgrade.host_updates.tasks else None,
+        trial=trials.document(facts.trial),
+        hosts=host_updates.document(facts.host_updates) if facts.host_updates.tasks else None,
     )
 
 

@@ -6,8 +6,8 @@ from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.commands.upgrade.facts import PinnedEtcd
 from orchestrator.commands.upgrade.known_flags import unknown_settings
-from orchestrator.commands.upgrade.preflight.facts import PinnedEtcd
 from orchestrator.errors import HostError
 from orchestrator.kube.versions import parse
 

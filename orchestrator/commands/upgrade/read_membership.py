@@ -13,7 +13,7 @@ import msgspec
 
 from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.cluster.protocols import ClusterReader
-from orchestrator.commands.upgrade.preflight.facts import Membership, MembershipSurvey
+from orchestrator.commands.upgrade.facts import Membership, MembershipSurvey
 from orchestrator.engine.parallel import attempt_all
 from orchestrator.errors import FactUnreadable
 from orchestrator.formats.decoding import decoder

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from orchestrator.accepting import shown_name
 from orchestrator.cluster.unfinished import trial_output as trials
 from orchestrator.commands.upgrade import output
+from orchestrator.commands.upgrade.changes import changed_settings
 from orchestrator.commands.upgrade.downtime import (
     MAX_NAMES,
     rollback_api_downtime,
@@ -75,7 +76,10 @@ def plan_screen(
     upgrade: PreparedUpgrade, durations: Durations, cluster: str, apply: Suggestion, now: float, *, verbose: bool
 ) -> str:
     """Return the result of `upgrade plan`. It ends with a verdict and the next command, `apply`."""
-    blocks = [trial_status(upgrade, now), services.table(upgrade.services) if upgrade.services else []]
+    blocks = [
+        trial_status(upgrade, now),
+        services.table(upgrade.facts.layout.services) if upgrade.facts.layout.services else [],
+    ]
     if upgrade.blocked_by_trial:
         blocks.append([findings_text(upgrade.findings, accepted=())])
     elif upgrade.has_nothing_to_do:
@@ -129,31 +133,35 @@ def remainder_lines(rollback: PreparedRollback) -> list[str]:
 
 def trial_status(upgrade: PreparedUpgrade, now: float) -> list[str]:
     """Return a line about the trial in progress, if there is one."""
-    return wrap_to_terminal(f"Trial {trials.describe(upgrade.trial, now)}", _HANGING_INDENT) if upgrade.trial else []
+    return (
+        wrap_to_terminal(f"Trial {trials.describe(upgrade.facts.trial, now)}", _HANGING_INDENT)
+        if upgrade.facts.trial
+        else []
+    )
 
 
 def nothing_to_do(upgrade: PreparedUpgrade) -> str:
     """Say that there is nothing to do, unless a failed check may be hiding a newer version."""
+    facts = upgrade.facts
     failed = (f for f in upgrade.findings if f.severity in (Severity.FORBIDDEN, Severity.ERROR))
     if hiding := _finding_names(f for f in failed if f.check in MAY_HIDE_NEWER_VERSION):
-        return f"The cluster is at {upgrade.current}. Cannot check for a newer version until you fix {names(hiding)}."
-    if upgrade.behind:
-        return (
-            f"Nothing to do: the selected nodes are already at {upgrade.current}. Older nodes: {names(upgrade.behind)}"
-        )
-    return f"Nothing to do: the cluster is already at {upgrade.current}."
+        return f"The cluster is at {facts.current}. Cannot check for a newer version until you fix {names(hiding)}."
+    if facts.behind:
+        return f"Nothing to do: the selected nodes are already at {facts.current}. Older nodes: {names(facts.behind)}"
+    return f"Nothing to do: the cluster is already at {facts.current}."
 
 
 def _overview(upgrade: PreparedUpgrade, durations: Durations, cluster: str) -> list[str]:
-    lines = [host_updates_output.text(upgrade.host_updates, durations), ""] if upgrade.host_updates.tasks else []
+    facts = upgrade.facts
+    lines = [host_updates_output.text(facts.host_updates, durations), ""] if facts.host_updates.tasks else []
     lines += wrap_to_terminal(
         f"{_title(upgrade, cluster)} ({estimated_duration(upgrade.plan, durations)})", _HANGING_INDENT
     )
-    lines += [*outline(upgrade.plan), *services.etcd_line(upgrade.services, upgrade.etcd)]
-    chosen_automatically = bool(upgrade.strategy_reason)
-    if chosen_automatically or upgrade.strategy != "rolling":
-        note = upgrade.strategy_reason or _STRATEGY_NOTES.get(upgrade.strategy, "")
-        lines += _labelled("Strategy", f"{upgrade.strategy} ({note})" if note else upgrade.strategy)
+    lines += [*outline(upgrade.plan), *services.etcd_line(facts.layout.services, facts.etcd_hops)]
+    chosen_automatically = bool(facts.strategy_reason)
+    if chosen_automatically or facts.strategy != "rolling":
+        note = facts.strategy_reason or _STRATEGY_NOTES.get(facts.strategy, "")
+        lines += _labelled("Strategy", f"{facts.strategy} ({note})" if note else facts.strategy)
     lines += _labelled("API downtime", upgrade_api_downtime(upgrade))
     lines += _labelled("Workload downtime", workload_downtime(upgrade.findings))
     if losing := affected_workloads(upgrade.findings, "EmptyDirData"):
@@ -161,18 +169,18 @@ def _overview(upgrade: PreparedUpgrade, durations: Durations, cluster: str) -> l
     for label, text in safeguards.describe(upgrade.plan).items():
         lines += _labelled(label, text)
     lines += _soak_lines(upgrade)
-    if upgrade.addons:
-        lines += _labelled("Add-ons", f"upgraded from {upgrade.addons.listed}")
+    if facts.outdated_addons:
+        lines += _labelled("Add-ons", f"upgraded from {facts.outdated_addons.listed}")
     if any(finding.check == "VersionChanges" for finding in upgrade.findings):
         lines += _labelled("Changes", _changes(upgrade))
     if kept := _kept_edits(upgrade.plan):
         lines += _labelled("Manual edits", f"kept for {', '.join(kept)}")
-    if upgrade.phase is TrialPhase.BEGIN and upgrade.hops:
-        emulated = previous_minor(upgrade.hops[0].to)
+    if upgrade.options.trial_phase is TrialPhase.BEGIN and facts.hops:
+        emulated = previous_minor(facts.hops[0].to)
         lines += _labelled(
             "Trial", f"the control plane emulates {emulated}; etcd, kubelets and addons are not upgraded"
         )
-    if upgrade.phase is TrialPhase.FINISH:
+    if upgrade.options.trial_phase is TrialPhase.FINISH:
         lines += _labelled("Rollback", "no longer possible without data loss")
     if accepted := _accepted_errors(upgrade):
         lines += _labelled("Accepted errors", ", ".join(accepted))
@@ -185,7 +193,7 @@ def _soak_lines(upgrade: PreparedUpgrade) -> list[str]:
     if not soaks:
         drained = {step.node for step in upgrade.plan.steps_of(DrainParams)}
         workers = drained.difference(upgrade.plan.control_planes)
-        has_later_workers = len(workers) > 1 and upgrade.strategy != "all-at-once"
+        has_later_workers = len(workers) > 1 and upgrade.facts.strategy != "all-at-once"
         text = "none; to watch the first worker, add --canary 1 --soak 10m"
         return _labelled("Soak", text) if has_later_workers else []
     subjects = []
@@ -206,8 +214,8 @@ def _accepted_errors(upgrade: PreparedUpgrade) -> list[str]:
 
 
 def _changes(upgrade: PreparedUpgrade) -> str:
-    if upgrade.changed_settings:
-        return f"the new version's (-v), and {count(upgrade.changed_settings, 'setting')} (upgrade plan --diff)"
+    if changed := sum(map(len, changed_settings(upgrade.facts).values())):
+        return f"the new version's (-v), and {count(changed, 'setting')} (upgrade plan --diff)"
     return "only those of the new version (-v)"
 
 
@@ -219,14 +227,15 @@ def _kept_edits(plan: Plan) -> list[str]:
 
 
 def _title(upgrade: PreparedUpgrade, cluster: str) -> str:
-    if not upgrade.hops:
-        return f"Update {cluster}; Kubernetes stays at {upgrade.current}"
-    *via, to = (str(hop.to) for hop in upgrade.hops)
-    if upgrade.phase is TrialPhase.FINISH:
+    facts = upgrade.facts
+    if not facts.hops:
+        return f"Update {cluster}; Kubernetes stays at {facts.current}"
+    *via, to = (str(hop.to) for hop in facts.hops)
+    if upgrade.options.trial_phase is TrialPhase.FINISH:
         return f"End the trial and finish upgrading {cluster} to {to}"
-    start = "Start a trial upgrade of" if upgrade.phase is TrialPhase.BEGIN else "Upgrade"
+    start = "Start a trial upgrade of" if upgrade.options.trial_phase is TrialPhase.BEGIN else "Upgrade"
     # After a partial upgrade, the API servers already have the target version.
-    origin = "" if str(upgrade.current) == to else f" from {upgrade.current}"
+    origin = "" if str(facts.current) == to else f" from {facts.current}"
     return f"{start} {cluster}{origin} to {to}" + (f" via {', '.join(via)}" if via else "")
 
 

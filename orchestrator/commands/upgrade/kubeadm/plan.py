@@ -9,13 +9,14 @@ left out.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 import msgspec
 
 from orchestrator.cluster.facts.kubeadm import SYSTEM_VERIFICATION, with_version
+from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.kubelet_check_steps import FLAGS_REFUSED, CheckKubelet
 from orchestrator.commands.upgrade.method import Steps, UpgradeMethod
 from orchestrator.commands.upgrade.options import UpgradeOptions
@@ -35,7 +36,7 @@ from orchestrator.maintenance.kubeadm.edits.unplanned import Setting
 from orchestrator.maintenance.kubeadm.packages.staging_steps import STAGE_FILES_S, StageFiles
 from orchestrator.maintenance.kubeadm.packages.steps import InstallPackages, PrefetchPackages, SetPackageRepository
 from orchestrator.maintenance.nodes.membership.add.plan import AddRequest
-from orchestrator.maintenance.nodes.membership.replace.plan import Replacement, replace_batch
+from orchestrator.maintenance.nodes.membership.replace.plan import replace_batch
 from orchestrator.maintenance.nodes.updates import plan as os_updates
 from orchestrator.maintenance.nodes.updates.plan import HostTask
 from orchestrator.maintenance.run_steps import TidyHost
@@ -68,19 +69,6 @@ class UpgradeNode:
     announced: tuple[Setting, ...] | None = None  # the settings that the plan lets change; None if it could not compare
 
 
-@dataclass(frozen=True, slots=True)
-class KubeadmSetup:
-    """What the plan needs to know about the cluster."""
-
-    nodes: Sequence[UpgradeNode]  # workers are upgraded in this order
-    configuration: str = ""  # kubeadm's ClusterConfiguration, as YAML
-    replacements: tuple[Replacement, ...] = ()  # the workers that are replaced instead of upgraded
-    trial_since: float | None = None  # when the trial began
-    outdated_addons: bool = False  # kube-proxy or CoreDNS is older than the control plane, as after a restore
-    #: Adds the steps that come first, such as those for an etcd that kubeadm does not manage.
-    add_first_steps: Callable[[PlanBuilder], None] = lambda _: None
-
-
 @dataclass(slots=True)
 class _PlannedSoFar:
     """The kubeadm steps that the plan has for the current version. A worker may get them a wave before its drain."""
@@ -98,28 +86,28 @@ class KubeadmMethod(UpgradeMethod):
     steps that all node maintenance shares: drains, hooks and health checks.
     """
 
-    def __init__(self, setup: KubeadmSetup, options: UpgradeOptions) -> None:
-        names = [node.name for node in setup.nodes if node.control_plane]
-        super().__init__(PlanBuilder(plan=options.name), names, options)
-        self.setup = setup
-        self.nodes = {node.name: node for node in setup.nodes}
-        self.control_planes = [node for node in control_plane_order(setup.nodes) if node.selected]
+    def __init__(
+        self, build: PlanBuilder, options: UpgradeOptions, facts: UpgradeFacts, nodes: Sequence[UpgradeNode]
+    ) -> None:
+        super().__init__(build, options, facts, [node.name for node in nodes if node.control_plane])
+        self.facts = facts
+        self.nodes = {node.name: node for node in nodes}  # workers are upgraded in this order
+        self.control_planes = [node for node in control_plane_order(nodes) if node.selected]
         #: Node -> its OS updates and reboot. The node's first drain takes them from here, and `end` plans the rest.
-        self._unplanned_os_work = {
-            n.name: n.os_work for n in setup.nodes if n.selected and n.os_work and not n.os_work.idle
-        }
+        self._unplanned_os_work = {n.name: n.os_work for n in nodes if n.selected and n.os_work and not n.os_work.idle}
         self._planned = _PlannedSoFar()
 
     def begin(self, path: Sequence[Stage]) -> None:
-        """Refuse an upgrade without any node, and add the setup's first steps."""
-        if path and not any(node.selected for node in self.setup.nodes) and not self.setup.replacements:
+        """Refuse an upgrade without any node."""
+        if path and not any(node.selected for node in self.nodes.values()) and not self.facts.replacements:
             remedy = "pass node names, or none to upgrade all nodes"
             raise BadUsage("no node is selected for the upgrade", remedy=remedy)
-        self.setup.add_first_steps(self.build)
 
     def workers_behind(self, to: Version) -> list[str]:
         """Return the selected workers that are older than `to`. The others are not drained again."""
-        return [node.name for node in self.setup.nodes if not node.control_plane and node.selected and behind(node, to)]
+        return [
+            node.name for node in self.nodes.values() if not node.control_plane and node.selected and behind(node, to)
+        ]
 
     def prepare(self, to: Version, workers: Sequence[str]) -> None:
         """Take an etcd snapshot, and download packages and images."""
@@ -134,7 +122,7 @@ class KubeadmMethod(UpgradeMethod):
             lanes.append([*snapshot, *self._send_files(node, to), *self._download(node, to)])
         # The other nodes may run addons, and need their images.
         names = {node.name for node in upgraded}
-        lanes += [self._send_files(node, to) for node in self.setup.nodes if node.name not in names]
+        lanes += [self._send_files(node, to) for node in self.nodes.values() if node.name not in names]
         self.build.wave(*lanes)
 
     def upgrade_control_plane(self, to: Version, first_workers: Sequence[str]) -> None:
@@ -179,12 +167,12 @@ class KubeadmMethod(UpgradeMethod):
     def _upgrades_addons(self, node: UpgradeNode, to: Version) -> bool:
         """Return whether kubeadm may replace kube-proxy and CoreDNS on this node: no API server is older after it."""
         # Source: kubeadm 1.34, `UnupgradedControlPlaneInstances`.
-        unselected = [each for each in self.setup.nodes if each.control_plane and not each.selected]
+        unselected = [each for each in self.nodes.values() if each.control_plane and not each.selected]
         if any(each.installed_version and behind(each, to) for each in unselected):
             return False
         outdated = [each for each in self.control_planes if behind(each, to)]
         if not outdated:
-            return self.setup.outdated_addons and node is self.control_planes[-1]
+            return bool(self.facts.outdated_addons) and node is self.control_planes[-1]
         # A node with mixed versions may already have the new API server, so the last one without any also counts.
         untouched = [each for each in outdated if each.installed_version]
         return node in outdated[-1:] or node in untouched[-1:]
@@ -226,7 +214,7 @@ class KubeadmMethod(UpgradeMethod):
         hosts = os_updates.in_order(self._unplanned_os_work.values())
         os_updates.add_download_wave(maintenance, hosts, order=hosts)  # all download; the first ones also install
         os_updates.add_maintenance_waves(maintenance, hosts)
-        if self.setup.replacements:  # kubelets must not be newer than API servers, so this comes last
+        if self.facts.replacements:  # kubelets must not be newer than API servers, so this comes last
             self._replace_workers(path[-1].to)
 
     # ---- the steps of one node ----------------------------------------------------------------------------------
@@ -300,7 +288,7 @@ class KubeadmMethod(UpgradeMethod):
         # An upgrade lists only the member itself in `--initial-cluster`. Without this flag, a member that loses its
         # disk would start a new, empty cluster, and its API server would accept writes. Source: kubeadm 1.34,
         # `getEtcdCommand`; also observed on a real cluster.
-        members = sum(1 for each in self.setup.nodes if each.control_plane and each.has_etcd)
+        members = sum(1 for each in self.nodes.values() if each.control_plane and each.has_etcd)
         return ("--initial-cluster-state=existing",) if node.control_plane and node.has_etcd and members > 1 else ()
 
     def _writes_patches(self, node: UpgradeNode) -> bool:
@@ -311,7 +299,7 @@ class KubeadmMethod(UpgradeMethod):
 
     def kubeadm_params(self, node: UpgradeNode, to: Version) -> UpgradeWithKubeadm.Params:
         """Return how kubeadm upgrades the node. The first control plane node gets `apply`, all others `node`."""
-        accept = self.options.accept
+        accept = self.options.accept  # kubeadm also gets our names, and ignores those that it does not know
         if node.is_container and SYSTEM_VERIFICATION not in accept:
             accept = (*accept, SYSTEM_VERIFICATION)
         is_first_control_plane = node.control_plane and node is self.control_planes[0]
@@ -358,7 +346,7 @@ class KubeadmMethod(UpgradeMethod):
             steps.append(self._gate(node, "static-pods", checks=checks, version=version, api_must_stay_up=True))
         # A kubelet that lost its watch with the API server's restart terminates no pods: a drain would hang.
         # The gate gets the drain's parameters, so that it only checks the API if there are no pods to evict.
-        drain = msgspec.to_builtins(self.options.drain_params)
+        drain = msgspec.to_builtins(self.maintenance.options.drain_params)
         steps.append(
             self._gate(node, _KUBELET_RECONNECTED, checks=("api", "leaders", "watches"), version=version, drain=drain)
         )
@@ -370,7 +358,7 @@ class KubeadmMethod(UpgradeMethod):
         if behind(node, to):
             return [*self._drain_and_upgrade_kubelet(node, to), tidy]
         # No later health check would see the pods of the new addons.
-        gates = [self._gate(node, "addons", checks=("daemons", "api"))] if self.setup.outdated_addons else []
+        gates = [self._gate(node, "addons", checks=("daemons", "api"))] if self.facts.outdated_addons else []
         return [*gates, *self._restore_ip_and_run_hook(node), tidy]
 
     def _release_virtual_ip(self, node: UpgradeNode) -> Steps:
@@ -441,13 +429,13 @@ class KubeadmMethod(UpgradeMethod):
         """Return whether an earlier run finished `kubeadm upgrade apply`."""
         # kubeadm stores the new version before it upgrades the addons and the kubelet settings, so check all three.
         # Source: kubeadm 1.36, `cmd/upgrade/apply.go`, the order of phases.
-        has_version = _is_configured_for(self.setup.configuration, to)
-        has_upgraded_node = any(node.control_plane and not behind(node, to) for node in self.setup.nodes)
-        return has_version and has_upgraded_node and not self.setup.outdated_addons
+        has_version = _is_configured_for(self.facts.configuration, to)
+        has_upgraded_node = any(node.control_plane and not behind(node, to) for node in self.nodes.values())
+        return has_version and has_upgraded_node and not self.facts.outdated_addons
 
     def _replace_workers(self, to: Version) -> None:
         """Replace workers with new machines, `--max-unavailable` at a time."""
-        replacements = {one.new.name: one for one in self.setup.replacements}
+        replacements = {one.new.name: one for one in self.facts.replacements}
         request = AddRequest(str(to), self.maintenance.control_planes, accept=self.options.accept)
         self.soak_control_plane()
         for batch in self.batches(list(replacements)):
@@ -468,6 +456,6 @@ def behind(node: UpgradeNode, to: Version) -> bool:
     return node.installed_version is None or node.installed_version < to
 
 
-def control_plane_order(nodes: Sequence[UpgradeNode]) -> tuple[UpgradeNode, ...]:
+def control_plane_order(nodes: Iterable[UpgradeNode]) -> tuple[UpgradeNode, ...]:
     """Return the control plane nodes in upgrade order: the etcd leader comes last."""
     return tuple(sorted((node for node in nodes if node.control_plane), key=lambda node: node.etcd_leader))

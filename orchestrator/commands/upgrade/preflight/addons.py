@@ -2,7 +2,7 @@
 
 An admission policy that rejects one of these objects would fail the upgrade, so they have been sent to the API server
 as a dry run. kubeadm also reinstalls an addon that the user has replaced, such as kube-proxy with Cilium, unless its
-configuration disables it. `situation.edits` has the facts for both cases.
+configuration disables it. `facts.edits` has the facts for both cases.
 """
 
 from __future__ import annotations
@@ -10,14 +10,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from orchestrator.commands.upgrade.preflight.facts import ADDON_SECTIONS, Situation
+from orchestrator.commands.upgrade.facts import ADDON_SECTIONS, UpgradeFacts
 from orchestrator.commands.upgrade.preflight.settings import EDIT_KUBEADM_CONFIG
 from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
 
 
-def addons(situation: Situation) -> Iterator[Finding]:
+def addons(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find addons that the upgrade would install, and objects that the API server rejects."""
-    edits = situation.edits
+    edits = facts.edits
     for name, reason in edits.rejected_addons.items():
         finding = _refused("AddonRefused", f"the new {name}", reason)
         if name == "service/kube-dns" and "may not change" in reason:

@@ -2,29 +2,49 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 
 from orchestrator.accepting import accepted_names
-from orchestrator.commands.upgrade.preflight import addons as checks_addons
-from orchestrator.commands.upgrade.preflight import applications as checks_applications
-from orchestrator.commands.upgrade.preflight import cluster as checks_cluster
-from orchestrator.commands.upgrade.preflight import edits as checks_edits
-from orchestrator.commands.upgrade.preflight import hosts as checks_hosts
-from orchestrator.commands.upgrade.preflight import settings as checks_settings
+from orchestrator.commands.upgrade.facts import UpgradeFacts
+from orchestrator.commands.upgrade.preflight import (
+    addons,
+    applications,
+    cluster,
+    edits,
+    etcd,
+    hosts,
+    services,
+    settings,
+    version_skew,
+)
 from orchestrator.commands.upgrade.preflight.etcd_pin import pinned_tag
-from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.maintenance.drain.rules.params import AT_RISK
 from orchestrator.maintenance.preflight import Finding, unaccepted, worst_first
 from orchestrator.maintenance.rolling import safeguards
 
-_CHECKS = (
-    *checks_cluster.CHECKS,
-    *checks_hosts.CHECKS,
-    *checks_settings.CHECKS,
+#: The checks of every upgrade.
+_COMMON_CHECKS = (
+    cluster.nodes,
+    cluster.pods,
+    etcd.members,
+    etcd.sizes,
+    version_skew.skew,
+    hosts.clocks,
+    hosts.survey_findings,
+    settings.apis,
+    settings.unknown_removals,
+    settings.old_runtimes,
+    *applications.CHECKS,
+)
+_KUBEADM_CHECKS = (
+    cluster.servers,
+    etcd.static_pods,
     pinned_tag,
-    *checks_edits.CHECKS,
-    *checks_addons.CHECKS,
-    *checks_applications.CHECKS,
+    version_skew.kubelets,
+    *hosts.CHECKS,
+    *settings.CHECKS,
+    *edits.CHECKS,
+    *addons.CHECKS,
 )
 #: The checks whose errors `--accept` can override. docs/reference/checks.md describes them.
 ACCEPTABLE = (
@@ -62,9 +82,13 @@ def _is_own_check(name: str) -> bool:
     return name.replace("-", "").lower() in map(str.lower, _OWN_CHECK_NAMES)
 
 
-def findings(situation: Situation) -> tuple[Finding, ...]:
-    """Run all checks."""
-    return worst_first(finding for check in _CHECKS for finding in check(situation))
+def findings(facts: UpgradeFacts) -> tuple[Finding, ...]:
+    """Run the checks that apply to the cluster."""
+    checks: list[Callable[[UpgradeFacts], Iterable[Finding]]] = [*_COMMON_CHECKS]
+    checks += _KUBEADM_CHECKS if facts.uses_kubeadm else services.CLUSTER_CHECKS
+    if facts.checks_services:
+        checks += services.SERVICE_CHECKS
+    return worst_first(finding for check in checks for finding in check(facts))
 
 
 #: Findings that may be the reason why no newer version was found.

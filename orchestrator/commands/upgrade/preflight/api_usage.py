@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from orchestrator.commands.upgrade.preflight import removed_apis
-from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.commands.upgrade import removed_apis
+from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.kube.versions import Version, minor, parse
 from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
 from orchestrator.messages import suggest
 
 
-def forbidden_reads(situation: Situation) -> Iterator[Finding]:
+def forbidden_reads(facts: UpgradeFacts) -> Iterator[Finding]:
     """Report what cannot be checked, because the user may not read it."""
     inputs = {
-        "the deprecated APIs that clients request (/metrics of the API server)": situation.deprecated_requests,
-        "the API versions in which objects were written (list permission)": situation.removed_api_uses,
-        "the number of objects that the new version cannot read (/metrics)": situation.unreadable_objects,
+        "the deprecated APIs that clients request (/metrics of the API server)": facts.deprecated_requests,
+        "the API versions in which objects were written (list permission)": facts.removed_api_uses,
+        "the number of objects that the new version cannot read (/metrics)": facts.unreadable_objects,
     }
     forbidden_inputs = [description for description, facts in inputs.items() if facts is None]
     for description in forbidden_inputs:
@@ -25,19 +25,19 @@ def forbidden_reads(situation: Situation) -> Iterator[Finding]:
         yield Finding("ApisUnread", Severity.NOTE, CLUSTER, text, remedy)
 
 
-def unreadable_objects(situation: Situation) -> Iterator[Finding]:
+def unreadable_objects(facts: UpgradeFacts) -> Iterator[Finding]:
     """Report stored objects that the new version cannot read."""
-    for kind, count in situation.unreadable_objects or ():
+    for kind, count in facts.unreadable_objects or ():
         text = f"there are {count} {kind.name}, which {kind.since} cannot read"
         delete = suggest.kubectl("delete", kind.name, "--all", "--all-namespaces")
         remedy = f"delete them now, and recreate them after the upgrade: {delete}"
         yield Finding("UnreadableObjects", Severity.ERROR, CLUSTER, text, remedy)
 
 
-def written_in_removed_apis(situation: Situation, target: Version) -> Iterator[Finding]:
+def written_in_removed_apis(facts: UpgradeFacts, target: Version) -> Iterator[Finding]:
     """Report objects that were written in an API version that `target` does not serve."""
     # Only a warning: the objects are still served in other versions, but their client's next write would fail.
-    for use in situation.removed_api_uses or ():
+    for use in facts.removed_api_uses or ():
         for removed in removed_apis.apis([use.api], target):
             text = (
                 f"{use.manager or 'a client'} wrote {use.count} objects as {use.api}, which was removed in "

@@ -9,24 +9,24 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
-from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.maintenance.drain.forecast.facts import PodImpact, Verdict
 from orchestrator.maintenance.drain.forecast.findings import forecast_findings
 from orchestrator.maintenance.preflight import Finding, Severity
 from orchestrator.messages.text import names
 
 
-def applications(situation: Situation) -> Iterator[Finding]:
+def applications(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find workloads that block the upgrade, delay it, or will have downtime."""
-    return forecast_findings(situation.forecast)
+    return forecast_findings(facts.forecast)
 
 
-def spare_capacity(situation: Situation) -> Iterator[Finding]:
+def spare_capacity(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find pods that cannot be scheduled elsewhere while their node is drained."""
-    if situation.at_once:
+    if facts.at_once:
         return  # with all workers drained together, nearly all pods are pending, as expected
     pending: defaultdict[str, list[PodImpact]] = defaultdict(list)
-    for application in situation.forecast.applications:
+    for application in facts.forecast.applications:
         for impact in application.impacts:
             if _has_no_place(impact):
                 pending[impact.node].append(impact)

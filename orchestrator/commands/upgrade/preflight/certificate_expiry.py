@@ -14,39 +14,39 @@ from orchestrator.cluster.facts.limits import (
     CA_EXPIRY_WARNING_S,
     CERTIFICATE_EXPIRY_WARNING_S,
 )
-from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.maintenance.preflight import Finding, Severity
 from orchestrator.messages import suggest
 
 
-def certificates(situation: Situation) -> Iterator[Finding]:
+def certificates(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find control plane certificates that have expired, or expire soon without being renewed."""
-    for host in situation.control_plane_hosts:
+    for host in facts.control_plane_hosts:
         if host.certificates_error:
             text = f"cannot read the certificates' expiry dates: {host.certificates_error}"
             remedy = f"run on {host.node}: `kubeadm certs check-expiration`"
             yield Finding("CertificatesUnread", Severity.ERROR, host.node, text, remedy)
         # Source: kubeadm 1.36, `upgradeComponent`: certificates are renewed only with a changed manifest.
-        manifests_change = _manifests_change(situation, host)
+        manifests_change = _manifests_change(facts, host)
         for certificate in host.certificates:
             # A missing certificate cannot expire: only the first control plane node has super-admin.conf.
             if not certificate.missing and certificate.expires is not None:
-                remaining_s = certificate.expires - situation.now
-                renewed = manifests_change and _kubeadm_renews(situation, certificate)
+                remaining_s = certificate.expires - facts.now
+                renewed = manifests_change and _kubeadm_renews(facts, certificate)
                 yield from _certificate(host.node, certificate, remaining_s, renewed=renewed)
 
 
-def _kubeadm_renews(situation: Situation, certificate: Certificate) -> bool:
+def _kubeadm_renews(facts: UpgradeFacts, certificate: Certificate) -> bool:
     """Return whether kubeadm renews a certificate when it changes the node's manifests."""
     is_renewable = not certificate.is_ca and not certificate.external
     # Source: kubeadm 1.34, `renewCertsByComponent`: etcd's are renewed only if etcd is upgraded.
-    is_skipped = situation.skips_etcd and certificate.name.startswith("etcd-")
-    return situation.renews_certificates and is_renewable and not is_skipped
+    is_skipped = facts.skips_etcd and certificate.name.startswith("etcd-")
+    return facts.renews_certificates and is_renewable and not is_skipped
 
 
-def _manifests_change(situation: Situation, host: HostFacts) -> bool:
-    is_upgraded = bool(situation.hops) and host.node in situation.upgrading
-    version_changes = any(hop.to != host.api_server_version for hop in situation.hops)
+def _manifests_change(facts: UpgradeFacts, host: HostFacts) -> bool:
+    is_upgraded = bool(facts.hops) and host.node in facts.upgrading
+    version_changes = any(hop.to != host.api_server_version for hop in facts.hops)
     # In a trial, the new version already runs, and emulates the old one. Finishing it changes the manifests.
     finishes_trial = trial_in_manifests(host.manifests.values()) is not None
     return is_upgraded and (version_changes or finishes_trial)

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import BACKUPS
-from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.maintenance.preflight import Finding, Severity
 from orchestrator.messages.text import size
 
@@ -34,12 +34,12 @@ class _SpaceNeed:
     purpose: str
 
 
-def disks(situation: Situation) -> Iterator[Finding]:
+def disks(facts: UpgradeFacts) -> Iterator[Finding]:
     """Check the free space for packages, images and kubeadm's copies."""
-    for host in situation.hosts_to_upgrade:
+    for host in facts.hosts_to_upgrade:
         free_bytes: dict[str, int] = {}
         by_mount: defaultdict[str, list[_SpaceNeed]] = defaultdict(list)
-        for need in _space_needs(situation, host):  # directories of one file system share its free space
+        for need in _space_needs(facts, host):  # directories of one file system share its free space
             disk = host.disks.get(need.directory) or host.disks.get("/")
             mount = disk.mount if disk else "/"
             free_bytes[mount] = disk.free_bytes if disk else 0
@@ -58,7 +58,7 @@ def _remedy(host: HostFacts) -> str:
     return f"free up space with {clean}`journalctl --vacuum-size=200M`, or delete old backups in {BACKUPS}"
 
 
-def _space_needs(situation: Situation, host: HostFacts) -> Iterator[_SpaceNeed]:
+def _space_needs(facts: UpgradeFacts, host: HostFacts) -> Iterator[_SpaceNeed]:
     yield _SpaceNeed("/", PACKAGES_BYTES, "binaries" if host.install_method == "files" else "packages")
     if host.install_method in _PACKAGE_CACHES:
         yield _SpaceNeed(_PACKAGE_CACHES[host.install_method], PACKAGES_BYTES, "downloaded packages")
@@ -67,8 +67,8 @@ def _space_needs(situation: Situation, host: HostFacts) -> Iterator[_SpaceNeed]:
     # Source: kubeadm copies the data directory before each upgrade of etcd, and never removes a copy.
     # The only directories whose size was measured are etcd's data and `BACKUPS`.
     etcd_bytes = sum(size_bytes for path, size_bytes in host.sizes_bytes.items() if path != BACKUPS)
-    backup_bytes = COPIES_BYTES + etcd_bytes * max(1, len(situation.hops))
+    backup_bytes = COPIES_BYTES + etcd_bytes * max(1, len(facts.hops))
     directory = BACKUPS if BACKUPS in host.disks else "/etc/kubernetes"  # the first upgrade creates BACKUPS
     yield _SpaceNeed(directory, backup_bytes, f"kubeadm's backups in {BACKUPS}")
-    if any(image not in host.images for image in situation.needed_images.get(host.node, ())):
-        yield _SpaceNeed(CONTAINERD_DATA, IMAGES_BYTES * len(situation.hops), "images")
+    if any(image not in host.images for image in facts.needed_images.get(host.node, ())):
+        yield _SpaceNeed(CONTAINERD_DATA, IMAGES_BYTES * len(facts.hops), "images")

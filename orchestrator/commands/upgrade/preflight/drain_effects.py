@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.kube.model import Pod
 from orchestrator.maintenance.drain.forecast.facts import ClusterFacts, NodeForecast
 from orchestrator.maintenance.drain.forecast.lookup import Lookup
@@ -16,17 +16,17 @@ from orchestrator.messages.text import MAX_NAMES
 from orchestrator.messages.text import names as format_names
 
 
-def blocking_pdbs(situation: Situation, affected_pods: list[Pod]) -> Iterator[str]:
+def blocking_pdbs(facts: UpgradeFacts, affected_pods: list[Pod]) -> Iterator[str]:
     """Describe each PDB that allows no evictions, and covers a pod that has to be evicted."""
     # A pod whose replacement starts first is not blocked: the extra replica makes room in its PDB.
-    exempt = _pods_replaced_before_eviction(situation.forecast)
+    exempt = _pods_replaced_before_eviction(facts.forecast)
     evicted = [pod for pod in affected_pods if pod.key not in exempt and not _is_daemonset_pod(pod)]
 
-    lookup = Lookup(ClusterFacts(nodes=(), pods=tuple(situation.pods), workloads=tuple(situation.workloads)))
-    for budget in situation.budgets:
+    lookup = Lookup(ClusterFacts(nodes=(), pods=tuple(facts.pods), workloads=tuple(facts.workloads)))
+    for budget in facts.budgets:
         blocks = budget.allowed <= 0 and any(budget.covers(pod) for pod in evicted)
         # A PDB that opens on demand allows evictions once the node is cordoned. all-at-once does not wait for that.
-        if blocks and (situation.at_once or not opens_on_demand(lookup, budget)):
+        if blocks and (facts.at_once or not opens_on_demand(lookup, budget)):
             yield f"{budget.key} ({budget.healthy} ready, {budget.needed} needed)"
 
 
@@ -46,14 +46,14 @@ def _pods_replaced_before_eviction(forecast: NodeForecast) -> set[str]:
     return harmless & replaced_first
 
 
-def all_at_once_downtime(situation: Situation, affected_pods: list[Pod]) -> Iterator[Finding]:
+def all_at_once_downtime(facts: UpgradeFacts, affected_pods: list[Pod]) -> Iterator[Finding]:
     """Find workloads that lose all of their pods when all workers are drained together."""
-    if not situation.at_once or not situation.hops:
+    if not facts.at_once or not facts.hops:
         return
-    control_planes = {host.node for host in situation.control_plane_hosts}
-    workers = {name for name in situation.upgrading if name not in control_planes}
-    drained_nodes = workers or set(situation.upgrading[:1])  # control plane nodes are still upgraded one at a time
-    owners = {(w.kind, w.namespace, w.name): w.controller for w in situation.workloads}
+    control_planes = {host.node for host in facts.control_plane_hosts}
+    workers = {name for name in facts.upgrading if name not in control_planes}
+    drained_nodes = workers or set(facts.upgrading[:1])  # control plane nodes are still upgraded one at a time
+    owners = {(w.kind, w.namespace, w.name): w.controller for w in facts.workloads}
 
     def workload(pod: Pod) -> str:
         if pod.controller is None:
@@ -63,9 +63,7 @@ def all_at_once_downtime(situation: Situation, affected_pods: list[Pod]) -> Iter
 
     on_drained_nodes = [pod for pod in affected_pods if pod.node in drained_nodes]
     deleted = [pod for pod in on_drained_nodes if not _is_daemonset_pod(pod)]
-    still_available = {
-        workload(pod) for pod in situation.pods if pod.node not in drained_nodes and pod.node and pod.ready
-    }
+    still_available = {workload(pod) for pod in facts.pods if pod.node not in drained_nodes and pod.node and pod.ready}
     down = sorted({workload(pod) for pod in deleted} - still_available)
     effect = f"these workloads will be down: {format_names(down)}" if down else "every workload keeps some pods"
     text = f"drained at the same time, ignoring PDBs: {format_names(sorted(drained_nodes))}; {effect}"

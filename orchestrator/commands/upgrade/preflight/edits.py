@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.facts.services import API_SERVER
-from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.preflight.settings import EDIT_KUBEADM_CONFIG
 from orchestrator.maintenance.kubeadm.edits.objects import PROXY_CONFIG_MAP
 from orchestrator.maintenance.kubeadm.edits.settings import (
@@ -32,7 +32,7 @@ from orchestrator.messages import suggest
 from orchestrator.output.text import count
 
 KEEP_EDITS = "--keep-edits"
-KEEP_HINT = f"to keep them, add {KEEP_EDITS}"
+_KEEP_HINT = f"to keep them, add {KEEP_EDITS}"
 #: Such as `--advertise-address`, `--etcd-servers`, `--initial-advertise-peer-urls` and `clusterDNS`.
 _ADDRESS_SETTING = re.compile(r"(address|servers|urls|endpoint|cidr|ip-range|clusterDNS)$", re.IGNORECASE)
 _ENCRYPTION = "encryption-provider-config"
@@ -43,19 +43,19 @@ _DATA_FLAGS = {
 }
 
 
-def manual_edits(situation: Situation) -> Iterator[Finding]:
+def manual_edits(facts: UpgradeFacts) -> Iterator[Finding]:
     """List the edits that the upgrade keeps, and those that it would lose."""
-    comparisons = situation.edits.by_place
+    comparisons = facts.edits.by_place
     keepable = {where: comparison.keepable for where, comparison in comparisons.items()}
     unkeepable = {where: comparison.unkeepable for where, comparison in comparisons.items()}
     for where, edits in _split_by_affected_nodes(keepable):
-        if situation.keeps_edits:
+        if facts.keeps_edits:
             text = f"the upgrade keeps {count(len(edits), 'manual edit')}"
             yield Finding("KeptEdits", Severity.NOTE, where, text, "", "\n".join(describe(edits)))
         else:
-            yield from _loss_findings(where, edits, KEEP_HINT)
+            yield from _loss_findings(where, edits, is_keepable=True)
     for where, edits in _split_by_affected_nodes(unkeepable):
-        yield from _loss_findings(where, edits, _unkeepable_hint(edits), ", which cannot be kept")
+        yield from _loss_findings(where, edits, is_keepable=False)
 
 
 def _split_by_affected_nodes(by_node: Mapping[str, Sequence[Edit]]) -> Iterator[tuple[str, list[Edit]]]:
@@ -75,7 +75,11 @@ def _split_by_affected_nodes(by_node: Mapping[str, Sequence[Edit]]) -> Iterator[
         yield from ((where, group) for group in groups.values())
 
 
-def _loss_findings(where: str, edits: Sequence[Edit], remedy: str, remark: str = "") -> Iterator[Finding]:
+def _loss_findings(where: str, edits: Sequence[Edit], *, is_keepable: bool) -> Iterator[Finding]:
+    if is_keepable:
+        remark, remedy, flag = "", _KEEP_HINT, KEEP_EDITS
+    else:
+        remark, remedy, flag = ", which cannot be kept", _unkeepable_hint(edits), ""
     by_check: defaultdict[str, list[Edit]] = defaultdict(list)
     for edit in edits:
         by_check[_check_of(edit)].append(edit)
@@ -83,14 +87,15 @@ def _loss_findings(where: str, edits: Sequence[Edit], remedy: str, remark: str =
         if check == "NewProxy":
             text = "kubeadm would add proxy variables, from the host's environment or from the API server"
             hint = f"to leave them out, add {KEEP_EDITS}"
-            yield Finding(check, Severity.ERROR, where, text, hint, "\n".join(describe(group, describe_change)))
+            detail = "\n".join(describe(group, describe_change))
+            yield Finding(check, Severity.ERROR, where, text, hint, detail, suggested_flag=KEEP_EDITS)
             continue
         writer = "the new packages" if check == "EditedUnits" else "kubeadm"
         text = f"{writer} would overwrite {count(len(group), 'manual edit')}{remark}"
         hint = remedy
         if any(edit.target == PROXY_CONFIG_MAP and edit.path[-1] == "server" for edit in group):
             hint += f"\nif kubeadm's address is outdated, fix controlPlaneEndpoint:\n{EDIT_KUBEADM_CONFIG}"
-        yield Finding(check, Severity.ERROR, where, text, hint, "\n".join(describe(group)))
+        yield Finding(check, Severity.ERROR, where, text, hint, "\n".join(describe(group)), suggested_flag=flag)
 
 
 def _check_of(edit: Edit) -> str:
@@ -107,9 +112,9 @@ def _unkeepable_hint(edits: Sequence[Edit]) -> str:
     return "check their spelling, or repeat them after the upgrade"
 
 
-def configuration_changes(situation: Situation) -> Iterator[Finding]:
+def configuration_changes(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find the settings that kubeadm's configuration or the patches would change, although nobody has edited them."""
-    for where, comparison in situation.edits.by_place.items():
+    for where, comparison in facts.edits.by_place.items():
         risky = [change for change in comparison.changes if _is_new_address(change) or change.is_proxy_variable]
         if risky:
             text = "kubeadm's configuration would give components a new address or proxy"
@@ -125,26 +130,26 @@ def _is_new_address(change: Edit) -> bool:
     return bool(_ADDRESS_SETTING.search(change.path[-1])) and not is_any_address
 
 
-def missing_resolv_conf(situation: Situation) -> Iterator[Finding]:
+def missing_resolv_conf(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find kubelets that would be told to read a file that their host lacks. They could start no pod."""
     # Source: Kubernetes 1.34, `pkg/kubelet/network/dns/dns.go`, `getDNSConfig`; kubeadm#3034.
-    for node, comparison in situation.edits.nodes.items():
-        planned = situation.next_documents(node).get(KUBELET, {})
+    for node, comparison in facts.edits.nodes.items():
+        planned = facts.next_documents(node).get(KUBELET, {})
         if planned.get("resolvConf") == SYSTEMD_RESOLV_CONF and not comparison.has_resolved_conf:
             text = f"the kubelet would read {SYSTEMD_RESOLV_CONF}, which does not exist, so no pod could start"
             remove = suggest.kubectl("-n kube-system edit configmap kubelet-config")
             remedy = f"add {KEEP_EDITS}, or remove resolvConf from the ConfigMap: {remove}"
-            yield Finding("ResolvConf", Severity.FORBIDDEN, node, text, remedy)
+            yield Finding("ResolvConf", Severity.FORBIDDEN, node, text, remedy, suggested_flag=KEEP_EDITS)
 
 
-def not_compared(situation: Situation) -> Iterator[Finding]:
+def not_compared(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find what could not be checked for edits."""
-    for where, comparison in situation.edits.by_place.items():
+    for where, comparison in facts.edits.by_place.items():
         if comparison.problem:
             text = f"cannot check for manual edits, which would be lost: {comparison.problem}"
             remedy = comparison.remedy or "fix that, or look for edits yourself: `kubeadm upgrade diff`"
             yield Finding("ManifestsNotCompared", Severity.ERROR, where, text, remedy)
-    if situation.keeps_edits and not situation.edits.kubelets_compared:
+    if facts.keeps_edits and not facts.edits.kubelets_compared:
         text = "cannot keep the kubelets' own settings: you are not allowed to read the ConfigMap kubelet-config"
         remedy = f"`{suggest.orchestrator('help rbac')}` lists the permission"
         yield Finding("ManifestsNotCompared", Severity.ERROR, CLUSTER, text, remedy)
@@ -153,31 +158,31 @@ def not_compared(situation: Situation) -> Iterator[Finding]:
 # ---- settings that the stored data depends on -----------------------------------------------------------------------
 
 
-def data_settings(situation: Situation) -> Iterator[Finding]:
+def data_settings(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find settings without which the stored data would be unreadable. No `--accept` can drop them."""
-    compared_hosts = [host for host in situation.hosts_to_upgrade if host.node in situation.edits.nodes]
+    compared_hosts = [host for host in facts.hosts_to_upgrade if host.node in facts.edits.nodes]
     for host in compared_hosts:
-        remedy = _data_remedy(situation, host.node)
+        if not facts.keeps_edits and any(facts.edits.nodes[host.node].keepable):
+            remedy, flag = _KEEP_HINT, KEEP_EDITS
+        else:
+            remedy, flag = f"give kubeadm's configuration the same values:\n{EDIT_KUBEADM_CONFIG}", ""
         components = [name for name in _DATA_FLAGS if name in host.manifests]
         for component in components:
-            changed = list(_changed_data_settings(situation, host, component))
+            changed = list(_changed_data_settings(facts, host, component))
             if changed:
                 text = f"{component} needs these settings to read the stored data, but would lose them"
-                yield Finding("DataSettings", Severity.FORBIDDEN, host.node, text, remedy, "\n".join(changed))
+                yield Finding(
+                    "DataSettings", Severity.FORBIDDEN, host.node, text, remedy, "\n".join(changed), suggested_flag=flag
+                )
 
 
-def _data_remedy(situation: Situation, node: str) -> str:
-    keep_edits_may_help = not situation.keeps_edits and any(situation.edits.nodes[node].keepable)
-    return KEEP_HINT if keep_edits_may_help else f"give kubeadm's configuration the same values:\n{EDIT_KUBEADM_CONFIG}"
-
-
-def _changed_data_settings(situation: Situation, host: HostFacts, component: str) -> Iterator[str]:
+def _changed_data_settings(facts: UpgradeFacts, host: HostFacts, component: str) -> Iterator[str]:
     """Yield the current form of each setting that kubeadm would change: `no --FLAG` if it would add the flag."""
     current = host.manifests[component]
     flags = _DATA_FLAGS[component]
-    document = situation.next_documents(host.node).get(component)
+    document = facts.next_documents(host.node).get(component)
     if document is None:  # kubeadm did not say what it would write, so search the text of its ClusterConfiguration
-        yield from (f"--{flag}" for flag in flags if current.flag(flag) and flag not in situation.configuration)
+        yield from (f"--{flag}" for flag in flags if current.flag(flag) and flag not in facts.configuration)
         return
     planned = as_manifest(component, document)
     uses_external_etcd = component == API_SERVER and "etcd" not in host.manifests

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from orchestrator.commands.upgrade.preflight.facts import Situation
-from orchestrator.commands.upgrade.preflight.removed_apis import ETCD_INSTALLED_SINCE
+from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.preflight.setting_parsers import yaml_section
 from orchestrator.commands.upgrade.preflight.settings import EDIT_KUBEADM_CONFIG
+from orchestrator.commands.upgrade.removed_apis import ETCD_INSTALLED_SINCE
 from orchestrator.kube.versions import Version, minor, parse
 from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
 
@@ -16,38 +16,38 @@ from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
 _NEEDS_ETCD_36_SINCE = (1, 36)
 
 
-def pinned_tag(situation: Situation) -> Iterator[Finding]:
+def pinned_tag(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find a pinned etcd that would not start with the new kubeadm's flags, or that is older than kubeadm's own."""
-    tag = str(yaml_section(situation.configuration, "etcd", "local").get("imageTag") or "")
-    target = situation.target
-    if not tag or target is None or not any("etcd" in host.manifests for host in situation.hosts_to_upgrade):
+    tag = str(yaml_section(facts.configuration, "etcd", "local").get("imageTag") or "")
+    target = facts.target
+    if not tag or target is None or not any("etcd" in host.manifests for host in facts.hosts_to_upgrade):
         return
     pinned = parse(tag)
     pin = f"etcd.local.imageTag pins etcd to {tag}"
-    remedy = _remedy(pinned, situation.hops[0].to)
+    remedy = _remedy(pinned, facts.hops[0].to)
     if pinned and pinned.major_minor < (3, 6) and target.major_minor >= _NEEDS_ETCD_36_SINCE:
         text = f"{pin}, which does not start with the flags that kubeadm 1.36 and later write"
         yield Finding("EtcdPinned", Severity.FORBIDDEN, CLUSTER, text, remedy)
         return
 
-    answers = situation.pinned_etcd.values()
+    answers = facts.pinned_etcd.values()
     default = max([_oldest_default(target), *filter(None, (answer.default_version for answer in answers))])
     if unknown := sorted({flag for answer in answers for flag in answer.unknown_flags}):
-        text = f"{pin}, which does not know what kubeadm {situation.hops[0].to} would give it: {', '.join(unknown)}"
+        text = f"{pin}, which does not know what kubeadm {facts.hops[0].to} would give it: {', '.join(unknown)}"
         yield Finding("EtcdPinned", Severity.ERROR, CLUSTER, text, remedy)
     elif pinned and pinned < default:
         shown = f"{minor(default)}.{default.patch}" if default.patch else minor(default)
         text = f"{pin}, so it will not be upgraded to kubeadm's etcd {shown}"
         yield Finding("EtcdPinned", Severity.WARNING, CLUSTER, text, remedy)
-    if why := _why_unchecked(situation):
+    if why := _why_unchecked(facts):
         text = f"not checked: whether the pinned etcd {tag} knows the flags of kubeadm {target}, because {why}"
         yield Finding("FlagsNotChecked", Severity.WARNING, CLUSTER, text, remedy)
 
 
-def _why_unchecked(situation: Situation) -> str:
-    if len(situation.hops) > 1:
+def _why_unchecked(facts: UpgradeFacts) -> str:
+    if len(facts.hops) > 1:
         return "only the first version's kubeadm is asked"
-    reasons = [answer.why_unchecked for answer in situation.pinned_etcd.values()]
+    reasons = [answer.why_unchecked for answer in facts.pinned_etcd.values()]
     if not reasons:
         return "kubeadm did not report them"
     return reasons[0] if all(reasons) else ""  # all nodes have the same image

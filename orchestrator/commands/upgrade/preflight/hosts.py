@@ -14,9 +14,9 @@ from orchestrator.cluster.facts.limits import (
     CLOCK_ERROR_S,
     CLOCK_WARNING_S,
 )
+from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.preflight.certificate_expiry import certificates
 from orchestrator.commands.upgrade.preflight.disk_space import disks
-from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.commands.upgrade.preflight.packages import (
     installed,
     keys,
@@ -32,17 +32,17 @@ from orchestrator.messages.text import elapsed
 KUBESPRAY_KUBELET_CONFIG = "/etc/kubernetes/kubelet-config.yaml"
 
 
-def unreachable_hosts(situation: Situation) -> Iterator[Finding]:
+def unreachable_hosts(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find unreachable hosts."""
-    control_planes = {node.name for node in situation.nodes if node.control_plane}
-    can_upgrade_others = any(name not in situation.unreachable for name in situation.upgrading)
-    for name, (reason, hint) in sorted(situation.unreachable.items()):
+    control_planes = {node.name for node in facts.nodes if node.control_plane}
+    can_upgrade_others = any(name not in facts.unreachable for name in facts.upgrading)
+    for name, error in sorted(facts.unreachable.items()):
         severity = Severity.FORBIDDEN
-        remedy = hint
-        text = f"cannot check the host: {reason}"
+        remedy = error.remedy
+        text = f"cannot check the host: {error}"
         if name in control_planes:
             text += "; all control plane nodes must be checked, because no kubelet may be newer than an API server"
-        elif name in situation.upgrading:
+        elif name in facts.upgrading:
             if can_upgrade_others:
                 remedy += f"\nor upgrade the other nodes: --skip-node {name}"
         else:
@@ -51,19 +51,19 @@ def unreachable_hosts(situation: Situation) -> Iterator[Finding]:
         yield Finding("HostUnknown", severity, name, text, remedy)
 
 
-def reboot_and_lock_findings(situation: Situation) -> Iterator[Finding]:
-    """Report what a reboot would break, and conflicts such as a locked package manager or a planned shutdown."""
+def survey_findings(facts: UpgradeFacts) -> Iterator[Finding]:
+    """Report what was found while reading, such as a locked package manager, or what a reboot would break."""
     # `packages.installed` already reports half-installed packages.
-    yield from (finding for finding in situation.host_findings if finding.check != "UnfinishedPackages")
+    yield from (finding for finding in facts.survey_findings if finding.check != "UnfinishedPackages")
 
 
-def binaries(situation: Situation) -> Iterator[Finding]:
+def binaries(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find hosts that lack a binary that the upgrade will call there."""
-    runtimes = {node.name: node.container_runtime for node in situation.nodes}
-    if not situation.hops:
+    runtimes = {node.name: node.container_runtime for node in facts.nodes}
+    if not facts.hops:
         return
-    for host in situation.hosts.values():
-        upgrades_static_pods = host.control_plane and host.node in situation.upgrading
+    for host in facts.hosts.values():
+        upgrades_static_pods = host.control_plane and host.node in facts.upgrading
         if upgrades_static_pods and "kubectl" in host.missing_binaries:
             text = "kubectl is not installed, and the upgrade needs it to read and change kubeadm's configuration"
             remedy = (
@@ -72,7 +72,7 @@ def binaries(situation: Situation) -> Iterator[Finding]:
             yield Finding("MissingBinary", Severity.FORBIDDEN, host.node, text, remedy)
         # With another runtime, ctr would not help, and the check `Runtime` reports the node instead.
         pulls_with_ctr = upgrades_static_pods and runtimes.get(host.node, "").startswith("containerd://")
-        imports_image_files = host.node in situation.nodes_importing_images
+        imports_image_files = host.node in facts.nodes_importing_images
         needs_ctr = pulls_with_ctr or imports_image_files
         if needs_ctr and "ctr" in host.missing_binaries:
             text = "containerd's ctr is not installed, and the upgrade needs it to list and import images"
@@ -80,20 +80,18 @@ def binaries(situation: Situation) -> Iterator[Finding]:
             yield Finding("MissingBinary", Severity.FORBIDDEN, host.node, text, remedy)
 
 
-def failing_health_checks(situation: Situation) -> Iterator[Finding]:
+def failing_health_checks(facts: UpgradeFacts) -> Iterator[Finding]:
     """Report the health checks that the upgrade will wait for, if they are already failing."""
-    for where, problems in situation.failing_gates.items():
+    for where, problems in facts.failing_gates.items():
         text = f"the upgrade would stop at a health check that is already failing: {'; '.join(problems)}"
         remedy = f"fix this first, unless the upgrade is meant to fix it; see `{suggest.orchestrator('status')}`"
         yield Finding("HealthCheck", Severity.ERROR, where, text, remedy)
 
 
-def kubespray(situation: Situation) -> Iterator[Finding]:
+def kubespray(facts: UpgradeFacts) -> Iterator[Finding]:
     """Warn that Kubespray's inventory will still have the old version."""
-    if situation.target and any(
-        host.layout.kubelet_config == KUBESPRAY_KUBELET_CONFIG for host in situation.hosts_to_upgrade
-    ):
-        version = str(situation.target).removeprefix("v")
+    if facts.target and any(host.layout.kubelet_config == KUBESPRAY_KUBELET_CONFIG for host in facts.hosts_to_upgrade):
+        version = str(facts.target).removeprefix("v")
         text = "Kubespray set up this cluster. Its next run installs the version in its inventory, even an older one"
         remedy = (
             f"afterwards, set kube_version: {version} in the inventory. Or upgrade with Kubespray, which also "
@@ -103,28 +101,28 @@ def kubespray(situation: Situation) -> Iterator[Finding]:
         yield Finding("Kubespray", Severity.WARNING, CLUSTER, text, remedy)
 
 
-def images(situation: Situation) -> Iterator[Finding]:
+def images(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find images that a control plane node has yet to pull."""
-    for name, wanted in sorted(situation.needed_images.items()):
-        available_images = situation.hosts[name].images | situation.imported_images
+    for name, wanted in sorted(facts.needed_images.items()):
+        available_images = facts.hosts[name].images | facts.imported_images
         if missing := [image for image in wanted if image not in available_images]:
             text = f"images to pull before any node is cordoned: {', '.join(missing)}"
-            if later := [str(hop.to) for hop in situation.hops[1:]]:
+            if later := [str(hop.to) for hop in facts.hops[1:]]:
                 text += f"; the images for {', '.join(later)} are not known yet"
             yield Finding("ImagesToPull", Severity.NOTE, name, text, "make sure that the node can reach its registry")
-    for name, reason in sorted(situation.unlisted_images.items()):
+    for name, reason in sorted(facts.unlisted_images.items()):
         text = f"cannot list the images that the node needs: {reason}"
         remedy = f"run `kubeadm config images list` on {name}; if that fails, the upgrade will fail to pull them"
         yield Finding("ImagesUnknown", Severity.ERROR, name, text, remedy)
 
 
-def kubeadm(situation: Situation) -> Iterator[Finding]:
+def kubeadm(facts: UpgradeFacts) -> Iterator[Finding]:
     """Report kubeadm's own preflight checks, and duplicate static pod manifests."""
-    checked_nodes = [host.node for host in situation.hosts_to_upgrade] if situation.hops else []
+    checked_nodes = [host.node for host in facts.hosts_to_upgrade] if facts.hops else []
     for name in checked_nodes:
-        errors, problem = situation.kubeadm_checks.get(name, ((), "the node was not checked"))
+        errors, problem = facts.kubeadm_checks.get(name, ((), "the node was not checked"))
         for error in errors:
-            if error.check == SYSTEM_VERIFICATION and situation.hosts[name].layout.container:
+            if error.check == SYSTEM_VERIFICATION and facts.hosts[name].layout.container:
                 yield Finding(
                     error.check, Severity.NOTE, name, error.text, "this is expected, because the node is a container"
                 )
@@ -136,7 +134,7 @@ def kubeadm(situation: Situation) -> Iterator[Finding]:
             text = f"kubeadm's preflight checks could not run: {problem}"
             remedy = f"run them on {name}: `kubeadm upgrade node phase preflight`"
             yield Finding("KubeadmPreflight", Severity.ERROR, name, text, remedy)
-    for host in situation.hosts_to_upgrade:
+    for host in facts.hosts_to_upgrade:
         for path in host.stray_manifests:  # kubeadm would wait for a pod that the kubelet may not run
             text = f"{path} duplicates another static pod manifest, and the kubelet may run either one"
             remedy = (
@@ -146,11 +144,11 @@ def kubeadm(situation: Situation) -> Iterator[Finding]:
             yield Finding("StrayManifest", Severity.ERROR, host.node, text, remedy)
 
 
-def clocks(situation: Situation) -> Iterator[Finding]:
+def clocks(facts: UpgradeFacts) -> Iterator[Finding]:
     """Compare all clocks, including this machine's, with their median. Certificates, tokens and leases need them."""
     own_offset_s = 0.0  # the hosts' offsets are relative to this machine
-    median_s = median_low([own_offset_s, *situation.clocks.values()])
-    hosts = [(name, "the clock", offset_s) for name, offset_s in sorted(situation.clocks.items())]
+    median_s = median_low([own_offset_s, *facts.clocks.values()])
+    hosts = [(name, "the clock", offset_s) for name, offset_s in sorted(facts.clocks.items())]
     for where, clock, offset_s in [*hosts, (CLUSTER, "this machine's clock", own_offset_s)]:
         distance_s = offset_s - median_s
         if abs(distance_s) > CLOCK_WARNING_S:
@@ -160,7 +158,7 @@ def clocks(situation: Situation) -> Iterator[Finding]:
             yield Finding("ClockSkew", severity, where, text, remedy)
 
 
-#: The checks of hosts, for `all_checks`.
+#: The checks of a kubeadm cluster's hosts, for `all_checks`.
 CHECKS = (
     unreachable_hosts,
     repositories,
@@ -168,7 +166,6 @@ CHECKS = (
     keys,
     installed,
     unreplaceable_binaries,
-    reboot_and_lock_findings,
     binaries,
     failing_health_checks,
     kubespray,
@@ -176,5 +173,4 @@ CHECKS = (
     disks,
     kubeadm,
     certificates,
-    clocks,
 )

@@ -9,39 +9,37 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from orchestrator.cluster.facts.host import HostFacts
-from orchestrator.commands.upgrade.preflight import removed_apis
-from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.commands.upgrade import removed_apis
+from orchestrator.commands.upgrade.facts import UpgradeFacts
+from orchestrator.commands.upgrade.kubelet_check_steps import EDIT_KUBELET_CONFIG
 from orchestrator.commands.upgrade.preflight.removal_findings import removal_finding
-from orchestrator.commands.upgrade.preflight.removed_apis import flag_name
 from orchestrator.commands.upgrade.preflight.setting_parsers import (
     flags_in_env_file,
     parse_feature_gates,
     parse_mapping,
     yaml_section,
 )
+from orchestrator.commands.upgrade.removed_apis import flag_name
 from orchestrator.kube.versions import Version
 from orchestrator.maintenance.kubeadm.edits.queries import KUBELET_CONFIG
 from orchestrator.maintenance.kubeadm.edits.settings import KUBELET
 from orchestrator.maintenance.preflight import Finding, Severity
-from orchestrator.messages import suggest
 
 #: The kubelet flags that kubeadm manages. It rewrites this file in each upgrade.
 KUBELET_ENV = "/var/lib/kubelet/kubeadm-flags.env"
-#: In each upgrade, kubeadm writes `KUBELET_CONFIG` from this ConfigMap.
-EDIT_KUBELET_CONFIG = suggest.kubectl("edit configmap kubelet-config -n kube-system")
 _UNIT = "the kubelet's unit (`systemctl cat kubelet`)"
 
 
-def kubelets(situation: Situation) -> Iterator[Finding]:
+def kubelets(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find flags and feature gates that keep the new kubelet from starting."""
-    target = situation.target
+    target = facts.target
     if target is None:
         return
-    for host in situation.hosts_to_upgrade:
+    for host in facts.hosts_to_upgrade:
         files_by_flag = _kubelet_flags(host)
         for removed in removed_apis.removed_flags(files_by_flag.keys(), target):
             files = files_by_flag[removed.name]
-            if files == [KUBELET_ENV] and _kubeadm_removes_flag(situation, host, removed.name):
+            if files == [KUBELET_ENV] and _kubeadm_removes_flag(facts, host, removed.name):
                 continue
             remedy = f"remove {removed.name} from {' and '.join(files)} on {host.node}"
             yield removal_finding("RemovedFlags", host.node, "kubelet flag", removed, remedy)
@@ -49,14 +47,14 @@ def kubelets(situation: Situation) -> Iterator[Finding]:
             path = host.layout.kubelet_config
             text = f"{path} is not valid YAML, so it cannot be checked for removed settings"
             yield Finding("KubeletConfig", Severity.ERROR, host.node, text, f"fix {path} on {host.node}")
-        yield from _kubelet_gates(situation, host, target)
+        yield from _kubelet_gates(facts, host, target)
 
 
-def _kubelet_gates(situation: Situation, host: HostFacts, target: Version) -> Iterator[Finding]:
+def _kubelet_gates(facts: UpgradeFacts, host: HostFacts, target: Version) -> Iterator[Finding]:
     """Find feature gates that keep the new kubelet from starting: in its configuration, and in its flags."""
-    config_gates = _next_kubelet_config(situation, host).get("featureGates") or {}
+    config_gates = _next_kubelet_config(facts, host).get("featureGates") or {}
     for removed in removed_apis.rejected_gates({**config_gates, **_kubelet_flag_gates(host)}, target):
-        remedy = f"remove {removed.name} from {_kubelet_gate_location(situation, host, removed.name)}"
+        remedy = f"remove {removed.name} from {_kubelet_gate_location(facts, host, removed.name)}"
         yield removal_finding("RemovedFeatureGates", host.node, "kubelet feature gate", removed, remedy)
 
 
@@ -74,12 +72,12 @@ def _gates_by_env_file(host: HostFacts) -> dict[str, dict[str, bool]]:
     }
 
 
-def _kubelet_gate_location(situation: Situation, host: HostFacts, gate: str) -> str:
+def _kubelet_gate_location(facts: UpgradeFacts, host: HostFacts, gate: str) -> str:
     """Return where the user has to remove a feature gate."""
     if gate in _kubelet_flag_gates(host):
         files = [path for path, gates in _gates_by_env_file(host).items() if gate in gates]
         return f"{' and '.join(files) or _UNIT} on {host.node}"
-    if situation.keeps_edits and gate not in yaml_section(situation.kubelet_config, "featureGates"):
+    if facts.keeps_edits and gate not in yaml_section(facts.kubelet_config, "featureGates"):
         # The gate is a manual edit of this node's file, which the upgrade would carry over.
         return f"{host.layout.kubelet_config} on {host.node}"
     return kubelet_config_location(host)
@@ -96,13 +94,13 @@ def kubelet_config_location(host: HostFacts) -> str:
     return f"{host.layout.kubelet_config} on {host.node}"
 
 
-def _kubeadm_removes_flag(situation: Situation, host: HostFacts, flag: str) -> bool:
+def _kubeadm_removes_flag(facts: UpgradeFacts, host: HostFacts, flag: str) -> bool:
     """Return whether kubeadm will remove a flag from the host's `KUBELET_ENV`.
 
     Only one minor version of kubeadm removes each flag, and a worker may skip that hop.
     """
     removing_minor = removed_apis.REMOVED_BY_KUBEADM.get(flag)
-    hops_of_host = (hop for hop in situation.hops if hop.workers or host.control_plane)
+    hops_of_host = (hop for hop in facts.hops if hop.workers or host.control_plane)
     return any(hop.to.major_minor == removing_minor for hop in hops_of_host)
 
 
@@ -123,17 +121,17 @@ def _kubelet_config(host: HostFacts) -> Mapping[str, Any] | None:
     return parse_mapping(host.files.get(host.layout.kubelet_config, ""))
 
 
-def _next_kubelet_config(situation: Situation, host: HostFacts) -> Mapping[str, Any]:
+def _next_kubelet_config(facts: UpgradeFacts, host: HostFacts) -> Mapping[str, Any]:
     """Return the configuration of the new kubelet: the one that kubeadm will write, or else the host's own."""
-    if KUBELET in (planned := situation.next_documents(host.node)):
+    if KUBELET in (planned := facts.next_documents(host.node)):
         return planned[KUBELET]
-    from_configmap = parse_mapping(situation.kubelet_config or "") if _reads_kubeadm_config(host) else None
+    from_configmap = parse_mapping(facts.kubelet_config or "") if _reads_kubeadm_config(host) else None
     return from_configmap or _kubelet_config(host) or {}
 
 
-def will_be_disabled(situation: Situation, host: HostFacts, key: str, flag: str) -> bool:
+def will_be_disabled(facts: UpgradeFacts, host: HostFacts, key: str, flag: str) -> bool:
     """Return whether a setting that defaults to true will be off, by the kubelet's flag or else its configuration."""
     values = [argument.partition("=")[2] for argument in host.kubelet_args if flag_name(argument) == flag]
     if values:
         return values[-1].lower() in ("false", "f", "0")
-    return _next_kubelet_config(situation, host).get(key) is False
+    return _next_kubelet_config(facts, host).get(key) is False

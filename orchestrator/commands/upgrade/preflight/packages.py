@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.packages import AvailablePackages
-from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.kube.versions import minor
 from orchestrator.maintenance.kubeadm.packages.checks import expiring_keys, unusable_repository
 from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
@@ -21,14 +21,14 @@ _REPAIR_COMMANDS = {"apt": "dpkg --configure -a && apt-get --fix-broken install"
 _NO_REPOSITORY = "no Kubernetes repository is configured"
 
 
-def repositories(situation: Situation) -> Iterator[Finding]:
+def repositories(facts: UpgradeFacts) -> Iterator[Finding]:
     """Check that each host's repository is reachable, is signed, and has the version of each hop."""
-    for hop in situation.hops:
+    for hop in facts.hops:
         lacking = []
-        for host in situation.hosts_to_upgrade:
+        for host in facts.hosts_to_upgrade:
             if not hop.workers and not host.control_plane:
                 continue  # the worker skips this hop
-            available = _available(situation, host, minor(hop.to))
+            available = _available(facts, host, minor(hop.to))
             if available is not None and available.error:
                 yield unusable_repository(host, minor(hop.to), available, Severity.ERROR)
             if available is None or hop.to not in available.versions:
@@ -42,22 +42,22 @@ def repositories(situation: Situation) -> Iterator[Finding]:
             yield Finding("PackageVersion", Severity.FORBIDDEN, CLUSTER, text, remedy)
 
 
-def next_minor_repository(situation: Situation) -> Iterator[Finding]:
+def next_minor_repository(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find hosts that cannot look for the next minor version: "nothing newer" would then be a guess."""
-    next_minor = situation.missing_minor
+    next_minor = facts.missing_minor
     if not next_minor:
         return
-    severity = Severity.WARNING if situation.hops else Severity.ERROR
-    for host in situation.hosts_to_upgrade:
-        available = _available(situation, host, next_minor) or AvailablePackages({}, error=_NO_REPOSITORY)
+    severity = Severity.WARNING if facts.hops else Severity.ERROR
+    for host in facts.hosts_to_upgrade:
+        available = _available(facts, host, next_minor) or AvailablePackages({}, error=_NO_REPOSITORY)
         is_unreleased = available.not_released
         if available.error and not is_unreleased:
             yield unusable_repository(host, next_minor, available, severity, "; there may be a newer version")
 
 
-def _available(situation: Situation, host: HostFacts, minor_version: str) -> AvailablePackages | None:
+def _available(facts: UpgradeFacts, host: HostFacts, minor_version: str) -> AvailablePackages | None:
     """Return what the host's repository offers; None if it has no Kubernetes repository."""
-    return situation.available_packages.get(host.node, {}).get(minor_version)
+    return facts.available_packages.get(host.node, {}).get(minor_version)
 
 
 def _offered(available: AvailablePackages | None) -> str:
@@ -69,20 +69,20 @@ def _offered(available: AvailablePackages | None) -> str:
     return f"available: {', '.join(offered) or 'nothing'}"
 
 
-def keys(situation: Situation) -> Iterator[Finding]:
+def keys(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find repository signing keys that expire soon. After that, apt refuses the repository."""
-    for host in situation.hosts_to_upgrade:
+    for host in facts.hosts_to_upgrade:
         expires: dict[str, float] = {}
-        for available in situation.available_packages.get(host.node, {}).values():
+        for available in facts.available_packages.get(host.node, {}).values():
             expires.update(available.key_expiry_by_file)
         # Without a hop, use the version of the host's API server or kubelet.
-        newest = max((hop.to for hop in situation.hops), default=host.api_server_version or host.kubelet)
-        yield from expiring_keys(host, expires, minor(newest) if newest else "", situation.now)
+        newest = max((hop.to for hop in facts.hops), default=host.api_server_version or host.kubelet)
+        yield from expiring_keys(host, expires, minor(newest) if newest else "", facts.now)
 
 
-def installed(situation: Situation) -> Iterator[Finding]:
+def installed(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find packages that are held, half installed or missing."""
-    for host in situation.hosts_to_upgrade:
+    for host in facts.hosts_to_upgrade:
         broken = [package.name for package in host.packages.values() if not package.fully_installed]
         if host.half_installed_packages or broken:  # `half_installed_packages` is the package manager's own report
             what = host.half_installed_packages.strip().partition("\n")[0] or format_names(broken)
@@ -104,9 +104,9 @@ def installed(situation: Situation) -> Iterator[Finding]:
             yield Finding("HeldPackages", Severity.NOTE, host.node, text, "")
 
 
-def unreplaceable_binaries(situation: Situation) -> Iterator[Finding]:
+def unreplaceable_binaries(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find binaries that are read-only, or that are used instead of the package's."""
-    for host in situation.hosts_to_upgrade:
+    for host in facts.hosts_to_upgrade:
         if host.read_only_binaries:
             text = f"{format_names(host.read_only_binaries)} cannot be replaced: the file system is read-only"
             remedy = "upgrade what provides it, such as Flatcar's system extension, or move the binaries to /opt/bin"

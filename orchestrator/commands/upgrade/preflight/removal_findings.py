@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from orchestrator.commands.upgrade.preflight.removed_apis import RemovedFeature
+from orchestrator.commands.upgrade.removed_apis import RemovedFeature
 from orchestrator.maintenance.preflight import Finding, Severity
 
 

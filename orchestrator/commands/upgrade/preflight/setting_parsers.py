@@ -10,7 +10,7 @@ from typing import Any
 import yaml
 
 from orchestrator.cluster.facts.manifest import Manifest
-from orchestrator.commands.upgrade.preflight.removed_apis import flag_name
+from orchestrator.commands.upgrade.removed_apis import flag_name
 from orchestrator.kube.flags import parse_flags
 
 #: `--name`, `--name=value` or `--name value` in an environment file. The value may be quoted.

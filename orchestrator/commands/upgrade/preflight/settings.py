@@ -9,17 +9,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from orchestrator.cluster.facts.host import HostFacts
-from orchestrator.commands.upgrade.preflight import removed_apis
+from orchestrator.commands.upgrade import removed_apis
+from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.preflight.api_usage import (
     forbidden_reads,
     requested_api_finding,
     unreadable_objects,
     written_in_removed_apis,
 )
-from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.commands.upgrade.preflight.kubelet_settings import kubelet_config_location, kubelets, will_be_disabled
 from orchestrator.commands.upgrade.preflight.removal_findings import removal_finding
-from orchestrator.commands.upgrade.preflight.removed_apis import RemovedFeature
 from orchestrator.commands.upgrade.preflight.setting_parsers import (
     manifest_flags,
     parse_extra_args,
@@ -28,6 +27,7 @@ from orchestrator.commands.upgrade.preflight.setting_parsers import (
     parse_switches,
     yaml_section,
 )
+from orchestrator.commands.upgrade.removed_apis import RemovedFeature
 from orchestrator.kube.versions import CGROUP_V1_FAILS, CONTAINERD_1_WARNS, KUBEADM_UPGRADE, Version, minor, parse
 from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
 from orchestrator.messages import suggest
@@ -44,13 +44,13 @@ _SECTIONS = {
 }
 
 
-def unknown_removals(situation: Situation) -> Iterator[Finding]:
+def unknown_removals(facts: UpgradeFacts) -> Iterator[Finding]:
     """Say so if the upgrade passes minor versions that the tables of removals do not cover."""
-    target = situation.target
+    target = facts.target
     if target is None:
         return
-    kubelets_now = (parse(node.kubelet_version) for node in situation.nodes if node.name in situation.upgrading)
-    servers_now = (host.api_server_version for host in situation.hosts_to_upgrade)
+    kubelets_now = (parse(node.kubelet_version) for node in facts.nodes if node.name in facts.upgrading)
+    servers_now = (host.api_server_version for host in facts.hosts_to_upgrade)
     oldest = min(filter(None, (*kubelets_now, *servers_now)), default=target)
     passed = range(oldest.minor + 1, target.minor + 1)
     if unknown := [f"1.{number}" for number in passed if number not in removed_apis.KNOWN_MINORS]:
@@ -59,23 +59,23 @@ def unknown_removals(situation: Situation) -> Iterator[Finding]:
         yield Finding("RemovalsNotChecked", Severity.WARNING, CLUSTER, text, remedy)
 
 
-def proxies(situation: Situation) -> Iterator[Finding]:
+def proxies(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find feature gates with which the new kube-proxy would not start."""
     # Source: kubeadm does not change the ConfigMap; kube-proxy 1.36 exits with "unrecognized feature gate".
-    gates = yaml_section(situation.proxy_config, "featureGates")
-    if situation.target is None:
+    gates = yaml_section(facts.proxy_config, "featureGates")
+    if facts.target is None:
         return
-    for removed in removed_apis.rejected_gates(gates, situation.target):
+    for removed in removed_apis.rejected_gates(gates, facts.target):
         remedy = f"remove {removed.name}: {suggest.kubectl('edit configmap kube-proxy -n kube-system')}"
         yield removal_finding("RemovedFeatureGates", CLUSTER, "kube-proxy feature gate", removed, remedy)
 
 
-def components(situation: Situation) -> Iterator[Finding]:
+def components(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find flags, feature gates and API versions with which the new control plane would not start."""
-    target = situation.target
+    target = facts.target
     if target is None:
         return
-    configuration = parse_mapping(situation.configuration) or {}
+    configuration = parse_mapping(facts.configuration) or {}
     if not configuration:
         text = "kubeadm's ClusterConfiguration is missing or invalid, and kubeadm cannot upgrade without it"
         remedy = (
@@ -86,19 +86,19 @@ def components(situation: Situation) -> Iterator[Finding]:
     for removed in removed_apis.rejected_gates(configuration.get("featureGates") or {}, target, kubeadm=True):
         yield removal_finding("RemovedFeatureGates", CLUSTER, "kubeadm feature gate", removed, _remove_hint(removed))
     for section, component in _SECTIONS.items():
-        extra_args = parse_extra_args(yaml_section(situation.configuration, section).get("extraArgs"))
-        yield from _component_findings(situation, component, extra_args, target)
+        extra_args = parse_extra_args(yaml_section(facts.configuration, section).get("extraArgs"))
+        yield from _component_findings(facts, component, extra_args, target)
 
 
 def _component_findings(
-    situation: Situation, component: str, extra_args: list[str], target: Version
+    facts: UpgradeFacts, component: str, extra_args: list[str], target: Version
 ) -> Iterator[Finding]:
     """Report removed settings in kubeadm's `extraArgs` once, and any others for each manifest that has them."""
     in_configuration: set[str] = set()
     for check, kind, removed in _removed_from(component, extra_args, target):
         in_configuration.add(removed.name)
         yield removal_finding(check, CLUSTER, kind, removed, _remove_hint(removed))
-    for host in situation.hosts_to_upgrade:
+    for host in facts.hosts_to_upgrade:
         manifest_args = manifest_flags(host.manifests.get(component))
         for check, kind, removed in _removed_from(component, manifest_args, target):
             if removed.name not in in_configuration:
@@ -124,59 +124,59 @@ def _removed_from(component: str, arguments: list[str], target: Version) -> Iter
 # ---- etcd's manifest ------------------------------------------------------------------------------------------------
 
 
-def etcd(situation: Situation) -> Iterator[Finding]:
+def etcd(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find flags that etcd has removed, in kubeadm's configuration and among the manual edits."""
-    if situation.target is None:
+    if facts.target is None:
         return
-    local = yaml_section(situation.configuration, "etcd", "local")
-    target = removed_apis.held_back_by_etcd(situation.target, pinned=parse(str(local.get("imageTag"))))
+    local = yaml_section(facts.configuration, "etcd", "local")
+    target = removed_apis.held_back_by_etcd(facts.target, pinned=parse(str(local.get("imageTag"))))
     for removed in removed_apis.removed_flags(parse_extra_args(local.get("extraArgs")), target, "etcd"):
         yield removal_finding("RemovedFlags", CLUSTER, "etcd flag", removed, _remove_hint(removed))
-    if not situation.keeps_edits:
+    if not facts.keeps_edits:
         return  # kubeadm overwrites manually added flags
-    for node, comparison in situation.edits.nodes.items():
+    for node, comparison in facts.edits.nodes.items():
         kept = [edit.flag for edit in comparison.keepable if edit.target == "etcd" and edit.flag and edit.value]
         for removed in removed_apis.removed_flags(kept, target, "etcd"):
             remedy = f"remove {removed.name} from /etc/kubernetes/manifests/etcd.yaml on {node}"
             yield removal_finding("RemovedFlags", node, "etcd flag", removed, remedy)
 
 
-def etcd_data(situation: Situation) -> Iterator[Finding]:
+def etcd_data(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find etcd members that kubeadm would start on a stale data directory, which would lose all later changes."""
     # Source: kubeadm 1.37, `performEtcdStaticPodUpgrade`: the manifest is rewritten for each version, with
     # `etcd.local.dataDir`. Kubernetes' guide to restore etcd changes only the volume in the manifest.
-    for node, (text, remedy) in situation.misplaced_data.items():
-        if situation.hops and node in situation.upgrading:
+    for node, (text, remedy) in facts.misplaced_data.items():
+        if facts.hops and node in facts.upgrading:
             yield Finding("EtcdData", Severity.FORBIDDEN, node, text, remedy)
 
 
 # ---- API versions ---------------------------------------------------------------------------------------------------
 
 
-def apis(situation: Situation) -> Iterator[Finding]:
+def apis(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find API versions that clients request, or objects were written in, and that were removed or will be."""
     # Source: the API server's metric `apiserver_requested_deprecated_apis`. It does not identify the clients.
-    target = situation.target
+    target = facts.target
     if target is None:
         return
-    yield from forbidden_reads(situation)
-    yield from unreadable_objects(situation)
-    yield from written_in_removed_apis(situation, target)
-    for request in situation.deprecated_requests or ():
+    yield from forbidden_reads(facts)
+    yield from unreadable_objects(facts)
+    yield from written_in_removed_apis(facts, target)
+    for request in facts.deprecated_requests or ():
         yield requested_api_finding(request, target)
 
 
 # ---- what the kubelet needs to start --------------------------------------------------------------------------------
 
 
-def kubelet_requirements(situation: Situation) -> Iterator[Finding]:
+def kubelet_requirements(facts: UpgradeFacts) -> Iterator[Finding]:
     """Check swap, cgroups and the container runtime: the new kubelet may refuse to start."""
-    target = situation.target
+    target = facts.target
     if target is None:
         return
-    runtimes = {node.name: node.container_runtime for node in situation.nodes}
-    for host in situation.hosts_to_upgrade:
-        if host.swap and not will_be_disabled(situation, host, "failSwapOn", "--fail-swap-on"):
+    runtimes = {node.name: node.container_runtime for node in facts.nodes}
+    for host in facts.hosts_to_upgrade:
+        if host.swap and not will_be_disabled(facts, host, "failSwapOn", "--fail-swap-on"):
             text = "swap is enabled, and the kubelet is configured not to start with swap"
             # Source: systemd-gpt-auto-generator(8): swap partitions need no line in /etc/fstab.
             remedy = (
@@ -190,10 +190,20 @@ def kubelet_requirements(situation: Situation) -> Iterator[Finding]:
             remedy = f"upgrade the control plane with kubeadm, then select only the workers here: {KUBEADM_UPGRADE}"
             yield Finding("Runtime", Severity.FORBIDDEN, host.node, text, remedy)
         if host.cgroup == "v1":
-            yield _cgroup_v1(situation, host, target)
+            yield _cgroup_v1(facts, host, target)
+
+
+def old_runtimes(facts: UpgradeFacts) -> Iterator[Finding]:
+    """Find container runtimes that are too old for the new version."""
+    target = facts.target
+    if target is None:
+        return
+    runtimes = {node.name: node.container_runtime for node in facts.nodes}
+    for host in facts.hosts_to_upgrade:
+        runtime = runtimes.get(host.node, "")
         if runtime.startswith("containerd://1.") and target.major_minor >= CONTAINERD_1_WARNS:
             text = f"the container runtime is {runtime}, which Kubernetes has deprecated"
-            remedy = _containerd_remedy(situation, host.containerd_package)
+            remedy = _containerd_remedy(facts, host.containerd_package)
             yield Finding("Containerd", Severity.WARNING, host.node, text, remedy)
         # Source: CRI-O's README, "Compatibility matrix": its minor versions follow those of Kubernetes.
         cri_o = parse(runtime.removeprefix("cri-o://")) if runtime.startswith("cri-o://") else None
@@ -210,13 +220,13 @@ def cgroup_v1_deprecation(host: HostFacts) -> Finding:
     return Finding("CgroupV1", Severity.WARNING, host.node, text, _cgroup_v2_hint(host))
 
 
-def _containerd_remedy(situation: Situation, package: str) -> str:
+def _containerd_remedy(facts: UpgradeFacts, package: str) -> str:
     """Return the command that drains and upgrades all nodes whose containerd 1.x comes from this package."""
-    outdated = {node.name for node in situation.nodes if node.container_runtime.startswith("containerd://1.")}
+    outdated = {node.name for node in facts.nodes if node.container_runtime.startswith("containerd://1.")}
     alike = [
-        host.node for host in situation.hosts_to_upgrade if host.node in outdated and host.containerd_package == package
+        host.node for host in facts.hosts_to_upgrade if host.node in outdated and host.containerd_package == package
     ]
-    selection = ["--all"] if len(alike) == len(situation.nodes) else alike
+    selection = ["--all"] if len(alike) == len(facts.nodes) else alike
     if package:
         command = suggest.orchestrator("os-upgrade", *selection, "--packages", package)
         return f"if the nodes' repository has {package} 2.x, upgrade to it: {command}"
@@ -224,8 +234,8 @@ def _containerd_remedy(situation: Situation, package: str) -> str:
     return f"it is not from a package, so write a script that installs 2.x, and run: {command}"
 
 
-def _cgroup_v1(situation: Situation, host: HostFacts, target: Version) -> Finding:
-    if target.major_minor < CGROUP_V1_FAILS or will_be_disabled(situation, host, "failCgroupV1", "--fail-cgroupv1"):
+def _cgroup_v1(facts: UpgradeFacts, host: HostFacts, target: Version) -> Finding:
+    if target.major_minor < CGROUP_V1_FAILS or will_be_disabled(facts, host, "failCgroupV1", "--fail-cgroupv1"):
         return cgroup_v1_deprecation(host)
     text = "the host uses cgroup v1, on which kubelet 1.35 and later does not start by default"
     remedy = f"{_cgroup_v2_hint(host)}\nor set `failCgroupV1: false` in {kubelet_config_location(host)}"
@@ -239,14 +249,14 @@ def _cgroup_v2_hint(host: HostFacts) -> str:
     return "boot with systemd.unified_cgroup_hierarchy=1, on an OS that supports cgroup v2"
 
 
-def selinux(situation: Situation) -> Iterator[Finding]:
+def selinux(facts: UpgradeFacts) -> Iterator[Finding]:
     """Warn once before kubelets on SELinux hosts begin to mount volumes with one label, instead of relabeling them."""
     # Source: Kubernetes 1.37's urgent upgrade notes, and KEP-1710: the feature gate SELinuxMount is on by default.
-    if situation.target is None or situation.target.major_minor < _SELINUX_MOUNT_SINCE:
+    if facts.target is None or facts.target.major_minor < _SELINUX_MOUNT_SINCE:
         return
-    versions = {node.name: parse(node.kubelet_version) for node in situation.nodes}
+    versions = {node.name: parse(node.kubelet_version) for node in facts.nodes}
     older = {name for name, version in versions.items() if version and version.major_minor < _SELINUX_MOUNT_SINCE}
-    if hosts := [host.node for host in situation.hosts_to_upgrade if host.selinux and host.node in older]:
+    if hosts := [host.node for host in facts.hosts_to_upgrade if host.selinux and host.node in older]:
         text = (
             f"SELinux is enabled on {names(hosts, max_names=3)}. From 1.37 on, pods with different SELinux labels "
             "may fail to start if they share a volume"
@@ -255,5 +265,5 @@ def selinux(situation: Situation) -> Iterator[Finding]:
         yield Finding("SELinuxMount", Severity.WARNING, CLUSTER, text, remedy)
 
 
-#: The checks of settings, for `all_checks`.
-CHECKS = (unknown_removals, kubelets, components, proxies, etcd, etcd_data, apis, kubelet_requirements, selinux)
+#: The checks of kubeadm's settings, for `all_checks`.
+CHECKS = (kubelets, components, proxies, etcd, etcd_data, kubelet_requirements, selinux)

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from orchestrator.commands.upgrade.preflight.facts import Membership, MembershipSurvey
+from orchestrator.commands.upgrade.facts import Membership, MembershipSurvey
 from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.etcd.members import REPAIRS_MEMBER_LIST_SINCE, EtcdFacts, Member
 from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity

@@ -11,13 +11,15 @@ from dataclasses import dataclass
 
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE
-from orchestrator.commands.upgrade.preflight.facts import Situation
+from orchestrator.cluster.facts.services import ETCD, KUBELET
+from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.kube.versions import POLICY, Component, Version, Violation, minor, parse, violations
 from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
 from orchestrator.messages.text import names as format_names
 
 #: The components that packages install.
 PACKAGED = ("kubelet", "kubectl")
+SELECT_ALL_HOSTS = "upgrade all hosts instead of a selection"
 
 
 #: (node, component name) -> the component with its version.
@@ -30,18 +32,24 @@ class _SimulatedStage:
     components: _Components
 
 
-def skew(situation: Situation) -> Iterator[Finding]:
+def skew(facts: UpgradeFacts) -> Iterator[Finding]:
     """Apply the version skew policy to the cluster as it is, and after each stage of the plan."""
-    running = _running_components(situation)
-    violations_now = _relevant_violations(running)
-    stages = list(_simulate_upgrade(situation, running))
+    if facts.uses_kubeadm:
+        running = _running_components(facts)
+        stages = list(_simulate_kubeadm(facts, running))
+    else:
+        running = _running_services(facts)
+        stages = list(_simulate_switches(facts, running))
+    violations_now = _violations(facts, running)
     final = stages[-1].components if stages else running
-    yield from _current_skew(violations_now, running, final)
-    yield from _skew_during_upgrade(violations_now, stages)
+    yield from _current_skew(facts, violations_now, running, final)
+    yield from _skew_during_upgrade(facts, violations_now, stages)
 
 
-def _current_skew(violations_now: Sequence[Violation], running: _Components, final: _Components) -> Iterator[Finding]:
-    unresolved = {(violation.part.node, violation.part.name) for violation in _relevant_violations(final)}
+def _current_skew(
+    facts: UpgradeFacts, violations_now: Sequence[Violation], running: _Components, final: _Components
+) -> Iterator[Finding]:
+    unresolved = {(violation.part.node, violation.part.name) for violation in _violations(facts, final)}
     oldest_server = min((version.major_minor for version in _api_server_versions(running).values()), default=(0, 0))
     for violation in violations_now:
         part = violation.part
@@ -49,25 +57,32 @@ def _current_skew(violations_now: Sequence[Violation], running: _Components, fin
         remedy = f"change that version, unless this upgrade resolves the skew; see {POLICY}"
         proxy_is_ahead = part.name == "kube-proxy" and part.version.major_minor > oldest_server
         upgrade_resolves = (part.node, part.name) not in unresolved
-        if proxy_is_ahead and upgrade_resolves:
-            # This is the normal state after a rollback, and must not block the next upgrade.
+        if facts.uses_kubeadm and proxy_is_ahead and upgrade_resolves:
+            # This is the normal state after kubeadm's rollback, and must not block the next upgrade.
             severity = Severity.WARNING
             remedy = "this upgrade resolves the skew"
         yield Finding("Skew", severity, part.node, str(violation), remedy)
 
 
-def _skew_during_upgrade(violations_now: Sequence[Violation], stages: Sequence[_SimulatedStage]) -> Iterator[Finding]:
+def _skew_during_upgrade(
+    facts: UpgradeFacts, violations_now: Sequence[Violation], stages: Sequence[_SimulatedStage]
+) -> Iterator[Finding]:
     """Report each new violation once, for the first stage that has it."""
-    reported = {(violation.part.node, violation.part.name, violation.allowed) for violation in violations_now}
+
+    def identity(violation: Violation) -> tuple[str, str, str]:
+        # With kubeadm, a violation is new again once other versions are allowed. A service is reported only once, so
+        # `--accept Skew` covers it for the whole upgrade.
+        return violation.part.node, violation.part.name, violation.allowed if facts.uses_kubeadm else ""
+
+    advice = "upgrade all nodes, with --workers each-hop" if facts.uses_kubeadm else SELECT_ALL_HOSTS
+    reported = set(map(identity, violations_now))
     for stage in stages:
-        for violation in _relevant_violations(stage.components):
-            key = (violation.part.node, violation.part.name, violation.allowed)
-            if key not in reported:
-                reported.add(key)
-                remedy = f"upgrade all nodes, with --workers each-hop; see {POLICY}"
+        for violation in _violations(facts, stage.components):
+            if identity(violation) not in reported:
+                reported.add(identity(violation))
                 severity = _severity(violation, default=Severity.FORBIDDEN)
                 text = f"{stage.description}: {violation}"
-                yield Finding("SkewOnTheWay", severity, violation.part.node, text, remedy)
+                yield Finding("SkewOnTheWay", severity, violation.part.node, text, f"{advice}; see {POLICY}")
 
 
 def _severity(violation: Violation, *, default: Severity) -> Severity:
@@ -75,30 +90,30 @@ def _severity(violation: Violation, *, default: Severity) -> Severity:
     return Severity.WARNING if violation.part.name == "kubectl" else default
 
 
-def _running_components(situation: Situation) -> _Components:
+def _running_components(facts: UpgradeFacts) -> _Components:
     """Return what runs. For an unreachable host, use the kubelet version that the API reports."""
-    components = [part for host in situation.hosts.values() for part in _host_components(host)]
-    unreachable = [node for node in situation.nodes if node.name in situation.unreachable]
+    components = [part for host in facts.hosts.values() for part in _host_components(host)]
+    unreachable = [node for node in facts.nodes if node.name in facts.unreachable]
     kubelets = {node.name: parse(node.kubelet_version) for node in unreachable}
     components += [Component("kubelet", name, version) for name, version in kubelets.items() if version]
     return {(part.node, part.name): part for part in components}
 
 
-def _simulate_upgrade(situation: Situation, components: _Components) -> Iterator[_SimulatedStage]:
+def _simulate_kubeadm(facts: UpgradeFacts, components: _Components) -> Iterator[_SimulatedStage]:
     """Return what runs after each stage of the plan: a control plane node, its kubelet, the workers."""
     # Source: kubeadm 1.31 and later upgrades kube-proxy on all nodes with the last control plane node.
-    upgrades_all_control_planes = {host.node for host in situation.control_plane_hosts} <= set(situation.upgrading)
-    for hop in situation.hops:
-        for host in (h for h in situation.hosts_to_upgrade if h.control_plane):
+    upgrades_all_control_planes = {host.node for host in facts.control_plane_hosts} <= set(facts.upgrading)
+    for hop in facts.hops:
+        for host in (h for h in facts.hosts_to_upgrade if h.control_plane):
             components = _upgraded(components, hop.to, {host.node}, CONTROL_PLANE)
             yield _SimulatedStage(f"with the control plane on {host.node} at {hop.to}", components)
             components = _upgraded(components, hop.to, {host.node}, PACKAGED)
             yield _SimulatedStage(f"with the kubelet on {host.node} at {hop.to}", components)
         if upgrades_all_control_planes:
-            components = _upgraded(components, hop.to, set(situation.hosts), ("kube-proxy",))
+            components = _upgraded(components, hop.to, set(facts.hosts), ("kube-proxy",))
             yield _SimulatedStage(f"with kube-proxy at {hop.to}", components)
         if hop.workers:
-            workers = {h.node for h in situation.hosts_to_upgrade if not h.control_plane}
+            workers = {h.node for h in facts.hosts_to_upgrade if not h.control_plane}
             components = _upgraded(components, hop.to, workers, PACKAGED)
             yield _SimulatedStage(f"with the workers at {hop.to}", components)
 
@@ -112,11 +127,35 @@ def _upgraded(components: _Components, to: Version, nodes: set[str], names: tupl
     return upgraded
 
 
-def _relevant_violations(components: _Components) -> tuple[Violation, ...]:
-    """Return violations of the policy, except those that are normal while control plane nodes differ.
+def _running_services(facts: UpgradeFacts) -> _Components:
+    """Return what runs. For a node without a known service, use the kubelet version that the API reports."""
+    versions = {(node.name, KUBELET): parse(node.kubelet_version) for node in facts.nodes}
+    services = (instance for instance in facts.layout.services if instance.component != ETCD)
+    versions |= {(instance.host, instance.component): instance.service.version for instance in services}
+    return {(host, name): Component(name, host, version) for (host, name), version in versions.items() if version}
+
+
+def _simulate_switches(facts: UpgradeFacts, running: _Components) -> Iterator[_SimulatedStage]:
+    """Return what runs after each switch of a service on a control plane host, and at the end."""
+    components = dict(running)
+    for instance, to in facts.switches:
+        if instance.component == ETCD:
+            continue
+        components[instance.host, instance.component] = Component(instance.component, instance.host, to)
+        # Workers get no stage of their own: they do not affect the skew of other nodes, and there may be thousands.
+        if instance.host in facts.layout.control_planes:
+            yield _SimulatedStage(f"with {instance.component} on {instance.host} at {to}", dict(components))
+    yield _SimulatedStage("after the upgrade", components)
+
+
+def _violations(facts: UpgradeFacts, components: _Components) -> tuple[Violation, ...]:
+    """Return violations of the policy, except those that are normal while kubeadm's control plane nodes differ.
 
     For example, a scheduler at 1.37 is fine next to its own API server at 1.37, even if another node's is at 1.36.
     """
+    found = violations(components.values())
+    if not facts.uses_kubeadm:  # a service may use any API server
+        return found
     # Source: kubeadm connects the kubelet, controller manager and scheduler of a control plane to its own API server,
     # and its documentation upgrades one control plane after another.
     server_versions = _api_server_versions(components)
@@ -128,7 +167,7 @@ def _relevant_violations(components: _Components) -> tuple[Violation, ...]:
         newer_than_local_server = part.version.major_minor > server_versions[part.node].major_minor
         return newer_than_oldest_server and not newer_than_local_server
 
-    return tuple(each for each in violations(tuple(components.values())) if not follows_local_server(each.part))
+    return tuple(each for each in found if not follows_local_server(each.part))
 
 
 def _api_server_versions(components: _Components) -> dict[str, Version]:
@@ -145,10 +184,10 @@ def _host_components(host: HostFacts) -> Iterator[Component]:
     return (Component(component, host.node, version) for component, version in versions.items() if version)
 
 
-def kubelets(situation: Situation) -> Iterator[Finding]:
+def kubelets(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find kubelets of several minor versions, and those that were installed but not restarted."""
     by_minor: defaultdict[str, list[str]] = defaultdict(list)
-    for host in situation.hosts.values():
+    for host in facts.hosts.values():
         if running := host.running_kubelet_version or host.kubelet:
             by_minor[minor(running)].append(host.node)
         binary_changed_since_start = host.kubelet_binary_replaced or host.running_kubelet_version != host.kubelet

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from orchestrator.cluster.facts.services import ClusterServices
+from orchestrator.commands.upgrade.facts import HostBinary, HostService
 from orchestrator.commands.upgrade.services import facts
-from orchestrator.commands.upgrade.services.facts import HostBinary, HostService
 from orchestrator.engine.parallel import run_all
 
 if TYPE_CHECKING:

@@ -7,12 +7,11 @@ flags of the unit's next start (`next_flags`), and the settings that it rejects 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
-from enum import StrEnum
 
 from orchestrator.cluster.facts.manifest import load_document
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.facts.services import API_SERVER, COMPONENTS, ETCD, KUBELET, ClusterServices, SystemdService
+from orchestrator.commands.upgrade.facts import HostBinary, RefusalKind, RefusedSetting
 from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member
 from orchestrator.maintenance.etcd.membership import members_of_node
@@ -22,59 +21,6 @@ from orchestrator.shell import script
 READ_BINARIES = define("programs", script(__file__, "programs.sh"), 60.0)
 #: Which of a unit's flags a new binary rejects.
 CHECK_FLAGS = define("flag check", script(__file__, "check_flags.sh"), 900.0)
-
-
-@dataclass(frozen=True, slots=True)
-class HostBinary:
-    """A binary on a host."""
-
-    path: str
-    version: Version | None = None
-    kept: tuple[Version, ...] = ()  # other versions that are stored next to it
-    package: str = ""  # the package that owns the file
-    readonly: bool = False  # its directory is not writable
-    size_bytes: int = 0
-    free_bytes: int = 0  # of its file system
-    units: tuple[str, ...] = ()  # the active units that start it
-
-
-@dataclass(frozen=True, slots=True)
-class HostService:
-    """A service on its host."""
-
-    host: str
-    service: SystemdService
-    binary: HostBinary
-    tools: Mapping[str, str] = field(default_factory=dict)  # name -> path of clients that get the service's version
-
-    @property
-    def component(self) -> str:
-        """The name of the component."""
-        return self.service.component
-
-    def behind(self, to: Version) -> bool:
-        """Return whether the service has to be switched to reach a version."""
-        return self.service.version is not None and self.service.version < to
-
-
-class RefusalKind(StrEnum):
-    """What a new binary objects to. The values are the sections that `CHECK_FLAGS` prints."""
-
-    FLAG = "flag"  # it rejects a whole flag
-    LIST_ITEM = "item"  # it rejects one item of a list, such as a feature gate
-    IGNORED = "ignored"  # it starts, but silently ignores the setting
-    OTHER = "other"  # it fails with any other error
-    UNCHECKED = "unchecked"  # it gave no answer
-
-
-@dataclass(frozen=True, slots=True)
-class RefusedSetting:
-    """A setting of a unit that a new binary rejects or ignores."""
-
-    kind: RefusalKind
-    name: str
-    file: str  # the file that has the setting; "" if it was not found
-    message: str
 
 
 def parse_binaries(answer: str) -> dict[str, HostBinary]:

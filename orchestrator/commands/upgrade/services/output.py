@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from orchestrator.cluster.facts.services import ETCD, SystemdService
+from orchestrator.commands.upgrade.facts import HostService
 from orchestrator.commands.upgrade.schema import RecognisedService
-from orchestrator.commands.upgrade.services.facts import HostService
 from orchestrator.kube.versions import Version
 from orchestrator.messages.text import names
 from orchestrator.output.bodies import build

@@ -7,7 +7,6 @@ An `instance` is one service on one host. To switch it is to replace its binary 
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -17,6 +16,7 @@ from orchestrator.commands.upgrade.method import Steps, UpgradeMethod
 from orchestrator.commands.upgrade.services.steps import SwitchService
 from orchestrator.commands.upgrade.timeouts import SNAPSHOT_S
 from orchestrator.engine.plan import PlanBuilder
+from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.kubeadm.packages.staging_steps import STAGE_FILES_S, StageFiles
 from orchestrator.maintenance.rolling.plan import QUICK_STEP_S, MaintenanceOptions, MaintenanceSteps
@@ -25,11 +25,10 @@ from orchestrator.maintenance.run_steps import TidyHost
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
+    from orchestrator.commands.upgrade.facts import HostService, ServiceLayout, UpgradeFacts
     from orchestrator.commands.upgrade.options import UpgradeOptions
-    from orchestrator.commands.upgrade.services.facts import HostService
     from orchestrator.engine.plan import Plan, Step
-    from orchestrator.kube.versions import Stage, Version
-    from orchestrator.maintenance.backups.store.records import RecordedHost
+    from orchestrator.kube.versions import Stage
     from orchestrator.maintenance.drain.rules.params import DrainParams
     from orchestrator.maintenance.kubeadm.packages.files.facts import BinaryFile
 
@@ -44,49 +43,13 @@ NODE_COMPONENTS = (KUBELET, PROXY)
 _ANY_VERSION = ""
 
 
-@dataclass(frozen=True, slots=True)
-class ServiceLayout:
-    """Which services are where."""
-
-    services: tuple[HostService, ...]  # of all hosts, in the order of components; the etcd leader after followers
-    selected: frozenset[str]  # the hosts to upgrade
-    nodes: frozenset[str] = frozenset()  # the hosts that are nodes
-    etcd_hosts: tuple[str, ...] = ()  # the hosts of etcd members, whether services or static pods
-    snapshot_host: str = ""  # the host that takes snapshots of etcd; "" if none can
-    elected: frozenset[str] = field(default_factory=frozenset)  # the components that have a leader
-    api_server_hosts: tuple[str, ...] = ()  # the hosts of API servers, whether services or static pods
-    host_addresses: tuple[RecordedHost, ...] = ()  # of API server and etcd hosts, for a restore without the API
-
-    def of(self, *components: str) -> tuple[HostService, ...]:
-        """Return the services of these components."""
-        return tuple(instance for instance in self.services if instance.component in components)
-
-    def behind(self, to: Version, *components: str) -> tuple[HostService, ...]:
-        """Return the selected services of these components that are older than a version."""
-        return tuple(
-            instance for instance in self.of(*components) if instance.host in self.selected and instance.behind(to)
-        )
-
-    @property
-    def control_planes(self) -> tuple[str, ...]:
-        """The hosts whose API server is a service. Unlike `api_server_hosts`, this is empty in a kubeadm cluster."""
-        return tuple(instance.host for instance in self.of(API_SERVER))
-
-
 class ServicesMethod(UpgradeMethod):
     """Upgrades components that run as systemd services: etcd through its versions, then Kubernetes through its own."""
 
-    def __init__(
-        self,
-        build: PlanBuilder,
-        layout: ServiceLayout,
-        etcd: Sequence[Version],
-        options: UpgradeOptions,
-        files: FilesFor,
-    ) -> None:
-        super().__init__(build, layout.control_planes, options)
-        self.layout = layout
-        self.etcd_path = etcd
+    def __init__(self, build: PlanBuilder, options: UpgradeOptions, facts: UpgradeFacts, files: FilesFor) -> None:
+        super().__init__(build, options, facts, facts.layout.control_planes)
+        self.layout = facts.layout
+        self.etcd_path = facts.etcd_hops
         self.files = files
         self._api_server_step_ids: dict[str, str] = {}  # host -> the latest step that switches its API server
         self._hosts_to_tidy: dict[str, None] = {}  # the hosts that have steps, as an ordered set
@@ -98,9 +61,16 @@ class ServicesMethod(UpgradeMethod):
 
     def begin(self, path: Sequence[Stage]) -> None:
         """Upgrade etcd before Kubernetes."""
-        self.upgrade_etcd()
+        self._upgrade_etcd()
 
-    def upgrade_etcd(self) -> None:
+    def prepare_external_etcd(self, path: Sequence[Stage]) -> None:
+        """Add what comes before kubeadm's work if etcd is a service: its upgrade, and a snapshot."""
+        self._upgrade_etcd()
+        if path:
+            self._snapshot(path[0].to)
+        self._tidy_hosts()
+
+    def _upgrade_etcd(self) -> None:
         """Upgrade the etcd members one by one, the leader last. Each waits until the others have a quorum."""
         for to in self.etcd_path:
             members = self.layout.behind(to, ETCD)
@@ -146,14 +116,14 @@ class ServicesMethod(UpgradeMethod):
 
     def end(self, path: Sequence[Stage]) -> None:
         """Clean up."""
-        self.tidy_hosts()
+        self._tidy_hosts()
 
-    def tidy_hosts(self) -> None:
+    def _tidy_hosts(self) -> None:
         """Remove the output files of detached commands from the hosts."""
         if self._hosts_to_tidy:
             self.build.wave(*([self.build.step(name, TidyHost.Params(), QUICK_STEP_S)] for name in self._hosts_to_tidy))
 
-    def snapshot(self, before: Version) -> None:
+    def _snapshot(self, before: Version) -> None:
         """Take a snapshot of etcd, if a host can."""
         if host := self.layout.snapshot_host:
             self._hosts_to_tidy[host] = None
@@ -178,7 +148,7 @@ class ServicesMethod(UpgradeMethod):
         """Take a snapshot of etcd, and stage the new binaries next to the old ones, without disruption."""
         if not services:
             return
-        self.snapshot(to)
+        self._snapshot(to)
         lanes = []
         for name, host_services in _by_host(services).items():
             self._hosts_to_tidy[name] = None
@@ -265,6 +235,18 @@ class ServicesMethod(UpgradeMethod):
 
     def _with_hooks(self, host: str, steps: Steps) -> Steps:
         return [*self.maintenance.begin_node(host), *steps, *self.maintenance.end_node(host, disrupted=False)]
+
+
+def planned_switches(layout: ServiceLayout, plan: Plan) -> tuple[tuple[HostService, Version], ...]:
+    """Return each service that the plan switches to a new binary, with its new version, in the plan's order."""
+    by_host_and_component = {(each.host, each.component): each for each in layout.services}
+    return tuple(
+        (
+            by_host_and_component[step.node, step.params.component],
+            parse(step.params.version) or Version(0, 0, 0),  # only for the type: the plan's versions are valid
+        )
+        for step in plan.steps_of(SwitchService.Params)
+    )
 
 
 def _by_host(services: Iterable[HostService]) -> Mapping[str, list[HostService]]:

@@ -12,12 +12,13 @@ from orchestrator.cluster.facts.host import parse_running_commands
 from orchestrator.cluster.facts.services import API_SERVER, COMPONENTS, ETCD, ClusterServices
 from orchestrator.cluster.inventory import runs_on
 from orchestrator.cluster.topology import Topology, discover_offline
+from orchestrator.commands.upgrade.facts import ServiceLayout
+from orchestrator.commands.upgrade.selection import select_hosts
 from orchestrator.commands.upgrade.services import facts
 from orchestrator.commands.upgrade.services import plan as planner
-from orchestrator.commands.upgrade.services.command import read_layout, with_leaders
 from orchestrator.commands.upgrade.services.rollback_target import ServiceRollbackTarget, rollback_target
 from orchestrator.commands.upgrade.services.steps import SwitchService
-from orchestrator.commands.upgrade.situation import select_hosts
+from orchestrator.commands.upgrade.services.survey import read_layout, with_leaders
 from orchestrator.engine import runs
 from orchestrator.errors import ApiUnreachable, Locked, Refused
 from orchestrator.maintenance.kubeadm.api_address.survey import find_address
@@ -93,7 +94,7 @@ def _tools_with_old_binary(reader: ClusterReader, host: str, target: ServiceRoll
     return [path for path, tool in tools.items() if target.to in tool.kept]
 
 
-def _etcd_upgrade_is_complete(layout: planner.ServiceLayout) -> bool:
+def _etcd_upgrade_is_complete(layout: ServiceLayout) -> bool:
     """Return whether all members are running, with the same version."""
     versions = {instance.service.running_version for instance in layout.of(ETCD)}
     return len(versions) == 1 and None not in versions

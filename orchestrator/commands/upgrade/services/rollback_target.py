@@ -18,8 +18,7 @@ from orchestrator.messages.text import names
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from orchestrator.commands.upgrade.services.facts import HostService
-    from orchestrator.commands.upgrade.services.plan import ServiceLayout
+    from orchestrator.commands.upgrade.facts import HostService, ServiceLayout
     from orchestrator.kube.model import Node
     from orchestrator.maintenance.etcd.members import EtcdFacts
 

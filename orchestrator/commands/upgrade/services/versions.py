@@ -5,21 +5,65 @@ The managers are the controller manager and the scheduler.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 
-from orchestrator.cluster.facts.services import API_SERVER, ETCD, KUBELET
-from orchestrator.commands.upgrade.services.plan import MANAGERS, NODE_COMPONENTS, ServiceLayout
-from orchestrator.commands.upgrade.situation import parse_target
-from orchestrator.errors import Refused
+from orchestrator.cluster.facts.services import API_SERVER, COMPONENTS, ETCD, KUBELET
+from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.commands.upgrade.facts import ServiceLayout, UpgradeFacts
+from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions, parse_target
+from orchestrator.commands.upgrade.selection import select_hosts
+from orchestrator.commands.upgrade.services.plan import MANAGERS, NODE_COMPONENTS
+from orchestrator.commands.upgrade.services.survey import read_services, with_leaders
+from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.versions import Stage, UpgradePath, Version, minor, target, upgrade_path
 from orchestrator.maintenance.kubeadm.packages.files.locations import ReleaseFiles
-
-if TYPE_CHECKING:
-    from orchestrator.commands.upgrade.options import UpgradeOptions
+from orchestrator.messages import suggest
 
 
-def oldest_api_server_version(layout: ServiceLayout) -> Version:
+def choose_versions(
+    reader: ClusterReader, options: UpgradeOptions, facts: UpgradeFacts, say: Callable[[str], None]
+) -> UpgradeFacts:
+    """Read the services and `--files`, and choose the hops. Raise if the options need kubeadm."""
+    _check_options(options, facts.strategy)
+    known_hosts = tuple(dict.fromkeys((*facts.services.hosts, *facts.services.unreached)))
+    selected = select_hosts(known_hosts, facts.selected_hosts)
+    say("Reading the new binaries" if options.files else "Reading the services")
+    facts = read_services(reader, facts, ReleaseFiles(options.files, say), COMPONENTS)
+    # `read_layout` only knows the reachable nodes, but the checks must also tell which unreachable hosts are nodes.
+    layout = replace(with_leaders(reader, facts.layout), nodes=frozenset(node.name for node in facts.nodes))
+    current = _oldest_api_server_version(layout)
+    hops = _choose_path(layout, current, options, facts.files) if options.files else ()
+    return replace(
+        facts,
+        layout=layout,
+        upgrading=tuple(name for name in selected if name in layout.nodes),
+        control_planes=layout.control_planes,
+        etcd=facts.service_etcd,
+        current=current,
+        hops=hops,
+        behind=() if hops else _older_unselected_hosts(layout, current),
+    )
+
+
+def _check_options(options: UpgradeOptions, strategy: str) -> None:
+    """Raise for an option that only works with kubeadm."""
+    if options.trial_phase is not TrialPhase.NONE:
+        raise Refused(
+            "a trial requires kubeadm, but this cluster's API servers run as systemd services",
+            remedy="upgrade without --trial",
+        )
+    os_upgrade = suggest.orchestrator("os-upgrade --all")
+    for given, flag, remedy in (
+        (strategy == "replace", "--strategy replace", "use --strategy rolling: new machines need kubeadm"),
+        (options.host_updates, "--os-packages and --reboot", f"remove them, and run afterwards: {os_upgrade}"),
+        (options.patches, "--patches", "edit the units instead"),
+    ):
+        if given:
+            raise BadUsage(f"{flag} cannot be used when the components are systemd services", remedy=remedy)
+
+
+def _oldest_api_server_version(layout: ServiceLayout) -> Version:
     """Return the cluster's current version. Raise Refused if that of any API server is unknown."""
     versions = {instance.host: instance.service.version for instance in layout.of(API_SERVER)}
     unknown = [name for name, version in versions.items() if version is None]
@@ -31,7 +75,7 @@ def oldest_api_server_version(layout: ServiceLayout) -> Version:
     return min(filter(None, versions.values()))
 
 
-def choose_path(layout: ServiceLayout, current: Version, options: UpgradeOptions, files: ReleaseFiles) -> UpgradePath:
+def _choose_path(layout: ServiceLayout, current: Version, options: UpgradeOptions, files: ReleaseFiles) -> UpgradePath:
     """Return the versions to go through; () if no selected service is outdated."""
     wanted = parse_target(options.to, current)  # decides the minor version; `release` also has the exact patch
     offered = _offered_versions(files, current, wanted, options.to)
@@ -82,7 +126,7 @@ def _oldest_selected(layout: ServiceLayout, components: Sequence[str], *, at_mos
     return min(filter(None, (at_most, *versions)))
 
 
-def older_unselected_hosts(layout: ServiceLayout, current: Version) -> tuple[str, ...]:
+def _older_unselected_hosts(layout: ServiceLayout, current: Version) -> tuple[str, ...]:
     """Return one label for each host, such as `node-1 (v1.36.3)`."""
     labels = {}
     for instance in layout.services:

@@ -21,6 +21,7 @@ from orchestrator.cluster.facts.limits import CERTIFICATE_EXPIRY_WARNING_S
 from orchestrator.cluster.facts.openpgp import PgpKey
 from orchestrator.cluster.facts.packages import GLOBAL_KEYRING_PREFIX, AvailablePackages, key_expiries, parse_available
 from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.commands.upgrade.facts import KeyRenewal
 from orchestrator.commands.upgrade.offers import NodePackages
 from orchestrator.commands.upgrade.signing_key.steps import RenewSigningKey
 from orchestrator.commands.upgrade.timeouts import FILE_S
@@ -32,15 +33,8 @@ from orchestrator.maintenance.preflight import Finding, Severity
 from orchestrator.messages.text import names
 from orchestrator.output.text import day
 
-
-@dataclass(frozen=True, slots=True)
-class KeyRenewal:
-    """A key for one file of a host."""
-
-    path: str
-    key: PgpKey
-    previous_copy: PgpKey | None = None  # the host's copy of the same key, which expires earlier; None for a new key
-    trusted_keys: tuple[PgpKey, ...] = ()  # for a new key: those that the host trusts so far
+#: Asks the user whether to trust a new signing key.
+ConfirmKey = Callable[[str], bool]
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,18 +44,6 @@ class KeyRenewals:
     packages_after_renewal: NodePackages  # what the hosts are offered, once they have their keys
     renewals: Mapping[str, tuple[KeyRenewal, ...]] = field(default_factory=dict)  # by node
     notes: tuple[Finding, ...] = ()
-
-    def add_steps(self, build: PlanBuilder) -> None:
-        """Add a wave for the hosts that get a key."""
-
-        def lane(node: str) -> Iterator[Step[RenewSigningKey.Params]]:
-            for number, renewal in enumerate(self.renewals[node], start=1):
-                params = RenewSigningKey.Params(path=renewal.path, key=_encoded(renewal.key))
-                id_suffix = f":{number}" if number > 1 else ""
-                yield build.step(node, params, FILE_S, id_suffix)
-
-        if any(self.renewals.values()):
-            build.wave(*map(lane, self.renewals))
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +69,7 @@ def find_renewals(
     reader: ClusterReader,
     packages: NodePackages,
     trusted: Collection[str],
-    confirm: Callable[[str], bool] | None,
+    confirm: ConfirmKey | None,
     now: float,
 ) -> KeyRenewals:
     """Find the keys that hosts need.
@@ -105,10 +87,23 @@ def find_renewals(
     return KeyRenewals({node: host.offers for node, host in hosts.items()}, renewals, tuple(notes))
 
 
+def add_renewal_steps(build: PlanBuilder, renewals: Mapping[str, Collection[KeyRenewal]]) -> None:
+    """Add a wave for the nodes that get a key."""
+
+    def lane(node: str) -> Iterator[Step[RenewSigningKey.Params]]:
+        for number, renewal in enumerate(renewals[node], start=1):
+            params = RenewSigningKey.Params(path=renewal.path, key=_encoded(renewal.key))
+            id_suffix = f":{number}" if number > 1 else ""
+            yield build.step(node, params, FILE_S, id_suffix)
+
+    if any(renewals.values()):
+        build.wave(*map(lane, renewals))
+
+
 def _require_trust(
     renewals: Mapping[str, Collection[KeyRenewal]],
     trusted: Collection[str],
-    confirm: Callable[[str], bool] | None,
+    confirm: ConfirmKey | None,
     now: float,
 ) -> None:
     """Raise Refused unless the user trusts each new key, with `--trust-key` or by confirming it."""

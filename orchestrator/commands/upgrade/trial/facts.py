@@ -12,11 +12,12 @@ from dataclasses import dataclass, replace
 from orchestrator.cluster.facts.emulation import Trial, configured_trial, trial_in_manifests
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import BACKUPS, CONTROL_PLANE, KubeadmBackup, with_version
+from orchestrator.cluster.unfinished.trial_output import ways_to_end
+from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.options import TrialPhase
-from orchestrator.commands.upgrade.preflight.facts import Situation
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import UpgradePath, Version, minor, parse
-from orchestrator.maintenance.preflight import Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
 from orchestrator.messages import suggest
 from orchestrator.messages.text import names
 
@@ -136,13 +137,19 @@ def _needs_version_update(configuration: str, to: Version) -> bool:
 # ---- preflight ------------------------------------------------------------------------------------------------------
 
 
-def findings(phase: TrialPhase, situation: Situation, upgrade_findings: Iterable[Finding]) -> Iterator[Finding]:
+def in_progress(trial: Trial) -> Finding:
+    """Return the finding that blocks any other upgrade."""
+    text = f"cannot start another upgrade while the control plane emulates {minor(trial.emulated)}"
+    return Finding("TrialOn", Severity.FORBIDDEN, CLUSTER, text, ways_to_end())
+
+
+def findings(phase: TrialPhase, facts: UpgradeFacts, upgrade_findings: Iterable[Finding]) -> Iterator[Finding]:
     """Adapt the findings of the whole upgrade. What would block `upgrade finish` is reported before a trial starts."""
     if phase is not TrialPhase.BEGIN:
         yield from upgrade_findings
         return
     yield from (finding for finding in upgrade_findings if finding.check not in _DRAIN_FINDINGS)
-    yield from _alpha_apis(situation.control_plane_hosts)
+    yield from _alpha_apis(facts.control_plane_hosts)
 
 
 def _alpha_apis(control_planes: Sequence[HostFacts]) -> Iterator[Finding]:

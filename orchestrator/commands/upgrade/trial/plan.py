@@ -11,13 +11,8 @@ from collections.abc import Sequence
 
 import msgspec
 
-from orchestrator.commands.upgrade.kubeadm.plan import (
-    KubeadmMethod,
-    KubeadmSetup,
-    UpgradeNode,
-    behind,
-    control_plane_order,
-)
+from orchestrator.commands.upgrade.facts import UpgradeFacts
+from orchestrator.commands.upgrade.kubeadm.plan import KubeadmMethod, UpgradeNode, behind, control_plane_order
 from orchestrator.commands.upgrade.options import UpgradeOptions
 from orchestrator.commands.upgrade.steps import UpgradeWithKubeadm
 from orchestrator.commands.upgrade.timeouts import FILE_S
@@ -39,9 +34,11 @@ _SKIP_FLAGS = {
 class TrialMethod(KubeadmMethod):
     """Upgrades API servers, controller managers and schedulers, which then emulate the previous version."""
 
-    def __init__(self, setup: KubeadmSetup, options: UpgradeOptions) -> None:
-        super().__init__(setup, options)
-        self.control_planes = list(control_plane_order(setup.nodes))  # a trial is on all of them, or on none
+    def __init__(
+        self, build: PlanBuilder, options: UpgradeOptions, facts: UpgradeFacts, nodes: Sequence[UpgradeNode]
+    ) -> None:
+        super().__init__(build, options, facts, nodes)
+        self.control_planes = list(control_plane_order(nodes))  # a trial is on all of them, or on none
 
     def title(self, path: Sequence[Stage]) -> str:
         """Return the title of the plan."""
@@ -53,7 +50,7 @@ class TrialMethod(KubeadmMethod):
 
     def upgrade_control_plane(self, to: Version, first_workers: Sequence[str]) -> None:
         """Put the emulated version into kubeadm's configuration, then upgrade only the static pods."""
-        emulation = SetEmulation.Params(minor=previous_minor(to), since=self.setup.trial_since)
+        emulation = SetEmulation.Params(minor=previous_minor(to), since=self.facts.trial_since)
         stored = TrialOptions.of(self.options, emulation.minor).encode()
         _store_options_on(self.build, self.control_planes, stored)
         self.build.add(self.control_planes[0].name, emulation, FILE_S)
@@ -108,7 +105,7 @@ class FinishTrialMethod(KubeadmMethod):
         params = super().kubeadm_params(node, to)
         if not node.control_plane:
             return params
-        outdated_nodes = [other for other in control_plane_order(self.setup.nodes) if behind(other, to)]
+        outdated_nodes = [other for other in control_plane_order(self.nodes.values()) if behind(other, to)]
         all_but_last = outdated_nodes[:-1]
         skip_flags = ("--skip-phases=addon",) if node in all_but_last else ()
         return msgspec.structs.replace(params, options=(*params.options, *skip_flags), emulated=_NO_EMULATION)

@@ -6,13 +6,14 @@ A trial splits an upgrade in two: after `upgrade apply --trial`, the new control
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 import msgspec
 
 from orchestrator.cluster.facts.emulation import Trial
 from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.options import UpgradeOptions
 from orchestrator.commands.upgrade.timeouts import KUBEADM_S
 from orchestrator.errors import FactUnreadable
@@ -70,10 +71,14 @@ def read_options(reader: ClusterReader, control_planes: Iterable[str], trial: Tr
     return None
 
 
-def with_trial_options(options: UpgradeOptions, stored: TrialOptions | None) -> tuple[UpgradeOptions, list[str]]:
-    """Fill in the trial's options, except for those on the command line. Also return them as flags."""
+def reuse_trial_options(
+    reader: ClusterReader, options: UpgradeOptions, facts: UpgradeFacts, say: Callable[[str], None]
+) -> UpgradeOptions:
+    """Add what the user asked for when the trial in progress began, unless the command line overrides it."""
+    control_planes = (host.node for host in facts.control_plane_hosts)
+    stored = read_options(reader, control_planes, facts.trial) if facts.trial else None
     if stored is None:
-        return options, []
+        return options
     reused_values = {}
     reused_flags = []
     for field, flag in _FLAGS.items():
@@ -81,7 +86,9 @@ def with_trial_options(options: UpgradeOptions, stored: TrialOptions | None) -> 
         if flag not in options.explicit_flags and trial_value != getattr(options, field):
             reused_values[field] = trial_value
             reused_flags.append(_as_flag(flag, trial_value))
-    return replace(options, **reused_values), reused_flags
+    if reused_flags:
+        say(f"Using the trial's options: {' '.join(reused_flags)}")
+    return replace(options, **reused_values)
 
 
 def _as_flag(flag: str, value: object) -> str:

@@ -5,13 +5,14 @@ The data check starts a temporary API server of the new version on a copy of etc
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
 from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.facts.sections import define, sections
 from orchestrator.cluster.facts.services import API_SERVER
+from orchestrator.commands.upgrade.edits import next_server_flags
 from orchestrator.commands.upgrade.options import TrialPhase
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
 from orchestrator.commands.upgrade.schema import TriedData
@@ -44,12 +45,16 @@ _PULL_IMAGES = script(__file__, "pull_images.sh")
 
 
 def with_data_check(
-    app: Connection, upgrade: PreparedUpgrade, accept: Collection[str], say: Callable[[str], None], *, fetch: bool
+    app: Connection, upgrade: PreparedUpgrade, say: Callable[[str], None], *, fetch: bool
 ) -> PreparedUpgrade:
     """Check the current data with each new version. With `fetch`, a control plane node may pull and keep images."""
     results: list[TriedData] = []
     # Finishing a trial keeps the version, but stops emulating the old one.
-    new_versions = (hop.to for hop in upgrade.hops if hop.to > upgrade.current or upgrade.phase is TrialPhase.FINISH)
+    new_versions = (
+        hop.to
+        for hop in upgrade.facts.hops
+        if hop.to > upgrade.facts.current or upgrade.options.trial_phase is TrialPhase.FINISH
+    )
     for version in map(str, new_versions):
         node, binary = _node_and_binary(upgrade.plan, version)
         if not node:  # only workers are upgraded
@@ -65,7 +70,7 @@ def with_data_check(
         # Report each problem only for the first version that has it.
         results.append(facts.without_known(result, earlier=results))
     findings = [finding for result in results for finding in facts.findings(result)]
-    return replace(upgrade.with_findings(findings, accept), tried_data=tuple(results))
+    return replace(upgrade.with_findings(findings), tried_data=tuple(results))
 
 
 def _node_and_binary(plan: Plan, version: str) -> tuple[str, Path | None]:
@@ -111,7 +116,7 @@ def _try_image(
             return facts.not_tried(version, node, f"could not pull the images: {pull_error}")
     encryption_config = recovery_set.encryption_config_path(manifest)
     kms_socket_script = recovery_set.kms_socket_script(manifest)
-    flags = [flag for flag in upgrade.next_server_flags.get(node, ()) if flag.startswith(_FORWARDED_FLAGS)]
+    flags = [flag for flag in next_server_flags(upgrade.facts, node) if flag.startswith(_FORWARDED_FLAGS)]
     return facts.parse_data_check(
         version, node, app.reader.ask(node, TRY_DATA, image, encryption_config, kms_socket_script, *flags)
     )

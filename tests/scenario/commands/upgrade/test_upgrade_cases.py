@@ -8,8 +8,8 @@ from orchestrator.cluster.connection import ConnectionSettings, DryRun
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.kubeadm import STATIC_PODS
 from orchestrator.cluster.facts.layout import LAYOUT
-from orchestrator.commands.upgrade import command as upgrades
-from orchestrator.commands.upgrade.options import TrialPhase
+from orchestrator.commands.upgrade import prepare as upgrades
+from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions
 from orchestrator.commands.upgrade.rollback import command as rollbacks
 from orchestrator.commands.upgrade.summary import rollback_confirmation
 from orchestrator.engine import runs
@@ -104,7 +104,7 @@ def prepared(site, said=None, app=None, **wish):
         "pause_after": "",
     }
     lines = said if said is not None else []
-    return upgrades.prepare(app or application(site), upgrades.UpgradeOptions(**{**asked, **wish}), lines.append)
+    return upgrades.prepare(app or application(site), UpgradeOptions(**{**asked, **wish}), lines.append)
 
 
 def back(site, node="cp-1", app=None):
@@ -123,18 +123,18 @@ def nodes_of(plan, action):
 def test_plan_covers_all_nodes_control_plane_first(site, said):
     found = prepared(site, said)
 
-    assert (str(found.current), [str(h.to) for h in found.hops]) == ("v1.36.3", ["v1.37.2"])
+    assert (str(found.facts.current), [str(h.to) for h in found.facts.hops]) == ("v1.36.3", ["v1.37.2"])
     assert nodes_of(found.plan, "kubeadm.upgrade") == ["cp-1", "node-1", "node-2"]
     assert found.blocking_findings == ()
     assert any("3 hosts" in line for line in said)
 
 
 def test_default_target_is_the_next_minor_version(site):
-    assert [str(h.to) for h in prepared(site, to="").hops] == ["v1.37.2"]
+    assert [str(h.to) for h in prepared(site, to="").facts.hops] == ["v1.37.2"]
 
 
 def test_two_minors_are_two_hops(site):
-    assert [str(h.to) for h in prepared(site, to="1.38").hops] == ["v1.37.2", "v1.38.1"]
+    assert [str(h.to) for h in prepared(site, to="1.38").facts.hops] == ["v1.37.2", "v1.38.1"]
 
 
 def test_nothing_to_do_without_a_newer_version(site):
@@ -142,7 +142,7 @@ def test_nothing_to_do_without_a_newer_version(site):
         machine.offers = {"1.36": ("1.36.3",)}
 
     found = prepared(site, to="")
-    assert (found.hops, list(found.plan.steps()), found.blocking_findings) == ((), [], ())
+    assert (found.facts.hops, list(found.plan.steps()), found.blocking_findings) == ((), [], ())
 
 
 def test_host_clocks_are_compared_with_this_machines(site):
@@ -165,7 +165,7 @@ def test_unreachable_repository_is_not_mistaken_for_no_newer_version(site):
         return UNREAD if query == OFFERS else None
 
     found = prepared(site, app=asking(site, unread), to="")
-    assert found.hops == ()
+    assert found.facts.hops == ()
     assert {(f.check, f.where) for f in found.blocking_findings} == {("Repository", name) for name in site.machines}
     with pytest.raises(Refused, match=r"1\.37") as caught:
         prepared(site, app=asking(site, unread), to="1.37")
@@ -176,7 +176,7 @@ def test_version_without_a_kubelet_package_is_not_available(site):
     for machine in site.machines.values():
         machine.lacks = {"kubelet"}
 
-    assert prepared(site, to="").hops == ()
+    assert prepared(site, to="").facts.hops == ()
     with pytest.raises(Refused, match=r"1\.37"):
         prepared(site)
 
@@ -193,7 +193,7 @@ def test_older_unselected_nodes_are_reported(site):
 
     found = prepared(site, nodes=("cp-1", "node-1"))
 
-    assert (found.hops, found.blocking_findings, found.behind) == ((), (), ("node-2 (v1.36.3)",))
+    assert (found.facts.hops, found.blocking_findings, found.facts.behind) == ((), (), ("node-2 (v1.36.3)",))
 
 
 def test_single_node_with_an_old_kubelet_is_upgraded(tmp_path):
@@ -203,7 +203,7 @@ def test_single_node_with_an_old_kubelet_is_upgraded(tmp_path):
     machine.components = dict(machine.manifests)
     site.kubernetes = machine.packages["kubeadm"].version = "1.37.2"
 
-    assert [str(h.to) for h in prepared(site).hops] == ["v1.37.2"]
+    assert [str(h.to) for h in prepared(site).facts.hops] == ["v1.37.2"]
 
 
 @pytest.mark.parametrize(

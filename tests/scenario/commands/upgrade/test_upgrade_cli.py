@@ -12,12 +12,13 @@ from orchestrator.cli import declare
 from orchestrator.cli.drain_flags import DrainFlags
 from orchestrator.cli.machine_flags import MachineFlags
 from orchestrator.cli.main import main
+from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.upgrade_flags import UpgradeFlags
 from orchestrator.cluster.connection import ConnectionSettings
 from orchestrator.cluster.user_commands import command_argv
 from orchestrator.commands.upgrade.arguments import options_from_flags
 from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
-from orchestrator.commands.upgrade.options import UpgradeOptions
+from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Journal
 from orchestrator.kube.versions import Stage, parse
@@ -65,7 +66,8 @@ def options_of(*words):
 
     @declare.command()
     def read(*, flags: UpgradeFlags, machines: MachineFlags, drains: DrainFlags) -> None:
-        found.append(options_from_flags(App(ConnectionSettings(), None), flags, machines, drains))
+        app = App(ConnectionSettings(), None)
+        found.append(options_from_flags(app, flags, NodeSelection(), machines, drains, TrialPhase.NONE))
 
     read(args=list(words), standalone_mode=False)
     return found[0]

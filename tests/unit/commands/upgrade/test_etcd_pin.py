@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from orchestrator.commands.upgrade import removed_apis
+from orchestrator.commands.upgrade.facts import PinnedEtcd
 from orchestrator.commands.upgrade.pinned_etcd import ask_pinned_etcd
-from orchestrator.commands.upgrade.preflight import removed_apis
-from orchestrator.commands.upgrade.preflight.facts import PinnedEtcd
 from orchestrator.errors import CommandTimedOut
 from orchestrator.kube.versions import parse
 from tests.fakes.services import section

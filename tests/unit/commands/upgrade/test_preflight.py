@@ -3,10 +3,11 @@
 from dataclasses import replace
 
 import pytest
+from msgspec import structs
 
 from orchestrator.cluster.facts.packages import Package
+from orchestrator.commands.upgrade.facts import ClusterEdits
 from orchestrator.commands.upgrade.preflight import all_checks
-from orchestrator.commands.upgrade.preflight.facts import ClusterEdits
 from orchestrator.kube.model import OwnerRef, Workload
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.versions import Stage, parse
@@ -452,7 +453,7 @@ def test_pdbs_of_pods_that_stay_are_ignored(change):
 
 
 def test_all_at_once_warns_that_it_ignores_pdbs():
-    made = situation(pods=(pod("a"),), budgets=(budget("stuck", 0),), at_once=True)
+    made = situation(pods=(pod("a"),), budgets=(budget("stuck", 0),), strategy="all-at-once")
 
     one = only(made, "NoDisruptionAllowed")
 
@@ -477,7 +478,7 @@ def test_all_at_once_names_the_workloads_that_will_be_down():
             pod("e", "w2", controller=None),
         ),
         workloads=(Workload("ReplicaSet", "web", "web-1", "u", deployment, 2, 2),),
-        at_once=True,
+        strategy="all-at-once",
     )
 
     one = only(made, "AllAtOnce")
@@ -487,13 +488,13 @@ def test_all_at_once_names_the_workloads_that_will_be_down():
     assert one.text.count("web/") == 2
     assert "web/" not in only(replace(made, pods=()), "AllAtOnce").text
     assert found(replace(made, hops=()), "AllAtOnce") == []
-    assert found(replace(made, at_once=False), "AllAtOnce") == []
+    assert found(replace(made, strategy="rolling"), "AllAtOnce") == []
     many = tuple(pod(f"p{i}", controller=None) for i in range(6))
     assert len(only(replace(made, pods=many), "AllAtOnce").detail.splitlines()) == 6
 
 
 def test_all_at_once_of_the_only_node_takes_down_what_runs_there():
-    made = situation(plane(), pods=(pod("a", "cp1"),), at_once=True)
+    made = situation(plane(), pods=(pod("a", "cp1"),), strategy="all-at-once")
 
     assert "web/web-1" in only(made, "AllAtOnce").text
 
@@ -575,3 +576,14 @@ def test_only_accepted_checks_with_findings_are_waived():
     errors = [Finding(name, Severity.ERROR, "w1", "", "") for name in ("SwapOn", "Skew", "DiskSpace", "SwapOn")]
 
     assert all_checks.accepted_with_findings(errors, ("SwapOn", "ClockSkew", "DiskSpace")) == ("DiskSpace", "SwapOn")
+
+
+def test_member_that_is_unhealthy_at_its_advertised_url_does_not_count_for_the_quorum():
+    three = etcd(3)
+    *others, last = three.members
+    last = structs.replace(last, client_urls=("https://old:2379", *last.client_urls))
+    three = replace(three, members=(*others, last), health={**three.health, "https://old:2379": "no route to host"})
+
+    made = situation(plane("cp1"), plane("cp2"), plane("cp3"), etcd=three)
+
+    assert only(made, "EtcdQuorum").severity is Severity.FORBIDDEN

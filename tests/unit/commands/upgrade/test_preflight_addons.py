@@ -1,6 +1,6 @@
 """Preflight checks of CoreDNS, kube-proxy and kubeadm's health check Job."""
 
-from orchestrator.commands.upgrade.preflight.facts import ClusterEdits
+from orchestrator.commands.upgrade.facts import ClusterEdits
 from orchestrator.maintenance.preflight import Severity
 from tests.fakes.situations import only, situation
 

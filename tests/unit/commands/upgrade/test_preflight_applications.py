@@ -42,7 +42,7 @@ def findings(*objects, to=ONE, strategy="rolling", unread=(), **flags):
     plan = upgrade(nodes, [Stage(parse(version), workers=True) for version in to], options, replacements=replacements)
     stages = [stage.among({each.name for each in facts.nodes}) for stage in stages_of(plan)]
     made = replace(
-        situation(), forecast=drains.forecast(facts, stages, next(plan.steps_of(DrainParams)).params), at_once=at_once
+        situation(), forecast=drains.forecast(facts, stages, next(plan.steps_of(DrainParams)).params), strategy=strategy
     )
     return {finding.check: finding for check in applications.CHECKS for finding in check(made)}
 

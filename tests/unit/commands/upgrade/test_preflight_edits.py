@@ -6,7 +6,7 @@ import pytest
 import yaml
 
 from orchestrator.cluster.facts.manifest import Manifest
-from orchestrator.commands.upgrade.preflight.facts import ClusterEdits
+from orchestrator.commands.upgrade.facts import ClusterEdits
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.kubeadm.edits.settings import KUBELET, Edit
 from orchestrator.maintenance.kubeadm.edits.survey import FoundEdits
@@ -192,3 +192,10 @@ def test_long_list_of_edits_says_how_many_lines_need_verbose():
 
     assert "... and 6 more" in findings_text(findings, (), verbose=False)
     assert "--flag-44" in findings_text(findings, ())
+
+
+@pytest.mark.parametrize(("unkeepable", "flag"), [((), "--keep-edits"), ((AUDIT,), "")])
+def test_keep_edits_is_only_suggested_for_edits_that_it_keeps(unkeepable, flag):
+    made = situation(edits=ClusterEdits({"cp1": FoundEdits((AUDIT,), unkeepable)}))
+
+    assert only(made, "EditedManifests").suggested_flag == flag

@@ -9,6 +9,7 @@ from orchestrator.cluster.facts.kubeadm import Certificate, PreflightError
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.cluster.facts.packages import SWITCHED_OFF, AvailablePackages, Package
 from orchestrator.commands.upgrade.preflight import all_checks
+from orchestrator.errors import HostError
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.preflight import Finding, Severity
@@ -29,7 +30,7 @@ from tests.fakes.situations import (
     worker,
 )  # fmt: skip
 
-GONE = ("w9: no connection", "see that it is up")
+GONE = HostError("w9: no connection", remedy="see that it is up")
 
 
 def test_unreachable_worker_blocks_only_its_own_upgrade():
@@ -220,7 +221,7 @@ def test_packages_that_cannot_be_installed_now_are_an_error(changes, check, text
 
 def test_readiness_findings_are_included_without_duplicates():
     ready = tuple(Finding(check, Severity.ERROR, "w1", "why", "do") for check in ("SwapReturns", "UnfinishedPackages"))
-    made = replace(situation(plane(), worker(half_installed_packages="x")), host_findings=ready)
+    made = replace(situation(plane(), worker(half_installed_packages="x")), survey_findings=ready)
 
     assert only(made, "SwapReturns") == ready[0]
     assert "dpkg" in only(made, "UnfinishedPackages").text

@@ -6,7 +6,7 @@ import pytest
 
 from orchestrator.cluster.facts.kubeadm import DataDirMismatch, data_dir_remedy
 from orchestrator.cluster.facts.layout import HostLayout
-from orchestrator.commands.upgrade.preflight import removed_apis
+from orchestrator.commands.upgrade import removed_apis
 from orchestrator.kube.model import FieldManagerUse
 from orchestrator.kube.versions import Stage, parse
 from orchestrator.maintenance.preflight import Severity, unaccepted

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec import structs
 
-from orchestrator.commands.upgrade.preflight.facts import Membership, MembershipSurvey
+from orchestrator.commands.upgrade.facts import Membership, MembershipSurvey
 from orchestrator.commands.upgrade.read_membership import survey_membership
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.etcd.members import Member

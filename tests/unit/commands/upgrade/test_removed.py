@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from orchestrator.commands.upgrade.preflight import removed_apis
-from orchestrator.commands.upgrade.preflight.removed_apis import RemovedFeature
+from orchestrator.commands.upgrade import removed_apis
+from orchestrator.commands.upgrade.removed_apis import RemovedFeature
 from orchestrator.kube.metrics import object_counts, requested_deprecated_apis
 from orchestrator.kube.versions import parse
 

@@ -177,3 +177,9 @@ def test_a_rollback_needs_a_repository_only_at_its_end_or_for_missing_images():
         "b trial.options", "b host.tidy",
     ]  # fmt: skip
     assert "a kubeadm.settings" not in outline(rollback(replace(request, ends_trial=False)))
+
+
+def test_trial_in_progress_forbids_another_upgrade():
+    finding = facts.in_progress(ON)
+
+    assert (finding.check, finding.severity) == ("TrialOn", Severity.FORBIDDEN)

@@ -1,33 +1,44 @@
 """Upgrades of services: the order, the preflight checks, the decisions of the switch, and rollbacks."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import msgspec
 import pytest
 
 from orchestrator.cluster.facts.services import ClusterServices, HostServices
+from orchestrator.commands.upgrade.facts import (
+    Membership,
+    MembershipSurvey,
+    RefusedSetting,
+    ServiceLayout,
+    UpgradeFacts,
+)
 from orchestrator.commands.upgrade.options import UpgradeOptions
 from orchestrator.commands.upgrade.plan import upgrade
-from orchestrator.commands.upgrade.preflight.facts import Membership, MembershipSurvey
-from orchestrator.commands.upgrade.services import checks, facts, output, plan
-from orchestrator.commands.upgrade.services.facts import RefusedSetting, parse_flag_check
-from orchestrator.commands.upgrade.services.plan import ServiceLayout
+from orchestrator.commands.upgrade.preflight import all_checks
+from orchestrator.commands.upgrade.services import facts, output, plan
+from orchestrator.commands.upgrade.services.facts import parse_flag_check
 from orchestrator.commands.upgrade.services.rollback_target import rollback_target
 from orchestrator.commands.upgrade.services.steps import SwitchService
 from orchestrator.engine.plan import Blocked, Done, Needed, PlanBuilder
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Stage, parse
+from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member
 from orchestrator.maintenance.hook_steps import HookCommand, NodeHooks
 from orchestrator.maintenance.kubeadm.packages.files.facts import BinaryFile
 from orchestrator.maintenance.preflight import Finding, refuse_unaccepted
+from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from tests.fakes.refusals import refused_by
 from tests.fakes.services import members, placed, section
+from tests.fakes.situations import found, node, plane, situation, worker
 from tests.fakes.steps import decision_of
 from tests.fakes.world import FLAGS
 
 NEW, ETCD = parse("1.34.3"), parse("3.6.5")
 OPTIONS = UpgradeOptions("upgrade-7", "ann@pc", FLAGS, 600.0)
+ROLLBACK = MaintenanceOptions("upgrade-7", "ann@pc", FLAGS, 600.0)
 PLANE = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
 NODE = ("kubelet", "kube-proxy")
 
@@ -47,10 +58,9 @@ def files(service, to):
     return [BinaryFile(name, str(to), f"/files/{name}", "0", place) for name, place in places.items()]
 
 
-def made(of, etcd=(ETCD,), path=(Stage(NEW, workers=True),), **options):  # noqa: B008
-    return upgrade(
-        plan.ServicesMethod(PlanBuilder(plan=OPTIONS.name), of, etcd, replace(OPTIONS, **options), files), path
-    )
+def made(of, etcd=(ETCD,), path=(Stage(NEW, workers=True),), api_address=None, **options):  # noqa: B008
+    known = UpgradeFacts(layout=of, etcd_hops=etcd, api_address=api_address)
+    return upgrade(plan.ServicesMethod(PlanBuilder(plan=OPTIONS.name), replace(OPTIONS, **options), known, files), path)
 
 
 def lanes(of):
@@ -130,7 +140,7 @@ def test_a_host_is_rolled_back_in_reverse_order_and_drains_only_with_an_api():
     order = "kube-proxy kubelet kube-scheduler kube-controller-manager kube-apiserver"
 
     with_api, without = (
-        plan.rollback(cluster, own, NEW, ["/bin/kubectl"], OPTIONS, api_down=down) for down in (False, True)
+        plan.rollback(cluster, own, NEW, ["/bin/kubectl"], ROLLBACK, api_down=down) for down in (False, True)
     )
 
     assert lanes(with_api) == [f"a: node.cordon node.drain {order} gate:back node.return host.tidy"]
@@ -219,18 +229,41 @@ def test_equal_services_share_a_row_and_the_document_has_the_flags():
     assert output.etcd_line(services, [ETCD]) == ["etcd v3.5.26 → v3.6.5"]
 
 
+@pytest.mark.parametrize(("path", "snapshots"), [((), 1), ((Stage(NEW, workers=True),), 2)])
+def test_external_etcd_is_backed_up_before_its_own_upgrade_and_before_kubeadms(path, snapshots):
+    build = PlanBuilder(plan=OPTIONS.name)
+    known = UpgradeFacts(layout=layout(without=(*PLANE[1:], *NODE)), etcd_hops=(ETCD,))
+
+    plan.ServicesMethod(build, OPTIONS, known, files).prepare_external_etcd(path)
+
+    planned = build.plan("upgrade", "upgrade")
+    assert len(list(planned.steps_of(TakeSnapshot.Params))) == snapshots
+    assert [step.node for step in planned.steps_of(SwitchService.Params)] == ["a", "b", "c"]
+
+
 # ---- preflight ------------------------------------------------------------------------------------------------------
 
 
-def findings(cluster=None, *, versions=(ETCD,), hosts=None, unreached=None, **more):
+def situation_of(cluster=None, *, versions=(ETCD,), hosts=None, unreached=None, etcd=None, host_facts=None, **more):
     cluster = cluster or layout()
     names = dict.fromkeys(p.host for p in cluster.services)
     own = {n: tuple(p.service for p in cluster.services if p.host == n) for n in names}
     known = {n: HostServices(n, own[n], is_node=n in cluster.nodes, **(hosts or {}).get(n, {})) for n in names}
-    more.setdefault("etcd", members(*cluster.etcd_hosts))
-    found = ClusterServices(known, unreached or {})
-    situation = checks.ServiceSituation(found, cluster, made(cluster, versions), **more)
-    return sorted({f"{f.severity} {f.check} {f.where}" for check in checks.CHECKS for f in check(situation)})
+    etcd = etcd or members(*cluster.etcd_hosts)
+    usual = UpgradeFacts(
+        services=ClusterServices(known, unreached or {}),
+        hosts=host_facts or {},
+        layout=cluster,
+        etcd=etcd,
+        service_etcd=etcd,
+        files=SimpleNamespace(locations=("/files",)),
+        switches=plan.planned_switches(cluster, made(cluster, versions)),
+    )
+    return replace(usual, **more)
+
+
+def findings(**changes):
+    return sorted({f"{f.severity} {f.check} {f.where}" for f in all_checks.findings(situation_of(**changes))})
 
 
 def gone(kind="flag"):
@@ -243,6 +276,19 @@ def membership(*stale):
 
 
 OLD_ETCD = {"cluster": layout(placed("b", "etcd", "3.5.21")), "etcd": members(*"abc", version="3.5.21")}
+#: Member c passes the health check, but reports no status.
+NO_STATUS = replace(members(*"abc"), statuses=members(*"abc").statuses[:2])
+FULL = replace(
+    members(*"abc"),
+    statuses=tuple(msgspec.structs.replace(each, db_size_bytes=2**31) for each in members(*"abc").statuses),
+)
+#: Swap is only a problem for kubeadm's checks: the new kubelet is asked itself.
+OLD_HOST = {
+    "nodes": (node("w", container_runtime="containerd://1.7.2"),),
+    "upgrading": ("w",),
+    "hops": (Stage(parse("1.36.3"), workers=True),),
+    "host_facts": {"w": worker("w", cgroup="v1", swap=True)},
+}
 DOWN = ("it is down", "start it")
 NEWER = parse("1.34.0")
 
@@ -276,8 +322,13 @@ NEWER = parse("1.34.0")
         (OLD_ETCD | {"versions": (parse("3.5.26"), ETCD)}, []),
         ({"versions": (parse("3.7.3"),)}, ["forbidden EtcdSkew cluster"]),
         ({"versions": (), "offered_etcd": {parse("3.7.3")}}, ["warning EtcdStays cluster"]),
+        ({"has_unversioned_etcd": True}, ["note EtcdStays cluster"]),
+        ({"files": SimpleNamespace(locations=())}, ["forbidden NoFiles cluster"]),
+        ({"etcd": NO_STATUS}, ["error EtcdHealth cluster", "forbidden EtcdQuorum cluster"]),
+        ({"etcd": FULL}, ["error EtcdSize cluster"]),
+        (OLD_HOST, ["warning CgroupV1 w", "warning Containerd w"]),
         ({"unreached": {"10.0.0.5": DOWN, "w": DOWN}}, ["error HostUnknown 10.0.0.5", "forbidden HostUnknown w"]),
-        ({"unreached": {"x": DOWN}, "nodes": (Node.at("x", ""),)}, ["warning HostUnknown x"]),
+        ({"unreached": {"x": DOWN}, "nodes": (node("x", kubelet_version="v1.33.4"),)}, ["warning HostUnknown x"]),
         ({"hosts": {"b": {"ca_sha256": "theirs"}}, "ca_hash": "ours"}, ["error OtherAuthority b"]),
         ({"hosts": {"b": {"static_pods": frozenset({"kube-apiserver"})}}}, ["forbidden NoService b"]),
         ({"cluster": layout(without=["kubelet"])}, ["error NoService a", "error NoService w"]),
@@ -299,11 +350,30 @@ def test_the_preflight_finds(situation, expected):
 def test_hint_for_a_rejected_flag_restarts_only_a_service_that_a_script_starts(direct):
     cluster = layout(placed("w", "kubelet", direct=direct))
     rejected = {("w", "kubelet", NEW): gone()}
-    situation = checks.ServiceSituation(ClusterServices(), cluster, made(cluster), EtcdFacts(), flag_checks=rejected)
 
-    [finding] = checks.flags(situation)
+    [finding] = all_checks.findings(situation_of(cluster, flag_checks=rejected))
 
     assert ("systemctl restart kubelet.service" in finding.remedy) is not direct
+
+
+@pytest.mark.parametrize(
+    ("etcd", "versions", "expected"),
+    [
+        (members(*"abc"), (), []),
+        (members(*"abc", down="c"), (), ["EtcdHealth"]),
+        (members(*"abc", down="c"), (ETCD,), ["EtcdQuorum", "EtcdHealth"]),
+        (EtcdFacts(), (ETCD,), ["EtcdUnknown"]),
+        (EtcdFacts(), (), ["ExternalEtcd"]),
+    ],
+)
+def test_external_etcd_of_a_kubeadm_cluster_is_checked_as_a_service(etcd, versions, expected):
+    cluster = layout(without=(*PLANE[1:], *NODE))
+    host = plane()
+    host = replace(host, manifests={name: each for name, each in host.manifests.items() if name != "etcd"})
+    switches = plan.planned_switches(cluster, made(cluster, versions))
+    known = situation(host, etcd=EtcdFacts(), layout=cluster, service_etcd=etcd, etcd_hops=versions, switches=switches)
+
+    assert [finding.check for finding in found(known)] == expected
 
 
 # ---- the switch -----------------------------------------------------------------------------------------------------

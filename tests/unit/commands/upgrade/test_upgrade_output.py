@@ -7,6 +7,7 @@ import pytest
 
 from orchestrator.commands.upgrade import output as report
 from orchestrator.commands.upgrade import summary
+from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
 from orchestrator.commands.upgrade.options import UpgradeOptions
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
@@ -41,7 +42,10 @@ def plan(workers=2, at_once=1):
 
 
 def prepared(findings=(), accepted=(), hops=HOPS, made=None, behind=()):
-    return PreparedUpgrade(NOW, hops, tuple(findings), (), accepted, "rolling", "", made or plan(), behind)
+    options = UpgradeOptions("upgrade-1", "ann@laptop", FLAGS, 60.0, accept=tuple(accepted))
+    return PreparedUpgrade(
+        options, UpgradeFacts(current=NOW, hops=hops, behind=behind), made or plan(), tuple(findings)
+    )
 
 
 def table(findings=(), accepted=(), took=None, **others):
@@ -52,7 +56,7 @@ def test_finding_on_several_nodes_is_shown_once():
     text = table([BAD, replace(BAD, where="node-2"), MILD])
 
     assert text.count("SystemVerification (node-1, node-2)") == 1
-    assert text.count("--accept SystemVerification") == 1
+    assert text.count("to continue anyway: --accept SystemVerification") == 1
 
 
 def test_nothing_to_do_is_one_line():

@@ -15,9 +15,10 @@ from orchestrator.maintenance.kubeadm.edits.patches import SAVED_PATCH_DIR
 from orchestrator.maintenance.kubeadm.edits.steps import KeptEdit
 from orchestrator.maintenance.nodes.updates.options import SystemOptions
 from orchestrator.maintenance.nodes.updates.plan import HostTask
+from orchestrator.maintenance.rolling.plan import API_STABLE_S
 from orchestrator.maintenance.rolling.strategy import STRATEGIES, choose_strategy
 from tests.fakes.steps import KINDS
-from tests.fakes.upgrade_plans import SETUP, upgrade
+from tests.fakes.upgrade_plans import FACTS, upgrade
 from tests.fakes.world import FLAGS
 
 CONFIGURATION = "kind: ClusterConfiguration\nkubernetesVersion: v1.36.3\nnetworking: {}\n"
@@ -54,8 +55,8 @@ def plan(targets, *hops, **request):
         "configuration": CONFIGURATION,
     }
     options = {**known, **request}
-    setup = {name: options.pop(name) for name in SETUP & options.keys()}
-    return upgrade(targets, hops or (V137,), UpgradeOptions(**options), **setup)
+    facts = {name: options.pop(name) for name in FACTS & options.keys()}
+    return upgrade(targets, hops or (V137,), UpgradeOptions(**options), **facts)
 
 
 def shown(made):
@@ -367,7 +368,6 @@ def test_options_reach_the_steps():
         accept=("Swap",),
         renews_certificates=False,
         close_connections=False,
-        api_stable_s=40.0,
         gate_s=300.0,
         drain_timeout_s=None,
     )
@@ -379,7 +379,7 @@ def test_options_reach_the_steps():
     assert {s.timeout_s for s in steps(made, "cluster.gate")} == {300.0}
     assert [s.timeout_s for s in steps(made, "node.drain")] == [None, None]
     lasting = {s.id: s.params.api_stable_s for s in steps(made, "cluster.gate") if s.params.api_stable_s}
-    assert lasting == {"2/cp/cluster.gate:upgraded": 40.0}
+    assert lasting == {"2/cp/cluster.gate:upgraded": API_STABLE_S}
 
 
 def test_commands_on_hosts_are_known_by_the_plans_name():
@@ -477,12 +477,11 @@ def test_control_plane_node_with_a_new_kubelet_is_not_drained_again(asks_itself)
 
 def test_upgrades_wait_longer_for_lasting_health_than_reboots():
     """A new kubelet restarts static pods up to 5 s after its first start."""
-    upgrade, reboot = (
-        next(option.default for option in fields(options) if option.name == "api_stable_s")
-        for options in (UpgradeOptions, SystemOptions)
-    )
+    reboot_s = next(option.default for option in fields(SystemOptions) if option.name == "api_stable_s")
 
-    assert upgrade > 2 * reboot
+    gates = steps(plan(planes("cp")), "cluster.gate")
+
+    assert max(gate.params.api_stable_s for gate in gates) > 2 * reboot_s
 
 
 @pytest.mark.parametrize("accept", [(), ("SystemVerification",)])
@@ -533,3 +532,13 @@ def test_addons_are_probed_where_the_last_api_server_is_upgraded(installed, sele
     ]
 
     assert [step.node for step in steps(plan(nodes), "addons.probe")] == probing
+
+
+def test_all_at_once_drains_all_workers_together_and_ignores_pdbs():
+    options = UpgradeOptions("upgrade-7", "ann@pc", FLAGS, None)
+
+    made = upgrade(workers("a", "b", "c"), (V137,), options, strategy="all-at-once", worker_count=3)
+
+    drains = steps(made, "node.drain")
+    assert len({step.id.partition("/")[0] for step in drains}) == 1  # the number of the wave
+    assert [step.params.disable_eviction for step in drains] == [True] * 3

@@ -5,7 +5,7 @@ from dataclasses import replace
 from orchestrator.commands.upgrade.services import plan
 from orchestrator.maintenance.kubeadm.api_address.facts import ApiAddress
 from tests.fakes.services import placed
-from tests.unit.commands.upgrade.test_upgrade_of_services import NEW, OPTIONS, lanes, layout, made
+from tests.unit.commands.upgrade.test_upgrade_of_services import NEW, ROLLBACK, lanes, layout, made
 
 ADDRESS = ApiAddress("198.18.0.100", 6443, ("b",), dict.fromkeys("ab", "keepalived"))
 
@@ -20,7 +20,7 @@ def test_address_is_elsewhere_while_etcd_or_the_api_server_restarts():
 
 
 def test_rollback_only_moves_the_address_if_the_api_server_restarts():
-    options = replace(OPTIONS, api_address=ADDRESS)
+    options = replace(ROLLBACK, api_address=ADDRESS)
 
     server, scheduler = (
         lanes(plan.rollback(layout(), [placed("b", component)], NEW, (), options, api_down=False))

@@ -7,7 +7,8 @@ from unittest.mock import ANY
 import pytest
 
 from orchestrator.cluster.client import NodeHosts
-from orchestrator.commands.upgrade import command as upgrades
+from orchestrator.commands.upgrade import prepare as upgrades
+from orchestrator.commands.upgrade.options import UpgradeOptions
 from orchestrator.engine.actions import Actions, StepContext, Tools
 from orchestrator.engine.plan import Blocked, Done, History, Needed
 from orchestrator.engine.runner import preview
@@ -150,13 +151,13 @@ def prepared(site, **wish):
         "name": "upgrade-1", "owner": "ann@laptop", "drain_params": FLAGS, "drain_timeout_s": 600.0, "to": "1.37",
         "nodes": (), "strategy": "auto", "workers": WorkerOrder.EACH_HOP, "machines": COMMAND,
     }  # fmt: skip
-    return upgrades.prepare(application(site), upgrades.UpgradeOptions(**{**options, **wish}), lambda _: None)
+    return upgrades.prepare(application(site), UpgradeOptions(**{**options, **wish}), lambda _: None)
 
 
 def test_with_new_machines_auto_replaces_the_workers_and_upgrades_the_control_plane_in_place(site):
     found = prepared(site)
 
-    assert (found.strategy, bool(found.strategy_reason)) == ("replace", True)
+    assert (found.facts.strategy, bool(found.facts.strategy_reason)) == ("replace", True)
     assert {s.node for s in found.plan.steps() if s.action == "kubelet.upgrade"} == {"cp-1"}
     assert [s.node for s in found.plan.steps() if s.action == "replace.create"] == ["node-1-v1-37-2", "node-2-v1-37-2"]
     assert [s.node for s in found.plan.steps() if s.action == "remove.node"] == ["node-1", "node-2"]

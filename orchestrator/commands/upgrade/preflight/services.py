@@ -1,4 +1,4 @@
-"""Preflight checks for systemd services: units, binaries, flags, etcd and version skew. Pure.
+"""Preflight checks for systemd services: units, binaries, flags and etcd. Pure.
 
 An `instance` is one service on one host. To switch it is to replace its binary and restart it. The managers are the
 controller manager and the scheduler. Users can override an ERROR with `--accept`, but not a FORBIDDEN finding.
@@ -7,85 +7,43 @@ controller manager and the scheduler. Users can override an ERROR with `--accept
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 
-from orchestrator.cluster.facts.services import API_SERVER, ETCD, KUBELET, PROXY, ClusterServices
-from orchestrator.commands.upgrade.preflight import stale_members
-from orchestrator.commands.upgrade.preflight.cluster import etcdctl_with_tls
-from orchestrator.commands.upgrade.preflight.facts import MembershipSurvey
-from orchestrator.commands.upgrade.services.facts import (
+from orchestrator.cluster.facts.services import API_SERVER, ETCD, KUBELET, PROXY
+from orchestrator.commands.upgrade.facts import (
     HostService,
     RefusalKind,
     RefusedSetting,
-    member_of,
-    settings_diff,
+    UpgradeFacts,
 )
-from orchestrator.commands.upgrade.services.plan import MANAGERS, ServiceLayout
-from orchestrator.commands.upgrade.services.steps import SwitchService
-from orchestrator.kube.versions import POLICY, Component, Version, parse, violations
-from orchestrator.maintenance.etcd import members
+from orchestrator.commands.upgrade.preflight import stale_members
+from orchestrator.commands.upgrade.preflight.etcd import ETCD_STATUS, etcdctl_with_tls
+from orchestrator.commands.upgrade.preflight.settings import cgroup_v1_deprecation
+from orchestrator.commands.upgrade.preflight.version_skew import SELECT_ALL_HOSTS
+from orchestrator.commands.upgrade.services.facts import member_of, settings_diff
+from orchestrator.commands.upgrade.services.plan import MANAGERS
+from orchestrator.kube.versions import Version
 from orchestrator.maintenance.etcd.members import REPAIRS_MEMBER_LIST_SINCE
+from orchestrator.maintenance.kubeadm.packages.files.locations import FORMS
 from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
 from orchestrator.messages import suggest
 from orchestrator.messages.text import size
 
-if TYPE_CHECKING:
-    from orchestrator.engine.plan import Plan
-    from orchestrator.kube.model import Node
-
 HELP_SETTINGS = suggest.orchestrator("help settings")
-ETCD_STATUS = suggest.orchestrator("etcd status")
-_ALL_HOSTS = "upgrade all hosts instead of a selection"
 #: A new binary may be larger than the current one.
 BINARY_GROWTH_FACTOR = 1.5
-
-
-@dataclass(frozen=True, slots=True)
-class ServiceSituation:
-    """The services before an upgrade, and what the plan does to them."""
-
-    discovered: ClusterServices
-    layout: ServiceLayout
-    plan: Plan
-    etcd: members.EtcdFacts
-    offered_etcd: frozenset[Version] = frozenset()
-    #: Host, component and new version -> the settings that the new binary rejects.
-    flag_checks: Mapping[tuple[str, str, Version], Sequence[RefusedSetting]] = field(default_factory=dict)
-    nodes: tuple[Node, ...] = ()
-    api_problems: Mapping[str, str] = field(default_factory=dict)  # host -> what is wrong with its API server, or ""
-    ca_hash: str = ""  # SHA-256 of the CA in the kubeconfig
-    membership: MembershipSurvey = field(default_factory=MembershipSurvey)
-
-    def switches(self) -> Iterator[tuple[HostService, Version]]:
-        """Yield each service that the plan switches to a new binary, with its new version, in the plan's order."""
-        by_host_and_component = {(each.host, each.component): each for each in self.layout.services}
-        for step in self.plan.steps_of(SwitchService.Params):
-            yield (
-                by_host_and_component[step.node, step.params.component],
-                parse(step.params.version) or Version(0, 0, 0),  # only for the type: the plan's versions are valid
-            )
-
-    def etcd_switches(self) -> list[tuple[HostService, Version]]:
-        """Return the switches of etcd members."""
-        return [(instance, to) for instance, to in self.switches() if instance.component == ETCD]
-
-    @property
-    def services_to_upgrade(self) -> list[HostService]:
-        """The services that the plan switches. Each is listed once, even if it goes through several versions."""
-        return list({(instance.host, instance.component): instance for instance, _ in self.switches()}.values())
 
 
 # ---- units and binaries ---------------------------------------------------------------------------------------------
 
 
-def units(situation: ServiceSituation) -> Iterator[Finding]:
+def units(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find units that are not running, whose files have changed, or whose binary is not recognized."""
-    for instance in situation.layout.services:
+    for instance in facts.layout.services:
         host = instance.host
         service = instance.service
-        if host not in situation.layout.selected:
+        if host not in facts.layout.selected:
             continue
         if service.installed_version is None:
             text = f"{service.unit} starts {service.binary_path}, which is not a {service.component} binary"
@@ -104,12 +62,12 @@ def units(situation: ServiceSituation) -> Iterator[Finding]:
                 f"installed, so a rollback to {service.running_version} is not possible"
             )
             yield Finding("NotRestarted", Severity.WARNING, host, text, f"keep a copy of /proc/{service.pid}/exe")
-    yield from _changed_units(situation)
-    yield from _changed_flags(situation)
+    yield from _changed_units(facts)
+    yield from _changed_flags(facts)
 
 
-def _changed_units(situation: ServiceSituation) -> Iterator[Finding]:
-    for instance in situation.services_to_upgrade:
+def _changed_units(facts: UpgradeFacts) -> Iterator[Finding]:
+    for instance in facts.services_to_upgrade:
         if not instance.service.needs_reload:
             continue
         text = (
@@ -118,8 +76,8 @@ def _changed_units(situation: ServiceSituation) -> Iterator[Finding]:
         yield Finding("UnitChanged", Severity.ERROR, instance.host, text, "systemctl daemon-reload")
 
 
-def _changed_flags(situation: ServiceSituation) -> Iterator[Finding]:
-    for instance in situation.services_to_upgrade:
+def _changed_flags(facts: UpgradeFacts) -> Iterator[Finding]:
+    for instance in facts.services_to_upgrade:
         running = instance.service.flags.items()
         configured = instance.service.next_flags.items()
         lines = [f"-  --{name}={value}" for name, value in sorted(running - configured)]
@@ -130,10 +88,10 @@ def _changed_flags(situation: ServiceSituation) -> Iterator[Finding]:
             yield Finding("FlagsChanged", Severity.WARNING, instance.host, text, remedy, "\n".join(lines))
 
 
-def binaries(situation: ServiceSituation) -> Iterator[Finding]:
+def binaries(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find binaries that cannot be replaced, or that a package or another unit depends on."""
     by_directory: defaultdict[tuple[str, str], list[HostService]] = defaultdict(list)
-    for instance in situation.services_to_upgrade:
+    for instance in facts.services_to_upgrade:
         host = instance.host
         binary = instance.binary
         path = instance.service.binary_path
@@ -160,13 +118,13 @@ def binaries(situation: ServiceSituation) -> Iterator[Finding]:
             )
 
 
-def flags(situation: ServiceSituation) -> Iterator[Finding]:
+def flags(facts: UpgradeFacts) -> Iterator[Finding]:
     """Report the flags that new binaries reject or ignore. Each is reported once, for the first version."""
     reported: set[tuple[str, str, str]] = set()
-    for instance, to in situation.switches():
+    for instance, to in facts.switches:
         host = instance.host
         service = instance.service
-        settings = situation.flag_checks.get((host, instance.component, to), ())
+        settings = facts.flag_checks.get((host, instance.component, to), ())
         unreported = [each for each in settings if _setting_key(instance, each) not in reported]
         reported |= {_setting_key(instance, each) for each in unreported}
         if refused := [each for each in unreported if each.kind != RefusalKind.IGNORED]:
@@ -196,56 +154,28 @@ def _setting_key(instance: HostService, setting: RefusedSetting) -> tuple[str, s
 # ---- etcd -----------------------------------------------------------------------------------------------------------
 
 
-def etcd_members(situation: ServiceSituation) -> Iterator[Finding]:
-    """Check health and quorum, and that each member's host is known."""
-    facts = situation.etcd
-    status_command = str(ETCD_STATUS)
-    restarts_etcd = any(instance.component == ETCD for instance in situation.services_to_upgrade)
-    if not facts.members:
+def etcd_members(facts: UpgradeFacts) -> Iterator[Finding]:
+    """Check that etcd can be queried, and that each member's host is known."""
+    restarts_etcd = bool(facts.etcd_switches)
+    if not facts.service_etcd.members:
         text = "cannot query any etcd member, so this upgrade can neither check nor back up etcd"
         remedy = f"install etcdctl next to etcd, and list its hosts in services.hosts. See: {HELP_SETTINGS}"
-        remedy += f"\n{status_command}"
+        remedy += f"\n{ETCD_STATUS}"
         yield Finding("EtcdUnknown", Severity.FORBIDDEN if restarts_etcd else Severity.ERROR, CLUSTER, text, remedy)
-        return
-    for alarm in facts.alarms:
-        yield Finding("EtcdAlarm", Severity.FORBIDDEN, CLUSTER, f"etcd has an active {alarm} alarm", status_command)
-    for problem in members.find_problems(facts):
-        yield Finding(
-            "EtcdHealth", Severity.ERROR, CLUSTER, f"etcd: {problem}", f"repair that member first: {status_command}"
-        )
-    if restarts_etcd:
-        yield from _members_without_service(situation)
-        yield from _quorum_findings(facts)
+    elif restarts_etcd:
+        yield from _members_without_service(facts)
 
 
-def _members_without_service(situation: ServiceSituation) -> Iterator[Finding]:
-    facts = situation.etcd
+def _members_without_service(facts: UpgradeFacts) -> Iterator[Finding]:
+    etcd = facts.service_etcd
     known = {
-        member_of(facts, instance.service)
-        for instance in situation.layout.of(ETCD)
-        if instance.service.installed_version
+        member_of(etcd, instance.service) for instance in facts.layout.of(ETCD) if instance.service.installed_version
     }
-    unknown = [member for member in facts.members if member not in known]
+    unknown = [member for member in etcd.members if member not in known]
     for member in unknown:
         text = f"no service was found for etcd member {member.label} ({', '.join(member.peer_urls)})"
         remedy = f"list its host in services.hosts. See: {HELP_SETTINGS}"
         yield Finding("EtcdMemberUnknown", Severity.ERROR, CLUSTER, f"{text}, so it would not be upgraded", remedy)
-
-
-def _quorum_findings(facts: members.EtcdFacts) -> Iterator[Finding]:
-    """Report if etcd loses its quorum while one member restarts."""
-    voters = [member for member in facts.members if not member.learner]
-    healthy = {member.id for member in voters if not facts.problem_of(member)}
-    problem = members.why_stopping_one_loses_quorum(voters, healthy)
-    if not problem:
-        return
-    if len(healthy) < len(voters):
-        yield Finding("EtcdQuorum", Severity.FORBIDDEN, CLUSTER, problem, f"repair all members first: {ETCD_STATUS}")
-        return
-    # With one member, downtime is unavoidable. Two members look redundant, but either restart loses the quorum.
-    severity = Severity.ERROR if len(voters) > 1 else Severity.NOTE
-    remedy = "expect a few seconds of API downtime, or use three members to avoid it"
-    yield Finding("EtcdQuorum", severity, CLUSTER, problem, remedy)
 
 
 @dataclass(frozen=True, slots=True)
@@ -261,71 +191,75 @@ class _EtcdUpgrade:
     final_version: Version | None  # of the newest member; None if no version is known
 
 
-def _simulate_etcd_upgrade(situation: ServiceSituation) -> _EtcdUpgrade:
+def _simulate_etcd_upgrade(facts: UpgradeFacts) -> _EtcdUpgrade:
     """Follow the members' versions through the plan."""
-    versions = {each.host: each.service.version for each in situation.layout.of(ETCD) if each.service.version}
+    versions = {each.host: each.service.version for each in facts.layout.of(ETCD) if each.service.version}
     switches = []
-    for instance, to in situation.etcd_switches():
+    for instance, to in facts.etcd_switches:
         switches.append(_EtcdSwitch(instance, to, oldest_member=min(versions.values())))
         versions[instance.host] = to
     return _EtcdUpgrade(switches, final_version=max(versions.values(), default=None))
 
 
-def etcd_versions(situation: ServiceSituation) -> Iterator[Finding]:
+def etcd_versions(facts: UpgradeFacts) -> Iterator[Finding]:
     """Check the versions that etcd goes through."""
-    upgrade = _simulate_etcd_upgrade(situation)
+    upgrade = _simulate_etcd_upgrade(facts)
     for switch in upgrade.switches:
         instance, to, oldest = switch.instance, switch.to, switch.oldest_member
         if _skips_a_minor(oldest, to):
             text = f"etcd {to} cannot join members that run {oldest}: they may be at most one minor version apart"
-            yield Finding("EtcdSkew", Severity.FORBIDDEN, CLUSTER, text, _ALL_HOSTS)
+            yield Finding("EtcdSkew", Severity.FORBIDDEN, CLUSTER, text, SELECT_ALL_HOSTS)
         if to.major_minor == (3, 6) and instance.service.flags.get("enable-v2") == "true":
             # Source: etcd, "Upgrade etcd from v3.5 to v3.6", "V2 Store".
             text = "etcd serves the v2 API, which 3.6 removed; 3.6 does not start if v2 keys exist"
             remedy = "move its clients to v3, delete the keys, and remove enable-v2. To check: etcdutl check v2store"
             yield Finding("EtcdV2", Severity.ERROR, instance.host, text, remedy)
     final = upgrade.final_version
-    newest = max(situation.offered_etcd, default=None)
+    newest = max(facts.offered_etcd, default=None)
     if final and newest and _skips_a_minor(final, newest):
         text = f"etcd stays at {final}: upgrading to {newest} would skip a minor version"
         remedy = f"add etcd {final.major}.{final.minor + 1} to --files"
         yield Finding("EtcdStays", Severity.WARNING, CLUSTER, text, remedy)
+    if facts.has_unversioned_etcd:
+        text = "--files contains an etcd binary without an etcd version in its path, so it is not used"
+        remedy = "pass etcd's release archive in a second --files, or use a directory name such as etcd-v3.6.5"
+        yield Finding("EtcdStays", Severity.NOTE, CLUSTER, text, remedy)
 
 
 def _skips_a_minor(old: Version, new: Version) -> bool:
     return new.major_minor > (old.major, old.minor + 1)
 
 
-def hosts_to_check_for_stale_members(situation: ServiceSituation) -> tuple[str, ...]:
+def hosts_to_check_for_stale_members(facts: UpgradeFacts) -> tuple[str, ...]:
     """Return the hosts of etcd, if the plan takes it to 3.6 from a version that may have a stale member list."""
-    for switch in _simulate_etcd_upgrade(situation).switches:
+    for switch in _simulate_etcd_upgrade(facts).switches:
         # From REPAIRS_MEMBER_LIST_SINCE on, etcd repairs the list itself.
         if switch.to.major_minor == (3, 6) and switch.oldest_member < REPAIRS_MEMBER_LIST_SINCE:
-            return tuple(each.host for each in situation.layout.of(ETCD))
+            return tuple(each.host for each in facts.layout.of(ETCD))
     return ()
 
 
-def etcd_membership(situation: ServiceSituation) -> Iterator[Finding]:
+def etcd_membership(facts: UpgradeFacts) -> Iterator[Finding]:
     """Check that etcd 3.6 would start with the current members."""
-    if not hosts_to_check_for_stale_members(situation):
+    if not hosts_to_check_for_stale_members(facts):
         return
-    instance = situation.layout.of(ETCD)[0]
+    instance = facts.layout.of(ETCD)[0]
     endpoints = ",".join(instance.service.urls("advertise-client-urls")) or "localhost:2379"
     commands = stale_members.RepairCommands(
         etcdctl=f"on {instance.host}: {etcdctl_with_tls(instance.service.flags.get)} --endpoints={endpoints}",
         patch_upgrade="add etcd 3.5.26 or later to --files; it is installed before 3.6",
     )
-    yield from stale_members.findings(situation.etcd, situation.membership, commands)
+    yield from stale_members.findings(facts.service_etcd, facts.membership, commands)
 
 
 # ---- Kubernetes -----------------------------------------------------------------------------------------------------
 
 
-def unreachable_hosts(situation: ServiceSituation) -> Iterator[Finding]:
+def unreachable_hosts(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find hosts that cannot be checked."""
-    layout = situation.layout
-    workers = {node.name for node in situation.nodes if not node.control_plane}
-    for name, (why, remedy) in sorted(situation.discovered.unreached.items()):
+    layout = facts.layout
+    workers = {node.name for node in facts.nodes if not node.control_plane}
+    for name, (why, remedy) in sorted(facts.services.unreached.items()):
         is_skipped_worker = name in workers and name not in layout.selected
         if is_skipped_worker:
             severity = Severity.WARNING
@@ -336,20 +270,20 @@ def unreachable_hosts(situation: ServiceSituation) -> Iterator[Finding]:
         yield Finding("HostUnknown", severity, name, f"cannot check this host: {why}", remedy)
 
 
-def foreign_hosts(situation: ServiceSituation) -> Iterator[Finding]:
+def foreign_hosts(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find hosts that may belong to another cluster."""
-    for name, host in situation.discovered.hosts.items():
-        both_cas_known = bool(situation.ca_hash and host.ca_sha256)
-        if not host.is_node and both_cas_known and host.ca_sha256 != situation.ca_hash:
+    for name, host in facts.services.hosts.items():
+        both_cas_known = bool(facts.ca_hash and host.ca_sha256)
+        if not host.is_node and both_cas_known and host.ca_sha256 != facts.ca_hash:
             text = "its API server trusts a different CA than your kubeconfig; the host may belong to another cluster"
             remedy = "check which machine has that address. This is harmless if client certificates have their own CA"
             yield Finding("OtherAuthority", Severity.ERROR, name, text, remedy)
 
 
-def missing_services(situation: ServiceSituation) -> Iterator[Finding]:
+def missing_services(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find components that are not systemd services, and so are not upgraded."""
-    discovered = situation.discovered
-    layout = situation.layout
+    discovered = facts.services
+    layout = facts.layout
     for name, host in discovered.hosts.items():
         for component in sorted(host.static_pods - {ETCD}):
             text = f"{component} is a static pod in a cluster of systemd services, so it is not upgraded"
@@ -371,11 +305,11 @@ def missing_services(situation: ServiceSituation) -> Iterator[Finding]:
         yield Finding("ProxyStays", Severity.NOTE, CLUSTER, text, remedy)
 
 
-def servers(situation: ServiceSituation) -> Iterator[Finding]:
+def servers(facts: UpgradeFacts) -> Iterator[Finding]:
     """Check each API server."""
-    api_servers = situation.layout.of(API_SERVER)
+    api_servers = facts.layout.of(API_SERVER)
     for instance in api_servers:
-        if instance.service.is_running and (problem := situation.api_problems.get(instance.host)):
+        if instance.service.is_running and (problem := facts.api_problems.get(instance.host)):
             text = f"the API server is not healthy: {problem}"
             remedy = f"journalctl -u {instance.service.unit} -n 50"
             yield Finding("ApiServer", Severity.FORBIDDEN, instance.host, text, remedy)
@@ -385,54 +319,27 @@ def servers(situation: ServiceSituation) -> Iterator[Finding]:
             )
             remedy = f"start it, or disable it if it should stay off: systemctl disable {instance.service.unit}"
             yield Finding("ApiServer", Severity.FORBIDDEN, instance.host, text, remedy)
-    if len(api_servers) == 1 and api_servers[0] in situation.services_to_upgrade:
+    if len(api_servers) == 1 and api_servers[0] in facts.services_to_upgrade:
         text = "this is the only API server, so its restart causes API downtime; workloads keep running"
         yield Finding("SingleControlPlane", Severity.NOTE, api_servers[0].host, text, "notify the users of the API")
 
 
-@dataclass(frozen=True, slots=True)
-class _SkewStage:
-    """The versions at one point of the upgrade, and how to report a violation there."""
-
-    versions: Mapping[tuple[str, str], Version | None]  # by host and component
-    prefix: str
-    check: str = "SkewOnTheWay"
-    severity: Severity = Severity.FORBIDDEN
-    remedy: str = _ALL_HOSTS
+def missing_files(facts: UpgradeFacts) -> Iterator[Finding]:
+    """Report that there is no source for new binaries."""
+    if not facts.files.locations:
+        text = "the components are not installed from packages, so the upgrade needs the new binaries"
+        yield Finding("NoFiles", Severity.FORBIDDEN, CLUSTER, text, f"pass --files with {FORMS}")
 
 
-def skew(situation: ServiceSituation) -> Iterator[Finding]:
-    """Apply the version skew policy before, during and after the upgrade. Report each component only once."""
-    reported: set[tuple[str, str]] = set()
-    for stage in _skew_stages(situation):
-        components = (Component(name, host, version) for (host, name), version in stage.versions.items() if version)
-        for violation in violations(components):
-            key = (violation.part.node, violation.part.name)
-            if key not in reported:
-                reported.add(key)
-                text = f"{stage.prefix}{violation}"
-                yield Finding(stage.check, stage.severity, violation.part.node, text, f"{POLICY}; {stage.remedy}")
+def cgroup_v1(facts: UpgradeFacts) -> Iterator[Finding]:
+    """Only warn: the flag check starts the new kubelet on its host, and reports FlagsRefused if it rejects cgroup v1.
+
+    Source: kubelet, `validateKubeletOSConfiguration`: `failCgroupV1` is checked with the rest of the configuration.
+    """
+    if facts.target:
+        yield from (cgroup_v1_deprecation(host) for host in facts.hosts_to_upgrade if host.cgroup == "v1")
 
 
-def _skew_stages(situation: ServiceSituation) -> Iterator[_SkewStage]:
-    versions = {(node.name, KUBELET): parse(node.kubelet_version) for node in situation.nodes}
-    versions |= {
-        (instance.host, instance.component): instance.service.version
-        for instance in situation.layout.services
-        if instance.component != ETCD
-    }
-    remedy = "change that version, unless this upgrade resolves the skew"
-    yield _SkewStage(dict(versions), prefix="", check="Skew", severity=Severity.ERROR, remedy=remedy)
-    for instance, to in situation.switches():
-        if instance.component == ETCD:
-            continue
-        versions[instance.host, instance.component] = to
-        # Workers get no stage of their own: they do not affect the skew of other nodes, and there may be thousands.
-        if instance.component == API_SERVER or instance.host in situation.layout.control_planes:
-            yield _SkewStage(dict(versions), prefix=f"with {instance.component} on {instance.host} at {to}: ")
-    yield _SkewStage(versions, prefix="after the upgrade: ")
-
-
-#: The checks for clusters where only etcd is a service, and for those where every component is.
-ETCD_CHECKS = (units, binaries, flags, etcd_members, etcd_versions, etcd_membership)
-CHECKS = (*ETCD_CHECKS, unreachable_hosts, foreign_hosts, missing_services, servers, skew)
+#: The checks wherever there are services, if only etcd; and those for clusters in which every component is one.
+SERVICE_CHECKS = (units, binaries, flags, etcd_members, etcd_versions, etcd_membership)
+CLUSTER_CHECKS = (unreachable_hosts, foreign_hosts, missing_services, servers, missing_files, cgroup_v1)
