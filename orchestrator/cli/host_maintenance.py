@@ -242,7 +242,7 @@ def _show_preparation(
 
 def _parse_accept(values: list[str] | None) -> tuple[str, ...]:
     """Return the checks that `--accept` overrides, except for AT_RISK, which `drain_params` reads."""
-    own_checks = (*ACCEPTABLE, *safeguards.ACCEPTABLE, VERSION_SKEW)
+    own_checks = (*ACCEPTABLE, *safeguards.ACCEPTABLE, VERSION_SKEW.name)
     kubeadm_checks = _presumed_kubeadm_checks(values, own_checks)
     return accepted_names(values, known=(*own_checks, *kubeadm_checks), with_subject=(AT_RISK,))
 

@@ -20,3 +20,4 @@ ETCD_VERSION = Check(
     Severity.ERROR,
     "[a stale member list](../how-to/upgrade.md) would break etcd 3.6, or cannot be ruled out",
 )
+TWO_ETCD_MEMBERS = Check("TwoEtcdMembers", Severity.ERROR, "etcd has only two members, so restarting one loses quorum")

@@ -8,7 +8,9 @@ REMOVED_APIS = Check("RemovedApis", Severity.ERROR, "clients use an API that the
 APIS_UNREAD = Check(
     "ApisUnread", Severity.NOTE, "the use of removed APIs could not be checked", also=(Severity.WARNING,)
 )
-UNFINISHED_PACKAGES = Check("UnfinishedPackages", Severity.ERROR, "a package installation was interrupted")
+UNFINISHED_PACKAGES = Check(
+    "UnfinishedPackages", Severity.ERROR, "a package installation was interrupted", also=(Severity.WARNING,)
+)
 MISSING_BINARY = Check("MissingBinary", Severity.FORBIDDEN, "a host lacks a binary that the run needs")
 DISK_SPACE = Check(
     "DiskSpace", Severity.ERROR, "too little space for packages, images or backups", also=(Severity.FORBIDDEN,)

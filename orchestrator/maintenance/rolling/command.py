@@ -16,10 +16,15 @@ from orchestrator.maintenance.health.custom import preflight
 from orchestrator.maintenance.health.custom.ask import validate_and_run
 from orchestrator.maintenance.health.custom.model import check_names
 from orchestrator.maintenance.health.custom.settings import RollSettings
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Check, Severity
 from orchestrator.maintenance.rolling.safeguards import Safeguards
 from orchestrator.maintenance.runs.stored.earlier_runs import broken_since
 from orchestrator.messages import suggest
+
+STORAGE_AT_RISK = Check("StorageAtRisk", Severity.WARNING, "several nodes with replicas go down at once")
+LOAD_BALANCERS_UNKNOWN = Check(
+    "LoadBalancersUnknown", Severity.WARNING, "Services cannot be listed, so nodes are not taken out of load balancers"
+)
 
 
 def read_safeguards(
@@ -49,14 +54,14 @@ def read_safeguards(
     if max_unavailable > 1 and storage_checks:
         text = f"up to {max_unavailable} nodes go down at once, and may hold all replicas of a volume"
         remedy = f"unless the replicas ({check_names(storage_checks)}) allow that, take down one node at a time"
-        findings.append(Finding("StorageAtRisk", Severity.WARNING, CLUSTER, text, remedy))
+        findings.append(STORAGE_AT_RISK.finding(CLUSTER, text, remedy))
 
     try:
         balancer_delay_s = _read_balancer_delay_s(reader, settings)
     except ApiForbidden:
         balancer_delay_s = 0.0
         text = "nodes stay in load balancers, if there are any, because Services cannot be listed"
-        findings.append(Finding("LoadBalancersUnknown", Severity.WARNING, CLUSTER, text, "grant `list services`"))
+        findings.append(LOAD_BALANCERS_UNKNOWN.finding(CLUSTER, text, "grant `list services`"))
 
     return Safeguards(
         checks=checks,

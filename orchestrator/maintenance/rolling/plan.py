@@ -91,7 +91,7 @@ class MaintenanceSteps:
         drain = next(step for step in emptying if step.action == DrainParams.ACTION)
         steps = [cordon, *emptying]
         if self.options.safeguards.detach:
-            detach = AwaitDetach.Params(accepted=VOLUMES_ATTACHED in self.options.accept)
+            detach = AwaitDetach.Params(accepted=VOLUMES_ATTACHED.is_accepted(self.options.accept))
             steps.append(self.build.step(node, detach, DETACH_S + QUICK_STEP_S))
         steps += work(drain)
         # Before the uncordon, so that balancers already use the node when pods are scheduled on it.

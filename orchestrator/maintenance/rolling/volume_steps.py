@@ -17,10 +17,12 @@ from orchestrator.engine.plan import Decision, Done, History, Needed, Step, Step
 from orchestrator.errors import ApiForbidden, GoalNotReached
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.poll import poll_until_resolved
+from orchestrator.maintenance.preflight import Check, Severity
 from orchestrator.messages.text import elapsed, names
 
-#: The name by which `--accept` lets a run continue with volumes that do not detach.
-VOLUMES_ATTACHED = "VolumesAttached"
+VOLUMES_ATTACHED = Check(
+    "VolumesAttached", Severity.ERROR, "a node's volumes do not detach; checked after each drain, not in the plan"
+)
 #: After this time, the run continues if the user accepts attached volumes, or if they are not expected to detach.
 GRACE_S = 120.0
 #: Otherwise, the step fails after this time.
@@ -89,7 +91,7 @@ class AwaitDetach(Wait):
             raise GoalNotReached(
                 f"{step.node}: its volumes did not detach within {elapsed(DETACH_S)}; {why}",
                 remedy="check the CSI driver's pods and the node's VolumeAttachments, then resume the run",
-                with_flags=(accept_flag(VOLUMES_ATTACHED),),
+                with_flags=(accept_flag(VOLUMES_ATTACHED.name),),
             )
 
 

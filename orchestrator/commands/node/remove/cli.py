@@ -74,7 +74,7 @@ def remove(
     selection.check()
     accepted = accepted_names(
         accept,
-        [removals.UNREACHABLE, STORAGE_DEGRADED, TOO_FEW_NODES, HEALTH_CHECK_UNAVAILABLE],
+        [removals.UNREACHABLE, STORAGE_DEGRADED.name, TOO_FEW_NODES.name, HEALTH_CHECK_UNAVAILABLE.name],
         with_subject=[AT_RISK],
     )
     unreachable = unreachable or removals.UNREACHABLE in accepted

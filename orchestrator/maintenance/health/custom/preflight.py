@@ -8,14 +8,22 @@ import msgspec
 
 from orchestrator.maintenance.health.custom.alerts import proxied_service
 from orchestrator.maintenance.health.custom.model import CheckResult, HealthCheck
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 
-STORAGE_DEGRADED = "StorageDegraded"
-HEALTH_CHECK_UNAVAILABLE = "HealthCheckUnavailable"
-FAILING = "HealthCheckFailing"
-BROKEN_SINCE_EARLIER_RUN = "BrokenSinceEarlierRun"
-#: The findings that mean that a health check did not pass before the run.
-NOT_PASSING = (FAILING, STORAGE_DEGRADED, HEALTH_CHECK_UNAVAILABLE, BROKEN_SINCE_EARLIER_RUN)
+STORAGE_DEGRADED = Check(
+    "StorageDegraded",
+    Severity.ERROR,
+    "a [storage check](../how-to/health-checks.md) already fails; a warning if no node is drained",
+    also=(Severity.WARNING,),
+)
+HEALTH_CHECK_UNAVAILABLE = Check(
+    "HealthCheckUnavailable",
+    Severity.ERROR,
+    "one of your health checks cannot be run, or "
+    "[refers to something that does not exist](custom-checks.md#checks-that-could-never-pass-or-fail)",
+    also=(Severity.WARNING,),
+)
+FAILING = Check("HealthCheckFailing", Severity.WARNING, "one of your health checks already fails")
 #: Source: kube-prometheus, `alertmanager-networkPolicy.yaml`: only Prometheus may connect to the web port.
 _POLICY_HINT = "if a NetworkPolicy blocks the API server, as kube-prometheus's does, allow it or use Alertmanager's URL"
 
@@ -46,11 +54,11 @@ def findings(results: Iterable[CheckResult]) -> Iterator[Finding]:
             remedy = f"fix that, or the check ({check.source}); if you accept this, the run skips the check"
             if proxied_service(check.alertmanager):  # an Alertmanager that is reached through the API server
                 remedy += f"\n{_POLICY_HINT}"
-            yield Finding(HEALTH_CHECK_UNAVAILABLE, Severity.ERROR, CLUSTER, text, remedy)
+            yield HEALTH_CHECK_UNAVAILABLE.finding(CLUSTER, text, remedy)
         elif result.problems and check.storage:
             text = f"storage is not healthy, so taking a node down may lose data. {check.name}: {result.failure}"
             remedy = "wait until it has recovered; if you accept this, the run only waits for new problems"
-            yield Finding(STORAGE_DEGRADED, Severity.ERROR, CLUSTER, text, remedy)
+            yield STORAGE_DEGRADED.finding(CLUSTER, text, remedy)
         elif result.problems:
             text = f"health check {check.name} already fails, so the run does not wait for this: {result.failure}"
-            yield Finding(FAILING, Severity.WARNING, CLUSTER, text, "")
+            yield FAILING.finding(CLUSTER, text, "")

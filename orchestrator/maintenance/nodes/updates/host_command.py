@@ -14,12 +14,15 @@ import msgspec
 from orchestrator.kube import rancher, versions
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version
+from orchestrator.maintenance.etcd.checks import ETCD_VERSION
 from orchestrator.maintenance.etcd.members import REPAIRS_MEMBER_LIST_SINCE, EtcdFacts
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.kubeadm.shared_checks import APIS_UNREAD, REMOVED_APIS
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 
 KIND = "node-run"
-#: The name by which `--accept` allows any kubelet version.
-VERSION_SKEW = "VersionSkew"
+VERSION_SKEW = Check(
+    "VersionSkew", Severity.ERROR, "the `--kubelet-version` of `node run` would violate the version skew policy"
+)
 #: k3s and RKE2 bring etcd 3.6 with this version of Kubernetes.
 #: Source: https://github.com/k3s-io/k3s/pull/13493 and https://github.com/rancher/rke2/pull/9580
 _ETCD_36_SINCE = (1, 34)
@@ -59,7 +62,7 @@ def skew_findings(wanted: Version, changed: Sequence[Node], others: Iterable[Nod
         current = versions.parse(node.kubelet_version)
         if current and node.control_plane and wanted.minor not in (current.minor, current.minor + 1):
             text = f"a control plane node cannot go from {versions.minor(current)} to {versions.minor(wanted)}"
-            yield Finding(VERSION_SKEW, Severity.ERROR, node.name, text, "upgrade one minor version at a time")
+            yield VERSION_SKEW.finding(node.name, text, "upgrade one minor version at a time")
     # The remaining rule only concerns workers.
     if all(node.control_plane for node in changed):
         return
@@ -67,7 +70,7 @@ def skew_findings(wanted: Version, changed: Sequence[Node], others: Iterable[Nod
         current = versions.parse(node.kubelet_version)
         if current and current.major_minor < wanted.major_minor:
             text = f"it has {current}, so workers at {wanted} would be newer than the control plane"
-            yield Finding(VERSION_SKEW, Severity.ERROR, node.name, text, "select the control plane nodes too")
+            yield VERSION_SKEW.finding(node.name, text, "select the control plane nodes too")
 
 
 def is_minor_upgrade(wanted: Version, control_planes: Iterable[Node]) -> bool:
@@ -80,14 +83,14 @@ def api_findings(wanted: Version, requested: Sequence[str] | None) -> Iterator[F
     """Report the requested APIs (`GROUP/VERSION/RESOURCE@RELEASE`; None if unknown) that `wanted` does not serve."""
     if requested is None:
         text = "cannot check for removed APIs: you are not allowed to read the API server's metrics"
-        yield Finding("ApisUnread", Severity.NOTE, CLUSTER, text, "grant `get` on the non-resource URL /metrics")
+        yield APIS_UNREAD.finding(CLUSTER, text, "grant `get` on the non-resource URL /metrics")
     for request in requested or ():
         name, _, release = request.removeprefix("/").rpartition("@")
         removed = versions.parse(release)
         if removed and removed.major_minor <= wanted.major_minor:
             text = f"clients request {name}, which was removed in {release}"
             remedy = "use its newer version; to find the clients, search the audit log for k8s.io/deprecated"
-            yield Finding("RemovedApis", Severity.ERROR, CLUSTER, text, remedy)
+            yield REMOVED_APIS.finding(CLUSTER, text, remedy)
 
 
 def etcd_findings(wanted: Version, servers: Iterable[Node], etcd: EtcdFacts) -> Iterator[Finding]:
@@ -103,4 +106,4 @@ def etcd_findings(wanted: Version, servers: Iterable[Node], etcd: EtcdFacts) -> 
             f"{REPAIRS_MEMBER_LIST_SINCE} repairs it"
         )
         remedy = f"first upgrade all servers to the latest patch release of {distribution.name} 1.33"
-        yield Finding("EtcdVersion", Severity.ERROR, CLUSTER, text, remedy)
+        yield ETCD_VERSION.finding(CLUSTER, text, remedy)

@@ -9,7 +9,8 @@ from dataclasses import replace
 from orchestrator.cluster.facts.manifest import load_document
 from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.kube.model import KURED_LOCK, Node, Workload
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.kubeadm.shared_checks import UNFINISHED_PACKAGES
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages import suggest
 from orchestrator.messages.text import elapsed, names
 from orchestrator.shell import script
@@ -20,10 +21,37 @@ READINESS = define("readiness", script(__file__, "readiness.sh"), 300.0)
 #: Only the second part: package managers and shutdown inhibitors.
 ACTIVITY = define("others", script(__file__, "other_activity.sh"), 30.0)
 
+
+def _boot_check(name: str, meaning: str) -> Check:
+    return Check(name, Severity.ERROR, f"{meaning}; a warning if the host is not rebooted", also=(Severity.WARNING,))
+
+
+NOT_ENABLED = _boot_check("NotEnabled", "a running service that the node needs would not start at boot")
+SWAP_RETURNS = _boot_check("SwapReturns", "a reboot turns swap back on, and the kubelet does not start with swap")
+HOSTNAME = _boot_check("Hostname", "a reboot changes the hostname, and with it the node's name")
+MOUNTED_BY_HAND = _boot_check("MountedByHand", "a file system would not be mounted after a reboot")
+FSTAB_DEVICE = _boot_check("FstabDevice", "`/etc/fstab` lists a missing device, so the host would not boot")
+WOULD_NOT_START = _boot_check("WouldNotStart", "a service would not start with its current configuration")
+UNTIL_BOOT = Check("UntilBoot", Severity.WARNING, "a [host](../how-to/os-upgrade.md) loses a setting when it reboots")
+NO_SYSTEMD = Check("NoSystemd", Severity.FORBIDDEN, "a host uses OpenRC, but reboots require systemd")
+PACKAGE_LOCK = Check("PackageLock", Severity.ERROR, "another process holds the package manager's lock")
+SHUTDOWN_BLOCKED = Check("ShutdownBlocked", Severity.ERROR, "a process inhibits the host's shutdown")
+SHUTDOWN_PLANNED = Check(
+    "ShutdownPlanned", Severity.ERROR, "a host has a scheduled poweroff (error) or reboot", also=(Severity.WARNING,)
+)
+REBOOT_DAEMON = Check(
+    "RebootDaemon", Severity.WARNING, "something else, such as kured, may reboot nodes during the run"
+)
+REBOOT_DAEMON_AT_WORK = Check("RebootDaemonAtWork", Severity.ERROR, "kured is draining or rebooting a node")
+JUST_CORDONED = Check("JustCordoned", Severity.WARNING, "someone else has cordoned a node in the last 10 minutes")
+AUTOMATIC_UPDATES = Check(
+    "AutomaticUpdates", Severity.WARNING, "hosts install updates on their own timer, without a drain or a health check"
+)
+
 #: How long a run waits for other activity on a host to finish.
 BUSY_WAIT_S = 300.0
 #: Findings about activity that finishes by itself.
-TRANSIENT = frozenset({"PackageLock", "ShutdownBlocked", "RebootDaemonAtWork"})
+TRANSIENT = frozenset({PACKAGE_LOCK.name, SHUTDOWN_BLOCKED.name, REBOOT_DAEMON_AT_WORK.name})
 #: The errors that `--accept` overrides.
 ACCEPTABLE = (
     *("NotEnabled", "SwapReturns", "Hostname", "MountedByHand", "FstabDevice", "WouldNotStart"),
@@ -63,9 +91,9 @@ def host_findings(node: Node, output: str, *, reboots: bool) -> Iterator[Finding
         uncordon = suggest.orchestrator("uncordon", node.name)
         remedy = f"run `{drain}`, reboot the host manually, then run `{uncordon}`"
         text = "the host uses OpenRC, but reboots require systemd"
-        yield Finding("NoSystemd", Severity.FORBIDDEN, node.name, text, remedy)
+        yield NO_SYSTEMD.finding(node.name, text, remedy)
     for finding in other_activity(node.name, parts):
-        if reboots or finding.check != "ShutdownBlocked":
+        if reboots or finding.check != SHUTDOWN_BLOCKED.name:
             yield finding
 
 
@@ -90,7 +118,7 @@ def _returning_swap(node: Node, parts: Sections) -> Iterator[Finding]:
     kubelet_runs = bool(kubelet_args)
     if swap and kubelet_runs and not accepts_swap:
         text = f"a reboot turns swap back on, and this kubelet does not start with swap: {', '.join(swap)}"
-        yield Finding("SwapReturns", Severity.ERROR, node.name, text, "systemctl mask swap.target")
+        yield SWAP_RETURNS.finding(node.name, text, "systemctl mask swap.target")
 
 
 def _changing_hostname(node: Node, parts: Sections) -> Iterator[Finding]:
@@ -106,29 +134,29 @@ def _changing_hostname(node: Node, parts: Sections) -> Iterator[Finding]:
     is_static = bool(next_hostname) and not next_hostname.startswith("localhost")
     if is_static and is_named_after_host and next_hostname != node.name:
         text = f"a reboot changes the hostname to {next_hostname}, so the kubelet would register as a different node"
-        yield Finding("Hostname", Severity.ERROR, node.name, text, f"hostnamectl set-hostname {node.name}")
+        yield HOSTNAME.finding(node.name, text, f"hostnamectl set-hostname {node.name}")
 
 
 def _mount_problems(node: Node, parts: Sections) -> Iterator[Finding]:
     for mount in parts.text("mounts").splitlines():
         text = f"{mount} was mounted manually, so its data would be missing after a reboot"
         print_entry = f"findmnt -n -o UUID,TARGET,FSTYPE {mount} | sed 's/^/UUID=/; s/$/ defaults 0 2/'"
-        yield Finding("MountedByHand", Severity.ERROR, node.name, text, remedy=f"{print_entry} >> /etc/fstab")
+        yield MOUNTED_BY_HAND.finding(node.name, text, remedy=f"{print_entry} >> /etc/fstab")
     entries_without_device = parts.text("absent").splitlines()
     for line in entries_without_device:
         device, _, mount = line.partition(" ")
         text = f"/etc/fstab mounts {device} at {mount}, but that device does not exist, so the host would not boot"
         comment_out_entry = f"sed -i '\\|^{device}[[:space:]]|s/^/#/' /etc/fstab"
-        yield Finding("FstabDevice", Severity.ERROR, node.name, text, remedy=comment_out_entry)
+        yield FSTAB_DEVICE.finding(node.name, text, remedy=comment_out_entry)
 
 
 def _configuration_problems(node: Node, parts: Sections) -> Iterator[Finding]:
     invalid_configurations = parts.text("broken")
     for text, remedy in _problems_with_remedies(invalid_configurations):
-        yield Finding("WouldNotStart", Severity.ERROR, node.name, text, remedy)
+        yield WOULD_NOT_START.finding(node.name, text, remedy)
     settings_lost_on_reboot = parts.text("temporary")
     for text, remedy in _problems_with_remedies(settings_lost_on_reboot):
-        yield Finding("UntilBoot", Severity.WARNING, node.name, f"{text} after a reboot", remedy)
+        yield UNTIL_BOOT.finding(node.name, f"{text} after a reboot", remedy)
 
 
 def _problems_with_remedies(section: str) -> Iterator[tuple[str, str]]:
@@ -147,7 +175,7 @@ def _unfinished_packages(node: Node, parts: Sections) -> Iterator[Finding]:
         repair = "dnf remove --duplicates"
     if unfinished:
         text = f"the installation of {names(unfinished, _MAX_NAMES)} was interrupted or failed"
-        yield Finding("UnfinishedPackages", Severity.ERROR, node.name, text, repair)
+        yield UNFINISHED_PACKAGES.finding(node.name, text, repair)
 
 
 def _not_enabled(node: Node, parts: Sections) -> Iterator[Finding]:
@@ -161,7 +189,7 @@ def _not_enabled(node: Node, parts: Sections) -> Iterator[Finding]:
             text = f"{name} is running, but would not start after a reboot: its unit is {state}"
             severity = Severity.ERROR if name in needed else Severity.WARNING
             remedy = f"systemctl {_ENABLE_VERBS.get(state, 'add-wants multi-user.target')} {name}"
-            yield Finding("NotEnabled", severity, node.name, text, remedy)
+            yield NOT_ENABLED.finding(node.name, text, remedy, severity=severity)
 
 
 def _not_started_at_boot(text: str) -> Iterator[tuple[str, str]]:
@@ -197,32 +225,32 @@ def _package_locks(node: str, parts: Sections) -> dict[str, Finding]:
         file, pid = section.fields
         if pid not in findings:
             text = f"process {pid} ({section.text.strip()}) holds the lock on {file}"
-            findings[pid] = Finding("PackageLock", Severity.ERROR, node, text, _package_job_hint(file))
+            findings[pid] = PACKAGE_LOCK.finding(node, text, _package_job_hint(file))
     return findings
 
 
 def _running_package_job(node: str, parts: Sections) -> Iterator[Finding]:
     if jobs := parts.text("jobs"):
-        yield Finding("PackageLock", Severity.ERROR, node, f"{jobs.split()[0]} is running", _package_job_hint(jobs))
+        yield PACKAGE_LOCK.finding(node, f"{jobs.split()[0]} is running", _package_job_hint(jobs))
 
 
 def _automatic_reboots(node: str, parts: Sections) -> Iterator[Finding]:
     for text, remedy in _problems_with_remedies(parts.text("reboots")):
-        yield Finding("RebootDaemon", Severity.WARNING, node, f"{text} by itself, without a drain", remedy)
+        yield REBOOT_DAEMON.finding(node, f"{text} by itself, without a drain", remedy)
 
 
 def _scheduled_shutdown(node: str, parts: Sections) -> Iterator[Finding]:
     if planned := parts.text("planned"):
         # A host comes back after a reboot, but not after a poweroff or halt.
         severity = Severity.WARNING if planned.startswith("reboot") else Severity.ERROR
-        yield Finding("ShutdownPlanned", severity, node, f"the host has a scheduled {planned}", "shutdown -c")
+        yield SHUTDOWN_PLANNED.finding(node, f"the host has a scheduled {planned}", "shutdown -c", severity=severity)
 
 
 def _shutdown_inhibitors(node: str, parts: Sections, reported_pids: Collection[str]) -> Iterator[Finding]:
     for what, who, why, pid in _INHIBITOR.findall(parts.text("inhibitors")):
         if "shutdown" in what.split(":") and pid not in reported_pids:
             text = f"{who} (process {pid}) is blocking shutdown: {why}"
-            yield Finding("ShutdownBlocked", Severity.ERROR, node, text, f"wait for it to finish, or run: kill {pid}")
+            yield SHUTDOWN_BLOCKED.finding(node, text, f"wait for it to finish, or run: kill {pid}")
 
 
 def _package_job_hint(what: str) -> str:
@@ -239,7 +267,7 @@ def automatic_updates(outputs: Mapping[str, str]) -> Iterator[Finding]:
         text = f"a timer installs updates on {names(hosts, 3)}, so a bad one can reach them all without a health check"
         remedy = f"schedule updates instead: {suggest.orchestrator('schedule install --help')}"
         remedy += f"\nthen, on those hosts: systemctl disable --now {units}"
-        yield Finding("AutomaticUpdates", Severity.WARNING, CLUSTER, text, remedy)
+        yield AUTOMATIC_UPDATES.finding(CLUSTER, text, remedy)
 
 
 def cluster_findings(nodes: Collection[Node], workloads: Iterable[Workload], now: float) -> Iterator[Finding]:
@@ -255,7 +283,7 @@ def cluster_findings(nodes: Collection[Node], workloads: Iterable[Workload], now
         if is_foreign_cordon and cordoned_by and cordoned_by.at and now - cordoned_by.at < _RECENT_S:
             age = elapsed(now - cordoned_by.at)
             text = f"{cordoned_by.name} cordoned the node {age} ago; someone may be working on it"
-            yield Finding("JustCordoned", Severity.WARNING, node.name, text, "ask them, or wait until they are done")
+            yield JUST_CORDONED.finding(node.name, text, "ask them, or wait until they are done")
 
 
 def _reboot_daemon(daemon: Workload, nodes: Collection[str]) -> Iterator[Finding]:
@@ -269,7 +297,7 @@ def _reboot_daemon(daemon: Workload, nodes: Collection[str]) -> Iterator[Finding
         text = f"{daemon.name} is draining or rebooting {', '.join(busy)}"
         show_lock = suggest.kubectl("get", *target, "-o", "jsonpath={.metadata.annotations}")
         remedy = f"wait until it releases its lock. To check: {show_lock}"
-        yield Finding("RebootDaemonAtWork", Severity.ERROR, CLUSTER, text, remedy)
+        yield REBOOT_DAEMON_AT_WORK.finding(CLUSTER, text, remedy)
     elif not is_paused and not is_scaled_down:
         text = f"{daemon.name} may drain and reboot other nodes during the run"
         remedy = f"remove it during the run, or scale it down: {suggest.kubectl('scale', *target, '--replicas=0')}"
@@ -277,4 +305,4 @@ def _reboot_daemon(daemon: Workload, nodes: Collection[str]) -> Iterator[Finding
             pause = suggest.kubectl("annotate", *target, f'{KURED_LOCK}={{"nodeID":"manual"}}')
             unpause = suggest.kubectl("annotate", *target, f"{KURED_LOCK}-")
             remedy = f"to pause it: {pause}\nafterwards: {unpause}"
-        yield Finding("RebootDaemon", Severity.WARNING, CLUSTER, text, remedy)
+        yield REBOOT_DAEMON.finding(CLUSTER, text, remedy)

@@ -33,7 +33,13 @@ from orchestrator.maintenance.etcd.quorum import wait_until_member_may_restart
 from orchestrator.maintenance.health.gates.leases import LeaseTracker, node_problem
 from orchestrator.maintenance.health.gates.steps import MAX_PROBLEMS
 from orchestrator.maintenance.kubeadm.components.crashes import ALL_COMPONENTS, NODE_COMPONENTS, CrashWatch
-from orchestrator.maintenance.nodes.updates.readiness import ACTIVITY, BUSY_WAIT_S, TRANSIENT, other_activity
+from orchestrator.maintenance.nodes.updates.readiness import (
+    ACTIVITY,
+    BUSY_WAIT_S,
+    SHUTDOWN_BLOCKED,
+    TRANSIENT,
+    other_activity,
+)
 from orchestrator.maintenance.poll import poll_until_resolved
 from orchestrator.messages import suggest
 from orchestrator.shell import command_line, script
@@ -247,6 +253,7 @@ class Reboot(Converge):
             raise Refused(f"{step.node} was not rebooted: {why}", remedy="resume the run once that has finished")
         wait_until_member_may_restart(writer, step, job_state="", run=run)  # this step has no job on the host
         run.guard()
-        command = (*REBOOT_COMMAND, _IGNORE_INHIBITORS) if "ShutdownBlocked" in step.params.accept else REBOOT_COMMAND
+        ignores_inhibitors = SHUTDOWN_BLOCKED.is_accepted(step.params.accept)
+        command = (*REBOOT_COMMAND, _IGNORE_INHIBITORS) if ignores_inhibitors else REBOOT_COMMAND
         with contextlib.suppress(HostConnectionLost):  # the host may be going down; if it is not, the wait reports that
             run_command(writer, step.node, command, timeout_s=30.0, repeatable=False)

@@ -6,6 +6,8 @@ from collections.abc import Collection, Iterable, Iterator
 
 from orchestrator.kube import rancher
 from orchestrator.kube.model import Node
+from orchestrator.maintenance.etcd import checks as etcd_checks
+from orchestrator.maintenance.etcd.checks import TWO_ETCD_MEMBERS
 from orchestrator.maintenance.etcd.embedded import why_embedded_must_not_stop
 from orchestrator.maintenance.etcd.members import EtcdFacts
 from orchestrator.maintenance.preflight import Finding, Severity
@@ -24,14 +26,15 @@ def quorum_findings(stopping: Iterable[Node], etcd: EtcdFacts) -> Iterator[Findi
         if not distribution or not runs_etcd:
             continue
         if why := why_embedded_must_not_stop(etcd, node.name):
+            text = f"cannot stop its etcd member: {why}"
             remedy = (
                 f"on that member's server: systemctl status {distribution.server_unit}\n"
                 f"if that server is permanently gone: {suggest.kubectl('delete node NAME')}"
             )
-            yield Finding("EtcdQuorum", Severity.FORBIDDEN, node.name, f"cannot stop its etcd member: {why}", remedy)
+            yield etcd_checks.ETCD_QUORUM.finding(node.name, text, remedy, severity=Severity.FORBIDDEN)
         elif voters == 2:
             text = "etcd has only two members, so stopping this one loses quorum and causes API downtime"
-            yield Finding("TwoEtcdMembers", Severity.ERROR, node.name, text, "add a third server")
+            yield TWO_ETCD_MEMBERS.finding(node.name, text, "add a third server")
 
 
 def indispensable_servers(nodes: Collection[Node], etcd: EtcdFacts) -> tuple[str, ...]:

@@ -16,7 +16,6 @@ from orchestrator.engine.plan import Plan, StepParams
 from orchestrator.errors import Refused
 from orchestrator.maintenance.drain.cordon_steps import UncordonAfterMaintenance
 from orchestrator.maintenance.health.custom.model import CheckResult, HealthCheck
-from orchestrator.maintenance.health.custom.preflight import BROKEN_SINCE_EARLIER_RUN
 from orchestrator.maintenance.health.gates.steps import HealthGate
 from orchestrator.maintenance.health.verification import notes
 from orchestrator.maintenance.health.verification.addon_steps import ProbeAddons
@@ -28,11 +27,17 @@ from orchestrator.maintenance.health.verification.real_pod_steps import (
 )
 from orchestrator.maintenance.health.verification.soak_steps import Soak
 from orchestrator.maintenance.health.verification.steps import ProbeNode, VerifyCluster
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.maintenance.runs.stored import validity
 from orchestrator.messages import suggest
 from orchestrator.messages.text import names
 
+BROKEN_SINCE_EARLIER_RUN = Check(
+    "BrokenSinceEarlierRun",
+    Severity.ERROR,
+    "one of your health checks has failed since an unfinished run of the same command began",
+    also=(Severity.WARNING,),
+)
 _CHECK_ACTIONS = frozenset(
     step.name for step in (HealthGate, ProbeNode, ProbeAddons, AwaitMovedPods, RestartSpareReplica, VerifyCluster, Soak)
 )
@@ -139,7 +144,7 @@ def broken_since(run: Contents, results: Iterable[CheckResult]) -> Iterator[Find
         if failure := _new_failure(earlier[name], result):
             text = f"health check {name} has failed since run {run.run} began, which has not finished: {failure}"
             remedy = f"fix that, then continue that run: {suggest.orchestrator('resume', run.run)}"
-            yield Finding(BROKEN_SINCE_EARLIER_RUN, Severity.ERROR, CLUSTER, text, remedy)
+            yield BROKEN_SINCE_EARLIER_RUN.finding(CLUSTER, text, remedy)
 
 
 def _new_failure(stored: HealthCheck, result: CheckResult) -> str:

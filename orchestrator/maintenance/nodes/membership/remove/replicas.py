@@ -17,12 +17,14 @@ from orchestrator.maintenance.health.custom.model import MAX_PROBLEMS, HealthChe
 from orchestrator.maintenance.health.custom.objects import kind_and_name
 from orchestrator.maintenance.health.custom.storage import CEPH, LONGHORN
 from orchestrator.maintenance.nodes.membership.remove import ceph
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages import suggest
 from orchestrator.messages.text import names
 
 T = TypeVar("T")
-TOO_FEW_NODES = "TooFewStorageNodes"
+TOO_FEW_NODES = Check(
+    "TooFewStorageNodes", Severity.ERROR, "Longhorn or Ceph cannot rebuild all replicas on the remaining nodes"
+)
 #: Given the removed nodes, returns the volumes or pools that would stay degraded.
 _ShortfallFinder = Callable[[Collection[str]], Iterable[str]]
 
@@ -64,7 +66,7 @@ def forecast_replicas(reader: ClusterReader, checks: Iterable[HealthCheck], remo
             )
         if problem := _why_degraded(system, find_shortfalls, removed):
             remedy = "add a node with storage, or lower the replica count; if you accept this, it stays degraded"
-            findings.append(Finding(TOO_FEW_NODES, Severity.ERROR, CLUSTER, problem, remedy))
+            findings.append(TOO_FEW_NODES.finding(CLUSTER, problem, remedy))
             failing.append(check.name)
     return ReplicaForecast(tuple(warnings), tuple(findings), tuple(failing))
 
