@@ -22,13 +22,6 @@ from orchestrator.output.text import wrap_to_terminal
 
 #: `Finding.where` of findings about the whole cluster.
 CLUSTER = "cluster"
-#: Notes that are shown even without `-v`.
-_ALWAYS_SHOWN = frozenset(
-    {
-        "DataTried",  # the result of the slow check that the new version can read the cluster's data
-        "KeptEdits",  # the manual edits that the user asked to keep with `--keep-edits`
-    }
-)
 _MAX_DETAIL_LINES = 40
 
 
@@ -58,6 +51,7 @@ class Finding:
     #: Flags that resolve it instead of `--accept`, even if it is FORBIDDEN, such as `--delete-emptydir-data`.
     override_flags: tuple[str, ...] = ()
     suggested_flag: str = ""  # a flag that avoids the problem, such as `--keep-edits`; the remedy mentions it
+    always_shown: bool = False  # see `Check`
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +63,7 @@ class Check:
     meaning: str  # what a finding means, in Markdown, for docs/reference/checks.md
     also: tuple[Severity, ...] = ()
     subject: str = ""  # set if it is accepted for one object at a time, as `NAME=SUBJECT`; such as `NAMESPACE/NAME`
+    always_shown: bool = False  # its notes are shown even without `-v`
 
     @property
     def severities(self) -> tuple[Severity, ...]:
@@ -106,7 +101,17 @@ class Check:
         if severity not in self.severities:
             raise ValueError(f"{self.name} does not declare the severity {severity}")
         return Finding(
-            self.name, severity, where, text, str(remedy), detail, workloads, temporary, override_flags, suggested_flag
+            self.name,
+            severity,
+            where,
+            text,
+            str(remedy),
+            detail,
+            workloads,
+            temporary,
+            override_flags,
+            suggested_flag,
+            self.always_shown,
         )
 
 
@@ -144,7 +149,7 @@ def is_accepted(finding: Finding, accepted: Collection[str]) -> bool:
 
 def is_hidden_note(finding: Finding) -> bool:
     """Return whether a finding is a note that only `-v` shows."""
-    return finding.severity is Severity.NOTE and finding.check not in _ALWAYS_SHOWN
+    return finding.severity is Severity.NOTE and not finding.always_shown
 
 
 def group_findings(findings: Iterable[Finding]) -> list[list[Finding]]:

@@ -14,11 +14,11 @@ from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.roll_settings import canary_and_soak_s, roll_settings
 from orchestrator.cli.upgrade_flags import UpgradeFlags
 from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions, check_strategy_and_pause, workers_mode
-from orchestrator.commands.upgrade.preflight.all_checks import accepted_checks
 from orchestrator.commands.upgrade.signing_key.command import parse_fingerprint
 from orchestrator.engine import runs
 from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
+from orchestrator.maintenance.declared_checks import parse_accept
 from orchestrator.maintenance.drain.rules.params import AT_RISK
 from orchestrator.maintenance.nodes.updates.facts import select
 from orchestrator.maintenance.nodes.updates.options import HostOptions, RebootPolicy
@@ -42,7 +42,7 @@ def options_from_flags(
     redirect_api_clients: bool = True,
 ) -> UpgradeOptions:
     """Validate the flags and convert them to options. Only `--selector` needs the cluster."""
-    accept = accepted_checks(flags.accept)
+    accept = parse_accept("upgrade apply", flags.accept, runs_kubeadm=True)
     if "" in accepted_subjects(flags.accept, AT_RISK):  # given without =WORKLOAD, so it applies to all
         accept += (AT_RISK,)
     if "all" in (name.lower() for name in accept):

@@ -16,8 +16,10 @@ from orchestrator.maintenance.kubeadm.edits.settings import (
     leaves_of,
     shown_value,
 )
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages.text import names
+
+VERSION_CHANGES = Check("VersionChanges", Severity.NOTE, "what the new version changes")
 
 #: Minor version -> what its kubeadm writes differently from the one before, apart from images.
 #: Source: the output of kubeadm 1.31 to 1.34, and kubernetes#124465, #133778, #136423 and #139777.
@@ -73,7 +75,7 @@ def version_note(facts: UpgradeFacts) -> Iterator[Finding]:
     """List the changes that come with the new version."""
     if lines := version_changes(facts):
         text = f"changes that come with {facts.target}"
-        yield Finding("VersionChanges", Severity.NOTE, CLUSTER, text, "", "\n".join(lines))
+        yield VERSION_CHANGES.finding(CLUSTER, text, "", detail="\n".join(lines))
 
 
 def changed_settings(facts: UpgradeFacts) -> dict[str, list[Edit]]:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from orchestrator.commands.upgrade.preflight.cluster import SINGLE_CONTROL_PLANE
 from orchestrator.commands.upgrade.steps import UpgradeKubelet, UpgradeWithKubeadm
 from orchestrator.maintenance.drain.forecast.findings import workload_downtime
+from orchestrator.maintenance.etcd.checks import ETCD_QUORUM
 from orchestrator.maintenance.kubeadm.api_address.output import holders_causing_downtime
 from orchestrator.maintenance.rolling.durations import restarts_api
 from orchestrator.messages.text import names
@@ -39,10 +41,10 @@ def upgrade_api_downtime(upgrade: PreparedUpgrade) -> str:
     by_check = {finding.check: finding for finding in upgrade.findings}
     restarts = bool(restarted_api_nodes(upgrade.plan))
     outages = []
-    if restarts and (single_control_plane := by_check.get("SingleControlPlane")):
+    if restarts and (single_control_plane := by_check.get(SINGLE_CONTROL_PLANE.name)):
         per_version = " for each version" if len(upgrade.facts.hops) > 1 else ""
         outages.append(f"15-45s{per_version} while {single_control_plane.where} is upgraded")
-    elif restarts and "EtcdQuorum" in by_check:
+    elif restarts and ETCD_QUORUM.name in by_check:
         outages.append("up to a minute each time an etcd member restarts")
     rebooting_nodes = upgrade.facts.host_updates.api_downtime_nodes  # only those whose reboot takes the API down
     if rebooting_nodes:

@@ -27,8 +27,12 @@ from orchestrator.maintenance.kubeadm.edits.settings import ADDONS, KUBELET, UNI
 from orchestrator.maintenance.kubeadm.edits.steps import KeptEdit
 from orchestrator.maintenance.kubeadm.edits.survey import FoundEdits
 from orchestrator.maintenance.kubeadm.edits.unplanned import Setting
-from orchestrator.maintenance.preflight import Finding, Severity
+from orchestrator.maintenance.preflight import Check, Finding, Severity
 from orchestrator.messages import suggest
+
+EDITS_NOT_PUT_BACK = Check(
+    "EditsNotPutBack", Severity.ERROR, "an interrupted upgrade has yet to put back edits that kubeadm has overwritten"
+)
 
 #: Source: kubeadm 1.32, `cmd/phases/upgrade/addons.go`. Before, `disabled` had no effect on an upgrade.
 _SKIPS_DISABLED_SINCE = (1, 32)
@@ -188,7 +192,7 @@ def edits_not_put_back(server: str) -> Iterator[Finding]:
         if step.action == PutBackEdits.name and kubeadm.id in run.history and step.id not in run.done:
             text = f"run {run_id} stopped before it had put back manual edits, which a new run would lose"
             remedy = f"resume it: {suggest.orchestrator('resume', run_id)}"
-            yield Finding("EditsNotPutBack", Severity.ERROR, step.node, text, remedy)
+            yield EDITS_NOT_PUT_BACK.finding(step.node, text, remedy)
 
 
 # ---- apply the edits to the plan ------------------------------------------------------------------------------------

@@ -7,12 +7,25 @@ baseline from before the run after each node. A rollback does so only at the end
 from orchestrator.features import Assumes, Command, Feature, Holding, RunKind, Verification
 from orchestrator.kube import permissions as need
 
+_CHECKS = (
+    "commands.upgrade.preflight",  # its `all_checks` imports those of the forecast and the safeguards
+    "commands.upgrade.edits",
+    "commands.upgrade.try_data.facts",
+    "maintenance.nodes.updates.readiness",
+)
+
 FEATURE = Feature(
     commands=(
         Command("upgrade", "Upgrade Kubernetes", has_subcommands=True),
-        Command("upgrade plan", "Run the preflight checks and show the plan", "commands.upgrade.cli:plan"),
-        Command("upgrade apply", "Upgrade the control plane, then the workers", "commands.upgrade.cli:apply"),
-        Command("upgrade finish", "End a trial and complete the upgrade", "commands.upgrade.cli:finish"),
+        Command(
+            "upgrade plan", "Run the preflight checks and show the plan", "commands.upgrade.cli:plan", checks=_CHECKS
+        ),
+        Command(
+            "upgrade apply", "Upgrade the control plane, then the workers", "commands.upgrade.cli:apply", checks=_CHECKS
+        ),
+        Command(
+            "upgrade finish", "End a trial and complete the upgrade", "commands.upgrade.cli:finish", checks=_CHECKS
+        ),
         Command(
             "upgrade rollback",
             "Roll back the last upgrade, or a node",

@@ -12,11 +12,12 @@ from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade.edits import kept_flags
 from orchestrator.commands.upgrade.known_flags import unknown_settings
+from orchestrator.commands.upgrade.preflight.removal_findings import FLAGS_NOT_CHECKED, REMOVED_FLAGS
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
 from orchestrator.commands.upgrade.schema import TriedData
 from orchestrator.commands.upgrade.try_data.command import FIND_IMAGE
 from orchestrator.engine.parallel import attempt_all
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Finding
 
 #: Component -> the flags that were added to it by hand.
 _KeptFlags = Mapping[str, tuple[str, ...]]
@@ -42,7 +43,7 @@ def _check_all_versions(reader: ClusterReader, tried_data: Sequence[TriedData], 
 def _not_checked(component: str, version: str, why: str) -> Finding:
     text = f"cannot check whether {version} knows the flags that you have added to {component}: {why}"
     remedy = f"compare them with the command line reference of {version}: an unknown flag keeps it from starting"
-    return Finding("FlagsNotChecked", Severity.WARNING, CLUSTER, text, remedy)
+    return FLAGS_NOT_CHECKED.finding(CLUSTER, text, remedy)
 
 
 def _check_on_node(reader: ClusterReader, kept: _KeptFlags, node: str, version: str) -> Iterator[Finding]:
@@ -61,7 +62,7 @@ def _check_on_node(reader: ClusterReader, kept: _KeptFlags, node: str, version: 
         for setting in unknown:
             text = f"{component} {version} does not know {setting}, which you have added to its manifest"
             remedy = f"remove {setting} from /etc/kubernetes/manifests/{component}.yaml on each control plane node"
-            yield Finding("RemovedFlags", Severity.ERROR, CLUSTER, text, remedy)
+            yield REMOVED_FLAGS.finding(CLUSTER, text, remedy)
 
 
 def _image_of(component: str, api_server_image: str) -> str:

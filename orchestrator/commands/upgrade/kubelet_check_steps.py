@@ -22,9 +22,10 @@ from orchestrator.messages import suggest
 FLAGS_REFUSED = Check(
     "FlagsRefused",
     Severity.ERROR,
-    "[the new kubelet rejects a setting](../concepts/testing-first.md#the-kubelet-check); checked before each drain, "
-    "not in the plan",
+    "a new binary rejects a setting. With kubeadm, [the kubelet is "
+    "checked](../concepts/testing-first.md#the-kubelet-check) before each drain, not in the plan",
 )
+
 #: In each upgrade, kubeadm writes the kubelet's configuration file from this ConfigMap.
 EDIT_KUBELET_CONFIG = suggest.kubectl("edit configmap kubelet-config -n kube-system")
 _SUBJECT = "kubelet settings"

@@ -15,13 +15,15 @@ from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.method import maintenance_options
 from orchestrator.commands.upgrade.options import UpgradeOptions, parse_target
 from orchestrator.commands.upgrade.preflight import applications, cluster, settings
+from orchestrator.commands.upgrade.preflight.version_skew import SKEW, SKEW_ON_THE_WAY
 from orchestrator.commands.upgrade.survey import read_api_and_workloads
 from orchestrator.errors import ApiError
 from orchestrator.kube import versions
 from orchestrator.kube.managed import managed_cluster
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Component, Stage, Version
-from orchestrator.maintenance.preflight import Finding, Severity, finding_list, findings_text, worst_first
+from orchestrator.maintenance.drain.forecast.findings import APPLICATIONS_DOWN
+from orchestrator.maintenance.preflight import Check, Finding, Severity, finding_list, findings_text, worst_first
 from orchestrator.maintenance.rolling.command import read_safeguards
 from orchestrator.maintenance.rolling.plan import drains_only
 from orchestrator.output.bodies import build
@@ -64,7 +66,7 @@ class ApiOnlyPlan:
 
 def _with_all_names(finding: Finding) -> Finding:
     """Name every workload that goes down, because this screen has no overview that does."""
-    if finding.check != "ApplicationsDown":
+    if finding.check != APPLICATIONS_DOWN.name:
         return finding
     return replace(finding, text=f"workloads that will have downtime: {', '.join(finding.workloads)}")
 
@@ -108,18 +110,19 @@ def _skew(nodes: Sequence[Node], current: Version, target: Version | None) -> It
     """Find kubelets that the API server does not support now, or would not support after its next minor version."""
     parsed = ((node.name, versions.parse(node.kubelet_version)) for node in nodes)
     kubelets = [Component("kubelet", name, version) for name, version in parsed if version]
-    unsupported_now = list(_unsupported_kubelets("Skew", current, kubelets))
+    unsupported_now = list(_unsupported_kubelets(SKEW, current, kubelets))
     yield from unsupported_now
     if target and target.major_minor > current.major_minor:
         reported_nodes = {finding.where for finding in unsupported_now}
         unreported = [kubelet for kubelet in kubelets if kubelet.node not in reported_nodes]
         next_minor = Version(current.major, current.minor + 1, 0)
-        yield from _unsupported_kubelets("SkewOnTheWay", next_minor, unreported)
+        yield from _unsupported_kubelets(SKEW_ON_THE_WAY, next_minor, unreported)
 
 
-def _unsupported_kubelets(check: str, server: Version, kubelets: Sequence[Component]) -> Iterator[Finding]:
+def _unsupported_kubelets(check: Check, server: Version, kubelets: Sequence[Component]) -> Iterator[Finding]:
     for violation in versions.violations([Component("kube-apiserver", "", server), *kubelets]):
         kubelet = violation.part
         text = f"an API server at {versions.minor(server)} does not support kubelet {kubelet.version}"
         remedy = f"first bring the node to {violation.allowed}; see {versions.POLICY}"
-        yield Finding(check, Severity.ERROR, kubelet.node, text, remedy)
+        # Always an error: this plan never runs, so nothing is forbidden.
+        yield replace(check.finding(kubelet.node, text, remedy), severity=Severity.ERROR)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from orchestrator.accepting import shown_name
 from orchestrator.cluster.unfinished import trial_output as trials
 from orchestrator.commands.upgrade import output
-from orchestrator.commands.upgrade.changes import changed_settings
+from orchestrator.commands.upgrade.changes import VERSION_CHANGES, changed_settings
 from orchestrator.commands.upgrade.downtime import (
     MAX_NAMES,
     rollback_api_downtime,
@@ -26,12 +26,18 @@ from orchestrator.commands.upgrade.preflight.all_checks import MAY_HIDE_NEWER_VE
 from orchestrator.commands.upgrade.preflight.edits import KEEP_EDITS
 from orchestrator.commands.upgrade.services import output as services
 from orchestrator.commands.upgrade.trial.plan import previous_minor
-from orchestrator.maintenance.drain.forecast.findings import affected_workloads, workload_downtime
+from orchestrator.maintenance.drain.forecast.findings import (
+    APPLICATIONS_DOWN,
+    EMPTY_DIR_DATA,
+    affected_workloads,
+    workload_downtime,
+)
 from orchestrator.maintenance.drain.rules.params import AT_RISK, DrainParams
 from orchestrator.maintenance.health.verification.soak_steps import Soak
 from orchestrator.maintenance.kubeadm.edits.put_back_steps import OverrideUnits
 from orchestrator.maintenance.kubeadm.edits.settings import UNITS
 from orchestrator.maintenance.kubeadm.edits.steps import VerifyEdits
+from orchestrator.maintenance.kubeadm.packages.checks import REPOSITORY_KEY
 from orchestrator.maintenance.nodes.updates import output as host_updates_output
 from orchestrator.maintenance.preflight import (
     Finding,
@@ -83,7 +89,7 @@ def plan_screen(
     if upgrade.blocked_by_trial:
         blocks.append([findings_text(upgrade.findings, accepted=())])
     elif upgrade.has_nothing_to_do:
-        relevant = [f for f in upgrade.findings if f.check in (*MAY_HIDE_NEWER_VERSION, "RepositoryKey")]
+        relevant = [f for f in upgrade.findings if f.check in (*MAY_HIDE_NEWER_VERSION, REPOSITORY_KEY.name)]
         blocks += [findings_text(relevant, upgrade.accepted).splitlines(), [nothing_to_do(upgrade)]]
     else:
         if verbose:
@@ -97,7 +103,7 @@ def plan_screen(
 
 def _without_workload_list(finding: Finding) -> Finding:
     """Leave out a long list of workloads that the overview has already shown."""
-    if finding.check == "ApplicationsDown" and len(finding.workloads) > MAX_NAMES:
+    if finding.check == APPLICATIONS_DOWN.name and len(finding.workloads) > MAX_NAMES:
         return replace(finding, text=f"downtime for {len(finding.workloads)} workloads (see above)")
     return finding
 
@@ -164,14 +170,14 @@ def _overview(upgrade: PreparedUpgrade, durations: Durations, cluster: str) -> l
         lines += _labelled("Strategy", f"{facts.strategy} ({note})" if note else facts.strategy)
     lines += _labelled("API downtime", upgrade_api_downtime(upgrade))
     lines += _labelled("Workload downtime", workload_downtime(upgrade.findings))
-    if losing := affected_workloads(upgrade.findings, "EmptyDirData"):
+    if losing := affected_workloads(upgrade.findings, EMPTY_DIR_DATA.name):
         lines += _labelled("DATA LOSS", f"in the emptyDir volumes of {count(len(losing), 'workload')} (EmptyDirData)")
     for label, text in safeguards.describe(upgrade.plan).items():
         lines += _labelled(label, text)
     lines += _soak_lines(upgrade)
     if facts.outdated_addons:
         lines += _labelled("Add-ons", f"upgraded from {facts.outdated_addons.listed}")
-    if any(finding.check == "VersionChanges" for finding in upgrade.findings):
+    if any(finding.check == VERSION_CHANGES.name for finding in upgrade.findings):
         lines += _labelled("Changes", _changes(upgrade))
     if kept := _kept_edits(upgrade.plan):
         lines += _labelled("Manual edits", f"kept for {', '.join(kept)}")

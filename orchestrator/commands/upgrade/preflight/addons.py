@@ -12,14 +12,22 @@ from dataclasses import replace
 
 from orchestrator.commands.upgrade.facts import ADDON_SECTIONS, UpgradeFacts
 from orchestrator.commands.upgrade.preflight.settings import EDIT_KUBEADM_CONFIG
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
+
+ADDON_RETURNS = Check("AddonReturns", Severity.ERROR, "kubeadm would install an addon that the cluster does not use")
+ADDON_REFUSED = Check("AddonRefused", Severity.ERROR, "the API server rejects an addon's object")
+CREATE_JOB = Check(
+    "CreateJob",
+    Severity.ERROR,
+    "the API server rejects kubeadm's health check Job. If that Job only times out, kubeadm is retried up to 4 times",
+)
 
 
 def addons(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find addons that the upgrade would install, and objects that the API server rejects."""
     edits = facts.edits
     for name, reason in edits.rejected_addons.items():
-        finding = _refused("AddonRefused", f"the new {name}", reason)
+        finding = _refused(ADDON_REFUSED, f"the new {name}", reason)
         if name == "service/kube-dns" and "may not change" in reason:
             # Source: kubeadm 1.34, `GetDNSIP`. It always uses the tenth address of the Service range.
             remedy = "to upgrade CoreDNS yourself, add `dns: {disabled: true}` to the ClusterConfiguration:"
@@ -29,15 +37,15 @@ def addons(facts: UpgradeFacts) -> Iterator[Finding]:
     for name in edits.absent_addons:
         text = f"the cluster has no {name}, and kubeadm would install it alongside its replacement"
         remedy = f"add `{ADDON_SECTIONS[name]}: {{disabled: true}}` to the ClusterConfiguration:\n{EDIT_KUBEADM_CONFIG}"
-        yield Finding("AddonReturns", Severity.ERROR, CLUSTER, text, remedy)
+        yield ADDON_RETURNS.finding(CLUSTER, text, remedy)
     if edits.rejected_job:
-        yield _refused("CreateJob", "kubeadm's health check Job", edits.rejected_job)
+        yield _refused(CREATE_JOB, "kubeadm's health check Job", edits.rejected_job)
 
 
-def _refused(check: str, what: str, reason: str) -> Finding:
+def _refused(check: Check, what: str, reason: str) -> Finding:
     text = f"the API server rejects {what}: {reason}"
     remedy = "exempt kube-system from that policy before the upgrade"
-    return Finding(check, Severity.ERROR, CLUSTER, text, remedy)
+    return check.finding(CLUSTER, text, remedy)
 
 
 #: The checks of this module, for `all_checks`.

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
 
-from orchestrator.accepting import accepted_names
 from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.preflight import (
     addons,
@@ -18,9 +17,13 @@ from orchestrator.commands.upgrade.preflight import (
     version_skew,
 )
 from orchestrator.commands.upgrade.preflight.etcd_pin import pinned_tag
-from orchestrator.maintenance.drain.rules.params import AT_RISK
+from orchestrator.maintenance.drain.forecast.findings import APPLICATIONS_AT_RISK
+from orchestrator.maintenance.health.custom.preflight import HEALTH_CHECK_UNAVAILABLE, STORAGE_DEGRADED
+from orchestrator.maintenance.kubeadm.packages.checks import UNUSABLE_REPOSITORY
+from orchestrator.maintenance.kubeadm.shared_checks import HOST_UNKNOWN
 from orchestrator.maintenance.preflight import Finding, unaccepted, worst_first
-from orchestrator.maintenance.rolling import safeguards
+from orchestrator.maintenance.rolling.volume_steps import VOLUMES_ATTACHED
+from orchestrator.maintenance.runs.stored.earlier_runs import BROKEN_SINCE_EARLIER_RUN
 
 #: The checks of every upgrade.
 _COMMON_CHECKS = (
@@ -46,40 +49,6 @@ _KUBEADM_CHECKS = (
     *edits.CHECKS,
     *addons.CHECKS,
 )
-#: The checks whose errors `--accept` can override. docs/reference/checks.md describes them.
-ACCEPTABLE = (
-    "AddonRefused", "AddonReturns", "CertificatesUnread", "CgroupV1", "ClockSkew", "ClusterConfiguration", "CreateJob",
-    "DataRefused", "DataUnreadable", "DiskSpace", "EditedAddons", "EditedManifests", "EditedUnits", "EditsNotPutBack",
-    "EtcdHealth", "EtcdMemberUnknown", "EtcdPinned", "EtcdQuorum", "EtcdSize", "EtcdUnknown", "EtcdV2", "EtcdVersion",
-    "FlagsRefused", "FstabDevice", "HealthCheck", "Hostname", "ImagesUnknown", "KubeadmPreflight", "KubeletConfig",
-    "KubeletSettings", "LockedFeatureGates", "ManifestsNotCompared", "MountedByHand", "NewAddress", "NewProxy",
-    "NoService", "NodesReady", "NotEnabled", "NotPackaged", "OtherAuthority", "PackageLock", "Packaged",
-    "ProgramUnknown", "RebootDaemonAtWork", "RemovedApis", "RemovedFeatureGates", "RemovedFlags", "Repository",
-    "ServiceDown", "SharedProgram", "ShutdownBlocked", "ShutdownPlanned", "Skew", "StrayManifest", "SwapOn",
-    "SwapReturns", "SystemVerification", "UnfinishedPackages", "UnitChanged", "UnreadableObjects", "WouldNotStart",
-)  # fmt: skip
-_OWN_CHECK_NAMES = (*ACCEPTABLE, *safeguards.ACCEPTABLE, AT_RISK)
-
-
-def accepted_checks(values: Collection[str] | None) -> tuple[str, ...]:
-    """Return the checks that `--accept` names, without `ApplicationsAtRisk`, which drains handle.
-
-    Our own checks match regardless of case and hyphens: `disk-space` becomes `DiskSpace`. Any other name is kept as
-    typed, because it may be one of kubeadm's checks, of which there is no list.
-    """
-    presumed_kubeadm_checks = _unknown_names(values or ())
-    names = accepted_names(values, known=(*_OWN_CHECK_NAMES, *presumed_kubeadm_checks), with_subject=(AT_RISK,))
-    return tuple(name for name in names if name != AT_RISK)
-
-
-def _unknown_names(values: Iterable[str]) -> list[str]:
-    """Return the items of `--accept` that are neither NAME=WORKLOAD nor one of our own checks."""
-    items = [item.strip() for value in values for item in value.split(",")]
-    return [item for item in items if "=" not in item and not _is_own_check(item)]
-
-
-def _is_own_check(name: str) -> bool:
-    return name.replace("-", "").lower() in map(str.lower, _OWN_CHECK_NAMES)
 
 
 def findings(facts: UpgradeFacts) -> tuple[Finding, ...]:
@@ -92,10 +61,21 @@ def findings(facts: UpgradeFacts) -> tuple[Finding, ...]:
 
 
 #: Findings that may be the reason why no newer version was found.
-MAY_HIDE_NEWER_VERSION = frozenset({"NoFiles", "EtcdStays", "HostUnknown", "Repository"})
+MAY_HIDE_NEWER_VERSION = frozenset(
+    check.name for check in (services.NO_FILES, services.ETCD_STAYS, HOST_UNKNOWN, UNUSABLE_REPOSITORY)
+)
 #: Findings that can block a run without a new version: those above, and those about drains, because OS updates and
 #: reboots still drain nodes.
-_BLOCK_WITHOUT_NEW_VERSION = MAY_HIDE_NEWER_VERSION | {AT_RISK, *safeguards.ACCEPTABLE}
+_BLOCK_WITHOUT_NEW_VERSION = MAY_HIDE_NEWER_VERSION | {
+    check.name
+    for check in (
+        APPLICATIONS_AT_RISK,
+        STORAGE_DEGRADED,
+        HEALTH_CHECK_UNAVAILABLE,
+        BROKEN_SINCE_EARLIER_RUN,
+        VOLUMES_ATTACHED,
+    )
+}
 
 
 def blocking(all_findings: Iterable[Finding], accept: Collection[str], *, has_new_version: bool) -> tuple[Finding, ...]:

@@ -7,8 +7,17 @@ from collections.abc import Iterator
 from orchestrator.commands.upgrade import removed_apis
 from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.kube.versions import Version, minor, parse
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.kubeadm.shared_checks import APIS_UNREAD, REMOVED_APIS
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages import suggest
+
+DEPRECATED_APIS = Check(
+    "DeprecatedApis", Severity.WARNING, "clients use an API that a later version removes", also=(Severity.NOTE,)
+)
+WRITTEN_IN_REMOVED_APIS = Check("WrittenInRemovedApis", Severity.WARNING, "objects were written with a removed API")
+UNREADABLE_OBJECTS = Check(
+    "UnreadableObjects", Severity.ERROR, "the new version cannot read objects of this kind; delete them first"
+)
 
 
 def forbidden_reads(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -22,7 +31,7 @@ def forbidden_reads(facts: UpgradeFacts) -> Iterator[Finding]:
     for description in forbidden_inputs:
         text = f"cannot check for removed APIs: you are not allowed to read {description}"
         remedy = f"`{suggest.orchestrator('help rbac')}` lists the permission"
-        yield Finding("ApisUnread", Severity.NOTE, CLUSTER, text, remedy)
+        yield APIS_UNREAD.finding(CLUSTER, text, remedy)
 
 
 def unreadable_objects(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -31,7 +40,7 @@ def unreadable_objects(facts: UpgradeFacts) -> Iterator[Finding]:
         text = f"there are {count} {kind.name}, which {kind.since} cannot read"
         delete = suggest.kubectl("delete", kind.name, "--all", "--all-namespaces")
         remedy = f"delete them now, and recreate them after the upgrade: {delete}"
-        yield Finding("UnreadableObjects", Severity.ERROR, CLUSTER, text, remedy)
+        yield UNREADABLE_OBJECTS.finding(CLUSTER, text, remedy)
 
 
 def written_in_removed_apis(facts: UpgradeFacts, target: Version) -> Iterator[Finding]:
@@ -44,7 +53,7 @@ def written_in_removed_apis(facts: UpgradeFacts, target: Version) -> Iterator[Fi
                 f"{removed.since}: {use.example}{' and others' if use.count > 1 else ''}"
             )
             remedy = f"change its manifests to {removed.instead or 'a version that is served'}"
-            yield Finding("WrittenInRemovedApis", Severity.WARNING, CLUSTER, text, remedy)
+            yield WRITTEN_IN_REMOVED_APIS.finding(CLUSTER, text, remedy)
 
 
 def requested_api_finding(request: str, target: Version) -> Finding:
@@ -58,9 +67,9 @@ def requested_api_finding(request: str, target: Version) -> Finding:
     removed_in = parse(since)
     if removed_in is None:
         text = f"clients request {name}, which is deprecated; its removal is not scheduled yet"
-        return Finding("DeprecatedApis", Severity.NOTE, CLUSTER, text, remedy)
+        return DEPRECATED_APIS.finding(CLUSTER, text, remedy, severity=Severity.NOTE)
     if removed_in.major_minor <= target.major_minor:
         text = f"clients request {name}, which was removed in {since}"
-        return Finding("RemovedApis", Severity.ERROR, CLUSTER, text, remedy)
+        return REMOVED_APIS.finding(CLUSTER, text, remedy)
     text = f"clients request {name}, which will be removed in {since}; {minor(target)} still serves it"
-    return Finding("DeprecatedApis", Severity.WARNING, CLUSTER, text, remedy)
+    return DEPRECATED_APIS.finding(CLUSTER, text, remedy)

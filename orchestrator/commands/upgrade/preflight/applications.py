@@ -12,8 +12,11 @@ from collections.abc import Iterator, Sequence
 from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.maintenance.drain.forecast.facts import PodImpact, Verdict
 from orchestrator.maintenance.drain.forecast.findings import forecast_findings
-from orchestrator.maintenance.preflight import Finding, Severity
+from orchestrator.maintenance.preflight import Check, Finding, Severity
 from orchestrator.messages.text import names
+
+NOWHERE_TO_GO = Check("NowhereToGo", Severity.WARNING, "pods cannot be scheduled on another node")
+NO_ROOM = Check("NoRoom", Severity.WARNING, "pods do not fit on another node")
 
 
 def applications(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -34,14 +37,14 @@ def spare_capacity(facts: UpgradeFacts) -> Iterator[Finding]:
         if stuck := [impact for impact in impacts if not impact.insufficient_resources]:
             text = f"{_pod_count(stuck)} cannot run on any other node: {names(sorted(impact.name for impact in stuck))}"
             remedy = "add a node, or use --strategy all-at-once and expect downtime while this node is upgraded"
-            yield Finding("NowhereToGo", Severity.WARNING, node, text, remedy)
+            yield NOWHERE_TO_GO.finding(node, text, remedy)
         if lacking_resources := [impact for impact in impacts if impact.insufficient_resources]:
             listed = sorted(
                 f"{impact.name} ({', '.join(impact.insufficient_resources)})" for impact in lacking_resources
             )
             text = f"{_pod_count(lacking_resources)} will not fit on any other node: {names(listed)}"
             remedy = "add a node, lower their resource requests, or reduce --max-unavailable"
-            yield Finding("NoRoom", Severity.WARNING, node, text, remedy, "\n".join(listed))
+            yield NO_ROOM.finding(node, text, remedy, detail="\n".join(listed))
 
 
 def _has_no_place(impact: PodImpact) -> bool:

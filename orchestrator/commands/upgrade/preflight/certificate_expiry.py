@@ -15,8 +15,16 @@ from orchestrator.cluster.facts.limits import (
     CERTIFICATE_EXPIRY_WARNING_S,
 )
 from orchestrator.commands.upgrade.facts import UpgradeFacts
-from orchestrator.maintenance.preflight import Finding, Severity
+from orchestrator.maintenance.preflight import Check, Finding, Severity
 from orchestrator.messages import suggest
+
+CERTIFICATES_UNREAD = Check("CertificatesUnread", Severity.ERROR, "the certificates' expiry dates cannot be read")
+CERTIFICATE_EXPIRED = Check("CertificateEnded", Severity.FORBIDDEN, "a certificate has expired")
+CERTIFICATE_EXPIRES = Check(
+    "CertificateEnds", Severity.WARNING, "a certificate expires within 30 days, and will not be renewed"
+)
+CA_EXPIRED = Check("AuthorityEnded", Severity.FORBIDDEN, "a CA has expired")
+CA_EXPIRES = Check("AuthorityEnds", Severity.WARNING, "a CA expires within a year")
 
 
 def certificates(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -25,7 +33,7 @@ def certificates(facts: UpgradeFacts) -> Iterator[Finding]:
         if host.certificates_error:
             text = f"cannot read the certificates' expiry dates: {host.certificates_error}"
             remedy = f"run on {host.node}: `kubeadm certs check-expiration`"
-            yield Finding("CertificatesUnread", Severity.ERROR, host.node, text, remedy)
+            yield CERTIFICATES_UNREAD.finding(host.node, text, remedy)
         # Source: kubeadm 1.36, `upgradeComponent`: certificates are renewed only with a changed manifest.
         manifests_change = _manifests_change(facts, host)
         for certificate in host.certificates:
@@ -56,12 +64,12 @@ def _certificate(node: str, certificate: Certificate, remaining_s: float, *, ren
     """Report a certificate that has expired, or that expires soon and is not `renewed` by the upgrade."""
     name = certificate.name
     if certificate.is_ca:
-        expired_check, expiring_check = "AuthorityEnded", "AuthorityEnds"
+        expired_check, expiring_check = CA_EXPIRED, CA_EXPIRES
         warning_s = CA_EXPIRY_WARNING_S
         text = f"the CA {name}"
         remedy = str(suggest.orchestrator("certificates replace-ca"))
     else:
-        expired_check, expiring_check = "CertificateEnded", "CertificateEnds"
+        expired_check, expiring_check = CERTIFICATE_EXPIRED, CERTIFICATE_EXPIRES
         warning_s = CERTIFICATE_EXPIRY_WARNING_S
         text = f"the certificate {name}"
         remedy = str(suggest.orchestrator("certificates renew"))
@@ -69,7 +77,7 @@ def _certificate(node: str, certificate: Certificate, remaining_s: float, *, ren
             remedy = f"have your external CA renew {name} on {node}; kubeadm does not have the CA's key"
     if remaining_s <= 0:
         text += f" expired {-remaining_s / 86400:.0f} days ago"
-        yield Finding(expired_check, Severity.FORBIDDEN, node, text, remedy)
+        yield expired_check.finding(node, text, remedy)
     elif remaining_s < warning_s and not renewed:
         text += f" expires in {remaining_s / 86400:.0f} days, and this upgrade does not renew it"
-        yield Finding(expiring_check, Severity.WARNING, node, text, remedy)
+        yield expiring_check.finding(node, text, remedy)

@@ -14,9 +14,20 @@ from orchestrator.commands.upgrade.preflight.drain_effects import (
     blocking_pdbs,
     refused_pods_finding,
 )
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages import suggest
 from orchestrator.messages.text import names as format_names
+
+API_SERVER_HEALTH = Check("ApiServer", Severity.FORBIDDEN, "an API server is unhealthy")
+SINGLE_CONTROL_PLANE = Check(
+    "SingleControlPlane", Severity.NOTE, "the restart of the only API server causes API downtime"
+)
+NODES_READY = Check(
+    "NodesReady", Severity.ERROR, "a node is not Ready; a warning if it is not upgraded", also=(Severity.WARNING,)
+)
+CORDONED = Check("Cordoned", Severity.NOTE, "a node stays cordoned")
+NO_DISRUPTION_ALLOWED = Check("NoDisruptionAllowed", Severity.WARNING, "a PDB allows no evictions")
+SINGLE_REPLICA = Check("SingleReplica", Severity.NOTE, "workloads have only one replica")
 
 # ---- API servers and nodes ------------------------------------------------------------------------------------------
 
@@ -31,7 +42,7 @@ def servers(facts: UpgradeFacts) -> Iterator[Finding]:
                 f"run on {host.node}: `crictl ps -a --name kube-apiserver`\n"
                 "and: `kubectl --kubeconfig=/etc/kubernetes/admin.conf get --raw '/readyz?verbose'`"
             )
-            yield Finding("ApiServer", Severity.FORBIDDEN, host.node, text, remedy)
+            yield API_SERVER_HEALTH.finding(host.node, text, remedy)
     unreachable = any(node.control_plane and node.name in facts.unreachable for node in facts.nodes)
     is_only_control_plane = len(control_planes) == 1 and not unreachable
     upgrades_api = facts.restarts_api and bool(facts.hops)
@@ -39,7 +50,7 @@ def servers(facts: UpgradeFacts) -> Iterator[Finding]:
         times = "" if len(facts.hops) == 1 else f", {len(facts.hops)} times"
         # Measured on hosts with two cores.
         text = f"this is the only control plane node: expect 15-45s of API downtime{times}; pods keep running"
-        yield Finding("SingleControlPlane", Severity.NOTE, control_planes[0].node, text, "warn users of the API")
+        yield SINGLE_CONTROL_PLANE.finding(control_planes[0].node, text, "warn users of the API")
 
 
 def nodes(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -49,11 +60,13 @@ def nodes(facts: UpgradeFacts) -> Iterator[Finding]:
         if not node.ready:
             text = f"the node is not Ready ({node.ready_reason or 'no reason given'})"
             remedy = f"check `{suggest.kubectl('describe node', node.name)}`, and `journalctl -u kubelet` on the node"
-            yield Finding("NodesReady", Severity.ERROR if upgraded else Severity.WARNING, node.name, text, remedy)
+            yield NODES_READY.finding(
+                node.name, text, remedy, severity=Severity.ERROR if upgraded else Severity.WARNING
+            )
         if node.unschedulable and upgraded:
             text = "the node is cordoned, and will stay cordoned after the upgrade"
             remedy = f"to uncordon it: {suggest.kubectl('uncordon', node.name)}"
-            yield Finding("Cordoned", Severity.NOTE, node.name, text, remedy)
+            yield CORDONED.finding(node.name, text, remedy)
 
 
 # ---- pods -----------------------------------------------------------------------------------------------------------
@@ -68,7 +81,7 @@ def pods(facts: UpgradeFacts) -> Iterator[Finding]:
         if facts.at_once:
             text += "; all-at-once ignores PDBs and deletes their pods"
             remedy = "use --strategy rolling, which respects PDBs"
-        yield Finding("NoDisruptionAllowed", Severity.WARNING, CLUSTER, text, remedy)
+        yield NO_DISRUPTION_ALLOWED.finding(CLUSTER, text, remedy)
     yield from all_at_once_downtime(facts, affected_pods)
     for node, refused in sorted(facts.refused_pods.items()):
         if refused:
@@ -81,4 +94,4 @@ def pods(facts: UpgradeFacts) -> Iterator[Finding]:
     if single_replica and facts.hops:
         listed = format_names(single_replica)
         text = f"workloads with a single replica, which may be down while it is rescheduled: {listed}"
-        yield Finding("SingleReplica", Severity.NOTE, CLUSTER, text, "add a replica to avoid that")
+        yield SINGLE_REPLICA.finding(CLUSTER, text, "add a replica to avoid that")

@@ -12,7 +12,8 @@ from dataclasses import dataclass
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import BACKUPS
 from orchestrator.commands.upgrade.facts import UpgradeFacts
-from orchestrator.maintenance.preflight import Finding, Severity
+from orchestrator.maintenance.kubeadm.shared_checks import DISK_SPACE
+from orchestrator.maintenance.preflight import Finding
 from orchestrator.messages.text import size
 
 #: kubeadm's copies of manifests and of the kubelet's configuration, without the data of etcd.
@@ -49,7 +50,7 @@ def disks(facts: UpgradeFacts) -> Iterator[Finding]:
             if free_bytes[mount] < total_bytes:
                 listed = ", ".join(f"{size(need.size_bytes)} for {need.purpose}" for need in needs)
                 text = f"{mount} has {size(free_bytes[mount])} free, but needs {size(total_bytes)}: {listed}"
-                yield Finding("DiskSpace", Severity.ERROR, host.node, text, _remedy(host))
+                yield DISK_SPACE.finding(host.node, text, _remedy(host))
 
 
 def _remedy(host: HostFacts) -> str:

@@ -10,10 +10,15 @@ from orchestrator.maintenance.drain.forecast.facts import ClusterFacts, NodeFore
 from orchestrator.maintenance.drain.forecast.lookup import Lookup
 from orchestrator.maintenance.drain.forecast.on_demand import opens_on_demand
 from orchestrator.maintenance.drain.rules.filters import EMPTY_DIR, Reason
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages import suggest
 from orchestrator.messages.text import MAX_NAMES
 from orchestrator.messages.text import names as format_names
+
+ALL_AT_ONCE = Check("AllAtOnce", Severity.WARNING, "`--strategy all-at-once` causes downtime")
+PODS_REFUSED = Check(
+    "PodsRefused", Severity.FORBIDDEN, "pods would block a drain; the hint lists the flags that allow it"
+)
 
 
 def blocking_pdbs(facts: UpgradeFacts, affected_pods: list[Pod]) -> Iterator[str]:
@@ -68,7 +73,7 @@ def all_at_once_downtime(facts: UpgradeFacts, affected_pods: list[Pod]) -> Itera
     effect = f"these workloads will be down: {format_names(down)}" if down else "every workload keeps some pods"
     text = f"drained at the same time, ignoring PDBs: {format_names(sorted(drained_nodes))}; {effect}"
     detail = "\n".join(down) if len(down) > MAX_NAMES else ""  # `format_names` lists only that many
-    yield Finding("AllAtOnce", Severity.WARNING, CLUSTER, text, "to avoid this, use --strategy rolling", detail)
+    yield ALL_AT_ONCE.finding(CLUSTER, text, "to avoid this, use --strategy rolling", detail=detail)
 
 
 def refused_pods_finding(node: str, refused: dict[str, tuple[Reason, ...]]) -> Finding:
@@ -77,10 +82,10 @@ def refused_pods_finding(node: str, refused: dict[str, tuple[Reason, ...]]) -> F
     if set(all_reasons) == {EMPTY_DIR}:  # the same text for all nodes; `EmptyDirData` lists what would be lost
         text = "pods with emptyDir volumes would block the drain"
         remedy = f"add {EMPTY_DIR.flag}\nto list them: {suggest.orchestrator('forecast --all --reboot -v')}"
-        return Finding("PodsRefused", Severity.FORBIDDEN, node, text, remedy, override_flags=(EMPTY_DIR.flag,))
+        return PODS_REFUSED.finding(node, text, remedy, override_flags=(EMPTY_DIR.flag,))
     listed = [f"{pod} ({'; '.join(reason.text for reason in reasons)})" for pod, reasons in refused.items()]
     text = f"{len(listed)} of its pods would block the drain: {format_names(listed)}"
-    return Finding("PodsRefused", Severity.FORBIDDEN, node, text, _drain_remedy(all_reasons), "\n".join(listed))
+    return PODS_REFUSED.finding(node, text, _drain_remedy(all_reasons), detail="\n".join(listed))
 
 
 def _drain_remedy(reasons: Sequence[Reason]) -> str:

@@ -27,9 +27,45 @@ from orchestrator.maintenance.kubeadm.edits.settings import (
     is_object,
 )
 from orchestrator.maintenance.kubeadm.edits.survey import SYSTEMD_RESOLV_CONF
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages import suggest
 from orchestrator.output.text import count
+
+EDITED_MANIFESTS = Check(
+    "EditedManifests", Severity.ERROR, "the upgrade would overwrite [edits](../how-to/manual-edits.md) of static pods"
+)
+KUBELET_SETTINGS = Check(
+    "KubeletSettings",
+    Severity.ERROR,
+    "the upgrade would overwrite [edits](../how-to/manual-edits.md) of a kubelet's configuration",
+)
+EDITED_UNITS = Check(
+    "EditedUnits",
+    Severity.ERROR,
+    "the upgrade would overwrite [edits](../how-to/manual-edits.md) of the packages' systemd files",
+)
+EDITED_ADDONS = Check(
+    "EditedAddons",
+    Severity.ERROR,
+    "the upgrade would overwrite [edits](../how-to/manual-edits.md) of kubeadm's objects",
+)
+KEPT_EDITS = Check("KeptEdits", Severity.NOTE, "the edits that `--keep-edits` keeps", always_shown=True)
+NEW_PROXY = Check("NewProxy", Severity.ERROR, "the host's environment would give a component a new proxy")
+NEW_ADDRESS = Check(
+    "NewAddress", Severity.ERROR, "kubeadm's configuration would give a component a new address or proxy"
+)
+WILL_CHANGE = Check("WillChange", Severity.WARNING, "kubeadm's configuration would change a setting")
+RESOLV_CONF = Check(
+    "ResolvConf", Severity.FORBIDDEN, "a kubelet would read systemd-resolved's file, which its host lacks"
+)
+MANIFESTS_NOT_COMPARED = Check(
+    "ManifestsNotCompared", Severity.ERROR, "a node or an addon could not be checked for edits"
+)
+DATA_SETTINGS = Check(
+    "DataSettings",
+    Severity.FORBIDDEN,
+    "the API server or etcd would lose a setting that it needs to read the stored data",
+)
 
 KEEP_EDITS = "--keep-edits"
 _KEEP_HINT = f"to keep them, add {KEEP_EDITS}"
@@ -51,7 +87,7 @@ def manual_edits(facts: UpgradeFacts) -> Iterator[Finding]:
     for where, edits in _split_by_affected_nodes(keepable):
         if facts.keeps_edits:
             text = f"the upgrade keeps {count(len(edits), 'manual edit')}"
-            yield Finding("KeptEdits", Severity.NOTE, where, text, "", "\n".join(describe(edits)))
+            yield KEPT_EDITS.finding(where, text, "", detail="\n".join(describe(edits)))
         else:
             yield from _loss_findings(where, edits, is_keepable=True)
     for where, edits in _split_by_affected_nodes(unkeepable):
@@ -80,30 +116,30 @@ def _loss_findings(where: str, edits: Sequence[Edit], *, is_keepable: bool) -> I
         remark, remedy, flag = "", _KEEP_HINT, KEEP_EDITS
     else:
         remark, remedy, flag = ", which cannot be kept", _unkeepable_hint(edits), ""
-    by_check: defaultdict[str, list[Edit]] = defaultdict(list)
+    by_check: defaultdict[Check, list[Edit]] = defaultdict(list)
     for edit in edits:
         by_check[_check_of(edit)].append(edit)
     for check, group in by_check.items():
-        if check == "NewProxy":
+        if check is NEW_PROXY:
             text = "kubeadm would add proxy variables, from the host's environment or from the API server"
             hint = f"to leave them out, add {KEEP_EDITS}"
             detail = "\n".join(describe(group, describe_change))
-            yield Finding(check, Severity.ERROR, where, text, hint, detail, suggested_flag=KEEP_EDITS)
+            yield check.finding(where, text, hint, detail=detail, suggested_flag=KEEP_EDITS)
             continue
-        writer = "the new packages" if check == "EditedUnits" else "kubeadm"
+        writer = "the new packages" if check is EDITED_UNITS else "kubeadm"
         text = f"{writer} would overwrite {count(len(group), 'manual edit')}{remark}"
         hint = remedy
         if any(edit.target == PROXY_CONFIG_MAP and edit.path[-1] == "server" for edit in group):
             hint += f"\nif kubeadm's address is outdated, fix controlPlaneEndpoint:\n{EDIT_KUBEADM_CONFIG}"
-        yield Finding(check, Severity.ERROR, where, text, hint, "\n".join(describe(group)), suggested_flag=flag)
+        yield check.finding(where, text, hint, detail="\n".join(describe(group)), suggested_flag=flag)
 
 
-def _check_of(edit: Edit) -> str:
+def _check_of(edit: Edit) -> Check:
     if edit.is_proxy_variable and edit.value is None:
-        return "NewProxy"
+        return NEW_PROXY
     if is_object(edit.target):
-        return "EditedAddons"
-    return {KUBELET: "KubeletSettings", UNITS: "EditedUnits"}.get(edit.target, "EditedManifests")
+        return EDITED_ADDONS
+    return {KUBELET: KUBELET_SETTINGS, UNITS: EDITED_UNITS}.get(edit.target, EDITED_MANIFESTS)
 
 
 def _unkeepable_hint(edits: Sequence[Edit]) -> str:
@@ -120,9 +156,9 @@ def configuration_changes(facts: UpgradeFacts) -> Iterator[Finding]:
             text = "kubeadm's configuration would give components a new address or proxy"
             remedy = f"if it is outdated, fix it, or your patches:\n{EDIT_KUBEADM_CONFIG}"
             detail = "\n".join(describe(risky, describe_change))
-            yield Finding("NewAddress", Severity.ERROR, where, text, remedy, detail)
+            yield NEW_ADDRESS.finding(where, text, remedy, detail=detail)
         for line in (f"{each.target} {describe_change(each)}" for each in comparison.changes if each not in risky):
-            yield Finding("WillChange", Severity.WARNING, where, line, "")
+            yield WILL_CHANGE.finding(where, line, "")
 
 
 def _is_new_address(change: Edit) -> bool:
@@ -139,7 +175,7 @@ def missing_resolv_conf(facts: UpgradeFacts) -> Iterator[Finding]:
             text = f"the kubelet would read {SYSTEMD_RESOLV_CONF}, which does not exist, so no pod could start"
             remove = suggest.kubectl("-n kube-system edit configmap kubelet-config")
             remedy = f"add {KEEP_EDITS}, or remove resolvConf from the ConfigMap: {remove}"
-            yield Finding("ResolvConf", Severity.FORBIDDEN, node, text, remedy, suggested_flag=KEEP_EDITS)
+            yield RESOLV_CONF.finding(node, text, remedy, suggested_flag=KEEP_EDITS)
 
 
 def not_compared(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -148,11 +184,11 @@ def not_compared(facts: UpgradeFacts) -> Iterator[Finding]:
         if comparison.problem:
             text = f"cannot check for manual edits, which would be lost: {comparison.problem}"
             remedy = comparison.remedy or "fix that, or look for edits yourself: `kubeadm upgrade diff`"
-            yield Finding("ManifestsNotCompared", Severity.ERROR, where, text, remedy)
+            yield MANIFESTS_NOT_COMPARED.finding(where, text, remedy)
     if facts.keeps_edits and not facts.edits.kubelets_compared:
         text = "cannot keep the kubelets' own settings: you are not allowed to read the ConfigMap kubelet-config"
         remedy = f"`{suggest.orchestrator('help rbac')}` lists the permission"
-        yield Finding("ManifestsNotCompared", Severity.ERROR, CLUSTER, text, remedy)
+        yield MANIFESTS_NOT_COMPARED.finding(CLUSTER, text, remedy)
 
 
 # ---- settings that the stored data depends on -----------------------------------------------------------------------
@@ -171,9 +207,7 @@ def data_settings(facts: UpgradeFacts) -> Iterator[Finding]:
             changed = list(_changed_data_settings(facts, host, component))
             if changed:
                 text = f"{component} needs these settings to read the stored data, but would lose them"
-                yield Finding(
-                    "DataSettings", Severity.FORBIDDEN, host.node, text, remedy, "\n".join(changed), suggested_flag=flag
-                )
+                yield DATA_SETTINGS.finding(host.node, text, remedy, detail="\n".join(changed), suggested_flag=flag)
 
 
 def _changed_data_settings(facts: UpgradeFacts, host: HostFacts, component: str) -> Iterator[str]:

@@ -10,10 +10,17 @@ from collections.abc import Callable, Iterator, Sequence
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.preflight import stale_members
+from orchestrator.maintenance.etcd import checks as etcd_checks
 from orchestrator.maintenance.etcd import members as etcd_members
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.etcd.checks import ETCD_HEALTH, ETCD_QUORUM
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages import suggest
 from orchestrator.messages.text import size
+
+ETCD_SIZE = Check(
+    "EtcdSize", Severity.ERROR, "etcd's database is at 95% (error) or 80% of its quota", also=(Severity.WARNING,)
+)
+EXTERNAL_ETCD = Check("ExternalEtcd", Severity.WARNING, "etcd is not backed up or upgraded")
 
 ETCD_STATUS = suggest.orchestrator("etcd status")
 #: Fractions of etcd's quota. etcd rejects writes beyond the quota, and an upgrade needs to write.
@@ -30,9 +37,10 @@ def members(facts: UpgradeFacts) -> Iterator[Finding]:
         return  # `static_pods` and `services.etcd_members` report that
     for alarm in etcd.alarms:
         remedy = "fix the cause (for NOSPACE: `etcdctl compact`, `etcdctl defrag`), then run `etcdctl alarm disarm`"
-        yield Finding("EtcdAlarm", Severity.FORBIDDEN, CLUSTER, f"etcd has an active alarm: {alarm}", remedy)
+        # Not imported by name: other commands can accept it, but the completion of --accept must not offer it here.
+        yield etcd_checks.ETCD_ALARM.finding(CLUSTER, f"etcd has an active alarm: {alarm}", remedy)
     for problem in etcd_members.find_problems(etcd):
-        yield Finding("EtcdHealth", Severity.ERROR, CLUSTER, f"etcd: {problem}", _member_remedy(facts, problem))
+        yield ETCD_HEALTH.finding(CLUSTER, f"etcd: {problem}", _member_remedy(facts, problem))
     restarts_members = bool(facts.etcd_switches) if facts.checks_services else _is_static_pod(facts)
     if restarts_members:
         yield from _quorum(facts, etcd)
@@ -67,11 +75,11 @@ def _quorum(facts: UpgradeFacts, etcd: etcd_members.EtcdFacts) -> Iterator[Findi
         repair = f"repair all members before the upgrade; to check them:\n{health}"
         downtime = "add a third control plane node, or expect a minute of API downtime for each of the two"
     if len(healthy) < len(voters):
-        yield Finding("EtcdQuorum", Severity.FORBIDDEN, CLUSTER, problem, repair)
+        yield ETCD_QUORUM.finding(CLUSTER, problem, repair, severity=Severity.FORBIDDEN)
     elif len(voters) > 1:  # two members look redundant, but the API is down while either restarts
-        yield Finding("EtcdQuorum", Severity.ERROR, CLUSTER, problem, downtime)
+        yield ETCD_QUORUM.finding(CLUSTER, problem, downtime)
     elif facts.checks_services:  # for a static pod, the finding SingleControlPlane covers that
-        yield Finding("EtcdQuorum", Severity.NOTE, CLUSTER, problem, downtime)
+        yield ETCD_QUORUM.finding(CLUSTER, problem, downtime, severity=Severity.NOTE)
 
 
 def sizes(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -90,7 +98,7 @@ def sizes(facts: UpgradeFacts) -> Iterator[Finding]:
                 f"{size(quota_bytes)}; {size(status.in_use_bytes)} is in use"
             )
             remedy = "run `etcdctl defrag` on one member at a time, or raise --quota-backend-bytes"
-            yield Finding("EtcdSize", severity, CLUSTER, text, remedy)
+            yield ETCD_SIZE.finding(CLUSTER, text, remedy, severity=severity)
 
 
 # ---- with kubeadm ---------------------------------------------------------------------------------------------------
@@ -103,7 +111,7 @@ def static_pods(facts: UpgradeFacts) -> Iterator[Finding]:
         if not facts.etcd.members:
             text = "etcd runs on the control plane nodes, but no member responds"
             remedy = "run on a control plane node: `crictl ps -a --name etcd`"
-            yield Finding("EtcdHealth", Severity.FORBIDDEN, CLUSTER, text, remedy)
+            yield ETCD_HEALTH.finding(CLUSTER, text, remedy, severity=Severity.FORBIDDEN)
         yield from _stale_member_lists(facts)
     elif control_planes and not facts.checks_services:
         if facts.etcd.members:
@@ -113,7 +121,7 @@ def static_pods(facts: UpgradeFacts) -> Iterator[Finding]:
             text = "etcd is external, so it will not be checked, backed up or upgraded"
             first = control_planes[0]
             remedy = f"check etcd, then take a snapshot on {first.node}:\n`{_snapshot_command(first)}`"
-        yield Finding("ExternalEtcd", Severity.WARNING, CLUSTER, text, remedy)
+        yield EXTERNAL_ETCD.finding(CLUSTER, text, remedy)
 
 
 def _is_static_pod(facts: UpgradeFacts) -> bool:

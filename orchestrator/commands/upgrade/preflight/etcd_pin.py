@@ -5,11 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from orchestrator.commands.upgrade.facts import UpgradeFacts
+from orchestrator.commands.upgrade.preflight.removal_findings import FLAGS_NOT_CHECKED
 from orchestrator.commands.upgrade.preflight.setting_parsers import yaml_section
 from orchestrator.commands.upgrade.preflight.settings import EDIT_KUBEADM_CONFIG
 from orchestrator.commands.upgrade.removed_apis import ETCD_INSTALLED_SINCE
 from orchestrator.kube.versions import Version, minor, parse
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
+
+ETCD_PINNED = Check(
+    "EtcdPinned",
+    Severity.ERROR,
+    "`etcd.local.imageTag` is too old for the new kubeadm (forbidden), its etcd rejects kubeadm's flags (error), or "
+    "it is older than kubeadm's etcd",
+    also=(Severity.FORBIDDEN, Severity.WARNING),
+)
 
 #: From this version on, kubeadm writes `--feature-gates` whatever the tag is, and etcd before 3.6 exits with it.
 #: Source: kubeadm, `getEtcdCommand`; changelog of 1.36.
@@ -27,21 +36,21 @@ def pinned_tag(facts: UpgradeFacts) -> Iterator[Finding]:
     remedy = _remedy(pinned, facts.hops[0].to)
     if pinned and pinned.major_minor < (3, 6) and target.major_minor >= _NEEDS_ETCD_36_SINCE:
         text = f"{pin}, which does not start with the flags that kubeadm 1.36 and later write"
-        yield Finding("EtcdPinned", Severity.FORBIDDEN, CLUSTER, text, remedy)
+        yield ETCD_PINNED.finding(CLUSTER, text, remedy, severity=Severity.FORBIDDEN)
         return
 
     answers = facts.pinned_etcd.values()
     default = max([_oldest_default(target), *filter(None, (answer.default_version for answer in answers))])
     if unknown := sorted({flag for answer in answers for flag in answer.unknown_flags}):
         text = f"{pin}, which does not know what kubeadm {facts.hops[0].to} would give it: {', '.join(unknown)}"
-        yield Finding("EtcdPinned", Severity.ERROR, CLUSTER, text, remedy)
+        yield ETCD_PINNED.finding(CLUSTER, text, remedy)
     elif pinned and pinned < default:
         shown = f"{minor(default)}.{default.patch}" if default.patch else minor(default)
         text = f"{pin}, so it will not be upgraded to kubeadm's etcd {shown}"
-        yield Finding("EtcdPinned", Severity.WARNING, CLUSTER, text, remedy)
+        yield ETCD_PINNED.finding(CLUSTER, text, remedy, severity=Severity.WARNING)
     if why := _why_unchecked(facts):
         text = f"not checked: whether the pinned etcd {tag} knows the flags of kubeadm {target}, because {why}"
-        yield Finding("FlagsNotChecked", Severity.WARNING, CLUSTER, text, remedy)
+        yield FLAGS_NOT_CHECKED.finding(CLUSTER, text, remedy)
 
 
 def _why_unchecked(facts: UpgradeFacts) -> str:

@@ -24,9 +24,31 @@ from orchestrator.commands.upgrade.preflight.packages import (
     repositories,
     unreplaceable_binaries,
 )
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.kubeadm.shared_checks import HOST_UNKNOWN, MISSING_BINARY, UNFINISHED_PACKAGES
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages import suggest
 from orchestrator.messages.text import elapsed
+
+HEALTH_CHECK = Check(
+    "HealthCheck", Severity.ERROR, "a static pod, a leader or the control plane endpoint has been failing for 30s"
+)
+KUBESPRAY = Check("Kubespray", Severity.WARNING, "Kubespray's inventory will still have the old version")
+IMAGES_TO_PULL = Check("ImagesToPull", Severity.NOTE, "images will be pulled before the first drain")
+IMAGES_UNKNOWN = Check("ImagesUnknown", Severity.ERROR, "kubeadm could not list its images")
+KUBEADM_PREFLIGHT = Check("KubeadmPreflight", Severity.ERROR, "kubeadm could not run its checks")
+SYSTEM_CHECK = Check(
+    SYSTEM_VERIFICATION,
+    Severity.ERROR,
+    "kubeadm's system check failed; only a note on nodes that are containers",
+    also=(Severity.WARNING, Severity.NOTE),
+)
+STRAY_MANIFEST = Check("StrayManifest", Severity.ERROR, "a copy of a manifest is in the kubelet's directory")
+CLOCK_SKEW = Check(
+    "ClockSkew",
+    Severity.ERROR,
+    "a clock, possibly this machine's, is off by more than 10s (error) or 3s",
+    also=(Severity.WARNING,),
+)
 
 #: Source: Kubespray, `roles/kubernetes/node/templates/kubelet.env.v1beta1.j2`.
 KUBESPRAY_KUBELET_CONFIG = "/etc/kubernetes/kubelet-config.yaml"
@@ -48,13 +70,13 @@ def unreachable_hosts(facts: UpgradeFacts) -> Iterator[Finding]:
         else:
             severity = Severity.WARNING
             text += "; this upgrade does not touch it"
-        yield Finding("HostUnknown", severity, name, text, remedy)
+        yield HOST_UNKNOWN.finding(name, text, remedy, severity=severity)
 
 
 def survey_findings(facts: UpgradeFacts) -> Iterator[Finding]:
     """Report what was found while reading, such as a locked package manager, or what a reboot would break."""
     # `packages.installed` already reports half-installed packages.
-    yield from (finding for finding in facts.survey_findings if finding.check != "UnfinishedPackages")
+    yield from (finding for finding in facts.survey_findings if finding.check != UNFINISHED_PACKAGES.name)
 
 
 def binaries(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -69,7 +91,7 @@ def binaries(facts: UpgradeFacts) -> Iterator[Finding]:
             remedy = (
                 f"install kubectl {host.api_server_version} on {host.node}: https://kubernetes.io/docs/tasks/tools/"
             )
-            yield Finding("MissingBinary", Severity.FORBIDDEN, host.node, text, remedy)
+            yield MISSING_BINARY.finding(host.node, text, remedy)
         # With another runtime, ctr would not help, and the check `Runtime` reports the node instead.
         pulls_with_ctr = upgrades_static_pods and runtimes.get(host.node, "").startswith("containerd://")
         imports_image_files = host.node in facts.nodes_importing_images
@@ -77,7 +99,7 @@ def binaries(facts: UpgradeFacts) -> Iterator[Finding]:
         if needs_ctr and "ctr" in host.missing_binaries:
             text = "containerd's ctr is not installed, and the upgrade needs it to list and import images"
             remedy = f"install ctr on {host.node}, from the containerd package or archive"
-            yield Finding("MissingBinary", Severity.FORBIDDEN, host.node, text, remedy)
+            yield MISSING_BINARY.finding(host.node, text, remedy)
 
 
 def failing_health_checks(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -85,7 +107,7 @@ def failing_health_checks(facts: UpgradeFacts) -> Iterator[Finding]:
     for where, problems in facts.failing_gates.items():
         text = f"the upgrade would stop at a health check that is already failing: {'; '.join(problems)}"
         remedy = f"fix this first, unless the upgrade is meant to fix it; see `{suggest.orchestrator('status')}`"
-        yield Finding("HealthCheck", Severity.ERROR, where, text, remedy)
+        yield HEALTH_CHECK.finding(where, text, remedy)
 
 
 def kubespray(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -98,7 +120,7 @@ def kubespray(facts: UpgradeFacts) -> Iterator[Finding]:
             "upgrades the network plugin, CoreDNS and containerd:\n"
             f"`ansible-playbook upgrade-cluster.yml -b -i INVENTORY -e kube_version={version}`"
         )
-        yield Finding("Kubespray", Severity.WARNING, CLUSTER, text, remedy)
+        yield KUBESPRAY.finding(CLUSTER, text, remedy)
 
 
 def images(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -109,11 +131,11 @@ def images(facts: UpgradeFacts) -> Iterator[Finding]:
             text = f"images to pull before any node is cordoned: {', '.join(missing)}"
             if later := [str(hop.to) for hop in facts.hops[1:]]:
                 text += f"; the images for {', '.join(later)} are not known yet"
-            yield Finding("ImagesToPull", Severity.NOTE, name, text, "make sure that the node can reach its registry")
+            yield IMAGES_TO_PULL.finding(name, text, "make sure that the node can reach its registry")
     for name, reason in sorted(facts.unlisted_images.items()):
         text = f"cannot list the images that the node needs: {reason}"
         remedy = f"run `kubeadm config images list` on {name}; if that fails, the upgrade will fail to pull them"
-        yield Finding("ImagesUnknown", Severity.ERROR, name, text, remedy)
+        yield IMAGES_UNKNOWN.finding(name, text, remedy)
 
 
 def kubeadm(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -123,17 +145,17 @@ def kubeadm(facts: UpgradeFacts) -> Iterator[Finding]:
         errors, problem = facts.kubeadm_checks.get(name, ((), "the node was not checked"))
         for error in errors:
             if error.check == SYSTEM_VERIFICATION and facts.hosts[name].layout.container:
-                yield Finding(
-                    error.check, Severity.NOTE, name, error.text, "this is expected, because the node is a container"
+                yield SYSTEM_CHECK.finding(
+                    name, error.text, "this is expected, because the node is a container", severity=Severity.NOTE
                 )
                 continue
             severity = Severity.ERROR if error.fatal else Severity.WARNING
             remedy = f"fix this on {name}; it is one of kubeadm's own checks" if error.fatal else ""
-            yield Finding(error.check, severity, name, error.text, remedy)
+            yield Finding(error.check, severity, name, error.text, remedy)  # kubeadm's checks keep their names
         if problem:
             text = f"kubeadm's preflight checks could not run: {problem}"
             remedy = f"run them on {name}: `kubeadm upgrade node phase preflight`"
-            yield Finding("KubeadmPreflight", Severity.ERROR, name, text, remedy)
+            yield KUBEADM_PREFLIGHT.finding(name, text, remedy)
     for host in facts.hosts_to_upgrade:
         for path in host.stray_manifests:  # kubeadm would wait for a pod that the kubelet may not run
             text = f"{path} duplicates another static pod manifest, and the kubelet may run either one"
@@ -141,7 +163,7 @@ def kubeadm(facts: UpgradeFacts) -> Iterator[Finding]:
                 f"move it away on {host.node}; the pod restarts if it was using this file:\n"
                 f"`mv '{path}' /etc/kubernetes/`"
             )
-            yield Finding("StrayManifest", Severity.ERROR, host.node, text, remedy)
+            yield STRAY_MANIFEST.finding(host.node, text, remedy)
 
 
 def clocks(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -155,7 +177,7 @@ def clocks(facts: UpgradeFacts) -> Iterator[Finding]:
             severity = Severity.ERROR if abs(distance_s) > CLOCK_ERROR_S else Severity.WARNING
             text = f"{clock} is {elapsed(abs(distance_s))} {'ahead of' if distance_s > 0 else 'behind'} most others"
             remedy = "synchronize it with `timedatectl set-ntp true` or `chronyc makestep`"
-            yield Finding("ClockSkew", severity, where, text, remedy)
+            yield CLOCK_SKEW.finding(where, text, remedy, severity=severity)
 
 
 #: The checks of a kubeadm cluster's hosts, for `all_checks`.

@@ -12,7 +12,11 @@ from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.commands.upgrade import removed_apis
 from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.kubelet_check_steps import EDIT_KUBELET_CONFIG
-from orchestrator.commands.upgrade.preflight.removal_findings import removal_finding
+from orchestrator.commands.upgrade.preflight.removal_findings import (
+    REMOVED_FEATURE_GATES,
+    REMOVED_FLAGS,
+    removal_finding,
+)
 from orchestrator.commands.upgrade.preflight.setting_parsers import (
     flags_in_env_file,
     parse_feature_gates,
@@ -23,7 +27,9 @@ from orchestrator.commands.upgrade.removed_apis import flag_name
 from orchestrator.kube.versions import Version
 from orchestrator.maintenance.kubeadm.edits.queries import KUBELET_CONFIG
 from orchestrator.maintenance.kubeadm.edits.settings import KUBELET
-from orchestrator.maintenance.preflight import Finding, Severity
+from orchestrator.maintenance.preflight import Check, Finding, Severity
+
+INVALID_KUBELET_CONFIG = Check("KubeletConfig", Severity.ERROR, "a kubelet's configuration is invalid")
 
 #: The kubelet flags that kubeadm manages. It rewrites this file in each upgrade.
 KUBELET_ENV = "/var/lib/kubelet/kubeadm-flags.env"
@@ -42,11 +48,11 @@ def kubelets(facts: UpgradeFacts) -> Iterator[Finding]:
             if files == [KUBELET_ENV] and _kubeadm_removes_flag(facts, host, removed.name):
                 continue
             remedy = f"remove {removed.name} from {' and '.join(files)} on {host.node}"
-            yield removal_finding("RemovedFlags", host.node, "kubelet flag", removed, remedy)
+            yield removal_finding(REMOVED_FLAGS, host.node, "kubelet flag", removed, remedy)
         if _kubelet_config(host) is None:
             path = host.layout.kubelet_config
             text = f"{path} is not valid YAML, so it cannot be checked for removed settings"
-            yield Finding("KubeletConfig", Severity.ERROR, host.node, text, f"fix {path} on {host.node}")
+            yield INVALID_KUBELET_CONFIG.finding(host.node, text, f"fix {path} on {host.node}")
         yield from _kubelet_gates(facts, host, target)
 
 
@@ -55,7 +61,7 @@ def _kubelet_gates(facts: UpgradeFacts, host: HostFacts, target: Version) -> Ite
     config_gates = _next_kubelet_config(facts, host).get("featureGates") or {}
     for removed in removed_apis.rejected_gates({**config_gates, **_kubelet_flag_gates(host)}, target):
         remedy = f"remove {removed.name} from {_kubelet_gate_location(facts, host, removed.name)}"
-        yield removal_finding("RemovedFeatureGates", host.node, "kubelet feature gate", removed, remedy)
+        yield removal_finding(REMOVED_FEATURE_GATES, host.node, "kubelet feature gate", removed, remedy)
 
 
 def _kubelet_flag_gates(host: HostFacts) -> dict[str, bool]:

@@ -12,8 +12,14 @@ from orchestrator.cluster.facts.packages import AvailablePackages
 from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.kube.versions import minor
 from orchestrator.maintenance.kubeadm.packages.checks import expiring_keys, unusable_repository
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.kubeadm.shared_checks import UNFINISHED_PACKAGES
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages.text import names as format_names
+
+PACKAGE_VERSION = Check("PackageVersion", Severity.FORBIDDEN, "a node cannot get the version")
+NOT_PACKAGED = Check("NotPackaged", Severity.ERROR, "a binary is not from a package")
+HELD_PACKAGES = Check("HeldPackages", Severity.NOTE, "packages will be held again after the upgrade")
+PROGRAMS_READ_ONLY = Check("ProgramsReadOnly", Severity.FORBIDDEN, "a binary is on a read-only file system")
 
 _MAX_VERSIONS_SHOWN = 3
 #: "files" needs no entry: plain binaries are always reported as fully installed (`cluster/facts/files/installed.sh`).
@@ -39,7 +45,7 @@ def repositories(facts: UpgradeFacts) -> Iterator[Finding]:
                 f"make https://pkgs.k8s.io/core:/stable:/v{minor(hop.to)}/, or a mirror that has {hop.to}, "
                 "reachable from these nodes; the repository is set in /etc/apt/sources.list.d or /etc/yum.repos.d"
             )
-            yield Finding("PackageVersion", Severity.FORBIDDEN, CLUSTER, text, remedy)
+            yield PACKAGE_VERSION.finding(CLUSTER, text, remedy)
 
 
 def next_minor_repository(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -89,7 +95,7 @@ def installed(facts: UpgradeFacts) -> Iterator[Finding]:
             package_tool = "rpm" if host.install_method == "dnf" else "dpkg"
             text = f"{package_tool} has an unfinished installation: {what}"
             remedy = f"run on the node: `{_REPAIR_COMMANDS[host.install_method]}`"
-            yield Finding("UnfinishedPackages", Severity.ERROR, host.node, text, remedy, host.half_installed_packages)
+            yield UNFINISHED_PACKAGES.finding(host.node, text, remedy, detail=host.half_installed_packages)
         missing = [name for name in ("kubeadm", "kubelet") if name not in host.packages]
         if missing and host.install_method != "files":
             text = f"not installed from a package: {' and '.join(missing)}"
@@ -98,10 +104,10 @@ def installed(facts: UpgradeFacts) -> Iterator[Finding]:
                 f"run `{package_manager} install {' '.join(missing)}` for the running "
                 "version and remove the other binaries, or disable the Kubernetes repository and use --files"
             )
-            yield Finding("NotPackaged", Severity.ERROR, host.node, text, remedy)
+            yield NOT_PACKAGED.finding(host.node, text, remedy)
         if held := [package.name for package in host.packages.values() if package.held]:
             text = f"held packages: {', '.join(held)}; they will be held again after the upgrade"
-            yield Finding("HeldPackages", Severity.NOTE, host.node, text, "")
+            yield HELD_PACKAGES.finding(host.node, text, "")
 
 
 def unreplaceable_binaries(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -110,8 +116,8 @@ def unreplaceable_binaries(facts: UpgradeFacts) -> Iterator[Finding]:
         if host.read_only_binaries:
             text = f"{format_names(host.read_only_binaries)} cannot be replaced: the file system is read-only"
             remedy = "upgrade what provides it, such as Flatcar's system extension, or move the binaries to /opt/bin"
-            yield Finding("ProgramsReadOnly", Severity.FORBIDDEN, host.node, text, remedy)
+            yield PROGRAMS_READ_ONLY.finding(host.node, text, remedy)
         for binary, path in sorted(host.shadowing_binaries.items()):
             text = f"{path} is used instead of the package's /usr/bin/{binary}, and would not be upgraded"
             remedy = f"remove {path}, check `systemctl cat kubelet` for references, then restart the kubelet"
-            yield Finding("NotPackaged", Severity.ERROR, host.node, text, remedy)
+            yield NOT_PACKAGED.finding(host.node, text, remedy)

@@ -17,7 +17,9 @@ from orchestrator.commands.upgrade.facts import (
     RefusedSetting,
     UpgradeFacts,
 )
+from orchestrator.commands.upgrade.kubelet_check_steps import FLAGS_REFUSED
 from orchestrator.commands.upgrade.preflight import stale_members
+from orchestrator.commands.upgrade.preflight.cluster import API_SERVER_HEALTH, SINGLE_CONTROL_PLANE
 from orchestrator.commands.upgrade.preflight.etcd import ETCD_STATUS, etcdctl_with_tls
 from orchestrator.commands.upgrade.preflight.settings import cgroup_v1_deprecation
 from orchestrator.commands.upgrade.preflight.version_skew import SELECT_ALL_HOSTS
@@ -26,9 +28,55 @@ from orchestrator.commands.upgrade.services.plan import MANAGERS
 from orchestrator.kube.versions import Version
 from orchestrator.maintenance.etcd.members import REPAIRS_MEMBER_LIST_SINCE
 from orchestrator.maintenance.kubeadm.packages.files.locations import FORMS
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.kubeadm.shared_checks import DISK_SPACE, HOST_UNKNOWN
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages import suggest
 from orchestrator.messages.text import size
+
+NO_FILES = Check(
+    "NoFiles",
+    Severity.FORBIDDEN,
+    "the [components are systemd services](../how-to/upgrade-variants.md), and `--files` is missing",
+)
+PROGRAM_UNKNOWN = Check(
+    "ProgramUnknown",
+    Severity.FORBIDDEN,
+    "a unit starts an unknown binary, such as a container, so it is not upgraded; a warning for etcd",
+    also=(Severity.WARNING,),
+)
+SERVICE_DOWN = Check("ServiceDown", Severity.ERROR, "a component's unit is not running")
+NOT_RESTARTED = Check("NotRestarted", Severity.WARNING, "a service runs a different version than is installed")
+UNIT_CHANGED = Check("UnitChanged", Severity.ERROR, "systemd has not reloaded a changed unit")
+FLAGS_CHANGED = Check("FlagsChanged", Severity.WARNING, "the restart of a service also applies changed flags")
+FLAGS_IGNORED = Check("FlagsIgnored", Severity.WARNING, "the new etcd ignores a variable or a key")
+READ_ONLY = Check("ReadOnly", Severity.FORBIDDEN, "a service's binary is read-only")
+PACKAGED = Check("Packaged", Severity.ERROR, "a service's binary belongs to a package")
+SHARED_PROGRAM = Check("SharedProgram", Severity.ERROR, "another unit uses a service's binary")
+ETCD_UNKNOWN = Check(
+    "EtcdUnknown",
+    Severity.ERROR,
+    "no etcd member can be queried; forbidden if etcd is upgraded",
+    also=(Severity.FORBIDDEN,),
+)
+ETCD_MEMBER_UNKNOWN = Check("EtcdMemberUnknown", Severity.ERROR, "the host of an etcd member was not found")
+ETCD_SKEW = Check("EtcdSkew", Severity.FORBIDDEN, "etcd members would be 2 minor versions apart")
+ETCD_V2 = Check("EtcdV2", Severity.ERROR, "etcd serves the v2 API, which 3.6 lacks")
+ETCD_STAYS = Check(
+    "EtcdStays",
+    Severity.WARNING,
+    "`--files` lacks a minor version of etcd, or does not show its version",
+    also=(Severity.NOTE,),
+)
+OTHER_AUTHORITY = Check("OtherAuthority", Severity.ERROR, "a host that is not a node may belong to a different cluster")
+NO_SERVICE = Check(
+    "NoService",
+    Severity.ERROR,
+    "a component is not a service like the others, so it is not upgraded; forbidden for an API server",
+    also=(Severity.FORBIDDEN,),
+)
+PROXY_STAYS = Check(
+    "ProxyStays", Severity.NOTE, "kube-proxy is not a service like the other components, so it is not upgraded"
+)
 
 HELP_SETTINGS = suggest.orchestrator("help settings")
 #: A new binary may be larger than the current one.
@@ -52,16 +100,16 @@ def units(facts: UpgradeFacts) -> Iterator[Finding]:
             remedy += f". See: {HELP_SETTINGS}"
             # Kubernetes can be upgraded while etcd stays at its version.
             severity = Severity.WARNING if service.component == ETCD else Severity.FORBIDDEN
-            yield Finding("ProgramUnknown", severity, host, text, remedy)
+            yield PROGRAM_UNKNOWN.finding(host, text, remedy, severity=severity)
         elif not service.is_running:
             text = f"{service.unit} is {service.state}; the upgrade would start it"
-            yield Finding("ServiceDown", Severity.ERROR, host, text, f"journalctl -u {service.unit} -n 50")
+            yield SERVICE_DOWN.finding(host, text, f"journalctl -u {service.unit} -n 50")
         elif service.running_version != service.installed_version:
             text = (
                 f"{service.component} {service.running_version} is running, but {service.installed_version} is "
                 f"installed, so a rollback to {service.running_version} is not possible"
             )
-            yield Finding("NotRestarted", Severity.WARNING, host, text, f"keep a copy of /proc/{service.pid}/exe")
+            yield NOT_RESTARTED.finding(host, text, f"keep a copy of /proc/{service.pid}/exe")
     yield from _changed_units(facts)
     yield from _changed_flags(facts)
 
@@ -73,7 +121,7 @@ def _changed_units(facts: UpgradeFacts) -> Iterator[Finding]:
         text = (
             f"{instance.service.unit} changed on disk after systemd loaded it; the changes would not be checked or used"
         )
-        yield Finding("UnitChanged", Severity.ERROR, instance.host, text, "systemctl daemon-reload")
+        yield UNIT_CHANGED.finding(instance.host, text, "systemctl daemon-reload")
 
 
 def _changed_flags(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -85,7 +133,7 @@ def _changed_flags(facts: UpgradeFacts) -> Iterator[Finding]:
         if lines:
             text = f"the flags in {instance.service.unit} differ from the running process; the restart applies them"
             remedy = "check that this is intended: a rollback would keep the new flags"
-            yield Finding("FlagsChanged", Severity.WARNING, instance.host, text, remedy, "\n".join(lines))
+            yield FLAGS_CHANGED.finding(instance.host, text, remedy, detail="\n".join(lines))
 
 
 def binaries(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -99,23 +147,21 @@ def binaries(facts: UpgradeFacts) -> Iterator[Finding]:
         by_directory[host, directory].append(instance)
         if binary.readonly:
             remedy = f"copy it to /opt/bin, and use that path in {instance.service.unit}"
-            yield Finding("ReadOnly", Severity.FORBIDDEN, host, f"{path} is on a read-only file system", remedy)
+            yield READ_ONLY.finding(host, f"{path} is on a read-only file system", remedy)
         if binary.package:
             text = f"{path} belongs to the package {binary.package}, whose next update would overwrite the new binary"
             remedy = f"copy it to /usr/local/bin, and use that path in {instance.service.unit}; or hold the package"
-            yield Finding("Packaged", Severity.ERROR, host, text, remedy)
+            yield PACKAGED.finding(host, text, remedy)
         if others := [unit for unit in binary.units if unit != instance.service.unit]:
             text = f"{', '.join(others)} also uses {path}, and would get the new version at its next restart"
             remedy = "give that unit its own copy of the binary, or restart it right after the upgrade"
-            yield Finding("SharedProgram", Severity.ERROR, host, text, remedy)
+            yield SHARED_PROGRAM.finding(host, text, remedy)
     for (host, directory), services in by_directory.items():
         needed = BINARY_GROWTH_FACTOR * sum(instance.binary.size_bytes for instance in services)
         free = services[0].binary.free_bytes
         if free < needed:
             text = f"{directory} has {size(free)} free, but the new binaries need {size(needed)}"
-            yield Finding(
-                "DiskSpace", Severity.ERROR, host, text, "free up space, for example: journalctl --vacuum-size=200M"
-            )
+            yield DISK_SPACE.finding(host, text, "free up space, for example: journalctl --vacuum-size=200M")
 
 
 def flags(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -130,13 +176,13 @@ def flags(facts: UpgradeFacts) -> Iterator[Finding]:
         if refused := [each for each in unreported if each.kind != RefusalKind.IGNORED]:
             text = f"{instance.component} {to} would not start: {'; '.join(each.message for each in refused)}"
             remedy = _change_setting_hint(instance)
-            yield Finding("FlagsRefused", Severity.ERROR, host, text, remedy, settings_diff(service, refused))
+            yield FLAGS_REFUSED.finding(host, text, remedy, detail=settings_diff(service, refused))
         if ignored := [each for each in unreported if each.kind == RefusalKind.IGNORED]:
             text = (
                 f"{instance.component} {to} ignores these removed settings: {', '.join(each.name for each in ignored)}"
             )
             remedy = "see its release notes for their replacements"
-            yield Finding("FlagsIgnored", Severity.WARNING, host, text, remedy, settings_diff(service, ignored))
+            yield FLAGS_IGNORED.finding(host, text, remedy, detail=settings_diff(service, ignored))
 
 
 def _change_setting_hint(instance: HostService) -> str:
@@ -161,7 +207,9 @@ def etcd_members(facts: UpgradeFacts) -> Iterator[Finding]:
         text = "cannot query any etcd member, so this upgrade can neither check nor back up etcd"
         remedy = f"install etcdctl next to etcd, and list its hosts in services.hosts. See: {HELP_SETTINGS}"
         remedy += f"\n{ETCD_STATUS}"
-        yield Finding("EtcdUnknown", Severity.FORBIDDEN if restarts_etcd else Severity.ERROR, CLUSTER, text, remedy)
+        yield ETCD_UNKNOWN.finding(
+            CLUSTER, text, remedy, severity=Severity.FORBIDDEN if restarts_etcd else Severity.ERROR
+        )
     elif restarts_etcd:
         yield from _members_without_service(facts)
 
@@ -175,7 +223,7 @@ def _members_without_service(facts: UpgradeFacts) -> Iterator[Finding]:
     for member in unknown:
         text = f"no service was found for etcd member {member.label} ({', '.join(member.peer_urls)})"
         remedy = f"list its host in services.hosts. See: {HELP_SETTINGS}"
-        yield Finding("EtcdMemberUnknown", Severity.ERROR, CLUSTER, f"{text}, so it would not be upgraded", remedy)
+        yield ETCD_MEMBER_UNKNOWN.finding(CLUSTER, f"{text}, so it would not be upgraded", remedy)
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,22 +256,22 @@ def etcd_versions(facts: UpgradeFacts) -> Iterator[Finding]:
         instance, to, oldest = switch.instance, switch.to, switch.oldest_member
         if _skips_a_minor(oldest, to):
             text = f"etcd {to} cannot join members that run {oldest}: they may be at most one minor version apart"
-            yield Finding("EtcdSkew", Severity.FORBIDDEN, CLUSTER, text, SELECT_ALL_HOSTS)
+            yield ETCD_SKEW.finding(CLUSTER, text, SELECT_ALL_HOSTS)
         if to.major_minor == (3, 6) and instance.service.flags.get("enable-v2") == "true":
             # Source: etcd, "Upgrade etcd from v3.5 to v3.6", "V2 Store".
             text = "etcd serves the v2 API, which 3.6 removed; 3.6 does not start if v2 keys exist"
             remedy = "move its clients to v3, delete the keys, and remove enable-v2. To check: etcdutl check v2store"
-            yield Finding("EtcdV2", Severity.ERROR, instance.host, text, remedy)
+            yield ETCD_V2.finding(instance.host, text, remedy)
     final = upgrade.final_version
     newest = max(facts.offered_etcd, default=None)
     if final and newest and _skips_a_minor(final, newest):
         text = f"etcd stays at {final}: upgrading to {newest} would skip a minor version"
         remedy = f"add etcd {final.major}.{final.minor + 1} to --files"
-        yield Finding("EtcdStays", Severity.WARNING, CLUSTER, text, remedy)
+        yield ETCD_STAYS.finding(CLUSTER, text, remedy)
     if facts.has_unversioned_etcd:
         text = "--files contains an etcd binary without an etcd version in its path, so it is not used"
         remedy = "pass etcd's release archive in a second --files, or use a directory name such as etcd-v3.6.5"
-        yield Finding("EtcdStays", Severity.NOTE, CLUSTER, text, remedy)
+        yield ETCD_STAYS.finding(CLUSTER, text, remedy, severity=Severity.NOTE)
 
 
 def _skips_a_minor(old: Version, new: Version) -> bool:
@@ -267,7 +315,7 @@ def unreachable_hosts(facts: UpgradeFacts) -> Iterator[Finding]:
             severity = Severity.FORBIDDEN
         else:  # users may accept this: it could be a load balancer, or an etcd that someone else operates
             severity = Severity.ERROR
-        yield Finding("HostUnknown", severity, name, f"cannot check this host: {why}", remedy)
+        yield HOST_UNKNOWN.finding(name, f"cannot check this host: {why}", remedy, severity=severity)
 
 
 def foreign_hosts(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -277,7 +325,7 @@ def foreign_hosts(facts: UpgradeFacts) -> Iterator[Finding]:
         if not host.is_node and both_cas_known and host.ca_sha256 != facts.ca_hash:
             text = "its API server trusts a different CA than your kubeconfig; the host may belong to another cluster"
             remedy = "check which machine has that address. This is harmless if client certificates have their own CA"
-            yield Finding("OtherAuthority", Severity.ERROR, name, text, remedy)
+            yield OTHER_AUTHORITY.finding(name, text, remedy)
 
 
 def missing_services(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -288,21 +336,21 @@ def missing_services(facts: UpgradeFacts) -> Iterator[Finding]:
         for component in sorted(host.static_pods - {ETCD}):
             text = f"{component} is a static pod in a cluster of systemd services, so it is not upgraded"
             severity = Severity.FORBIDDEN if component == API_SERVER else Severity.ERROR
-            yield Finding("NoService", severity, name, text, "change the image in its manifest after each upgrade")
+            yield NO_SERVICE.finding(
+                name, text, "change the image in its manifest after each upgrade", severity=severity
+            )
         if host.is_node and name in layout.selected and not host.of(KUBELET):
             remedy = f"list its unit in services.units. See: {HELP_SETTINGS}"
-            yield Finding("NoService", Severity.ERROR, name, "no kubelet service was found", remedy)
+            yield NO_SERVICE.finding(name, "no kubelet service was found", remedy)
     missing_managers = [component for component in MANAGERS if not discovered.hosts_of(component)]
     for component in missing_managers:
         text = f"no {component} service was found, so it is not upgraded"
-        yield Finding(
-            "NoService", Severity.ERROR, CLUSTER, text, f"configure its host or its unit. See: {HELP_SETTINGS}"
-        )
+        yield NO_SERVICE.finding(CLUSTER, text, f"configure its host or its unit. See: {HELP_SETTINGS}")
     if not layout.of(PROXY):
         text = "kube-proxy is not a systemd service; like other addons, it is not upgraded"
         set_image = suggest.kubectl("set image ds/kube-proxy kube-proxy=IMAGE -n kube-system")
         remedy = f"if it is a DaemonSet, run afterwards: {set_image}"
-        yield Finding("ProxyStays", Severity.NOTE, CLUSTER, text, remedy)
+        yield PROXY_STAYS.finding(CLUSTER, text, remedy)
 
 
 def servers(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -312,23 +360,23 @@ def servers(facts: UpgradeFacts) -> Iterator[Finding]:
         if instance.service.is_running and (problem := facts.api_problems.get(instance.host)):
             text = f"the API server is not healthy: {problem}"
             remedy = f"journalctl -u {instance.service.unit} -n 50"
-            yield Finding("ApiServer", Severity.FORBIDDEN, instance.host, text, remedy)
+            yield API_SERVER_HEALTH.finding(instance.host, text, remedy)
         elif not instance.service.is_running:
             text = (
                 f"{instance.service.unit} is {instance.service.state}, but the health checks wait for every API server"
             )
             remedy = f"start it, or disable it if it should stay off: systemctl disable {instance.service.unit}"
-            yield Finding("ApiServer", Severity.FORBIDDEN, instance.host, text, remedy)
+            yield API_SERVER_HEALTH.finding(instance.host, text, remedy)
     if len(api_servers) == 1 and api_servers[0] in facts.services_to_upgrade:
         text = "this is the only API server, so its restart causes API downtime; workloads keep running"
-        yield Finding("SingleControlPlane", Severity.NOTE, api_servers[0].host, text, "notify the users of the API")
+        yield SINGLE_CONTROL_PLANE.finding(api_servers[0].host, text, "notify the users of the API")
 
 
 def missing_files(facts: UpgradeFacts) -> Iterator[Finding]:
     """Report that there is no source for new binaries."""
     if not facts.files.locations:
         text = "the components are not installed from packages, so the upgrade needs the new binaries"
-        yield Finding("NoFiles", Severity.FORBIDDEN, CLUSTER, text, f"pass --files with {FORMS}")
+        yield NO_FILES.finding(CLUSTER, text, f"pass --files with {FORMS}")
 
 
 def cgroup_v1(facts: UpgradeFacts) -> Iterator[Finding]:

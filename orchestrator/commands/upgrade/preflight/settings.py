@@ -18,7 +18,11 @@ from orchestrator.commands.upgrade.preflight.api_usage import (
     written_in_removed_apis,
 )
 from orchestrator.commands.upgrade.preflight.kubelet_settings import kubelet_config_location, kubelets, will_be_disabled
-from orchestrator.commands.upgrade.preflight.removal_findings import removal_finding
+from orchestrator.commands.upgrade.preflight.removal_findings import (
+    REMOVED_FEATURE_GATES,
+    REMOVED_FLAGS,
+    removal_finding,
+)
 from orchestrator.commands.upgrade.preflight.setting_parsers import (
     manifest_flags,
     parse_extra_args,
@@ -29,9 +33,30 @@ from orchestrator.commands.upgrade.preflight.setting_parsers import (
 )
 from orchestrator.commands.upgrade.removed_apis import RemovedFeature
 from orchestrator.kube.versions import CGROUP_V1_FAILS, CONTAINERD_1_WARNS, KUBEADM_UPGRADE, Version, minor, parse
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages import suggest
 from orchestrator.messages.text import names
+
+REMOVALS_NOT_CHECKED = Check(
+    "RemovalsNotChecked",
+    Severity.WARNING,
+    "orchestrator does not know what a version on the path removed: it is before 1.31 or after 1.38",
+)
+CLUSTER_CONFIGURATION = Check("ClusterConfiguration", Severity.ERROR, "kubeadm's configuration is missing or invalid")
+ETCD_DATA = Check("EtcdData", Severity.FORBIDDEN, "kubeadm would start etcd on a different data directory")
+SWAP_ON = Check("SwapOn", Severity.ERROR, "the new kubelet refuses swap")
+RUNTIME = Check("Runtime", Severity.FORBIDDEN, "a control plane node does not use containerd")
+CGROUP_V1 = Check(
+    "CgroupV1",
+    Severity.ERROR,
+    "the new kubelet refuses cgroup v1 (error), or it is deprecated",
+    also=(Severity.WARNING,),
+)
+CONTAINERD = Check("Containerd", Severity.WARNING, "containerd 1.x is deprecated")
+CRI_O = Check("CriO", Severity.WARNING, "CRI-O's minor version is older than that of the new kubelet")
+SELINUX_MOUNT = Check(
+    "SELinuxMount", Severity.WARNING, "from 1.37 on, pods with different SELinux labels may be unable to share a volume"
+)
 
 EDIT_KUBEADM_CONFIG = suggest.kubectl("edit configmap kubeadm-config -n kube-system")
 
@@ -56,7 +81,7 @@ def unknown_removals(facts: UpgradeFacts) -> Iterator[Finding]:
     if unknown := [f"1.{number}" for number in passed if number not in removed_apis.KNOWN_MINORS]:
         text = f"not checked: the flags, feature gates and APIs that were removed in {names(unknown)}"
         remedy = "read the urgent upgrade notes: https://git.k8s.io/kubernetes/CHANGELOG"
-        yield Finding("RemovalsNotChecked", Severity.WARNING, CLUSTER, text, remedy)
+        yield REMOVALS_NOT_CHECKED.finding(CLUSTER, text, remedy)
 
 
 def proxies(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -67,7 +92,7 @@ def proxies(facts: UpgradeFacts) -> Iterator[Finding]:
         return
     for removed in removed_apis.rejected_gates(gates, facts.target):
         remedy = f"remove {removed.name}: {suggest.kubectl('edit configmap kube-proxy -n kube-system')}"
-        yield removal_finding("RemovedFeatureGates", CLUSTER, "kube-proxy feature gate", removed, remedy)
+        yield removal_finding(REMOVED_FEATURE_GATES, CLUSTER, "kube-proxy feature gate", removed, remedy)
 
 
 def components(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -82,9 +107,9 @@ def components(facts: UpgradeFacts) -> Iterator[Finding]:
             f"to inspect it: {suggest.kubectl('get configmap kubeadm-config -n kube-system -o yaml')}\n"
             "to recreate it, run `kubeadm init phase upload-config` on a control plane node"
         )
-        yield Finding("ClusterConfiguration", Severity.ERROR, CLUSTER, text, remedy)
+        yield CLUSTER_CONFIGURATION.finding(CLUSTER, text, remedy)
     for removed in removed_apis.rejected_gates(configuration.get("featureGates") or {}, target, kubeadm=True):
-        yield removal_finding("RemovedFeatureGates", CLUSTER, "kubeadm feature gate", removed, _remove_hint(removed))
+        yield removal_finding(REMOVED_FEATURE_GATES, CLUSTER, "kubeadm feature gate", removed, _remove_hint(removed))
     for section, component in _SECTIONS.items():
         extra_args = parse_extra_args(yaml_section(facts.configuration, section).get("extraArgs"))
         yield from _component_findings(facts, component, extra_args, target)
@@ -110,15 +135,15 @@ def _remove_hint(removed: RemovedFeature) -> str:
     return f"remove {removed.name} from the ClusterConfiguration: {EDIT_KUBEADM_CONFIG}"
 
 
-def _removed_from(component: str, arguments: list[str], target: Version) -> Iterator[tuple[str, str, RemovedFeature]]:
+def _removed_from(component: str, arguments: list[str], target: Version) -> Iterator[tuple[Check, str, RemovedFeature]]:
     """Yield (check, kind of setting, removed feature) for each argument that the component rejects at `target`."""
     for removed in removed_apis.removed_flags(arguments, target, component):
-        yield "RemovedFlags", f"{component} flag", removed
+        yield REMOVED_FLAGS, f"{component} flag", removed
     for removed in removed_apis.rejected_gates(parse_feature_gates(arguments), target):
-        yield "RemovedFeatureGates", f"{component} feature gate", removed
+        yield REMOVED_FEATURE_GATES, f"{component} feature gate", removed
     # Source: k8s.io/apiserver, `server/resourceconfig`: an unknown API version keeps the API server from starting.
     for removed in removed_apis.apis(parse_switches(arguments, "--runtime-config"), target):
-        yield "RemovedFlags", f"API version in --runtime-config of {component}", removed
+        yield REMOVED_FLAGS, f"API version in --runtime-config of {component}", removed
 
 
 # ---- etcd's manifest ------------------------------------------------------------------------------------------------
@@ -131,14 +156,14 @@ def etcd(facts: UpgradeFacts) -> Iterator[Finding]:
     local = yaml_section(facts.configuration, "etcd", "local")
     target = removed_apis.held_back_by_etcd(facts.target, pinned=parse(str(local.get("imageTag"))))
     for removed in removed_apis.removed_flags(parse_extra_args(local.get("extraArgs")), target, "etcd"):
-        yield removal_finding("RemovedFlags", CLUSTER, "etcd flag", removed, _remove_hint(removed))
+        yield removal_finding(REMOVED_FLAGS, CLUSTER, "etcd flag", removed, _remove_hint(removed))
     if not facts.keeps_edits:
         return  # kubeadm overwrites manually added flags
     for node, comparison in facts.edits.nodes.items():
         kept = [edit.flag for edit in comparison.keepable if edit.target == "etcd" and edit.flag and edit.value]
         for removed in removed_apis.removed_flags(kept, target, "etcd"):
             remedy = f"remove {removed.name} from /etc/kubernetes/manifests/etcd.yaml on {node}"
-            yield removal_finding("RemovedFlags", node, "etcd flag", removed, remedy)
+            yield removal_finding(REMOVED_FLAGS, node, "etcd flag", removed, remedy)
 
 
 def etcd_data(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -147,7 +172,7 @@ def etcd_data(facts: UpgradeFacts) -> Iterator[Finding]:
     # `etcd.local.dataDir`. Kubernetes' guide to restore etcd changes only the volume in the manifest.
     for node, (text, remedy) in facts.misplaced_data.items():
         if facts.hops and node in facts.upgrading:
-            yield Finding("EtcdData", Severity.FORBIDDEN, node, text, remedy)
+            yield ETCD_DATA.finding(node, text, remedy)
 
 
 # ---- API versions ---------------------------------------------------------------------------------------------------
@@ -183,12 +208,12 @@ def kubelet_requirements(facts: UpgradeFacts) -> Iterator[Finding]:
                 "run `swapoff -a && systemctl mask swap.target` on the node\n"
                 f"or set `failSwapOn: false` in {kubelet_config_location(host)}"
             )
-            yield Finding("SwapOn", Severity.ERROR, host.node, text, remedy)
+            yield SWAP_ON.finding(host.node, text, remedy)
         runtime = runtimes.get(host.node, "")
         if host.control_plane and runtime and not runtime.startswith("containerd://"):
             text = f"the container runtime is {runtime}, but control plane upgrades require containerd"
             remedy = f"upgrade the control plane with kubeadm, then select only the workers here: {KUBEADM_UPGRADE}"
-            yield Finding("Runtime", Severity.FORBIDDEN, host.node, text, remedy)
+            yield RUNTIME.finding(host.node, text, remedy)
         if host.cgroup == "v1":
             yield _cgroup_v1(facts, host, target)
 
@@ -204,20 +229,20 @@ def old_runtimes(facts: UpgradeFacts) -> Iterator[Finding]:
         if runtime.startswith("containerd://1.") and target.major_minor >= CONTAINERD_1_WARNS:
             text = f"the container runtime is {runtime}, which Kubernetes has deprecated"
             remedy = _containerd_remedy(facts, host.containerd_package)
-            yield Finding("Containerd", Severity.WARNING, host.node, text, remedy)
+            yield CONTAINERD.finding(host.node, text, remedy)
         # Source: CRI-O's README, "Compatibility matrix": its minor versions follow those of Kubernetes.
         cri_o = parse(runtime.removeprefix("cri-o://")) if runtime.startswith("cri-o://") else None
         if cri_o and cri_o.major_minor < target.major_minor:
             wanted = minor(target)
             text = f"the container runtime is {runtime}, but CRI-O's minor version should match Kubernetes {wanted}"
             remedy = f"upgrade CRI-O to {wanted} on the node"
-            yield Finding("CriO", Severity.WARNING, host.node, text, remedy)
+            yield CRI_O.finding(host.node, text, remedy)
 
 
 def cgroup_v1_deprecation(host: HostFacts) -> Finding:
     """Return the warning for a host that uses cgroup v1."""
     text = "the host uses cgroup v1, which Kubernetes has deprecated"
-    return Finding("CgroupV1", Severity.WARNING, host.node, text, _cgroup_v2_hint(host))
+    return CGROUP_V1.finding(host.node, text, _cgroup_v2_hint(host), severity=Severity.WARNING)
 
 
 def _containerd_remedy(facts: UpgradeFacts, package: str) -> str:
@@ -239,7 +264,7 @@ def _cgroup_v1(facts: UpgradeFacts, host: HostFacts, target: Version) -> Finding
         return cgroup_v1_deprecation(host)
     text = "the host uses cgroup v1, on which kubelet 1.35 and later does not start by default"
     remedy = f"{_cgroup_v2_hint(host)}\nor set `failCgroupV1: false` in {kubelet_config_location(host)}"
-    return Finding("CgroupV1", Severity.ERROR, host.node, text, remedy)
+    return CGROUP_V1.finding(host.node, text, remedy)
 
 
 def _cgroup_v2_hint(host: HostFacts) -> str:
@@ -262,7 +287,7 @@ def selinux(facts: UpgradeFacts) -> Iterator[Finding]:
             "may fail to start if they share a volume"
         )
         remedy = "set `securityContext.seLinuxChangePolicy: Recursive` in such pods"
-        yield Finding("SELinuxMount", Severity.WARNING, CLUSTER, text, remedy)
+        yield SELINUX_MOUNT.finding(CLUSTER, text, remedy)
 
 
 #: The checks of kubeadm's settings, for `all_checks`.

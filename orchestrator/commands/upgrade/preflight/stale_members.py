@@ -13,12 +13,12 @@ from dataclasses import dataclass
 
 from orchestrator.commands.upgrade.facts import Membership, MembershipSurvey
 from orchestrator.kube.versions import Version, parse
+from orchestrator.maintenance.etcd.checks import ETCD_VERSION
 from orchestrator.maintenance.etcd.members import REPAIRS_MEMBER_LIST_SINCE, EtcdFacts, Member
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Finding
 from orchestrator.messages import suggest
 from orchestrator.messages.text import names
 
-CHECK = "EtcdVersion"
 #: Earlier versions of 3.5 never overwrite a member in the v3 copy, so a promoted learner remains a learner there.
 #: Source: https://etcd.io/blog/2025/upgrade_from_3.5_to_3.6_issue
 _OVERWRITES_MEMBERS = Version(3, 5, 20)
@@ -70,7 +70,7 @@ def _stale_findings(
     text = "etcd's database has a stale member list. etcd 3.5 ignores it, but 3.6 would use it and may fail"
     remedy = _remedy(etcd, all_differences, commands)
     for host, details in details_by_host.items():
-        yield Finding(CHECK, Severity.ERROR, host, text, remedy, details)
+        yield ETCD_VERSION.finding(host, text, remedy, detail=details)
 
 
 def _unchecked_findings(members: Sequence[Member], survey: MembershipSurvey) -> Iterator[Finding]:
@@ -83,7 +83,7 @@ def _unchecked_findings(members: Sequence[Member], survey: MembershipSurvey) -> 
             "etcd 3.5.26 and later do not need this check"
         )
         reasons = [f"{host}: {reason}" for host, reason in survey.failures.items()]
-        yield Finding(CHECK, Severity.ERROR, CLUSTER, text, remedy, "\n".join(reasons))
+        yield ETCD_VERSION.finding(CLUSTER, text, remedy, detail="\n".join(reasons))
 
 
 def _ids_older_than(etcd: EtcdFacts, limit: Version) -> set[int]:

@@ -14,8 +14,18 @@ from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE
 from orchestrator.cluster.facts.services import ETCD, KUBELET
 from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.kube.versions import POLICY, Component, Version, Violation, minor, parse, violations
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages.text import names as format_names
+
+SKEW = Check("Skew", Severity.ERROR, "the cluster violates the version skew policy", also=(Severity.WARNING,))
+SKEW_ON_THE_WAY = Check(
+    "SkewOnTheWay",
+    Severity.FORBIDDEN,
+    "the version skew policy would be violated during the upgrade",
+    also=(Severity.WARNING,),
+)
+KUBELET_NOT_RESTARTED = Check("KubeletNotRestarted", Severity.WARNING, "an old kubelet still runs")
+MIXED_VERSIONS = Check("MixedVersions", Severity.NOTE, "the kubelets have different minor versions")
 
 #: The components that packages install.
 PACKAGED = ("kubelet", "kubectl")
@@ -61,7 +71,7 @@ def _current_skew(
             # This is the normal state after kubeadm's rollback, and must not block the next upgrade.
             severity = Severity.WARNING
             remedy = "this upgrade resolves the skew"
-        yield Finding("Skew", severity, part.node, str(violation), remedy)
+        yield SKEW.finding(part.node, str(violation), remedy, severity=severity)
 
 
 def _skew_during_upgrade(
@@ -82,7 +92,7 @@ def _skew_during_upgrade(
                 reported.add(identity(violation))
                 severity = _severity(violation, default=Severity.FORBIDDEN)
                 text = f"{stage.description}: {violation}"
-                yield Finding("SkewOnTheWay", severity, violation.part.node, text, f"{advice}; see {POLICY}")
+                yield SKEW_ON_THE_WAY.finding(violation.part.node, text, f"{advice}; see {POLICY}", severity=severity)
 
 
 def _severity(violation: Violation, *, default: Severity) -> Severity:
@@ -194,8 +204,8 @@ def kubelets(facts: UpgradeFacts) -> Iterator[Finding]:
         if host.running_kubelet_version and host.kubelet and binary_changed_since_start:
             text = f"kubelet {host.kubelet} is installed, but {host.running_kubelet_version} is still running"
             remedy = f"run `systemctl restart kubelet` on {host.node}; drain it first if the minor versions differ"
-            yield Finding("KubeletNotRestarted", Severity.WARNING, host.node, text, remedy)
+            yield KUBELET_NOT_RESTARTED.finding(host.node, text, remedy)
     if len(by_minor) > 1:
         versions = "; ".join(f"{version}: {format_names(names)}" for version, names in sorted(by_minor.items()))
         text = f"the kubelets have different minor versions: {versions}"
-        yield Finding("MixedVersions", Severity.NOTE, CLUSTER, text, "")
+        yield MIXED_VERSIONS.finding(CLUSTER, text, "")

@@ -28,6 +28,7 @@ from orchestrator.commands.upgrade.timeouts import FILE_S
 from orchestrator.engine.parallel import run_all
 from orchestrator.engine.plan import PlanBuilder, Step
 from orchestrator.errors import BadUsage, Refused
+from orchestrator.maintenance.kubeadm.packages.checks import REPOSITORY_KEY
 from orchestrator.maintenance.kubeadm.packages.sources import APT
 from orchestrator.maintenance.preflight import Finding, Severity
 from orchestrator.messages.text import names
@@ -235,7 +236,7 @@ def _revocation_warnings(node: str, offers: Mapping[str, AvailablePackages]) -> 
         still_trusted = [key for key in keys if key.fingerprint in revoked_upstream and not key.revoked]
         for key in still_trusted:
             text = f"the signing key {key.fingerprint} has been revoked, but apt still trusts it: {path}"
-            yield Finding("RepositoryKey", Severity.WARNING, node, text, "ask the repository's owner for the new key")
+            yield REPOSITORY_KEY.finding(node, text, "ask the repository's owner for the new key")
 
 
 def _renewal_notes(node: str, renewals: Collection[KeyRenewal], now: float) -> Iterator[Finding]:
@@ -246,8 +247,8 @@ def _renewal_notes(node: str, renewals: Collection[KeyRenewal], now: float) -> I
             text = f"{before}; the upgrade renews it, and then it {after}"
         else:
             text = f"is new; the upgrade adds {_described(renewal.key, now)}"
-        yield Finding(
-            "RepositoryKey", Severity.NOTE, node, f"the repository's signing key {text}: {renewal.path}", remedy=""
+        yield REPOSITORY_KEY.finding(
+            node, f"the repository's signing key {text}: {renewal.path}", severity=Severity.NOTE, remedy=""
         )
 
 
@@ -262,7 +263,7 @@ def _expiry_notes(
         expires_soon = 0 < expires_at - now < CERTIFICATE_EXPIRY_WARNING_S
         if not expires_soon and path not in {renewal.path for renewal in renewals}:
             text = f"the repository's signing key {_expiry(expires_at, now)}: {path}"
-            yield Finding("RepositoryKey", Severity.NOTE, node, text, remedy="")
+            yield REPOSITORY_KEY.finding(node, text, severity=Severity.NOTE, remedy="")
 
 
 def _expiry(expires_at: float, now: float) -> str:

@@ -15,16 +15,21 @@ from orchestrator.cluster.facts.kubeadm import BACKUPS, CONTROL_PLANE, KubeadmBa
 from orchestrator.cluster.unfinished.trial_output import ways_to_end
 from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.options import TrialPhase
+from orchestrator.commands.upgrade.preflight.cluster import CORDONED, NO_DISRUPTION_ALLOWED, SINGLE_REPLICA
+from orchestrator.commands.upgrade.preflight.version_skew import MIXED_VERSIONS
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import UpgradePath, Version, minor, parse
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages import suggest
 from orchestrator.messages.text import names
+
+TRIAL_ON = Check("TrialOn", Severity.FORBIDDEN, "a [trial](../how-to/rollback.md) is in progress")
+ALPHA_IN_TRIAL = Check("AlphaInTrial", Severity.WARNING, "a trial begins while alpha APIs are enabled")
 
 #: Source: Kubernetes 1.32 is the first with version emulation, and with phases in `kubeadm upgrade apply`.
 FIRST_WITH_EMULATION = (1, 32)
 #: Findings about drains. A trial drains no node.
-_DRAIN_FINDINGS = frozenset({"Cordoned", "MixedVersions", "NoDisruptionAllowed", "SingleReplica"})
+_DRAIN_FINDINGS = frozenset(check.name for check in (CORDONED, MIXED_VERSIONS, NO_DISRUPTION_ALLOWED, SINGLE_REPLICA))
 #: A key of `--runtime-config` that covers alpha APIs, such as `resource.k8s.io/v1alpha3`, with or without a resource.
 _ALPHA_API = re.compile(r"(.*alpha\d*(/\w+)?|api/all)$")
 
@@ -140,7 +145,7 @@ def _needs_version_update(configuration: str, to: Version) -> bool:
 def in_progress(trial: Trial) -> Finding:
     """Return the finding that blocks any other upgrade."""
     text = f"cannot start another upgrade while the control plane emulates {minor(trial.emulated)}"
-    return Finding("TrialOn", Severity.FORBIDDEN, CLUSTER, text, ways_to_end())
+    return TRIAL_ON.finding(CLUSTER, text, ways_to_end())
 
 
 def findings(phase: TrialPhase, facts: UpgradeFacts, upgrade_findings: Iterable[Finding]) -> Iterator[Finding]:
@@ -159,7 +164,7 @@ def _alpha_apis(control_planes: Sequence[HostFacts]) -> Iterator[Finding]:
         server = host.manifests.get("kube-apiserver")
         if apis := _enabled_alpha_apis(server.flag("runtime-config") if server else ""):
             text = f"alpha APIs are enabled ({names(apis)}): their objects may be unreadable after a rollback"
-            yield Finding("AlphaInTrial", Severity.WARNING, host.node, text, "disable them in --runtime-config")
+            yield ALPHA_IN_TRIAL.finding(host.node, text, "disable them in --runtime-config")
 
 
 def _enabled_alpha_apis(runtime_config: str) -> list[str]:

@@ -16,40 +16,37 @@ from orchestrator.cluster.facts.sections import Sections, sections
 from orchestrator.commands.upgrade.schema import ObjectProblem, TriedData
 from orchestrator.commands.upgrade.try_data.rejections import Rejection, RejectionCause, parse_rejection
 from orchestrator.maintenance.backups.format.contents import ROOT, parse_key
-from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages import suggest
 from orchestrator.output.text import count
 
-UNREADABLE = "DataUnreadable"
-REFUSED = "DataRefused"
-NOT_CREATABLE = "DataNotCreatable"
-DAMAGED = "DataDamaged"
-NOT_TRIED = "DataNotTried"
-TRIED = "DataTried"
+UNREADABLE = Check("DataUnreadable", Severity.ERROR, "the new API server cannot read stored objects")
+REFUSED = Check("DataRefused", Severity.ERROR, "the new API server rejects stored objects")
+NOT_CREATABLE = Check("DataNotCreatable", Severity.WARNING, "objects could not be created again with the new version")
+DAMAGED = Check("DataDamaged", Severity.WARNING, "objects are already invalid")
+NOT_TRIED = Check("DataNotTried", Severity.WARNING, "[the data check](../concepts/testing-first.md) could not run")
+TRIED = Check("DataTried", Severity.NOTE, "[the data check](../concepts/testing-first.md) ran", always_shown=True)
+
 HELP = suggest.orchestrator("help testing-first")
-#: Check -> its severity, and the templates of its text and its hint.
+#: Check -> the templates of its text and its hint.
 _FINDINGS = {
     UNREADABLE: (
-        Severity.ERROR,
         "{version} cannot read {objects}; one such object breaks listing its whole kind",
         "rewrite or delete each object. See: {help}",
     ),
     REFUSED: (
-        Severity.ERROR,
         "{version} rejects {objects} that the current version accepts",
         "fix these fields (for a Pod, in its controller's template), or delete the objects",
     ),
     NOT_CREATABLE: (
-        Severity.WARNING,
         "{version} keeps serving {objects}, but would refuse to recreate them from Git or an export",
         "fix these fields in your manifests",
     ),
     DAMAGED: (
-        Severity.WARNING,
         "neither {version} nor the current version accepts {objects}",
         "fix or delete them. See: {help}",
     ),
-    NOT_TRIED: (Severity.WARNING, "{objects} could not be checked with {version}", ""),
+    NOT_TRIED: ("{objects} could not be checked with {version}", ""),
 }
 #: Only 40 lines of a finding's details are printed, and the last one says how many more there are.
 _MAX_LINES = 39
@@ -75,7 +72,7 @@ _STAGE_FAILURES = {
 class _Verdict(NamedTuple):
     """How to report a rejected object."""
 
-    check: str
+    check: Check
     causes: tuple[RejectionCause, ...]  # each becomes one problem
 
 
@@ -114,7 +111,7 @@ def _problems_of(key: str, verdict: _Verdict, etcd_prefix: str) -> list[ObjectPr
     identity = parse_key(f"{ROOT}{key}".encode())
     return [
         ObjectProblem(
-            check=verdict.check,
+            check=verdict.check.name,
             kind=identity.kind,
             namespace=identity.namespace,
             name=identity.name,
@@ -226,15 +223,15 @@ def findings(tried: TriedData) -> Iterator[Finding]:
     """Return the findings of a data check. If it could not run, that is only a warning."""
     if tried.failure:
         text = f"the data check for {tried.version} could not run: {tried.failure}"
-        yield Finding(NOT_TRIED, Severity.WARNING, tried.node, text, f"see its requirements: {HELP}")
+        yield NOT_TRIED.finding(tried.node, text, f"see its requirements: {HELP}")
         return
     text = f"{tried.version} was checked against a copy of {count(tried.objects, 'object')}"
-    yield Finding(TRIED, Severity.NOTE, tried.node, text, remedy="")
-    for check, (severity, text_template, remedy_template) in _FINDINGS.items():
-        if problems := [problem for problem in tried.problems if problem.check == check]:
+    yield TRIED.finding(tried.node, text, remedy="")
+    for check, (text_template, remedy_template) in _FINDINGS.items():
+        if problems := [problem for problem in tried.problems if problem.check == check.name]:
             objects = count(len({problem.key for problem in problems}), "object")
             message = text_template.format(version=tried.version, objects=objects)
-            yield Finding(check, severity, CLUSTER, message, remedy_template.format(help=HELP), _detail(problems))
+            yield check.finding(CLUSTER, message, remedy_template.format(help=HELP), detail=_detail(problems))
 
 
 def _detail(problems: Sequence[ObjectProblem]) -> str:

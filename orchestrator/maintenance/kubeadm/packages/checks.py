@@ -13,7 +13,17 @@ from orchestrator.cluster.facts.packages import (
     SWITCHED_OFF,
     AvailablePackages,
 )
-from orchestrator.maintenance.preflight import Finding, Severity
+from orchestrator.maintenance.preflight import Check, Finding, Severity
+
+UNUSABLE_REPOSITORY = Check(
+    "Repository", Severity.ERROR, "the package repository is unreachable or unsigned", also=(Severity.WARNING,)
+)
+REPOSITORY_KEY = Check(
+    "RepositoryKey",
+    Severity.WARNING,
+    "the repository's signing key expires within 30 days, has been revoked, or will be renewed",
+    also=(Severity.NOTE,),
+)
 
 #: The official repository. The minor version follows, as in `v1.36`.
 REPOSITORY = "https://pkgs.k8s.io/core:/stable:/v"
@@ -39,7 +49,7 @@ def unusable_repository(
             "check the network and the signing key; to replace an expired key:\n"
             f"{key_renewal_hint(host, minor_version, key_file)}"
         )
-    return Finding("Repository", severity, host.node, text, remedy)
+    return UNUSABLE_REPOSITORY.finding(host.node, text, remedy, severity=severity)
 
 
 def key_renewal_hint(host: HostFacts, minor_version: str, path: str) -> str:
@@ -67,6 +77,4 @@ def expiring_keys(host: HostFacts, expires: Mapping[str, float], minor_version: 
     for path, expires_at in sorted(expires.items()):
         if 0 < expires_at - now < CERTIFICATE_EXPIRY_WARNING_S:
             text = f"the package repository's signing key expires in {(expires_at - now) / 86400:.0f} days: {path}"
-            yield Finding(
-                "RepositoryKey", Severity.WARNING, host.node, text, key_renewal_hint(host, minor_version, path)
-            )
+            yield REPOSITORY_KEY.finding(host.node, text, key_renewal_hint(host, minor_version, path))

@@ -11,6 +11,7 @@ from orchestrator.commands.upgrade.preflight import all_checks
 from orchestrator.kube.model import OwnerRef, Workload
 from orchestrator.kube.selectors import Selector
 from orchestrator.kube.versions import Stage, parse
+from orchestrator.maintenance.declared_checks import parse_accept
 from orchestrator.maintenance.drain.rules.filters import EMPTY_DIR, NO_CONTROLLER, Reason
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member
 from orchestrator.maintenance.preflight import Finding, Severity, unaccepted
@@ -96,7 +97,7 @@ def test_errors_may_be_accepted_by_name_and_what_is_forbidden_may_not():
 def test_accept_normalizes_our_names_and_leaves_workloads_to_the_drain():
     values = ["disk-space, Port-6443", "ApplicationsAtRisk", "ApplicationsAtRisk=shop/db"]
 
-    assert all_checks.accepted_checks(values) == ("DiskSpace", "Port-6443")
+    assert parse_accept("upgrade apply", values, runs_kubeadm=True) == ("DiskSpace", "Port-6443")
 
 
 def test_every_finding_has_evidence_and_a_remedy():
