@@ -33,6 +33,19 @@ class Command(NamedTuple):
     checks: tuple[str, ...] = ()
 
 
+#: The `Command.checks` of every command that drains nodes.
+DRAIN_CHECKS = ("maintenance.drain.forecast.findings",)
+#: The `Command.checks` of the commands that drain nodes in turn, and update or reboot their hosts.
+HOST_CHECKS = (
+    *DRAIN_CHECKS,
+    "maintenance.health.custom.preflight",
+    "maintenance.nodes.updates.readiness",
+    "maintenance.nodes.updates.servers",
+    "maintenance.rolling.volume_steps",
+    "maintenance.runs.stored.earlier_runs",
+)
+
+
 @dataclass(frozen=True)
 class Rule:
     """The permission for one verb on one kind of object."""

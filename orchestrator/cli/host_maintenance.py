@@ -8,9 +8,8 @@ from typing import Annotated, Any
 
 import typer
 
-from orchestrator.accepting import accepted_names, is_among
 from orchestrator.cli import perform, run_metrics
-from orchestrator.cli.context import create_app, split_commas
+from orchestrator.cli.context import create_app
 from orchestrator.cli.drain_flags import DrainFlags, drain_params
 from orchestrator.cli.findings import findings_to_show
 from orchestrator.cli.hook_flags import HookFlags, read_hooks
@@ -25,18 +24,16 @@ from orchestrator.engine import journal, runs
 from orchestrator.errors import BadUsage, HostError
 from orchestrator.kube.durations import duration
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot, describe_snapshot, read_record
+from orchestrator.maintenance.declared_checks import parse_accept
 from orchestrator.maintenance.drain.forecast.command import precheck
-from orchestrator.maintenance.drain.rules.params import AT_RISK
 from orchestrator.maintenance.health.verification.notes import DELETED, noted_nodes
-from orchestrator.maintenance.nodes.membership.add.command import check_accepted
+from orchestrator.maintenance.nodes.membership.add.flag_syntax import check_preflight_names
 from orchestrator.maintenance.nodes.updates import output as host_output
 from orchestrator.maintenance.nodes.updates.command import HostWork, PreparedMaintenance, prepare, work_of
-from orchestrator.maintenance.nodes.updates.host_command import KIND, VERSION_SKEW, HostCommand
+from orchestrator.maintenance.nodes.updates.host_command import KIND, HostCommand
 from orchestrator.maintenance.nodes.updates.options import HostOptions, SystemOptions
-from orchestrator.maintenance.nodes.updates.readiness import ACCEPTABLE
 from orchestrator.maintenance.nodes.updates.reboot_steps import Reboot
 from orchestrator.maintenance.preflight import finding_list, refuse_unaccepted
-from orchestrator.maintenance.rolling import safeguards
 from orchestrator.maintenance.rolling.durations import Durations, durations, estimated_duration
 from orchestrator.maintenance.rolling.plan import drains_only
 from orchestrator.maintenance.rolling.provisioning import NO_MACHINES, Machines
@@ -139,8 +136,9 @@ def maintain_hosts(
     canary, soak_s = canary_and_soak_s(health_settings, flags.canary, flags.soak)
     if flags.soak and soak_s and not canary:
         raise BadUsage("--soak requires --canary", remedy="choose how many nodes go first", with_flags=("--canary 1",))
-    accept = _parse_accept(flags.accept)
     wording = _wording_for(host_options)
+    accept = parse_accept(wording.command, flags.accept, runs_kubeadm=True)  # on the machines of new workers
+    check_preflight_names(accept)
     node_hooks = read_hooks(hook_flags)
     reboot_timeout_s = _parse_reboot_timeout(flags.reboot_timeout)
     params_of_drains = drain_params(drain_flags)
@@ -238,29 +236,6 @@ def _show_preparation(
         say(findings)  # even with --quiet
     if strategy_reason := prepared.strategy_reason:
         log(f"Using strategy {prepared.strategy}: {strategy_reason}")
-
-
-def _parse_accept(values: list[str] | None) -> tuple[str, ...]:
-    """Return the checks that `--accept` overrides, except for AT_RISK, which `drain_params` reads."""
-    own_checks = (*ACCEPTABLE, *safeguards.ACCEPTABLE, VERSION_SKEW.name)
-    kubeadm_checks = _presumed_kubeadm_checks(values, own_checks)
-    return accepted_names(values, known=(*own_checks, *kubeadm_checks), with_subject=(AT_RISK,))
-
-
-def _presumed_kubeadm_checks(values: list[str] | None, own_checks: tuple[str, ...]) -> list[str]:
-    """Return the names in `--accept` that this program does not know. Refuse malformed ones.
-
-    kubeadm runs its own checks on new machines. There is no list of those, so any name may be one.
-    """
-    checks = [item for item in split_commas(values) if not _is_about_workloads(item)]
-    check_accepted(checks)
-    return [name for name in checks if not is_among(name, own_checks)]
-
-
-def _is_about_workloads(item: str) -> bool:
-    """Match AT_RISK, and both halves of a value such as `NAME=shop/db,shop/web`."""
-    names_workload = "=" in item or "/" in item
-    return names_workload or item == AT_RISK
 
 
 def result_text(app: App, work: HostWork, outcome: RunOutcome, command: HostCommand | None = None) -> str:

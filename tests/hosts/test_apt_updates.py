@@ -4,7 +4,7 @@ import pytest
 
 from orchestrator.cluster.protocols import JobStatus
 from orchestrator.engine.plan import Done, Needed
-from orchestrator.errors import BadUsage, CommandFailed, Refused
+from orchestrator.errors import BadUsage, CommandFailed
 from orchestrator.maintenance.kubeadm.packages.hold_steps import HoldPackages
 from orchestrator.maintenance.nodes.updates.facts import UPDATES, parse_updates, query_arguments, select
 from orchestrator.maintenance.nodes.updates.package_steps import (
@@ -13,7 +13,9 @@ from orchestrator.maintenance.nodes.updates.package_steps import (
     InstallUpdates,
     UpdateMachine,
 )
+from orchestrator.maintenance.preflight import refuse_unaccepted
 from tests.fakes.apthost import AptHost, package, publish
+from tests.fakes.refusals import refused_by
 from tests.fakes.updating import Node, apply, chosen
 
 pytestmark = pytest.mark.root
@@ -74,7 +76,9 @@ def host(tmp_path, old):
 def updates(host, packages="all", exclude="", **more):
     done = host.run(UPDATES.script, *query_arguments(select(packages, exclude)), **more)
     assert done.returncode == 0, done.stderr
-    return parse_updates("n", done.stdout)
+    found = parse_updates("n", done.stdout)
+    refuse_unaccepted(found.findings, (), "the updates")
+    return found
 
 
 def changes(found):
@@ -106,10 +110,10 @@ def test_security_takes_the_versions_of_the_security_archive_only(host):
 def test_security_is_refused_without_a_security_archive(host, tmp_path):
     host.write(LIST, offer(tmp_path / "mirror", "company", "3"))
 
-    with pytest.raises(Refused, match="security") as refused:
+    with refused_by("UpdatesUnavailable", match="security") as refused:
         updates(host, "security")
 
-    assert refused.value.with_flags == ("--packages all",)
+    assert refused.with_flags == ("--packages all",)
 
 
 @pytest.mark.parametrize(("runs", "restarts"), [("systemd-networkd", {"plain", "agent"}), ("ssh", {"agent"})])
@@ -160,7 +164,7 @@ def test_an_unknown_name_is_refused_and_a_package_that_is_not_installed_is_skipp
 
 
 def test_what_needs_an_excluded_package_is_refused_when_it_is_named(host):
-    with pytest.raises(Refused, match="lock : Depends: lock-data"):
+    with refused_by("UpdatesUnavailable", match="lock : Depends: lock-data"):
         updates(host, "lock", "lock-data")
 
 
@@ -172,7 +176,7 @@ def test_a_repository_that_is_unreachable_is_an_error_and_not_an_empty_list(host
 
 
 def test_a_download_that_does_not_fit_is_refused_before(host):
-    with pytest.raises(Refused, match=r"\d+ kB.*/var/cache/apt.*\d+ kB"):
+    with refused_by("DiskSpace", match=r"\d+ kB.*/var/cache/apt.*\d+ kB"):
         updates(host, before="mount -t tmpfs -o size=4k tmpfs /var/cache/apt; mkdir -p /var/cache/apt/archives")
 
 
@@ -183,7 +187,7 @@ def test_a_download_that_does_not_fit_is_refused_before(host):
 def test_another_system_is_refused_by_name(host, release):
     host.write("/etc/os-release", f"{release}\n")
 
-    with pytest.raises(Refused, match=r"Alpine Linux v3\.22"):
+    with refused_by("UpdatesUnavailable", match=r"Alpine Linux v3\.22"):
         updates(host)
 
 

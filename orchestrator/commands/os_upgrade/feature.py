@@ -1,11 +1,16 @@
 """`os-upgrade`."""
 
-from orchestrator.features import Assumes, Command, Feature, Holding, RunKind, Verification
+from orchestrator.features import HOST_CHECKS, Assumes, Command, Feature, Holding, RunKind, Verification
 from orchestrator.kube.permissions import MAINTENANCE
 
 FEATURE = Feature(
     commands=(
-        Command("os-upgrade", "Install OS updates, and reboot where needed", "commands.os_upgrade.cli:os_upgrade"),
+        Command(
+            "os-upgrade",
+            "Install OS updates, and reboot where needed",
+            "commands.os_upgrade.cli:os_upgrade",
+            checks=HOST_CHECKS,
+        ),
     ),
     permissions={"os-upgrade": MAINTENANCE},
     runs={

@@ -1,10 +1,10 @@
 """`reboot`."""
 
-from orchestrator.features import Assumes, Command, Feature, Holding, RunKind, Verification
+from orchestrator.features import HOST_CHECKS, Assumes, Command, Feature, Holding, RunKind, Verification
 from orchestrator.kube.permissions import MAINTENANCE
 
 FEATURE = Feature(
-    commands=(Command("reboot", "Drain and reboot nodes", "commands.reboot.cli:reboot"),),
+    commands=(Command("reboot", "Drain and reboot nodes", "commands.reboot.cli:reboot", checks=HOST_CHECKS),),
     permissions={"reboot": MAINTENANCE},
     runs={
         "reboot": RunKind(

@@ -27,6 +27,7 @@ from orchestrator.maintenance.kubeadm.api_address.facts import ApiAddress
 from orchestrator.maintenance.kubeadm.api_address.output import reboots_cause_downtime
 from orchestrator.maintenance.kubeadm.api_address.survey import find_address
 from orchestrator.maintenance.kubeadm.packages.files.locations import ReleaseFiles
+from orchestrator.maintenance.kubeadm.shared_checks import UNFINISHED_PACKAGES
 from orchestrator.maintenance.nodes.membership.add.command import joinable_version
 from orchestrator.maintenance.nodes.membership.add.plan import AddRequest
 from orchestrator.maintenance.nodes.membership.add.steps import PrepareMachine
@@ -62,7 +63,7 @@ from orchestrator.maintenance.nodes.updates.readiness import (
 )
 from orchestrator.maintenance.nodes.updates.servers import indispensable_servers, quorum_findings
 from orchestrator.maintenance.nodes.updates.unreachable_hosts import refuse_unreachable
-from orchestrator.maintenance.preflight import Finding
+from orchestrator.maintenance.preflight import Finding, refuse_unaccepted, unaccepted
 from orchestrator.maintenance.rolling.command import read_safeguards
 from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.maintenance.rolling.strategy import choose_strategy
@@ -85,6 +86,7 @@ class HostWork:
     api_downtime_nodes: tuple[str, ...] = ()
     outage_reason: str = ""
     replaced: Mapping[str, str] = field(default_factory=dict)  # old worker -> its replacement
+    findings: tuple[Finding, ...] = ()  # why hosts cannot be updated or rebooted; these always block the run
 
     @property
     def nothing_to_do(self) -> bool:
@@ -140,6 +142,8 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
     work = _read_selected_work(reader, selected, cluster, options)
     new_workers = None
     if options.strategy == "replace":
+        # Refuse early, because finding the new workers may download their binaries.
+        refuse_unaccepted(work.findings, options.accept, "the OS upgrade")
         new_workers = _new_workers(app, options, work, nodes, ReleaseFiles(options.files, say))
         work = replace(work, replaced={each.old: each.new.name for each in new_workers.replacements})
     options = _with_safeguards(app, options, cluster, work, worker_count)
@@ -160,7 +164,7 @@ def _read_selected_work(
     reader: ClusterReader, selected: Sequence[Node], cluster: _Cluster, options: SystemOptions
 ) -> HostWork:
     replaces_workers = options.strategy == "replace"
-    work = read_work(
+    work = _read_work(
         reader,
         selected,
         options.host_options,
@@ -223,7 +227,8 @@ def _run_checks(
     rebooting = [task.name for task in tasks if task.may_reboot]
     stopping = [nodes[task.name] for task in tasks if task.restarts_node_services or task.may_reboot]
 
-    findings = list(check_hosts(app, [task.name for task in tasks], options.accept, say, rebooting=rebooting))
+    not_awaited = TRANSIENT if work.findings else options.accept  # do not wait for a run that cannot start
+    findings = [*work.findings, *check_hosts(app, [task.name for task in tasks], not_awaited, say, rebooting=rebooting)]
     findings += quorum_findings(stopping, cluster.etcd)
     findings += slow_disk_findings(app.reader, (node.name for node in stopping if node.name in cluster.control_planes))
     findings += options.safeguards.findings_for(plan)
@@ -236,7 +241,7 @@ def _run_checks(
     # Installing updates also completes an interrupted installation.
     repaired = {task.name for task in tasks if task.updates}
     return tuple(
-        finding for finding in findings if not (finding.check == "UnfinishedPackages" and finding.where in repaired)
+        finding for finding in findings if not (finding.check == UNFINISHED_PACKAGES.name and finding.where in repaired)
     )
 
 
@@ -299,7 +304,7 @@ def check_hosts(
     reported = ""
     while True:
         findings = _read_findings(app, hosts, rebooting, require_reachable=require_reachable)
-        busy = [f"{f.where}: {f.text}" for f in findings if f.check in TRANSIENT and f.check not in accept]
+        busy = [f"{f.where}: {f.text}" for f in unaccepted(findings, accept) if f.check in TRANSIENT]
         if not busy or app.settings.dry_run is not DryRun.NONE or app.clock.now() >= deadline:
             return tuple(findings)
         if busy[0] != reported:
@@ -356,10 +361,23 @@ def read_work(
     options: HostOptions,
     control_planes: Sequence[str],
     etcd_leaders: Collection[str],
+) -> HostWork:
+    """Read what the hosts need during a Kubernetes upgrade. Refuse updates and reboots that cannot work."""
+    work = _read_work(reader, nodes, options, control_planes, etcd_leaders)
+    refuse_unaccepted(work.findings, (), "the upgrade")
+    return work
+
+
+def _read_work(
+    reader: ClusterReader,
+    nodes: Sequence[Node],
+    options: HostOptions,
+    control_planes: Sequence[str],
+    etcd_leaders: Collection[str],
     *,
     replaces_workers: bool = False,
 ) -> HostWork:
-    """Read what the hosts of `nodes` need. Refuse a reboot that cannot work. Replaced workers are not rebooted."""
+    """Read what the hosts of `nodes` need. Replaced workers are not rebooted."""
     updated_in_place = [node for node in nodes if node.name in control_planes or not replaces_workers]
     reboot_refusals = (
         find_reboot_refusals(reader, updated_in_place, options) if options.policy is not RebootPolicy.NEVER else {}
@@ -368,12 +386,19 @@ def read_work(
         [node.name for node in nodes], partial(read_host_updates, reader, options, reboot_refusals)
     )
     tasks = []
+    findings: list[Finding] = []
     versions = {node.name: node.kubelet_version for node in nodes}
     for name, host in updates_by_host.items():
         command = pending_command(options.command, versions[name])
+        reboot = decide_reboot(host, options, runs_command=command is not None)
+        findings += host.findings
+        if name in reboot_refusals:
+            if reboot is True:  # it is definitely needed
+                findings.append(reboot_refusals[name])
+            reboot = False
         task = HostTask(
             name,
-            reboot=decide_reboot(host, options, reboot_refusals.get(name), runs_command=command is not None),
+            reboot=reboot,
             updates=tuple(f"{update.name}={update.new}" for update in host.updates),
             restarts_node_services=bool(host.disruptive_packages) or command is not None,
             control_plane=name in control_planes,
@@ -381,7 +406,7 @@ def read_work(
             command=command,
         )
         tasks.append(task)
-    work = HostWork(updates_by_host=updates_by_host, tasks=tuple(tasks))
+    work = HostWork(updates_by_host=updates_by_host, tasks=tuple(tasks), findings=tuple(findings))
     if reason := _why_reboot_stops_api(control_planes, etcd_leaders):
         downtime_nodes = tuple(task.name for task in tasks if task.control_plane and task.may_reboot)
         return replace(work, api_downtime_nodes=downtime_nodes, outage_reason=reason)

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from orchestrator.cluster.facts.sections import Sections
-from orchestrator.errors import Refused
+from orchestrator.maintenance.kubeadm.shared_checks import DISK_SPACE
+from orchestrator.maintenance.preflight import Finding, Severity
 from orchestrator.messages.text import size
 
 #: Source: Debian, RHEL, Oracle Linux and ELRepo: the packages that contain a kernel and generate its initrd.
@@ -21,8 +22,8 @@ _APT_DISK_GROWTH = re.compile(
 )
 
 
-def check_space(node: str, parts: Sections, packages: Sequence[str], *, download_bytes: int) -> None:
-    """Refuse updates that do not fit. `parts` is the output of `updates.sh`."""
+def space_findings(node: str, parts: Sections, packages: Sequence[str], *, download_bytes: int) -> Iterator[Finding]:
+    """Report updates that do not fit. `parts` is the output of `updates.sh`."""
     _header, cache_row, usr_row, boot_row = parts.text("free").splitlines()  # from `df`
     demands = (
         (cache_row, download_bytes),
@@ -41,10 +42,8 @@ def check_space(node: str, parts: Sections, packages: Sequence[str], *, download
                 remedy = "remove old kernels with `apt-get autoremove --purge` or `dnf remove --oldinstallonly`"
             else:
                 remedy = f"free up space on {node}, for example with `apt-get clean` or `dnf clean packages`"
-            raise Refused(
-                f"{node}: the updates need {size(needed[mount])} in {mount}, which has {size(free_bytes)} free",
-                remedy=remedy,
-            )
+            text = f"the updates need {size(needed[mount])} in {mount}, which has {size(free_bytes)} free"
+            yield DISK_SPACE.finding(node, text, remedy, severity=Severity.FORBIDDEN)
 
 
 def _apt_growth_bytes(parts: Sections) -> int:

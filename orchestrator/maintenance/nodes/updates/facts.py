@@ -13,11 +13,18 @@ from orchestrator.cluster.facts.packages import parse_installed
 from orchestrator.cluster.facts.reboot import parse_reboot
 from orchestrator.cluster.facts.sections import Sections, define, sections
 from orchestrator.engine.plan import StepFacts
-from orchestrator.errors import BadUsage, CommandFailed, FactUnreadable, Refused
-from orchestrator.maintenance.nodes.updates.disk_space import check_space
+from orchestrator.errors import BadUsage, CommandFailed, FactUnreadable
+from orchestrator.maintenance.nodes.updates.disk_space import space_findings
 from orchestrator.maintenance.nodes.updates.dnf_table import dnf_rows, download_sizes
 from orchestrator.maintenance.nodes.updates.package_kinds import KEPT_BACK, is_disruptive, requires_reboot
+from orchestrator.maintenance.preflight import Check, Finding, Severity
 from orchestrator.shell import script
+
+UPDATES_UNAVAILABLE = Check(
+    "UpdatesUnavailable",
+    Severity.FORBIDDEN,
+    "a host has neither apt nor dnf, cannot resolve its updates, or does not know which are security updates",
+)
 
 #: All updates, or only security updates. Any other value is a package name.
 ALL = "all"
@@ -77,13 +84,15 @@ class HostUpdates:
     release: str = ""  # a newer OS release, if the host is locked to an older one
     #: The updates that restart the container runtime, the kubelet or the network.
     disruptive_packages: tuple[str, ...] = ()
+    findings: tuple[Finding, ...] = ()  # why the host cannot be maintained
 
 
 class _SimulatedUpgrade(NamedTuple):
     """The result of a simulated upgrade."""
 
-    updates: tuple[Update, ...]
-    kept_back: tuple[str, ...]
+    updates: tuple[Update, ...] = ()
+    kept_back: tuple[str, ...] = ()
+    failure: Finding | None = None
 
 
 def select(packages: str, exclude: str = "") -> UpdateSelection:
@@ -124,31 +133,31 @@ def those_requiring_reboot(names: Iterable[str]) -> tuple[str, ...]:
 
 
 def parse_updates(node: str, output: str) -> HostUpdates:
-    """Parse the answer of `UPDATES`. Raise an error if the host cannot install the updates."""
+    """Parse the answer of `UPDATES`. If the host cannot install the updates, the result has findings."""
     parts = sections(output)
     system = parts.text("system")
     if not system:
         raise FactUnreadable(f"{node} did not report its operating system", remedy=f"check /etc/os-release on {node}")
     package_manager = next(iter(parts["system"][0].fields), None)  # the section's heading has `apt`, `dnf` or nothing
     if package_manager is None:
-        raise Refused(
-            f"{node} runs {system}, which has neither apt nor dnf",
-            remedy=f"exclude it with --skip-node {node}, and update it with its own tools",
-        )
+        text = f"it runs {system}, which has neither apt nor dnf"
+        remedy = f"exclude it with --skip-node {node}, and update it with its own tools"
+        return HostUpdates(system, findings=(UPDATES_UNAVAILABLE.finding(node, text, remedy),))
     if "failed" in parts:
         why = " ".join(parts.text("failed").split()) or "no reason was given"
         remedy = f"run `{'apt-get update' if package_manager == 'apt' else 'dnf makecache'}` on {node}"
         raise CommandFailed(f"{node}: cannot refresh the package lists: {why}", remedy=remedy)
     lacks_security_metadata = "unmarked" in parts
     if lacks_security_metadata:
-        raise Refused(
-            f"{node}: none of its repositories marks security updates",
-            remedy="install all updates instead",
-            with_flags=("--packages all",),
+        text = "none of its repositories marks security updates"
+        finding = UPDATES_UNAVAILABLE.finding(
+            node, text, "install all updates instead: --packages all", override_flags=("--packages all",)
         )
-    updates, kept = _parse_apt(node, parts) if package_manager == "apt" else _parse_dnf(node, parts)
+        return HostUpdates(system, findings=(finding,))
+    updates, kept, failure = _parse_apt(node, parts) if package_manager == "apt" else _parse_dnf(node, parts)
+    if failure:
+        return HostUpdates(system, findings=(failure,))
     names = [update.name for update in updates]
-    check_space(node, parts, names, download_bytes=sum(update.size for update in updates))
     requesting_reboot = parts.text("reboots").split()
     restarting = parts.text("restarts").split()
     return HostUpdates(
@@ -159,6 +168,7 @@ def parse_updates(node: str, output: str) -> HostUpdates:
         reboot_pending=parse_reboot(output).required,
         packages_requiring_reboot=tuple(name for name in names if name in requesting_reboot or requires_reboot(name)),
         disruptive_packages=tuple(name for name in names if name in restarting or is_disruptive(name)),
+        findings=tuple(space_findings(node, parts, names, download_bytes=sum(update.size for update in updates))),
     )
 
 
@@ -256,10 +266,9 @@ def _parse_apt(node: str, parts: Sections) -> _SimulatedUpgrade:
     exited_with_0 = simulated.fields == ("0",)
     if not exited_with_0:
         why = simulated.text.rpartition("unmet dependencies:")[2]
-        raise Refused(
-            f"{node}: apt cannot install the updates: {' '.join(why.split())}",
-            remedy=f"run `apt-get -s upgrade` on {node} to see why, or change --packages or --exclude",
-        )
+        text = f"apt cannot install the updates: {' '.join(why.split())}"
+        remedy = f"run `apt-get -s upgrade` on {node} to see why, or change --packages or --exclude"
+        return _SimulatedUpgrade(failure=UPDATES_UNAVAILABLE.finding(node, text, remedy))
     # apt calls a package of another architecture `NAME:ARCH`, but its file name has only `NAME`.
     sizes = {(name, arch): int(size) for name, arch, size in _APT_URI.findall(parts.text("download"))}
     updates = tuple(
@@ -295,10 +304,9 @@ def _parse_dnf(node: str, parts: Sections) -> _SimulatedUpgrade:
     unknown = [name for name in unmatched if f"Package {name} available, but not installed" not in output]
     _refuse_unknown_packages(node, unknown)
     if failed := _DNF_ERROR.search(output):
-        raise Refused(
-            f"{node}: dnf cannot install the updates: {' '.join(failed[1].split())}",
-            remedy=f"run `dnf upgrade --assumeno` on {node} to see why, or change --packages or --exclude",
-        )
+        text = f"dnf cannot install the updates: {' '.join(failed[1].split())}"
+        remedy = f"run `dnf upgrade --assumeno` on {node} to see why, or change --packages or --exclude"
+        return _SimulatedUpgrade(failure=UPDATES_UNAVAILABLE.finding(node, text, remedy))
     installed = dict(line.split() for line in parts.text("installed").splitlines())
     security_updates = set(parts.text("security").split())
     rows = list(dnf_rows(output))

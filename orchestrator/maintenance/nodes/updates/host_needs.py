@@ -8,60 +8,63 @@ from dataclasses import replace
 from orchestrator.cluster.facts.queries import REBOOT
 from orchestrator.cluster.facts.reboot import parse_reboot
 from orchestrator.cluster.protocols import ClusterReader
-from orchestrator.errors import Refused
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.nodes.updates import plan as planner
 from orchestrator.maintenance.nodes.updates.containers import find_unbootable
-from orchestrator.maintenance.nodes.updates.facts import HostUpdates
+from orchestrator.maintenance.nodes.updates.facts import UPDATES, HostUpdates, parse_updates, query_arguments
 from orchestrator.maintenance.nodes.updates.host_command import (
     HostCommand,
     has_version,
 )
 from orchestrator.maintenance.nodes.updates.options import HostOptions, RebootPolicy
-from orchestrator.maintenance.nodes.updates.package_steps import read_updates
 from orchestrator.maintenance.nodes.updates.plan import REBOOT_IF_REQUIRED, RebootDecision
+from orchestrator.maintenance.preflight import Check, Finding, Severity
 from orchestrator.messages import suggest
+
+CANNOT_REBOOT = Check(
+    "CannotReboot", Severity.FORBIDDEN, "a host that needs a reboot is a container, or runs this very command"
+)
+REBOOT_UNKNOWN = Check("RebootUnknown", Severity.FORBIDDEN, "`--if-required` cannot tell whether a host needs a reboot")
 
 #: For a host whose packages are not read, because the run installs none.
 _NO_UPDATES = HostUpdates(system="")
 
 
-def find_reboot_refusals(reader: ClusterReader, nodes: Sequence[Node], options: HostOptions) -> dict[str, Refused]:
-    """Return the error for each of these nodes whose host must not be rebooted."""
+def find_reboot_refusals(reader: ClusterReader, nodes: Sequence[Node], options: HostOptions) -> dict[str, Finding]:
+    """Return the finding for each of these nodes whose host must not be rebooted."""
     no_reboot_flags = ("--reboot", "never") if options.selection or options.command else ()
     containers = find_unbootable(reader, [node.name for node in nodes])
     reboot_refusals = {}
     for node in nodes:
         if node.name in containers:
-            problem = f"{node.name} cannot reboot: it is a container that shares its host's kernel"
+            problem = "cannot reboot: it is a container that shares its host's kernel"
             remedy = f"exclude it with --skip-node {node.name}"
         elif options.is_local(node):
-            problem = f"{node.name} cannot reboot while this command is running on it"
+            problem = "cannot reboot while this command is running on it"
             remedy = f"run the command on another machine, or exclude the node with --skip-node {node.name}"
         else:
             continue
         if no_reboot_flags:
-            remedy += "; or update it without a reboot"
-        reboot_refusals[node.name] = Refused(problem, remedy=remedy, with_flags=no_reboot_flags)
+            remedy += "; or update it without a reboot: --reboot never"
+        reboot_refusals[node.name] = CANNOT_REBOOT.finding(node.name, problem, remedy, override_flags=no_reboot_flags)
     return reboot_refusals
 
 
 def read_host_updates(
-    reader: ClusterReader, options: HostOptions, reboot_refusals: Mapping[str, Refused], name: str
+    reader: ClusterReader, options: HostOptions, reboot_refusals: Mapping[str, Finding], name: str
 ) -> HostUpdates:
     """Return the host's pending updates, and whether it already needs a reboot."""
     if options.selection:
-        return read_updates(reader, name, options.selection)
+        return parse_updates(name, reader.ask(name, UPDATES, *query_arguments(options.selection)))
     if options.policy is not RebootPolicy.IF_REQUIRED or options.command:
         return _NO_UPDATES  # the policy decides about the reboot, or a check after the command does
     answer = parse_reboot(reader.ask(name, REBOOT))
     if answer.required is None:
         if name in reboot_refusals:  # "reboot it anyway" would be the wrong hint
-            raise reboot_refusals[name]
-        raise Refused(
-            f"{name}: cannot determine whether it needs a reboot: {answer.unknown}",
-            remedy=f"fix that on {name}, or reboot it anyway: {suggest.orchestrator('reboot', name)}",
-        )
+            return replace(_NO_UPDATES, findings=(reboot_refusals[name],))
+        text = f"cannot determine whether it needs a reboot: {answer.unknown}"
+        remedy = f"fix that on {name}, or reboot it anyway: {suggest.orchestrator('reboot', name)}"
+        return replace(_NO_UPDATES, findings=(REBOOT_UNKNOWN.finding(name, text, remedy),))
     return replace(_NO_UPDATES, reboot_pending=answer.required, packages_requiring_reboot=answer.packages)
 
 
@@ -72,18 +75,11 @@ def pending_command(command: HostCommand | None, kubelet_version: str) -> HostCo
     return command
 
 
-def decide_reboot(
-    host: HostUpdates, options: HostOptions, refusal: Refused | None, *, runs_command: bool
-) -> RebootDecision:
-    """Decide whether a host reboots. One that cannot has a `refusal`: raise it if a reboot is definitely needed."""
+def decide_reboot(host: HostUpdates, options: HostOptions, *, runs_command: bool) -> RebootDecision:
+    """Decide whether a host reboots, provided that it can."""
     is_already_upgraded = options.command is not None and not runs_command
     if is_already_upgraded:
         return False
-    reboot = planner.needs_reboot(host, options.policy)
-    if refusal is not None:
-        if reboot is True:
-            raise refusal
-        return False
     if runs_command and options.policy is RebootPolicy.IF_REQUIRED:
         return REBOOT_IF_REQUIRED  # only known once the command has run
-    return reboot
+    return planner.needs_reboot(host, options.policy)

@@ -16,7 +16,7 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext, Tools
 from orchestrator.engine.host import Completed
 from orchestrator.engine.plan import Decision, Done, History, Needed, Step, StepParams, recorded
-from orchestrator.errors import CommandFailed
+from orchestrator.errors import CommandFailed, Refused
 from orchestrator.maintenance.etcd.quorum import wait_until_member_may_restart
 from orchestrator.maintenance.kubeadm.packages.steps import job_status, run_installation, run_job
 from orchestrator.maintenance.nodes.updates.facts import (
@@ -47,7 +47,11 @@ STILL_INSTALLING = "an earlier installation is still running"
 
 def read_updates(reader: ClusterReader, node: str, selection: UpdateSelection) -> HostUpdates:
     """Ask a node's host what it would install. Raise an error if it cannot install that."""
-    return parse_updates(node, reader.ask(node, UPDATES, *query_arguments(selection)))
+    host = parse_updates(node, reader.ask(node, UPDATES, *query_arguments(selection)))
+    if host.findings:
+        problem = host.findings[0]
+        raise Refused(f"{node}: {problem.text}", remedy=problem.remedy, with_flags=problem.override_flags)
+    return host
 
 
 class UpdatesParams(StepParams, frozen=True):

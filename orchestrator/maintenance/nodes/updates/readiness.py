@@ -52,11 +52,6 @@ AUTOMATIC_UPDATES = Check(
 BUSY_WAIT_S = 300.0
 #: Findings about activity that finishes by itself.
 TRANSIENT = frozenset({PACKAGE_LOCK.name, SHUTDOWN_BLOCKED.name, REBOOT_DAEMON_AT_WORK.name})
-#: The errors that `--accept` overrides.
-ACCEPTABLE = (
-    *("NotEnabled", "SwapReturns", "Hostname", "MountedByHand", "FstabDevice", "WouldNotStart"),
-    *("UnfinishedPackages", "ShutdownPlanned", "TwoEtcdMembers", *sorted(TRANSIENT)),
-)
 
 #: Name of a runtime in a Node object -> its services.
 _RUNTIMES: Mapping[str, frozenset[str]] = {

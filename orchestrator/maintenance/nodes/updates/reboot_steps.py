@@ -41,6 +41,7 @@ from orchestrator.maintenance.nodes.updates.readiness import (
     other_activity,
 )
 from orchestrator.maintenance.poll import poll_until_resolved
+from orchestrator.maintenance.preflight import unaccepted
 from orchestrator.messages import suggest
 from orchestrator.shell import command_line, script
 
@@ -247,7 +248,7 @@ class Reboot(Converge):
     def _reboot(self, writer: ClusterWriter, step: Step[Params], run: StepContext) -> None:
         def why_busy() -> str:
             findings = other_activity(step.node, sections(writer.ask(step.node, ACTIVITY)))
-            return next((f.text for f in findings if f.check in TRANSIENT and f.check not in step.params.accept), "")
+            return next((f.text for f in unaccepted(findings, step.params.accept) if f.check in TRANSIENT), "")
 
         if why := poll_until_resolved(run, why_busy, BUSY_WAIT_S):
             raise Refused(f"{step.node} was not rebooted: {why}", remedy="resume the run once that has finished")

@@ -9,9 +9,12 @@ from orchestrator.cluster.facts.layout import LAYOUT
 from orchestrator.cluster.facts.reboot import BOOT_ID
 from orchestrator.errors import HostUnreachable, Refused
 from orchestrator.maintenance.nodes.updates.command import prepare, read_work
-from orchestrator.maintenance.nodes.updates.facts import UpdateSelection
+from orchestrator.maintenance.nodes.updates.facts import UPDATES, UpdateSelection
 from orchestrator.maintenance.nodes.updates.options import HostOptions, RebootPolicy, SystemOptions
 from orchestrator.maintenance.nodes.updates.output import USUAL_DOWNTIME, text
+from orchestrator.maintenance.nodes.updates.package_steps import read_updates
+from orchestrator.maintenance.preflight import refuse_unaccepted
+from tests.fakes.refusals import refused_by
 from tests.fakes.site_world import Desk
 from tests.fakes.world import FLAGS
 
@@ -31,6 +34,10 @@ def ready(desk, *nodes, policy=RebootPolicy.ALWAYS, here=(), **how):
     return prepare(desk.app, options, desk.said.append)
 
 
+def refuse(prepared):
+    refuse_unaccepted(prepared.findings, (), "the reboot")
+
+
 def test_if_required_reboots_only_hosts_that_need_it(tmp_path):
     desk = Desk(tmp_path)
     desk.site.machines["node-2"].needs_reboot = True
@@ -44,19 +51,29 @@ def test_unknown_reboot_status_is_refused(tmp_path):
     desk = Desk(tmp_path)
     desk.site.machines["node-1"].needs_reboot = None
 
-    with pytest.raises(Refused, match="node-1") as caught:
-        ready(desk, "node-1", policy=RebootPolicy.IF_REQUIRED)
+    with refused_by("RebootUnknown", match="node-1") as caught:
+        refuse(ready(desk, "node-1", policy=RebootPolicy.IF_REQUIRED))
 
-    assert "orchestrator reboot node-1" in caught.value.remedy
+    assert "orchestrator reboot node-1" in caught.text
 
 
 def test_the_machine_that_the_command_runs_on_is_not_rebooted(tmp_path):
     desk = Desk(tmp_path)
 
-    with pytest.raises(Refused, match="node-1") as caught:
-        ready(desk, "node-1", "node-2", here=["node-1"])
+    with refused_by("CannotReboot", match="node-1") as caught:
+        refuse(ready(desk, "node-1", "node-2", here=["node-1"]))
 
-    assert "--skip-node node-1" in caught.value.remedy
+    assert "--skip-node node-1" in caught.text
+
+
+def test_step_that_reads_the_updates_of_a_new_machine_refuses_like_the_preflight(tmp_path):
+    desk = Desk(tmp_path)
+    desk.site.machines["node-1"].answers[UPDATES] = lambda *_: "@@system apt\n Debian\n@@unmarked\n"
+
+    with pytest.raises(Refused, match=r"node-1: .*security") as caught:
+        read_updates(desk.app.reader, "node-1", UpdateSelection(("security",)))
+
+    assert caught.value.with_flags == ("--packages all",)
 
 
 def as_container(machine, *, own_boot_id):
@@ -71,8 +88,8 @@ def test_container_whose_boot_id_cannot_change_is_not_rebooted(tmp_path, here, p
     as_container(desk.site.machines["node-1"], own_boot_id=False)
     desk.site.machines["node-1"].needs_reboot = needs_reboot
 
-    with pytest.raises(Refused, match=r"node-1.*container"):
-        ready(desk, "node-1", "node-2", policy=policy, here=here)
+    with refused_by("CannotReboot", match=r"node-1.*container"):
+        refuse(ready(desk, "node-1", "node-2", policy=policy, here=here))
 
 
 def test_container_with_its_own_boot_id_is_rebooted(tmp_path):
@@ -87,10 +104,10 @@ def test_os_upgrade_of_such_a_container_offers_to_continue_without_a_reboot(tmp_
     as_container(desk.site.machines["node-1"], own_boot_id=False)
     reader, options = desk.app.reader, HostOptions(selection=UpdateSelection(), policy=RebootPolicy.ALWAYS)
 
-    with pytest.raises(Refused) as caught:
+    with refused_by("CannotReboot") as caught:
         read_work(reader, [reader.node("node-1")], options, ("cp-1",), ())
 
-    assert caught.value.with_flags == ("--reboot", "never")
+    assert caught.with_flags == ("--reboot", "never")
 
 
 @pytest.mark.parametrize(("last_s", "duration"), [(None, USUAL_DOWNTIME), (48.2, "48s")])

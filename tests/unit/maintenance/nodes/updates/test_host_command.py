@@ -2,7 +2,6 @@
 
 import pytest
 
-from orchestrator.errors import Refused
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.etcd.members import EtcdFacts, MemberStatus
@@ -63,10 +62,8 @@ def test_all_hosts_are_prepared_before_the_canary_is_drained():
     assert first == {name: ["command.send", "command.prepare"] for name in ("n1", "n2")}
 
 
-def test_node_that_cannot_reboot_is_not_refused_if_it_is_already_upgraded():
+def test_node_that_is_already_upgraded_needs_no_reboot():
     options = HostOptions(policy=RebootPolicy.ALWAYS, command=HostCommand(("./go.sh",), 60.0))
-    refusal = Refused("it cannot reboot", remedy="skip it")
 
-    assert decide_reboot(HostUpdates(system=""), options, refusal, runs_command=False) is False
-    with pytest.raises(Refused):
-        decide_reboot(HostUpdates(system=""), options, refusal, runs_command=True)
+    assert decide_reboot(HostUpdates(system=""), options, runs_command=False) is False
+    assert decide_reboot(HostUpdates(system=""), options, runs_command=True) is True

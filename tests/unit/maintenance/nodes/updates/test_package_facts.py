@@ -1,8 +1,10 @@
 """What a host has to update, from its answers."""
 
+import re
+
 import pytest
 
-from orchestrator.errors import BadUsage, CommandFailed, FactUnreadable, Refused
+from orchestrator.errors import BadUsage, CommandFailed, FactUnreadable
 from orchestrator.maintenance.nodes.updates.facts import (
     HostUpdates,
     Update,
@@ -15,6 +17,7 @@ from orchestrator.maintenance.nodes.updates.facts import (
     select,
     summarize_failure,
 )
+from orchestrator.maintenance.preflight import Severity
 
 DISK = """@@free
  Filesystem 1024-blocks Used Available Capacity Mounted on
@@ -125,23 +128,36 @@ def test_the_updates_of_dnf_are_read_from_its_table_even_if_a_name_has_its_own_l
 
 
 @pytest.mark.parametrize(
+    ("answer", "check", "told"),
+    [
+        ("@@system\n Flatcar Container Linux\n", "UpdatesUnavailable", "Flatcar Container Linux"),
+        ("@@system apt\n Debian\n@@simulated 100\n E: why\n", "UpdatesUnavailable", "apt.*E: why$"),
+        (DNF.format("Error: \n  Problem: why"), "UpdatesUnavailable", "dnf.*Problem: why$"),
+        (APT + DISK.replace(" 10000 90%", " 1000 90%"), "DiskSpace", "2 MB.*/var,.*1 MB"),
+        ("@@system apt\n Debian\n@@unmarked\n", "UpdatesUnavailable", "security"),
+        (APT + DISK.replace(" 80000\n", " 91000\n"), "DiskSpace", "93 MB.*/boot,.*92 MB"),
+        (APT + ONE_DISK, "DiskSpace", "93 MB.*/,.*92 MB"),
+    ],
+)
+def test_what_a_host_cannot_install_is_forbidden(answer, check, told):
+    [finding] = parse_updates("n", answer).findings
+
+    assert (finding.check, finding.severity, finding.where) == (check, Severity.FORBIDDEN, "n")
+    assert re.search(told, finding.text)
+    assert finding.remedy
+
+
+@pytest.mark.parametrize(
     ("answer", "kind", "told"),
     [
         ("", FactUnreadable, "operating system"),
-        ("@@system\n Flatcar Container Linux\n", Refused, "Flatcar Container Linux"),
         ("@@system apt\n Debian\n@@failed\n E: a\n W: b\n", CommandFailed, "E: a W: b$"),
         ("@@system dnf\n Rocky\n@@failed\n", CommandFailed, "package lists"),
         ("@@system apt\n Debian\n@@absent\n opnssl\n", BadUsage, "opnssl"),
-        ("@@system apt\n Debian\n@@simulated 100\n E: why\n", Refused, "apt.*E: why$"),
         (DNF.format("No match for argument: crul"), BadUsage, "crul"),
-        (DNF.format("Error: \n  Problem: why"), Refused, "dnf.*Problem: why$"),
-        (APT + DISK.replace(" 10000 90%", " 1000 90%"), Refused, "2 MB.*/var,.*1 MB"),
-        ("@@system apt\n Debian\n@@unmarked\n", Refused, "security"),
-        (APT + DISK.replace(" 80000\n", " 91000\n"), Refused, "93 MB.*/boot,.*92 MB"),
-        (APT + ONE_DISK, Refused, "93 MB.*/,.*92 MB"),
     ],
 )
-def test_what_a_host_cannot_install_is_an_error(answer, kind, told):
+def test_updates_that_cannot_be_read_are_an_error(answer, kind, told):
     with pytest.raises(kind, match=told) as failed:
         parse_updates("n", answer)
     assert failed.value.remedy
@@ -270,5 +286,6 @@ def test_invalid_package_list_is_refused(packages, exclude, told):
 def test_kernel_variants_need_space_in_boot(package):
     answer = APT.replace("linux-image-6.1.0-38-amd64", package) + DISK.replace(" 80000\n", " 91000\n")
 
-    with pytest.raises(Refused, match="/boot"):
-        parse_updates("n", answer)
+    [finding] = parse_updates("n", answer).findings
+
+    assert "/boot" in finding.text

@@ -3,8 +3,8 @@
 import pytest
 
 from orchestrator.kube.model import CordonRecord, FieldManager, Workload
+from orchestrator.maintenance.declared_checks import parse_accept
 from orchestrator.maintenance.nodes.updates.readiness import (
-    ACCEPTABLE,
     automatic_updates,
     cluster_findings,
     host_findings,
@@ -88,7 +88,7 @@ def test_each_problem_is_reported_once_with_a_hint(answer, check, severity, text
     assert (one.check, one.severity.value, one.where) == (check, severity, "w1")
     assert text in one.text
     assert remedy in one.remedy
-    assert severity != "error" or check in ACCEPTABLE
+    assert severity != "error" or parse_accept("reboot", [check]) == (check,)
 
 
 @pytest.mark.parametrize(
