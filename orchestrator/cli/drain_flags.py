@@ -149,7 +149,7 @@ class DrainFlags:
     """The options of every command that drains nodes.
 
     Only AT_RISK (`ApplicationsAtRisk`) is read from `accept`. The command must reject unknown names itself, with
-    `accepted_names(flags.accept, ITS_OWN_NAMES, with_subject=[AT_RISK])`.
+    `parse_accept`.
     """
 
     force: Force = False

@@ -7,7 +7,6 @@ from typing import Annotated
 import msgspec
 import typer
 
-from orchestrator.accepting import accepted_names
 from orchestrator.cli import perform, run_metrics
 from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
@@ -38,10 +37,11 @@ from orchestrator.cli.output import discard, say
 from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
 from orchestrator.kube.selectors import parse_selector
+from orchestrator.maintenance.declared_checks import parse_accept
 from orchestrator.maintenance.drain import plan as planners
 from orchestrator.maintenance.drain.descheduler import has_descheduler
 from orchestrator.maintenance.drain.eviction_requests import RequestMode
-from orchestrator.maintenance.drain.rules.params import AT_RISK, MoveFirst
+from orchestrator.maintenance.drain.rules.params import MoveFirst
 from orchestrator.maintenance.drain.rules.waves import parse_size, waves
 from orchestrator.operations import App
 
@@ -153,7 +153,7 @@ def drain(
     you can resume or undo the run.
     """
     selection.check()
-    _validate_accept(accept)
+    parse_accept("drain", accept)  # rejects unknown names
     _validate_pod_selector(pod_selector, move_first)
     timeout_s = duration(timeout, "--timeout")
     shared_flags = DrainFlags(
@@ -194,11 +194,6 @@ def drain(
         hooks=hooks, cordon_first=cordon_first,
     )  # fmt: skip
     perform.run_and_finish(app, plan, common.output, "drained", metadata=metadata)
-
-
-def _validate_accept(accept: list[str] | None) -> None:
-    """Raise BadUsage for any value but `ApplicationsAtRisk=NAMESPACE/NAME`."""
-    accepted_names(accept, known=(), with_subject=[AT_RISK])
 
 
 def _validate_pod_selector(pod_selector: str, move_first: MoveFirst) -> None:

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Annotated, cast
 
 import typer
 
-from orchestrator.accepting import accepted_names
 from orchestrator.cli.context import create_app, split_commas
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import (
@@ -33,10 +32,11 @@ from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.forecast import next_command
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.selectors import parse_selector
+from orchestrator.maintenance.declared_checks import parse_accept
 from orchestrator.maintenance.drain.eviction_requests import RequestMode
 from orchestrator.maintenance.drain.forecast import node_loss, output, plan
 from orchestrator.maintenance.drain.forecast.survey import FactSource, read_facts, read_nodes, survey
-from orchestrator.maintenance.drain.rules.params import AT_RISK, DrainParams, MoveFirst
+from orchestrator.maintenance.drain.rules.params import DrainParams, MoveFirst
 from orchestrator.maintenance.drain.rules.placement import obstacles
 from orchestrator.maintenance.drain.rules.waves import WaveSize, parse_size, waves
 from orchestrator.output.text import terminal_width
@@ -115,7 +115,7 @@ def forecast(
     that drains nodes makes the same forecast first. On "data loss" or "blocked", it refuses to start without a flag.
     """
     selection.check()
-    _validate_accept(accept)
+    parse_accept("forecast", accept)  # rejects unknown names
     chosen_event = _chosen_event(drain=drain, reboot=reboot, remove=remove, lost=lost)
     event = chosen_event or "drain"
     wave_size = parse_size(max_unavailable)
@@ -153,11 +153,6 @@ def forecast(
     show(common.output, output.document(result, event), text, verbatim=True)
     if result.refused:
         raise typer.Exit(Refused.exit_code)
-
-
-def _validate_accept(accept: list[str] | None) -> None:
-    """Raise BadUsage for any value but `ApplicationsAtRisk=NAMESPACE/NAME`."""
-    accepted_names(accept, known=(), with_subject=[AT_RISK])
 
 
 def _chosen_event(**flags: bool) -> str | None:
