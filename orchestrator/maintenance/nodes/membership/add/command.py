@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 import yaml
@@ -17,6 +17,7 @@ from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage, FactUnreadable, Refused
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version, parse
+from orchestrator.maintenance import preflight
 from orchestrator.maintenance.kubeadm.api_address.survey import find_address
 from orchestrator.maintenance.kubeadm.packages.files.locations import ReleaseFiles
 from orchestrator.maintenance.kubeadm.packages.staging_steps import StageFiles
@@ -30,22 +31,26 @@ from orchestrator.maintenance.nodes.membership.add.control_plane_warnings import
 )
 from orchestrator.maintenance.nodes.membership.add.facts import (
     CLUSTER,
+    HOST_IN_USE,
     ClusterToJoin,
+    HostState,
     NodeRequirements,
+    Route,
     parse_cluster,
 )
 from orchestrator.maintenance.nodes.membership.add.flag_syntax import check_labels_and_taints, check_preflight_names
-from orchestrator.maintenance.nodes.membership.add.host_refusals import read_route, refuse_unsuitable_hosts
+from orchestrator.maintenance.nodes.membership.add.host_refusals import new_host_findings, read_route
 from orchestrator.maintenance.nodes.membership.add.host_warnings import selinux_warnings, single_stack_warnings
 from orchestrator.maintenance.nodes.membership.add.inheritance import (
     read_inheritance,
 )
-from orchestrator.maintenance.nodes.membership.add.joinable import find_source_node
+from orchestrator.maintenance.nodes.membership.add.joinable import ADDING_NODES, NOT_JOINABLE, find_source_node
 from orchestrator.maintenance.nodes.membership.add.manual_edits import ManualEdits, read_manual_edits
-from orchestrator.maintenance.nodes.membership.add.package_source import check_package_source
+from orchestrator.maintenance.nodes.membership.add.package_source import package_source_findings
 from orchestrator.maintenance.nodes.membership.add.steps import read_api_port, read_machine
 from orchestrator.maintenance.nodes.membership.add.summary import describe_addition, describe_inheritance
 from orchestrator.maintenance.nodes.membership.distribution import refuse_rancher
+from orchestrator.maintenance.preflight import Finding, refuse_unaccepted
 from orchestrator.messages import suggest
 from orchestrator.output.text import count
 from orchestrator.transport.locate import node_at_destination, parse_destination
@@ -101,13 +106,16 @@ def prepare(app: Connection, options: AddOptions, say: Callable[[str], None]) ->
     source_node = find_source_node(reader, nodes).name
     say(f"Checking {count(len(control_planes), 'control plane node')} and {count(len(options.hosts), 'host')}")
     version = joinable_version(reader, control_planes)
-    cluster = _read_cluster(reader, source_node, options.role)
+    cluster = _read_cluster(reader, source_node)
     existing_control_plane = None
     if options.role == planner.CONTROL_PLANE:
         existing_control_plane = _read_existing_control_plane(reader, control_planes, source_node, version)
 
     files = ReleaseFiles(options.files, say)
-    checked = _check_hosts(app, options, plan_name, nodes, cluster, _parse_version(version), source_node=source_node)
+    edits = existing_control_plane.edits if existing_control_plane else None
+    checked = _check_hosts(
+        app, options, plan_name, nodes, cluster, _parse_version(version), source_node=source_node, edits=edits
+    )
     machines = [with_files(machine, files, version) for machine in checked.machines]
     request = planner.AddRequest(
         version, control_planes, options.labels, options.taints, options.accept, options.gate_s
@@ -158,7 +166,7 @@ def read_workers(
     """Check the hosts that will become workers of the cluster with these nodes. Raise the same errors as `prepare`."""
     _check_options(options)
     source_node = find_source_node(app.reader, nodes).name
-    cluster = _read_cluster(app.reader, source_node, options.role)
+    cluster = _read_cluster(app.reader, source_node)
     checked = _check_hosts(app, options, plan_name, nodes, cluster, _parse_version(version), source_node=source_node)
     return checked.machines
 
@@ -184,13 +192,8 @@ def _check_options(options: AddOptions) -> None:
         if host.startswith("-") or not parse_destination(host):
             raise BadUsage(f'invalid host "{host}"', remedy="write it as for ssh: [user@]host[:port]")
     check_labels_and_taints(options.labels, options.taints)
-    check_accepted(options.accept)
-
-
-def check_accepted(names: Sequence[str]) -> None:
-    """Refuse values of --accept that cannot be the name of a kubeadm check."""
     # The `replace` strategy also passes the accepted risks of its drains, which `kubeadm_checks` leaves out.
-    check_preflight_names(planner.kubeadm_checks(names))
+    check_preflight_names(planner.kubeadm_checks(options.accept))
 
 
 def joinable_version(reader: ClusterReader, control_planes: Sequence[str]) -> str:
@@ -213,21 +216,25 @@ def _parse_version(version: str) -> Version:
     raise FactUnreadable(f'invalid Kubernetes version "{version}"', remedy=suggest.orchestrator("status"))
 
 
-def _read_cluster(reader: ClusterReader, source_node: str, role: str) -> ClusterToJoin:
+def _read_cluster(reader: ClusterReader, source_node: str) -> ClusterToJoin:
     # The query also looks up a token and a node, which do not matter here.
-    cluster = parse_cluster(source_node, reader.ask(source_node, CLUSTER, _PLACEHOLDER_TOKEN_ID, source_node))
+    return parse_cluster(source_node, reader.ask(source_node, CLUSTER, _PLACEHOLDER_TOKEN_ID, source_node))
+
+
+def _cluster_findings(reader: ClusterReader, cluster: ClusterToJoin, source_node: str, role: str) -> Iterator[Finding]:
     if not cluster.endpoint:
-        raise Refused(
+        yield NOT_JOINABLE.finding(
+            preflight.CLUSTER,
             "new nodes cannot discover the cluster: the ConfigMap kube-public/cluster-info is missing",
-            remedy=f"on {source_node}: kubeadm init phase bootstrap-token",
+            f"on {source_node}: kubeadm init phase bootstrap-token",
         )
     # Source: kubeadm 1.36, `checkIfReadyForAdditionalControlPlane`.
     if role == planner.CONTROL_PLANE and not _configuration(reader).get("controlPlaneEndpoint"):
-        raise Refused(
+        yield NOT_JOINABLE.finding(
+            preflight.CLUSTER,
             "a second control plane node needs a shared address, but kubeadm-config has no controlPlaneEndpoint",
-            remedy=f'follow "Shared address" in `{suggest.orchestrator("help nodes")}`',
+            f'follow "Shared address" in `{suggest.orchestrator("help nodes")}`',
         )
-    return cluster
 
 
 def _configuration(reader: ClusterReader) -> dict[str, object]:
@@ -244,26 +251,46 @@ def _check_hosts(
     version: Version,
     *,
     source_node: str,
+    edits: ManualEdits | None = None,
 ) -> _CheckedHosts:
-    """Refuse unsuitable hosts, and return the machines. Afterwards, queries can address them by their node names."""
+    """Refuse an unsuitable cluster or hosts. Return the machines, which queries can now address by node name."""
     reader = app.reader
-    hosts = tuple(dict.fromkeys(options.hosts))
     names_taken = [node.name for node in nodes]
-    if already_nodes := [host for host in hosts if host in names_taken]:
-        raise Refused(f"{', '.join(already_nodes)}: already a node of the cluster", remedy=suggest.kubectl("get nodes"))
-    # Queries address hosts by node name. Until its hostname is known, a host goes by its SSH destination.
-    app.machines.add_nodes([node_at_destination(host, host) for host in hosts])
-    api_port = read_api_port(reader, source_node)
-    needs = NodeRequirements(
-        version,
-        control_plane=options.role == planner.CONTROL_PLANE,
-        accept=options.accept,
-        installs_binaries=bool(options.files),
-        api_port=api_port,
-    )
-    states = run_all(hosts, lambda host: read_machine(reader, host, plan_name, needs))
-    routes = run_all(hosts, lambda host: read_route(reader, host, cluster.endpoint))
-    refuse_unsuitable_hosts(app, states, routes, needs, cluster, source_node=source_node, names_taken=names_taken)
+    hosts = [host for host in dict.fromkeys(options.hosts) if host not in names_taken]
+    states: dict[str, HostState] = {}
+    routes: dict[str, Route] = {}
+
+    def findings() -> Iterator[Finding]:
+        yield from _cluster_findings(reader, cluster, source_node, options.role)
+        if edits and edits.lost_encryption:
+            yield edits.lost_encryption
+        for host in options.hosts:
+            if host in names_taken:
+                yield HOST_IN_USE.finding(host, "already a node of the cluster", suggest.kubectl("get nodes"))
+        if not cluster.endpoint or not hosts:
+            return
+        # Queries address hosts by node name. Until its hostname is known, a host goes by its SSH destination.
+        app.machines.add_nodes([node_at_destination(host, host) for host in hosts])
+        needs = NodeRequirements(
+            version,
+            control_plane=options.role == planner.CONTROL_PLANE,
+            accept=options.accept,
+            installs_binaries=bool(options.files),
+            api_port=read_api_port(reader, source_node),
+        )
+        states.update(run_all(hosts, lambda host: read_machine(reader, host, plan_name, needs)))
+        routes.update(run_all(hosts, lambda host: read_route(reader, host, cluster.endpoint)))
+        problems = list(
+            new_host_findings(app, states, routes, needs, cluster, source_node=source_node, names_taken=names_taken)
+        )
+        yield from problems
+        if not needs.installs_binaries:
+            in_use = {problem.where for problem in problems if problem.check == HOST_IN_USE.name}
+            fresh = {host: state for host, state in states.items() if state.package_manager and host not in in_use}
+            yield from package_source_findings(reader, source_node, version, fresh, app.clock.wall())
+
+    # None of these checks can be accepted, and the only warning is about the repository's key.
+    expiring_keys = refuse_unaccepted(findings(), (), ADDING_NODES)
     machines = [
         planner.NewMachine(
             name=state.name,
@@ -275,11 +302,8 @@ def _check_hosts(
         for host, state in states.items()
     ]
     app.machines.add_nodes([node_at_destination(machine.name, machine.host, machine.address) for machine in machines])
-    key_warnings: tuple[str, ...] = ()
-    if not needs.installs_binaries:
-        key_warnings = check_package_source(reader, source_node, version, states, app.clock.wall())
     warnings = (
-        *key_warnings,
+        *(f"{key.where}: {key.text}, and new nodes get this key. To renew it: {key.remedy}" for key in expiring_keys),
         *selinux_warnings(states, source_node, cluster),
         *single_stack_warnings(reader, list(states), source_node, cluster),
     )

@@ -20,6 +20,7 @@ from orchestrator.kube.pem import load_certificates
 from orchestrator.kube.versions import CGROUP_V1_FAILS, Version
 from orchestrator.maintenance.kubeadm.api_port import DEFAULT_API_PORT
 from orchestrator.maintenance.nodes.membership.add.firewalld import blocked_ports
+from orchestrator.maintenance.preflight import Check, Finding, Severity
 from orchestrator.messages import suggest
 from orchestrator.messages.text import size
 from orchestrator.shell import script
@@ -33,6 +34,17 @@ ENDPOINT = define("new-machine-endpoint", script(__file__, "reach_endpoint.sh"),
 KUBELET_FLAGS = define("new-machine-flags", script(__file__, "choose_flags.sh"), 30.0)
 #: What a control plane node knows about its cluster and a joining node. Arguments: the token's ID and the node's name.
 CLUSTER = define("join-cluster", script(__file__, "describe_cluster.sh"), 30.0)
+
+HOST_IN_USE = Check("HostInUse", Severity.FORBIDDEN, "a new host is or was a node, or is still booting")
+NODE_NAME = Check("NodeName", Severity.FORBIDDEN, "a new host's name is invalid, is taken, or changes at the next boot")
+HOST_REQUIREMENTS = Check(
+    "HostRequirements",
+    Severity.FORBIDDEN,
+    "a new host lacks something that a node needs, such as memory, cgroup v2, a recent containerd or the right time",
+)
+HOST_NETWORK = Check(
+    "HostNetwork", Severity.FORBIDDEN, "a new host cannot reach the API server, or its firewall blocks a node's ports"
+)
 
 #: Source: kubeadm 1.36, `ControlPlaneNumCPU` and `ControlPlaneMem`. It only checks control plane nodes.
 CONTROL_PLANE_CPUS = 2
@@ -50,13 +62,6 @@ _NODE_NAME = re.compile(r"(?=.{1,253}$)[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9](
 _CONTAINERD_BEFORE_1_6 = re.compile(r"v?1\.[0-5]\D")
 
 
-class HostProblem(NamedTuple):
-    """Why a host cannot become a node, and how to fix that."""
-
-    text: str
-    remedy: str
-
-
 class Route(NamedTuple):
     """A host's route to an API endpoint."""
 
@@ -68,6 +73,7 @@ class Route(NamedTuple):
 class HostState:
     """The answer to `MACHINE`. "This plan" is the one whose name was passed to that query."""
 
+    host: str  # as it was addressed: its SSH destination, or its node name
     name: str  # the hostname, in lower case as kubeadm uses it
     package_manager: str  # `apt` or `dnf`; "" for other systems
     system_name: str  # for messages
@@ -130,6 +136,7 @@ def parse_machine(host: str, output: str) -> HostState:
         raise FactUnreadable(f"{host}: the output is incomplete", remedy=f"check {host}, then try again")
     text = parts.text
     return HostState(
+        host=host,
         name=text("name").lower(),
         package_manager=text("family"),
         system_name=text("system") or "an unknown system",
@@ -157,50 +164,65 @@ def parse_machine(host: str, output: str) -> HostState:
     )
 
 
-def machine_problem(
+def machine_findings(
     machine: HostState, nodes: Collection[str], cluster: ClusterToJoin, role: NodeRequirements
-) -> HostProblem | None:
-    """Return why a host cannot become a node of the cluster, and the remedy; None if it can.
-
-    `nodes` are the names of the cluster's nodes.
-    """
-    # Report only the first problem, because it may explain the others.
-    problems = (
-        *_signs_of_use(machine, nodes, cluster.ca_pem),
-        *_unmet_requirements(machine, control_plane=role.control_plane),
-        *_cgroup_problems(machine, cluster, role),
-        *_containerd_problems(machine, cluster),
-        *_installation_problems(machine, role),
-        *_firewall_problems(machine, cluster, role),
-    )
-    return next(iter(problems), None)
+) -> Iterator[Finding]:
+    """Report why a host cannot become a node of the cluster. `nodes` are the names of the cluster's nodes."""
+    if sign_of_use := next(_signs_of_use(machine, nodes, cluster.ca_pem), None):
+        yield sign_of_use  # and nothing else, because it may explain the other problems
+        return
+    yield from _hostname_problems(machine, nodes)
+    yield from _unmet_requirements(machine, control_plane=role.control_plane)
+    yield from _cgroup_problems(machine, cluster, role)
+    yield from _containerd_problems(machine, cluster)
+    yield from _installation_problems(machine, role)
+    yield from _firewall_problems(machine, cluster, role)
 
 
-def _signs_of_use(machine: HostState, nodes: Collection[str], cluster_ca_pem: str) -> Iterator[HostProblem]:
-    """Yield evidence that the host, or its name, is in use."""
+def _signs_of_use(machine: HostState, nodes: Collection[str], cluster_ca_pem: str) -> Iterator[Finding]:
+    """Yield evidence that the host is in use."""
     if machine.booting:
-        yield HostProblem(
-            "it is still booting, which may change its name and packages", "on that host: systemctl list-jobs"
+        yield HOST_IN_USE.finding(
+            machine.host,
+            "it is still booting, which may change its name and packages",
+            "on that host: systemctl list-jobs",
         )
     is_node = bool(machine.ca_pem)
     if is_node and not _share_a_ca(machine.ca_pem, cluster_ca_pem):
-        yield HostProblem("it belongs to another cluster", _RESET_HINT)
+        yield HOST_IN_USE.finding(machine.host, "it belongs to another cluster", _RESET_HINT)
     if is_node and machine.name in nodes:
-        yield HostProblem(f"it is already the node {machine.name}", str(suggest.kubectl("get nodes")))
+        yield HOST_IN_USE.finding(machine.host, f"it is already the node {machine.name}", suggest.kubectl("get nodes"))
     if machine.other_plans:
-        yield HostProblem(
-            "an earlier run did not finish there", f"resume or undo that run: {suggest.orchestrator('runs')}"
+        yield HOST_IN_USE.finding(
+            machine.host,
+            "an earlier run did not finish there",
+            f"resume or undo that run: {suggest.orchestrator('runs')}",
         )
     if machine.occupied:
-        yield HostProblem(f"it is in use: found {', '.join(machine.occupied)}", _RESET_HINT)
+        yield HOST_IN_USE.finding(machine.host, f"it is in use: found {', '.join(machine.occupied)}", _RESET_HINT)
     if machine.has_cni_bridge:
-        yield HostProblem("it has the network bridge cni0 of a former node, which new pods could not use", _REBOOT_HINT)
+        yield HOST_IN_USE.finding(
+            machine.host, "it has the network bridge cni0 of a former node, which new pods could not use", _REBOOT_HINT
+        )
+
+
+def _hostname_problems(machine: HostState, nodes: Collection[str]) -> Iterator[Finding]:
     if machine.name in nodes:
-        yield HostProblem(f"its hostname is {machine.name}, and another node has that name", _RENAME_HINT)
+        yield NODE_NAME.finding(
+            machine.host, f"its hostname is {machine.name}, and another node has that name", _RENAME_HINT
+        )
     has_static_hostname = machine.next_name not in ("", "localhost", "localhost.localdomain")
     if has_static_hostname and machine.next_name != machine.name:
-        yield HostProblem(
-            f"its hostname is {machine.name} now, and {machine.next_name} after the next boot", _RENAME_HINT
+        yield NODE_NAME.finding(
+            machine.host,
+            f"its hostname is {machine.name} now, and {machine.next_name} after the next boot",
+            _RENAME_HINT,
+        )
+    if not _NODE_NAME.fullmatch(machine.name):
+        yield NODE_NAME.finding(
+            machine.host,
+            f'its hostname "{machine.name}" is not a valid node name: use only a-z, 0-9, "-" and "."',
+            _RENAME_HINT,
         )
 
 
@@ -212,27 +234,29 @@ def _share_a_ca(host_pem: str, cluster_pem: str) -> bool:
     return any(ca.public_key() in cluster_keys for ca in load_certificates(host_pem.encode()))
 
 
-def _unmet_requirements(machine: HostState, *, control_plane: bool) -> Iterator[HostProblem]:
+def _unmet_requirements(machine: HostState, *, control_plane: bool) -> Iterator[Finding]:
     """Yield what the host lacks."""
     larger = "use a larger machine"
-    if not _NODE_NAME.fullmatch(machine.name):
-        yield HostProblem(
-            f'its hostname "{machine.name}" is not a valid node name: use only a-z, 0-9, "-" and "."', _RENAME_HINT
-        )
     if not machine.systemd:
-        yield HostProblem("it does not use systemd", "use a host with systemd")
+        yield HOST_REQUIREMENTS.finding(machine.host, "it does not use systemd", "use a host with systemd")
     if control_plane and machine.cpus < CONTROL_PLANE_CPUS:
-        yield HostProblem(f"it has {machine.cpus} CPU; a control plane node needs {CONTROL_PLANE_CPUS}", larger)
+        yield HOST_REQUIREMENTS.finding(
+            machine.host, f"it has {machine.cpus} CPU; a control plane node needs {CONTROL_PLANE_CPUS}", larger
+        )
     if control_plane and machine.memory_bytes < CONTROL_PLANE_BYTES:
         needed = size(CONTROL_PLANE_BYTES)
-        yield HostProblem(f"it has {size(machine.memory_bytes)} of memory; a control plane node needs {needed}", larger)
+        yield HOST_REQUIREMENTS.finding(
+            machine.host, f"it has {size(machine.memory_bytes)} of memory; a control plane node needs {needed}", larger
+        )
     if machine.free_bytes < DISK_BYTES:
-        yield HostProblem(
-            f"/var has {size(machine.free_bytes)} free; a node needs {size(DISK_BYTES)}", "free some space there"
+        yield HOST_REQUIREMENTS.finding(
+            machine.host,
+            f"/var has {size(machine.free_bytes)} free; a node needs {size(DISK_BYTES)}",
+            "free some space there",
         )
 
 
-def _cgroup_problems(machine: HostState, cluster: ClusterToJoin, role: NodeRequirements) -> Iterator[HostProblem]:
+def _cgroup_problems(machine: HostState, cluster: ClusterToJoin, role: NodeRequirements) -> Iterator[Finding]:
     """With newer kubelets, cgroup v1 needs both `failCgroupV1: false` and `--accept SystemVerification`."""
     if machine.cgroup != "v1" or role.version.major_minor < CGROUP_V1_FAILS:
         return
@@ -241,53 +265,63 @@ def _cgroup_problems(machine: HostState, cluster: ClusterToJoin, role: NodeRequi
             remedy = "on that host: grubby --update-kernel=ALL --args=systemd.unified_cgroup_hierarchy=1 && reboot"
         else:
             remedy = "boot the host with systemd.unified_cgroup_hierarchy=1, on a system that has cgroup v2"
-        yield HostProblem("it uses cgroup v1, and kubelets of 1.35 and later do not start with it", remedy)
+        yield HOST_REQUIREMENTS.finding(
+            machine.host, "it uses cgroup v1, and kubelets of 1.35 and later do not start with it", remedy
+        )
     elif "systemverification" not in {name.lower() for name in role.accept}:
         # Source: system-validators 1.12, `cgroup_validator_linux.go`: kubeadm ignores the kubelet's settings.
-        yield HostProblem(
+        yield HOST_REQUIREMENTS.finding(
+            machine.host,
             "it uses cgroup v1: the cluster's kubelets start with it, but kubeadm refuses it",
             "add --accept SystemVerification",
         )
 
 
-def _containerd_problems(machine: HostState, cluster: ClusterToJoin) -> Iterator[HostProblem]:
+def _containerd_problems(machine: HostState, cluster: ClusterToJoin) -> Iterator[Finding]:
     # Source: the kubelet 1.26 needs CRI v1, which containerd has since 1.6. What the host's own sources offer does
     # not matter if the cluster uses another package, such as containerd.io: the host then gets that repository too.
     uses_distribution_package = cluster.containerd_package in ("", "containerd")
     offered = machine.offered_containerd if uses_distribution_package else ""
     version = machine.containerd or offered
     if _CONTAINERD_BEFORE_1_6.match(version):
-        yield HostProblem(
+        yield HOST_REQUIREMENTS.finding(
+            machine.host,
             f"containerd {version} is too old: a node needs 1.6 or later",
             "upgrade the system, or add a repository with a newer containerd, such as Docker's",
         )
 
 
-def _installation_problems(machine: HostState, role: NodeRequirements) -> Iterator[HostProblem]:
+def _installation_problems(machine: HostState, role: NodeRequirements) -> Iterator[Finding]:
     """Yield what cannot be installed on a host without apt or dnf."""
     if not machine.package_manager and not role.installs_binaries:
-        yield HostProblem(
+        yield HOST_REQUIREMENTS.finding(
+            machine.host,
             f"it runs {machine.system_name}, without apt or dnf",
             "pass the binaries with --files, or use a host of the Debian or RHEL family",
         )
     if not machine.package_manager and not machine.containerd:
-        yield HostProblem(f"it runs {machine.system_name}, and has no containerd", "install containerd there")
+        yield HOST_REQUIREMENTS.finding(
+            machine.host, f"it runs {machine.system_name}, and has no containerd", "install containerd there"
+        )
 
 
-def _firewall_problems(machine: HostState, cluster: ClusterToJoin, role: NodeRequirements) -> Iterator[HostProblem]:
+def _firewall_problems(machine: HostState, cluster: ClusterToJoin, role: NodeRequirements) -> Iterator[Finding]:
     blocked = blocked_ports(machine.firewalld_zones, control_plane=role.control_plane, api_port=role.api_port)
     if not blocked:
         return
     text = f"firewalld blocks {', '.join(blocked)}"
     if cluster.runs_firewalld:
         flags = " ".join(f"--add-port={port}" for port in blocked)
-        yield HostProblem(
+        yield HOST_NETWORK.finding(
+            machine.host,
             text,
             f"on that host: firewall-cmd --permanent {flags} && firewall-cmd --reload\n"
             "the network plugin needs more: see `firewall-cmd --list-all-zones` on a node that works",
         )
     else:
-        yield HostProblem(f"{text}; it is off on the control plane", "on that host: systemctl disable --now firewalld")
+        yield HOST_NETWORK.finding(
+            machine.host, f"{text}; it is off on the control plane", "on that host: systemctl disable --now firewalld"
+        )
 
 
 def parse_cluster(node: str, output: str) -> ClusterToJoin:

@@ -18,7 +18,8 @@ from orchestrator.maintenance.kubeadm.api_address.facts import kube_vip_interfac
 from orchestrator.maintenance.kubeadm.api_address.survey import read_addresses
 from orchestrator.maintenance.kubeadm.site.facts import manifest_for_new_node, take_inventory
 from orchestrator.maintenance.kubeadm.site.survey import list_paths, read_inventory
-from orchestrator.maintenance.nodes.membership.add.facts import HostProblem
+from orchestrator.maintenance.nodes.membership.add.facts import HOST_IN_USE
+from orchestrator.maintenance.preflight import Finding
 from orchestrator.transport.locate import network_address
 
 #: The root of a file system has this directory, so kubeadm rejects a fresh disk. Source: kubernetes/kubeadm#2127.
@@ -107,12 +108,11 @@ def read_etcd_directory(reader: ClusterReader, host: str) -> tuple[str, tuple[st
     return directory, list_paths(reader, host, [directory]).entries.get(directory, ())
 
 
-def etcd_directory_problem(directory: str, entries: Sequence[str]) -> HostProblem | None:
-    """Return why kubeadm would reject etcd's data directory, and the remedy."""
+def etcd_directory_problem(host: str, directory: str, entries: Sequence[str]) -> Finding | None:
+    """Return why kubeadm would reject etcd's data directory."""
     if others := [name for name in entries if name != _LOST_AND_FOUND]:
-        return HostProblem(
-            f"{directory} is not empty: it contains {others[0]}", f"on that host, move everything out of {directory}"
-        )
+        text = f"{directory} is not empty: it contains {others[0]}"
+        return HOST_IN_USE.finding(host, text, f"on that host, move everything out of {directory}")
     return None
 
 

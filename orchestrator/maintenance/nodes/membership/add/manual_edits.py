@@ -16,7 +16,7 @@ from typing import Any
 
 from orchestrator.cluster.facts.kubeadm import load_yaml_mapping
 from orchestrator.cluster.protocols import ClusterReader
-from orchestrator.errors import FactUnreadable, Refused
+from orchestrator.errors import FactUnreadable
 from orchestrator.maintenance.kubeadm.edits.patches import patch_files
 from orchestrator.maintenance.kubeadm.edits.queries import read_files
 from orchestrator.maintenance.kubeadm.edits.settings import (
@@ -28,8 +28,14 @@ from orchestrator.maintenance.kubeadm.edits.settings import (
 )
 from orchestrator.maintenance.kubeadm.edits.survey import FoundEdits, compare_static_pods, kubeadm_of
 from orchestrator.maintenance.kubeadm.site.facts import ENCRYPTION_FLAG, replace_address
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages import suggest
 
+ENCRYPTION_NOT_INHERITED = Check(
+    "EncryptionNotInherited",
+    Severity.FORBIDDEN,
+    "encryption at rest is only set in a manifest, so a new control plane node could not read Secrets",
+)
 _API_SERVER = "kube-apiserver"
 _EXISTING_CLUSTER_FLAG = "--initial-cluster-state=existing"
 
@@ -40,6 +46,7 @@ class ManualEdits:
 
     comparison: FoundEdits
     node: str
+    lost_encryption: Finding | None = None  # set if a new API server could not read encrypted Secrets
 
     @property
     def kept(self) -> tuple[Edit, ...]:
@@ -83,7 +90,7 @@ def list_edits(edits: tuple[Edit, ...]) -> str:
 
 
 def read_manual_edits(reader: ClusterReader, node: str, version: str) -> ManualEdits:
-    """Compare a node's static pods with kubeadm's. Refuse if a new API server could not read encrypted Secrets."""
+    """Compare a node's static pods with kubeadm's."""
     files = read_files(reader, node)
     try:
         comparison = compare_static_pods(kubeadm_of(reader, node, version, files), files)
@@ -92,10 +99,9 @@ def read_manual_edits(reader: ClusterReader, node: str, version: str) -> ManualE
     encrypts = _API_SERVER in files.manifests and files.manifests[_API_SERVER].flag(ENCRYPTION_FLAG)
     if encrypts and not _new_server_will_encrypt(reader, comparison):
         edit = suggest.kubectl("-n kube-system edit configmap kubeadm-config")
-        raise Refused(
-            f"--{ENCRYPTION_FLAG} is only set in the manifest on {node}, so a new API server could not read Secrets",
-            remedy=f"add it to apiServer.extraArgs and extraVolumes: {edit}",
-        )
+        text = f"--{ENCRYPTION_FLAG} is only set in the manifest on {node}, so a new API server could not read Secrets"
+        remedy = f"add it to apiServer.extraArgs and extraVolumes: {edit}"
+        return ManualEdits(comparison, node, ENCRYPTION_NOT_INHERITED.finding(CLUSTER, text, remedy))
     return ManualEdits(comparison, node)
 
 

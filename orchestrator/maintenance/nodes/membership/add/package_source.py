@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import fnmatch
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from orchestrator.cluster.facts.packages import parse_available, pattern
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.parallel import run_all
-from orchestrator.errors import Refused
 from orchestrator.kube.versions import Version, minor
 from orchestrator.maintenance.kubeadm.packages.checks import expiring_keys, unusable_repository
 from orchestrator.maintenance.kubeadm.packages.files.locations import FORMS
@@ -17,46 +16,53 @@ from orchestrator.maintenance.kubeadm.packages.steps import host_facts
 from orchestrator.maintenance.nodes.membership.add.facts import (
     HostState,
 )
-from orchestrator.maintenance.preflight import Severity
+from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages import suggest
 
+PACKAGE_SOURCE = Check(
+    "PackageSource", Severity.FORBIDDEN, "a new host cannot get the cluster's version from any package repository"
+)
 INSTALLING = "https://kubernetes.io/docs/setup/production-environment/tools/kubeadm/install-kubeadm/"
 
 
-def check_package_source(
+def package_source_findings(
     reader: ClusterReader, source_node: str, version: Version, states: Mapping[str, HostState], now: float
-) -> tuple[str, ...]:
+) -> Iterator[Finding]:
     """Check the source node's repository, which is copied to the hosts whose own repositories lack the version.
 
-    Refuse if they cannot install the version from it. Return a warning if its signing key expires soon.
+    They must be able to install the version from it. It is only a warning if its signing key expires soon.
     """
     minor_version = minor(version)
     lacking_version = _hosts_lacking_version(reader, states, version)
     if not lacking_version:
-        return ()
+        return
     source_facts = host_facts(reader, source_node)
     package_manager = source_facts.install_method
     if incompatible := [name for name in lacking_version if states[name].package_manager != package_manager]:
         installation = "was installed without packages" if package_manager == FILES.name else f"uses {package_manager}"
-        raise Refused(
+        yield PACKAGE_SOURCE.finding(
+            CLUSTER,
             f"no repository on {', '.join(incompatible)} has Kubernetes {version}, and {source_node} {installation}",
             remedy=f"add such a repository there: {INSTALLING}\nor pass the binaries with --files: {FORMS}",
         )
+        return
     available = parse_available(reader.ask(source_node, SOURCES[package_manager].offers, minor_version))
     if available.error:
         finding = unusable_repository(source_facts, minor_version, available, Severity.ERROR)
-        raise Refused(
+        yield PACKAGE_SOURCE.finding(
+            CLUSTER,
             f"{', '.join(lacking_version)} would get the packages of {source_node}: {finding.text}",
             remedy=finding.remedy,
         )
-    if version not in available.versions:
-        raise Refused(
+    elif version not in available.versions:
+        yield PACKAGE_SOURCE.finding(
+            CLUSTER,
             f"{version} is not in the package repository of {source_node} or of {', '.join(lacking_version)}",
             remedy=f"add a repository with {version} to these hosts, or upgrade first: "
             f"{suggest.orchestrator('upgrade plan')}",
         )
-    expiring = expiring_keys(source_facts, available.key_expiry_by_file, minor_version, now)
-    return tuple(f"{source_node}: {f.text}, and new nodes get this key. To renew it: {f.remedy}" for f in expiring)
+    else:
+        yield from expiring_keys(source_facts, available.key_expiry_by_file, minor_version, now)
 
 
 def _hosts_lacking_version(reader: ClusterReader, states: Mapping[str, HostState], version: Version) -> list[str]:

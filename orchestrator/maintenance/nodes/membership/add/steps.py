@@ -53,7 +53,7 @@ from orchestrator.maintenance.nodes.membership.add.facts import (
     HostState,
     NodeRequirements,
     dual_stack_addresses,
-    machine_problem,
+    machine_findings,
     parse_cluster,
     parse_flags,
     parse_machine,
@@ -219,7 +219,8 @@ def _check_machine(reader: ClusterReader, step: Step[PrepareMachine.Params]) -> 
         api_port=port,
     )
     nodes = [node.name for node in reader.nodes()]
-    if problem := machine_problem(read_machine(reader, step.node, params.plan, needs), nodes, cluster, needs):
+    machine = read_machine(reader, step.node, params.plan, needs)
+    if problem := next(machine_findings(machine, nodes, cluster, needs), None):
         raise Refused(f"{step.node}: {problem.text}", remedy=problem.remedy)
 
 
@@ -346,6 +347,8 @@ def _write_control_plane_files(
     ignored_checks = _etcd_directory_checks_to_ignore(writer, step.node)
     inherited = inheritance.read_inheritance(writer, params.control_planes, step.node, params.address)
     edits = read_manual_edits(writer, params.source_node, params.version)
+    if problem := edits.lost_encryption:
+        raise Refused(problem.text, remedy=problem.remedy)
     patches = edits.patches(network_address(writer.node(params.source_node)), params.address)
     certificates = _pack_certificates(writer, params.source_node, inherited)
 
@@ -366,7 +369,7 @@ def _write_control_plane_files(
 def _etcd_directory_checks_to_ignore(reader: ClusterReader, node: str) -> list[str]:
     # kubeadm requires an empty directory, but a mount point with only lost+found is fine.
     directory, entries = inheritance.read_etcd_directory(reader, node)
-    if entries and not inheritance.etcd_directory_problem(directory, entries):
+    if entries and not inheritance.etcd_directory_problem(node, directory, entries):
         return [inheritance.directory_check(directory)]
     return []
 

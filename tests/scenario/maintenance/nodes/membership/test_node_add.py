@@ -21,6 +21,7 @@ from orchestrator.maintenance.nodes.membership.replace.command import find_machi
 from orchestrator.maintenance.rolling.provisioning import Machines
 from tests.fakes.certificates import Certificates
 from tests.fakes.joining import BARE, Joining, node, offers
+from tests.fakes.refusals import refused_by
 from tests.fakes.steps import stored
 from tests.fakes.terminal import on_terminal
 from tests.fakes.time import FakeClock
@@ -119,34 +120,69 @@ def one_name_twice(world):
 
 
 @pytest.mark.parametrize(
-    ("change", "why"),
+    ("change", "check", "why"),
     [
-        (lambda w: w.nodes_there.pop("cp-1"), "Ready"),
-        (other_runtime, "cri-o"),
-        (like_kubespray, "/etc/kubernetes/ssl"),
-        (lambda w: setattr(w, "layout_of_hosts", HostLayout()), "kubectl"),
-        (other_version, "cp-1 v1.36.3, cp-3 v1.37.2"),
-        (lambda w: setattr(w, "endpoint", ""), "kube-public/cluster-info"),
-        (lambda w: setattr(w, "configuration", ""), "controlPlaneEndpoint"),
-        (lambda w: setattr(w, "server_flags", ENCRYPTED), "--encryption-provider-config"),
-        (lambda w: w.unreached.add("ann@node-4"), "api.example:6443"),
-        (lambda w: w.hosts.update({"node-4": {**BARE, "name": "node-2"}}), "node-2"),
-        (lambda w: w.hosts.update({"node-4": {**BARE, "cgroup": "tmpfs"}}), "cgroup v1"),
-        (lambda w: setattr(w, "offers", offers("1.36.4")), "repository"),
-        (lambda w: w.clocks.update({"ann@node-4": -400.0}), "6m40s behind"),
-        (one_name_twice, "hostname"),
+        (other_runtime, "NotJoinable", "cri-o"),
+        (like_kubespray, "NotJoinable", "/etc/kubernetes/ssl"),
+        (lambda w: setattr(w, "layout_of_hosts", HostLayout()), "MissingBinary", "kubectl"),
+        (lambda w: setattr(w, "endpoint", ""), "NotJoinable", "kube-public/cluster-info"),
+        (lambda w: setattr(w, "configuration", ""), "NotJoinable", "controlPlaneEndpoint"),
+        (lambda w: setattr(w, "server_flags", ENCRYPTED), "EncryptionNotInherited", "--encryption-provider-config"),
+        (lambda w: w.unreached.add("ann@node-4"), "HostNetwork", "api.example:6443"),
+        (lambda w: w.hosts.update({"node-4": {**BARE, "name": "node-2", "next_name": ""}}), "NodeName", "node-2"),
+        (lambda w: w.hosts.update({"node-4": {**BARE, "cgroup": "tmpfs"}}), "HostRequirements", "cgroup v1"),
+        (lambda w: setattr(w, "offers", offers("1.36.4")), "PackageSource", "repository"),
+        (lambda w: w.clocks.update({"ann@node-4": -400.0}), "HostRequirements", "6m40s behind"),
+        (one_name_twice, "NodeName", "hostname"),
     ],
 )  # fmt: skip
-def test_unsuitable_cluster_or_host_is_refused_in_one_line_and_nothing_changes(world, change, why):
+def test_unsuitable_cluster_or_host_is_refused_with_one_finding_and_nothing_changes(world, change, check, why):
     change(world)
 
-    with pytest.raises(Refused) as refused:
+    with refused_by(check, match=why) as refused:
         prepared(world, "ann@node-4", *(["node-5"] if change is one_name_twice else []), role=PLANE)
 
-    assert why in str(refused.value)
-    assert "\n" not in str(refused.value)
+    assert refused.text.count(check) == refused.text.count("hint:") == 1
+    assert world.ran == []
+
+
+@pytest.mark.parametrize(
+    ("change", "why"), [(lambda w: w.nodes_there.pop("cp-1"), "Ready"), (other_version, "cp-1 v1.36.3, cp-3 v1.37.2")]
+)
+def test_cluster_without_a_node_or_a_version_to_copy_is_refused(world, change, why):
+    change(world)
+
+    with pytest.raises(Refused, match=why) as refused:
+        prepared(world, role=PLANE)
+
     assert refused.value.remedy
     assert world.ran == []
+
+
+def test_problems_of_the_cluster_the_host_and_the_repository_are_listed_together(world):
+    world.configuration, world.offers = "", offers("1.36.4")
+    world.hosts["node-4"] = {**BARE, "cpus": "1"}
+
+    with refused_by("NotJoinable", "HostInUse", "HostRequirements", "PackageSource"):
+        prepared(world, "node-2", "ann@node-4", role=PLANE)
+
+
+def test_host_that_is_in_use_is_not_checked_further(world):
+    world.hosts["node-4"], world.offers = {**BARE, "authority": "THEIRS"}, offers("1.36.4")
+    world.unreached.add("ann@node-4")
+
+    with refused_by("HostInUse"):
+        prepared(world)
+
+
+def test_control_plane_node_does_not_join_if_encryption_was_enabled_manually_meanwhile(world):
+    run = Run(world, prepared(world, role=PLANE).plan)
+    world.server_flags = ENCRYPTED
+
+    with pytest.raises(Refused, match="--encryption-provider-config"):
+        run()
+
+    assert "join" not in [what for _, what, *_ in world.ran]
 
 
 EXPIRED = "@@update 100\n Err:1 https://p  InRelease\n   EXPKEYSIG 234654DA9A296436\n W: GPG error: EXPKEYSIG 2346\n"
@@ -155,12 +191,12 @@ EXPIRED = "@@update 100\n Err:1 https://p  InRelease\n   EXPKEYSIG 234654DA9A296
 def test_expired_repository_key_is_reported_with_the_command_that_renews_it(world):
     world.offers = offers("1.36.3", update=EXPIRED)
 
-    with pytest.raises(Refused) as refused:
+    with refused_by("PackageSource") as refused:
         prepared(world)
 
-    assert all(word in str(refused.value) for word in ("ann@node-4", "cp-1", "1.36"))
-    assert "EXPKEYSIG" in str(refused.value)
-    assert "curl -fsSL https://pkgs.k8s.io/core:/stable:/v1.36/deb/Release.key" in refused.value.remedy
+    assert all(word in refused.text for word in ("ann@node-4", "cp-1", "1.36"))
+    assert "EXPKEYSIG" in refused.text
+    assert "curl -fsSL https://pkgs.k8s.io/core:/stable:/v1.36/deb/Release.key" in refused.text
     assert world.ran == []
 
 
@@ -178,11 +214,11 @@ def test_key_that_expires_soon_gets_a_warning_unless_the_host_has_its_own_reposi
 def test_a_host_with_another_package_manager_than_the_cluster_needs_a_repository_of_its_own(world):
     world.hosts["node-4"] = {**BARE, "family": "dnf", "selinux": "Enforcing"}
 
-    with pytest.raises(Refused, match=r"ann@node-4.*v1\.36\.3.*cp-1") as refused:
+    with refused_by("PackageSource", match=r"ann@node-4.*v1\.36\.3.*cp-1") as refused:
         prepared(world)
     world.own_offers = offers("1.36.3")
 
-    assert "--files" in refused.value.remedy
+    assert "--files" in refused.text
     assert ["SELinux" in warning for warning in prepared(world).warnings] == [True]
 
 
@@ -223,22 +259,22 @@ def test_first_boot_is_awaited_before_the_hostname_is_read(world):
 def test_machine_that_never_finishes_booting_is_refused(world):
     world.booting["ann@node-4"] = 99
 
-    with pytest.raises(Refused, match="boot"):
+    with refused_by("HostInUse", match="boot"):
         prepared(world)
 
 
 def test_missing_shared_address_points_to_the_manual(world):
     world.configuration = ""
 
-    with pytest.raises(Refused) as refused:
+    with refused_by("NotJoinable") as refused:
         prepared(world, role=PLANE)
 
-    assert "orchestrator help nodes" in refused.value.remedy
+    assert "orchestrator help nodes" in refused.text
     assert "Shared address" in on_terminal("help", "nodes").text
 
 
 def test_existing_node_is_refused(world):
-    with pytest.raises(Refused, match="node-2"):
+    with refused_by("HostInUse", match="node-2"):
         prepared(world, "node-2")
 
 
@@ -605,7 +641,7 @@ def test_worker_joins_if_it_already_has_the_local_load_balancer_that_kube_proxy_
 def test_worker_is_refused_if_it_lacks_the_local_load_balancer_but_a_control_plane_node_needs_none(world):
     world.proxy = "https://127.0.0.1:6443"
 
-    with pytest.raises(Refused, match=r"127\.0\.0\.1:6443"):
+    with refused_by("HostNetwork", match=r"127\.0\.0\.1:6443"):
         prepared(world)
 
     assert prepared(world, role=PLANE).plan.nodes() == ("node-4",)
@@ -616,7 +652,7 @@ def test_replacement_of_workers_is_refused_before_a_machine_is_created(world, ch
     change(world)
     app, request = SimpleNamespace(reader=world), AddRequest("v1.36.3", ("cp-1",))
 
-    with pytest.raises(Refused, match="cp-1"):
+    with refused_by("NotJoinable", match="cp-1"):
         find_machines(
             app,
             [world.node("node-2")],
@@ -659,7 +695,7 @@ def test_firewall_must_allow_the_clusters_api_port(world):
     world.server_flags = ("--secure-port=8443",)
     world.hosts["node-4"] = {**BARE, "firewalld": "ports: 6443/tcp 10250/tcp 2379-2380/tcp"}
 
-    with pytest.raises(Refused, match="8443/tcp"):
+    with refused_by("HostNetwork", match="8443/tcp"):
         prepared(world, role=PLANE)
 
 

@@ -12,7 +12,7 @@ from orchestrator.maintenance.nodes.membership.add.facts import (
     ClusterToJoin,
     NodeRequirements,
     dual_stack_addresses,
-    machine_problem,
+    machine_findings,
     parse_cluster,
     parse_endpoint,
     parse_flags,
@@ -41,10 +41,10 @@ def answer(*heads, **changes):
 
 def problem(*heads, control_plane=False, version="v1.36.3", accept=(), cluster=CLUSTER, files=False, **changes):
     machine = parse_machine("h", answer(*heads, **changes))
-    found = machine_problem(
+    found = machine_findings(
         machine, {"node-1", "node-2"}, cluster, NodeRequirements(parse(version), control_plane, accept, files)
     )
-    return found[0] if found else ""
+    return "\n".join(finding.text for finding in found)
 
 
 def test_a_bare_host_can_become_a_worker_or_a_control_plane():
@@ -75,8 +75,15 @@ def test_its_hostname_becomes_the_name_of_the_node_in_lower_case():
         ({"free": "1000000000"}, [], "1.0 GB"),
     ],
 )  # fmt: skip
-def test_a_host_is_refused_with_one_reason(changes, heads, why):
+def test_a_host_is_refused_with_the_reason(changes, heads, why):
     assert why in problem(*heads, **changes)
+
+
+def test_all_unmet_requirements_are_listed_unless_the_host_is_in_use():
+    lacking = {"cpus": "1", "init": "runit", "next_name": "debian"}
+
+    assert len(problem(control_plane=True, **lacking).splitlines()) == 3
+    assert problem("occupied x", "bridge", control_plane=True, **lacking) == "it is in use: found x"
 
 
 @pytest.mark.parametrize(("changes", "why"), [({"cpus": "1"}, "1 CPU"), ({"memory": "1000000"}, "1.0 GB of memory")])
@@ -114,13 +121,14 @@ def test_cgroup_v1_needs_kubelet_support_and_an_accept():
 
 
 def refusal(*, cluster=CLUSTER, **changes):
-    return machine_problem(
+    [finding] = machine_findings(
         parse_machine("h", answer(**changes)), (), cluster, NodeRequirements(parse("v1.36.3"), control_plane=False)
     )
+    return finding
 
 
 def test_rhel_8_gets_the_command_that_enables_cgroup_v2():
-    assert "grubby --update-kernel=ALL --args=systemd.unified_cgroup_hierarchy=1" in refusal(family="dnf", **V1)[1]
+    assert "grubby --update-kernel=ALL --args=systemd.unified_cgroup_hierarchy=1" in refusal(family="dnf", **V1).remedy
 
 
 def test_a_system_without_apt_and_dnf_needs_files_and_a_runtime_of_its_own():
@@ -162,8 +170,8 @@ def test_builtin_etcd_service_opens_only_its_own_port(service, blocked):
 
 
 def test_firewalld_hint_follows_the_control_planes_setting():
-    assert "systemctl disable --now firewalld" in refusal(firewalld=ZONE)[1]
-    assert "--add-port=10250/tcp" in refusal(firewalld=ZONE, cluster=replace(CLUSTER, runs_firewalld=True))[1]
+    assert "systemctl disable --now firewalld" in refusal(firewalld=ZONE).remedy
+    assert "--add-port=10250/tcp" in refusal(firewalld=ZONE, cluster=replace(CLUSTER, runs_firewalld=True)).remedy
 
 
 def test_truncated_output_is_an_error():
