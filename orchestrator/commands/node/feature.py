@@ -1,14 +1,29 @@
 """`node`."""
 
-from orchestrator.features import Assumes, Command, Feature, Holding, RunKind, Verification
+from orchestrator.features import DRAIN_CHECKS, HOST_CHECKS, Assumes, Command, Feature, Holding, RunKind, Verification
 from orchestrator.kube import permissions as need
 
 FEATURE = Feature(
     commands=(
         Command("node", "Add, remove and run commands on nodes", has_subcommands=True),
         Command("node add", "Join fresh hosts to the cluster", "commands.node.add.cli:add"),
-        Command("node remove", "Permanently remove nodes from the cluster", "commands.node.remove.cli:remove"),
-        Command("node run", "Drain nodes and run a command on each host", "commands.node.run.cli:run"),
+        Command(
+            "node remove",
+            "Permanently remove nodes from the cluster",
+            "commands.node.remove.cli:remove",
+            checks=(
+                *DRAIN_CHECKS,
+                "maintenance.health.custom.preflight",
+                "maintenance.nodes.membership.remove.command",
+                "maintenance.nodes.membership.remove.replicas",
+            ),
+        ),
+        Command(
+            "node run",
+            "Drain nodes and run a command on each host",
+            "commands.node.run.cli:run",
+            checks=(*HOST_CHECKS, "maintenance.nodes.updates.host_command"),
+        ),
         Command("node lost", "Move pods and volumes off a dead machine", "commands.node.lost.cli:lost"),
         Command("node found", "Return a lost node to service", "commands.node.lost.cli:found"),
     ),

@@ -18,7 +18,6 @@ from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.host import check_result
 from orchestrator.engine.plan import Blocked, Step, StepFacts
-from orchestrator.errors import Refused
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.etcd.membership import initial_cluster, members_of_node, obstacles_to_new_member
 from orchestrator.maintenance.etcd.quorum import first_responding_member_list
@@ -129,9 +128,3 @@ def own_api_server_findings(app: Connection, node: Node, why: str) -> Iterator[F
             f"this kubeconfig uses the API server of {node.name}, {why}",
             "use --kubeconfig or --context to connect to the load balancer, or to another control plane node",
         )
-
-
-def refuse_own_api_server(app: Connection, node: Node, why: str) -> None:
-    """Raise Refused if this machine reaches the cluster only through the API server on `node`."""
-    for finding in own_api_server_findings(app, node, why):
-        raise Refused(finding.text, remedy=finding.remedy)

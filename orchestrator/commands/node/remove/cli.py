@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from orchestrator.accepting import accept_flag, accepted_names
+from orchestrator.accepting import accept_flag
 from orchestrator.cli import perform
 from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
@@ -21,13 +21,11 @@ from orchestrator.cli.result_lines import ResultDetails
 from orchestrator.cli.roll_settings import roll_settings
 from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
+from orchestrator.maintenance.declared_checks import parse_accept
 from orchestrator.maintenance.drain.descheduler import has_descheduler
-from orchestrator.maintenance.drain.rules.params import AT_RISK
-from orchestrator.maintenance.health.custom.preflight import HEALTH_CHECK_UNAVAILABLE, STORAGE_DEGRADED
 from orchestrator.maintenance.nodes.membership.remove import command as removals
 from orchestrator.maintenance.nodes.membership.remove.plan import RemoveRequest
-from orchestrator.maintenance.nodes.membership.remove.replicas import TOO_FEW_NODES
-from orchestrator.maintenance.preflight import findings_text, refuse_unaccepted
+from orchestrator.maintenance.preflight import findings_text
 from orchestrator.maintenance.rolling.command import read_safeguards
 from orchestrator.messages import suggest
 from orchestrator.messages.text import elapsed
@@ -72,15 +70,11 @@ def remove(
     removal has not started.
     """
     selection.check()
-    accepted = accepted_names(
-        accept,
-        [removals.UNREACHABLE, STORAGE_DEGRADED.name, TOO_FEW_NODES.name, HEALTH_CHECK_UNAVAILABLE.name],
-        with_subject=[AT_RISK],
-    )
-    unreachable = unreachable or removals.UNREACHABLE in accepted
+    accepted = parse_accept("node remove", accept)
+    unreachable = unreachable or removals.UNREACHABLE.is_accepted(accepted)
     if unreachable and not selection.by_name:
         raise BadUsage(
-            f"{accept_flag(removals.UNREACHABLE)} cannot be combined with --selector or --all",
+            f"{accept_flag(removals.UNREACHABLE.name)} cannot be combined with --selector or --all",
             remedy="pass the name of each unreachable node",
         )
     if unreachable and hooks.hooks_on_node and (hooks.before_node or hooks.after_node):
@@ -97,10 +91,8 @@ def remove(
     request = RemoveRequest(app.owner, drain_params(drains), timeout_s, node_hooks)
     if not unreachable:  # removing a dead node takes nothing down, and is often what storage is waiting for
         request = _with_safeguards(app, request, names)
-    prepared = removals.prepare(app, names, request, say, unreachable=unreachable)
-    all_findings = (*request.safeguards.findings, *prepared.findings)
-    refuse_unaccepted(all_findings, accepted, "the removal")
-    if findings := findings_text(all_findings, accepted):
+    prepared = removals.prepare(app, names, request, say, unreachable=unreachable, accepted=accepted)
+    if findings := findings_text(prepared.findings, accepted):
         say(findings)
     for warning in prepared.warnings:
         warn(f"warning: {warning}")

@@ -10,7 +10,7 @@ from typing import TypeVar
 import msgspec
 
 from orchestrator.cluster.protocols import ClusterReader
-from orchestrator.errors import ApiForbidden, ApiNotFound, Refused
+from orchestrator.errors import ApiForbidden, ApiNotFound
 from orchestrator.formats.decoding import convert
 from orchestrator.kube import longhorn
 from orchestrator.maintenance.health.custom.model import MAX_PROBLEMS, HealthCheck
@@ -23,7 +23,11 @@ from orchestrator.messages.text import names
 
 T = TypeVar("T")
 TOO_FEW_NODES = Check(
-    "TooFewStorageNodes", Severity.ERROR, "Longhorn or Ceph cannot rebuild all replicas on the remaining nodes"
+    "TooFewStorageNodes",
+    Severity.ERROR,
+    "Longhorn or Ceph cannot rebuild all replicas on the remaining nodes; forbidden if that happens before the last "
+    "node is removed, because the run would get stuck",
+    also=(Severity.FORBIDDEN,),
 )
 #: Given the removed nodes, returns the volumes or pools that would stay degraded.
 _ShortfallFinder = Callable[[Collection[str]], Iterable[str]]
@@ -39,10 +43,7 @@ class ReplicaForecast:
 
 
 def forecast_replicas(reader: ClusterReader, checks: Iterable[HealthCheck], removed: Sequence[str]) -> ReplicaForecast:
-    """Examine each storage system that has a health check in `checks`. `removed` is in the order of removal.
-
-    Raise Refused if the run would get stuck between two nodes, waiting for storage that cannot recover.
-    """
+    """Examine each storage system that has a health check in `checks`. `removed` is in the order of removal."""
     systems = {LONGHORN: ("Longhorn", _longhorn_shortfall_finder), CEPH: ("Ceph", _ceph_shortfall_finder)}
     warnings = []
     findings = []
@@ -59,12 +60,11 @@ def forecast_replicas(reader: ClusterReader, checks: Iterable[HealthCheck], remo
             continue
         # The run waits for healthy storage between nodes, so only the last removal may leave it degraded.
         if problem := _why_degraded(system, find_shortfalls, removed[:-1]):
-            raise Refused(
-                f"{problem}, so the run could not continue with {removed[-1]}",
-                remedy="lower the replica count, remove fewer nodes, or first add a node with storage: "
-                f"{suggest.orchestrator('node add HOST --role worker')}",
-            )
-        if problem := _why_degraded(system, find_shortfalls, removed):
+            text = f"{problem}, so the run could not continue with {removed[-1]}"
+            remedy = "lower the replica count, remove fewer nodes, or first add a node with storage: "
+            remedy += str(suggest.orchestrator("node add HOST --role worker"))
+            findings.append(TOO_FEW_NODES.finding(CLUSTER, text, remedy, severity=Severity.FORBIDDEN))
+        elif problem := _why_degraded(system, find_shortfalls, removed):
             remedy = "add a node with storage, or lower the replica count; if you accept this, it stays degraded"
             findings.append(TOO_FEW_NODES.finding(CLUSTER, problem, remedy))
             failing.append(check.name)

@@ -17,6 +17,7 @@ from orchestrator.maintenance.runs.undo import plan_undo
 from tests.fakes.application import SiteApps
 from tests.fakes.crash import Crash, Death, Life
 from tests.fakes.matrix import sample
+from tests.fakes.refusals import refused_by
 from tests.fakes.site_world import At, SiteWorld
 from tests.fakes.stage import Stage
 from tests.fakes.terminal import on_terminal
@@ -199,14 +200,14 @@ def test_a_resumed_run_keeps_the_last_api_server_that_works(world, external):
 
 
 def test_the_last_control_plane_stays(world):
-    with pytest.raises(Refused, match="cp-1, cp-2, cp-3"):
+    with refused_by("NoApiServerLeft", match="cp-1, cp-2, cp-3"):
         prepare(world, "cp-1", "cp-2", "cp-3")
 
 
 def test_a_member_that_the_others_need_stays(world):
     world.machine("cp-2").power_off()
 
-    with pytest.raises(Refused, match=r"cp-1.*etcd.*cp-2"):
+    with refused_by("EtcdQuorum", match=r"cp-1.*etcd.*cp-2"):
         prepare(world, "cp-1")
 
 
@@ -239,12 +240,12 @@ def test_a_control_plane_stays_while_no_other_api_server_works(world):
     for name in ("cp-2", "cp-3"):
         world.machine(name).gone(("kube-apiserver",), 0.0, 1e6)
 
-    with pytest.raises(Refused, match=r"API server.*cp-2: .*cp-3: "):
+    with refused_by("NoApiServerLeft", match=r"API server.*cp-2: .*cp-3: "):
         prepare(world, "cp-1")
 
 
 def test_the_control_plane_that_this_machine_talks_to_stays(world):
-    with pytest.raises(Refused, match=r"kubeconfig.*cp-1"):
+    with refused_by("OwnApiServer", match=r"kubeconfig.*cp-1"):
         prepare(world, "cp-1", server="https://cp-1:6443")
 
 
@@ -252,10 +253,10 @@ def test_a_node_whose_pods_fit_nowhere_stays(world):
     for name in ("cp-1", "cp-2", "cp-3"):
         world.site.change_node(name, unschedulable=True)
 
-    with pytest.raises(Refused, match="node-1") as refused:
+    with refused_by("ApplicationsAtRisk", match="node-1") as refused:
         prepare(world, "node-1", "node-2", "node-3")
 
-    assert refused.value.with_flags == ("--accept ApplicationsAtRisk=blocked",)
+    assert refused.with_flags == ("--accept ApplicationsAtRisk=blocked",)
 
 
 @pytest.mark.parametrize("despite", [("never",), ("default/web", "default/db")])
@@ -272,7 +273,7 @@ def test_pods_that_fit_nowhere_can_be_accepted(world, despite):
 def test_a_node_of_another_tool_stays(world):
     world.machine("node-1").missing_binaries.add("kubeadm")
 
-    with pytest.raises(Refused, match=r"node-1.*kubeadm"):
+    with refused_by("MissingBinary", match=r"node-1.*kubeadm"):
         prepare(world, "node-1")
 
 
@@ -336,11 +337,11 @@ def test_accepted_workload_reaches_the_drain_under_both_names(world, kubeconfig,
 def test_unreachable_host_is_refused_with_the_next_commands(world):
     world.machine("cp-3").power_off()
 
-    with pytest.raises(Refused, match="cp-3") as refused:
+    with refused_by("NodeUnreachable", match="cp-3") as refused:
         prepare(world, "cp-3")
 
-    assert "orchestrator node lost cp-3" in refused.value.remedy
-    assert refused.value.with_flags == ("--accept NodeUnreachable",)
+    assert "orchestrator node lost cp-3" in refused.text
+    assert refused.with_flags == ("--accept NodeUnreachable",)
 
 
 def test_only_the_member_and_the_node_of_an_unreachable_host_are_removed(world):
@@ -353,24 +354,24 @@ def test_only_the_member_and_the_node_of_an_unreachable_host_are_removed(world):
 
 
 def test_reachable_host_is_not_treated_as_unreachable(world):
-    with pytest.raises(Refused, match="node-1 is reachable"):
+    with refused_by("NodeStillUp", match=r"node-1.* is reachable"):
         prepare(world, "node-1", unreachable=True)
 
 
 def test_node_whose_kubelet_reports_is_not_treated_as_gone(world):
     world.machine("node-1").cut = True
 
-    with pytest.raises(Refused, match=r"node-1.*kubelet"):
+    with refused_by("NodeStillUp", match=r"node-1.*kubelet"):
         prepare(world, "node-1", unreachable=True)
 
 
 def test_unreachable_host_with_pods_must_be_marked_lost_first(world):
     world.machine("node-1").power_off()
 
-    with pytest.raises(Refused, match=r"node-1.* \d pods") as refused:
+    with refused_by("NotFenced", match=r"node-1.* \d pods") as refused:
         prepare(world, "node-1", unreachable=True)
 
-    assert "orchestrator node lost node-1 --fenced" in refused.value.remedy
+    assert "orchestrator node lost node-1 --fenced" in refused.text
 
 
 def test_unreachable_host_that_was_marked_lost_can_be_removed(world):
@@ -385,7 +386,7 @@ def test_unreachable_host_that_was_marked_lost_can_be_removed(world):
 def test_an_api_server_that_kubelets_still_use_stays_whatever_the_configuration_says(world):
     world.site.endpoint = "https://cp-1:6443"
 
-    with pytest.raises(Refused, match=r"5 kubelets.*cp-1.*cp-2, cp-3, node-1"):
+    with refused_by("ApiAddressInUse", match=r"5 kubelets.*cp-1.*cp-2, cp-3, node-1"):
         prepare(world, "cp-1")
 
 

@@ -2,11 +2,12 @@
 
 import pytest
 
-from orchestrator.errors import ApiForbidden, Refused
+from orchestrator.errors import ApiForbidden
 from orchestrator.kube.discovery import ResourceType
 from orchestrator.maintenance.health.custom.model import HealthCheck
 from orchestrator.maintenance.health.custom.storage import CEPH, LONGHORN
 from orchestrator.maintenance.nodes.membership.remove.replicas import forecast_replicas
+from orchestrator.maintenance.preflight import Severity
 from tests.fakes.application import SiteApps
 from tests.fakes.site_world import SiteWorld
 from tests.fakes.terminal import on_terminal
@@ -113,8 +114,10 @@ def test_ceph_needs_a_failure_domain_for_each_replica(world, resource, spec, lab
 def test_run_that_would_get_stuck_between_nodes_is_refused(world):
     install_longhorn(world)
 
-    with pytest.raises(Refused, match="pvc-1"):
-        forecast(world, LONGHORN, "node-2", "node-3")
+    [finding] = forecast(world, LONGHORN, "node-2", "node-3").findings
+
+    assert (finding.check, finding.severity) == ("TooFewStorageNodes", Severity.FORBIDDEN)
+    assert "pvc-1" in finding.text
 
 
 def test_missing_permission_is_a_warning_and_the_run_still_waits(world):
