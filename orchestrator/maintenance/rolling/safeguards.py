@@ -8,14 +8,9 @@ from orchestrator.engine.plan import Plan
 from orchestrator.maintenance.drain.balancer_steps import LeaveBalancers
 from orchestrator.maintenance.drain.rules.params import DrainParams
 from orchestrator.maintenance.health.custom.model import HealthCheck, check_names
-from orchestrator.maintenance.health.custom.preflight import HEALTH_CHECK_UNAVAILABLE, STORAGE_DEGRADED
 from orchestrator.maintenance.health.gates.steps import HealthGate
 from orchestrator.maintenance.preflight import Finding, Severity
-from orchestrator.maintenance.rolling.volume_steps import VOLUMES_ATTACHED
 from orchestrator.messages.text import elapsed
-
-#: The names for `--accept`.
-ACCEPTABLE = (STORAGE_DEGRADED.name, HEALTH_CHECK_UNAVAILABLE.name, "BrokenSinceEarlierRun", VOLUMES_ATTACHED.name)
 
 
 @dataclass(frozen=True, slots=True)
