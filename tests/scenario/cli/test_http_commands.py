@@ -1099,6 +1099,19 @@ def test_nodes_contexts_and_runs_are_completed(run, cluster, capsys, monkeypatch
     assert RUN.fullmatch(complete(capsys, monkeypatch, "orchestrator resume dr")[0])
 
 
+@pytest.mark.parametrize(
+    ("typed", "offered"),
+    [
+        ("etcd replace-member cp-1 --accept No", ["NoSpare"]),
+        ("upgrade apply --accept Disk", ["DiskSpace"]),
+        ("drain n1 --accept A", ["ApplicationsAtRisk="]),
+        ("upgrade apply --accept ApiS", []),  # ApiServer cannot be accepted
+    ],
+)
+def test_checks_that_a_command_can_accept_are_completed(capsys, monkeypatch, typed, offered):
+    assert complete(capsys, monkeypatch, f"orchestrator {typed}") == offered
+
+
 def test_a_completion_is_silent_where_the_runs_cannot_be_read(capsys, monkeypatch, tmp_path):
     (tmp_path / "state" / "orchestrator").mkdir(parents=True)
     (tmp_path / "state" / "orchestrator" / "runs").write_text("")
