@@ -6,7 +6,7 @@ A hop is one version on the upgrade path; workers may skip it.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 
 from orchestrator.cluster.facts.host import HostFacts
@@ -52,30 +52,43 @@ def skew(facts: UpgradeFacts) -> Iterator[Finding]:
         stages = list(_simulate_switches(facts, running))
     violations_now = _violations(facts, running)
     final = stages[-1].components if stages else running
-    yield from _current_skew(facts, violations_now, running, final)
-    yield from _skew_during_upgrade(facts, violations_now, stages)
+    tolerated = _tolerated_proxies(facts, running, final)
+    yield from _current_skew(violations_now, tolerated)
+    yield from _skew_during_upgrade(facts, violations_now, stages, tolerated)
 
 
-def _current_skew(
-    facts: UpgradeFacts, violations_now: Sequence[Violation], running: _Components, final: _Components
-) -> Iterator[Finding]:
+def _tolerated_proxies(facts: UpgradeFacts, running: _Components, final: _Components) -> set[Component]:
+    """Return each kube-proxy that is newer than an API server, if the upgrade resolves that.
+
+    This is the normal state after kubeadm's rollback, and must not block the next upgrade.
+    """
+    if not facts.uses_kubeadm:
+        return set()
     unresolved = {(violation.part.node, violation.part.name) for violation in _violations(facts, final)}
     oldest_server = min((version.major_minor for version in _api_server_versions(running).values()), default=(0, 0))
+    return {
+        part
+        for key, part in running.items()
+        if part.name == "kube-proxy" and part.version.major_minor > oldest_server and key not in unresolved
+    }
+
+
+def _current_skew(violations_now: Sequence[Violation], tolerated: Collection[Component]) -> Iterator[Finding]:
     for violation in violations_now:
         part = violation.part
         severity = _severity(violation, default=Severity.ERROR)
         remedy = f"change that version, unless this upgrade resolves the skew; see {POLICY}"
-        proxy_is_ahead = part.name == "kube-proxy" and part.version.major_minor > oldest_server
-        upgrade_resolves = (part.node, part.name) not in unresolved
-        if facts.uses_kubeadm and proxy_is_ahead and upgrade_resolves:
-            # This is the normal state after kubeadm's rollback, and must not block the next upgrade.
+        if part in tolerated:
             severity = Severity.WARNING
             remedy = "this upgrade resolves the skew"
         yield SKEW.finding(part.node, str(violation), remedy, severity=severity)
 
 
 def _skew_during_upgrade(
-    facts: UpgradeFacts, violations_now: Sequence[Violation], stages: Sequence[_SimulatedStage]
+    facts: UpgradeFacts,
+    violations_now: Sequence[Violation],
+    stages: Sequence[_SimulatedStage],
+    tolerated: Collection[Component],
 ) -> Iterator[Finding]:
     """Report each new violation once, for the first stage that has it."""
 
@@ -88,7 +101,7 @@ def _skew_during_upgrade(
     reported = set(map(identity, violations_now))
     for stage in stages:
         for violation in _violations(facts, stage.components):
-            if identity(violation) not in reported:
+            if identity(violation) not in reported and violation.part not in tolerated:
                 reported.add(identity(violation))
                 severity = _severity(violation, default=Severity.FORBIDDEN)
                 text = f"{stage.description}: {violation}"

@@ -311,6 +311,23 @@ def test_newer_kube_proxy_does_not_block_an_upgrade_that_resolves_the_skew(to, s
     assert one.text == Mentions("kube-proxy", "v1.37.2")
 
 
+def planes_behind_kube_proxy():
+    return [plane(f"cp{i}", kube_proxy_version=V137) for i in (1, 2, 3)]
+
+
+def test_newer_kube_proxy_does_not_block_the_upgrade_of_several_control_plane_nodes():
+    made = situation(*planes_behind_kube_proxy(), worker(kube_proxy_version=V137))
+
+    assert {f.severity for f in found(made, "Skew")} == {Severity.WARNING}
+    assert found(made, "SkewOnTheWay") == []
+
+
+def test_newer_kube_proxy_blocks_an_upgrade_that_leaves_an_api_server_behind():
+    made = situation(*planes_behind_kube_proxy(), worker(kube_proxy_version=V137), upgrading=("cp1",))
+
+    assert {f.where for f in found(made, "SkewOnTheWay")} == {"cp2", "cp3", "w1"}
+
+
 def test_partly_upgraded_control_plane_is_not_a_skew_violation():
     made = situation(at(plane("cp1"), V137), plane("cp2"), plane("cp3"), worker())
 
