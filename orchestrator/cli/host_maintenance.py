@@ -153,6 +153,7 @@ def maintain_hosts(
         drain_timeout_s=drain_timeout_s,
         max_unavailable=flags.max_unavailable,
         reason=wording.reason,
+        noun=wording.noun,
         reboot_timeout_s=reboot_timeout_s,
         kind=wording.kind,
         nodes=node_selection.resolve(app),
@@ -183,7 +184,7 @@ def _plan_and_run(app: App, options: SystemOptions, common: Common, metadata: di
     wording = _wording_for(options.host_options)
     log = discard if quiet else say
     prepared = _read_hosts_and_plan(app, options, log)
-    refuse_unaccepted(prepared.findings, options.accept, wording.noun)
+    refuse_unaccepted(prepared.findings, options.accept, options.noun)
 
     past_durations = _past_step_durations()
     _show_preparation(app, prepared, options, past_durations, log)

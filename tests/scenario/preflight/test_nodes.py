@@ -4,9 +4,10 @@ import pytest
 
 from orchestrator.cluster.facts.layout import LAYOUT
 from orchestrator.cluster.facts.reboot import BOOT_ID
+from orchestrator.errors import HostUnreachable
 from orchestrator.maintenance.declared_checks import acceptable_checks
 from orchestrator.maintenance.nodes.updates.facts import UPDATES
-from orchestrator.maintenance.nodes.updates.readiness import BUSY_WAIT_S
+from orchestrator.maintenance.nodes.updates.readiness import BUSY_WAIT_S, READINESS
 from tests.fakes.refusals import blocking_checks
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 
@@ -56,6 +57,19 @@ def test_os_upgrade_that_cannot_start_reports_a_package_lock_without_waiting(ref
 
     assert refusing_checks(cluster, "os-upgrade node-1 node-2 --yes") == {"UpdatesUnavailable", "PackageLock"}
     assert cluster.clock.now() - start < BUSY_WAIT_S
+
+
+@pytest.mark.parametrize("query", [UPDATES, READINESS], ids=["updates", "readiness"])
+def test_host_that_cannot_be_read_does_not_hide_an_earlier_problem(refusing_checks, query):
+    def fail(*_):
+        raise HostUnreachable("node-2: connection reset", remedy="check the network")
+
+    cluster = kubeadm_cluster(workers=2)
+    cluster.machines["node-1"].answers[UPDATES] = lambda *_: "@@system apt\n Debian\n@@simulated 100\n E: why\n"
+    cluster.machines["node-2"].system.offered = {"curl": "8.1"}
+    cluster.machines["node-2"].answers[query] = fail
+
+    assert refusing_checks(cluster, "os-upgrade node-1 node-2 --yes") == {"UpdatesUnavailable", "ChecksStopped"}
 
 
 @pytest.mark.parametrize(

@@ -13,9 +13,9 @@ import msgspec
 from orchestrator.cluster.connection import Connection, DryRun
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.unfinished.check import refuse_unfinished
-from orchestrator.engine.parallel import attempt_all, merge_errors, run_all
+from orchestrator.engine.parallel import attempt_all, merge_errors
 from orchestrator.engine.plan import Plan
-from orchestrator.errors import Refused
+from orchestrator.errors import OrchestratorError, Refused
 from orchestrator.kube import rancher
 from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version
@@ -143,14 +143,29 @@ def prepare(app: Connection, options: SystemOptions, say: Callable[[str], None])
     new_workers = None
     if options.strategy == "replace":
         # Refuse early, because finding the new workers may download their binaries.
-        refuse_unaccepted(work.findings, options.accept, "the OS upgrade")
+        refuse_unaccepted(work.findings, options.accept, options.noun)
         new_workers = _new_workers(app, options, work, nodes, ReleaseFiles(options.files, say))
         work = replace(work, replaced={each.old: each.new.name for each in new_workers.replacements})
-    options = _with_safeguards(app, options, cluster, work, worker_count)
 
-    plan = planner.build_plan(work.tasks, cluster.control_planes, options, new_workers)
-    findings = _run_checks(app, options, work, cluster, plan=plan, say=say)
+    try:
+        options = _with_safeguards(app, options, cluster, work, worker_count)
+        plan = planner.build_plan(work.tasks, cluster.control_planes, options, new_workers)
+        findings = _run_checks(app, options, work, cluster, plan=plan, say=say)
+    except OrchestratorError as err:
+        _refuse_despite_error(work.findings, err, options.noun)
+        raise
     return PreparedMaintenance(plan, work, options.strategy, strategy_reason, findings, options.api_address)
+
+
+def _refuse_despite_error(findings: Sequence[Finding], error: OrchestratorError, noun: str) -> None:
+    """If problems were found before an error ended the checks, refuse the run, and list both."""
+
+    def until_the_error() -> Iterator[Finding]:
+        yield from findings
+        raise error
+
+    if findings:
+        refuse_unaccepted(until_the_error(), (), noun)
 
 
 def _read_cluster(reader: ClusterReader, nodes: Mapping[str, Node], selected: Sequence[str]) -> _Cluster:
@@ -170,6 +185,7 @@ def _read_selected_work(
         options.host_options,
         cluster.control_planes,
         cluster.etcd_leaders,
+        noun=options.noun,
         replaces_workers=replaces_workers,
     )
     if rancher.distribution(selected):  # k3s and RKE2 take their own snapshots
@@ -363,8 +379,9 @@ def read_work(
     etcd_leaders: Collection[str],
 ) -> HostWork:
     """Read what the hosts need during a Kubernetes upgrade. Refuse updates and reboots that cannot work."""
-    work = _read_work(reader, nodes, options, control_planes, etcd_leaders)
-    refuse_unaccepted(work.findings, (), "the upgrade")
+    noun = "the upgrade"
+    work = _read_work(reader, nodes, options, control_planes, etcd_leaders, noun=noun)
+    refuse_unaccepted(work.findings, (), noun)
     return work
 
 
@@ -375,6 +392,7 @@ def _read_work(
     control_planes: Sequence[str],
     etcd_leaders: Collection[str],
     *,
+    noun: str,
     replaces_workers: bool = False,
 ) -> HostWork:
     """Read what the hosts of `nodes` need. Replaced workers are not rebooted."""
@@ -382,9 +400,8 @@ def _read_work(
     reboot_refusals = (
         find_reboot_refusals(reader, updated_in_place, options) if options.policy is not RebootPolicy.NEVER else {}
     )
-    updates_by_host = run_all(
-        [node.name for node in nodes], partial(read_host_updates, reader, options, reboot_refusals)
-    )
+    outcomes = attempt_all([node.name for node in nodes], partial(read_host_updates, reader, options, reboot_refusals))
+    updates_by_host = {outcome.item: outcome.value for outcome in outcomes if outcome.value}
     tasks = []
     findings: list[Finding] = []
     versions = {node.name: node.kubelet_version for node in nodes}
@@ -406,6 +423,10 @@ def _read_work(
             command=command,
         )
         tasks.append(task)
+    if errors := [outcome.error for outcome in outcomes if outcome.error]:
+        error = merge_errors(errors)
+        _refuse_despite_error(findings, error, noun)
+        raise error
     work = HostWork(updates_by_host=updates_by_host, tasks=tuple(tasks), findings=tuple(findings))
     if reason := _why_reboot_stops_api(control_planes, etcd_leaders):
         downtime_nodes = tuple(task.name for task in tasks if task.control_plane and task.may_reboot)

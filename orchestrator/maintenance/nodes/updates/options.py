@@ -42,6 +42,7 @@ class SystemOptions(MaintenanceOptions):
     api_stable_s: float = API_STABLE_S
     kind: str = "os-upgrade"  # or `reboot`, or `node-run`
     reason: str = "operating system updates"  # recorded on the cordons
+    noun: str = "the OS upgrade"  # how a refusal names the run
     host_options: HostOptions = HostOptions()
     files: tuple[str, ...] = ()  # where to find the binaries for the new workers of the `replace` strategy
     takes_snapshot: bool = True  # before the only etcd member reboots
