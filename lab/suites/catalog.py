@@ -104,10 +104,10 @@ SUITES = (
     _on_fakes(
         "matrices",
         "tests/unit",
-        *(f"tests/scenario/{name}" for name in ("add_ons", "cli", "cluster", "engine", "kube", "transport")),
-        *_modules("scenario", "at_exit child_process crash_matrix planted_secrets released released_data"),
+        *(f"tests/scenario/{name}" for name in ("add_ons", "cli", "cluster", "engine", "kube", "local", "transport")),
+        *_modules("scenario", "at_exit crash_matrix planted_secrets released released_data"),
     ),
-    _on_fakes("matrices-commands", "tests/scenario/commands"),
+    _on_fakes("matrices-commands", "tests/scenario/commands", "tests/scenario/preflight"),
     _on_fakes("matrices-maintenance", "tests/scenario/maintenance"),
     _on_fakes("operations", "tests/scenario/operations"),
     _on_fakes("random-simulated", *_modules("scenario/random_journey", "random_journey found_faults")),
