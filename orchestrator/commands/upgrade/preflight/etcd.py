@@ -61,9 +61,9 @@ def _member_remedy(facts: UpgradeFacts, problem: str) -> str:
 def _quorum(facts: UpgradeFacts, etcd: etcd_members.EtcdFacts) -> Iterator[Finding]:
     """Check that etcd keeps its quorum while one member restarts."""
     voters = [member for member in etcd.members if not member.learner]
-    # A member is healthy if it reported its status from a healthy endpoint, and is healthy at its advertised URL.
+    # A member is healthy if it reported its status from a healthy endpoint. It may advertise several.
     responding = {status.id for status in etcd.statuses if etcd.health.get(status.endpoint) == ""}
-    healthy = {member.id for member in voters if member.id in responding and not etcd.problem_of(member)}
+    healthy = {member.id for member in voters if member.id in responding}
     problem = etcd_members.why_stopping_one_loses_quorum(voters, healthy)
     if not problem:
         return

@@ -596,7 +596,7 @@ def test_only_accepted_checks_with_findings_are_waived():
     assert all_checks.accepted_with_findings(errors, ("SwapOn", "ClockSkew", "DiskSpace")) == ("DiskSpace", "SwapOn")
 
 
-def test_member_that_is_unhealthy_at_its_advertised_url_does_not_count_for_the_quorum():
+def test_member_with_one_dead_url_of_two_still_counts_for_the_quorum():
     three = etcd(3)
     *others, last = three.members
     last = structs.replace(last, client_urls=("https://old:2379", *last.client_urls))
@@ -604,4 +604,4 @@ def test_member_that_is_unhealthy_at_its_advertised_url_does_not_count_for_the_q
 
     made = situation(plane("cp1"), plane("cp2"), plane("cp3"), etcd=three)
 
-    assert only(made, "EtcdQuorum").severity is Severity.FORBIDDEN
+    assert [each.check for each in found(made, "EtcdHealth", "EtcdQuorum")] == ["EtcdHealth"]
