@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 
+from orchestrator.accepting import accept_flag
 from orchestrator.cluster.connection import Connection
 from orchestrator.commands.certificates import clients, hints, preflight
 from orchestrator.commands.certificates import plan as planner
@@ -31,10 +32,15 @@ from orchestrator.commands.certificates.command import (
 from orchestrator.commands.certificates.facts import ADMIN_CONF, CaKind, HostCertificates, Phase, replacement_changes
 from orchestrator.commands.certificates.hosts import Survey
 from orchestrator.commands.certificates.pods import trusts_new_cas_since
-from orchestrator.commands.certificates.replaceable import check_can_cross_sign, check_replaceable, default_cas
+from orchestrator.commands.certificates.replaceable import (
+    NO_CROSS_SIGNING,
+    check_can_cross_sign,
+    check_replaceable,
+    default_cas,
+)
 from orchestrator.commands.certificates.steps import api_server_responds, is_restart_pending
 from orchestrator.engine.events import Event
-from orchestrator.errors import BadUsage
+from orchestrator.errors import BadUsage, Refused
 from orchestrator.maintenance.poll import PAUSE_S
 from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity, refuse_unaccepted
 from orchestrator.messages.text import names
@@ -87,7 +93,13 @@ def prepare_replacement(app: Connection, survey: Survey, options: ReplacementOpt
     rollout, alarms = plan_rollout(app, survey, source, planner.REPLACE, options, notes, restarts_servers=True)
     phases = _choose_phases(survey, source, rollout, keep_old=options.keep_old)
     draft = _Draft(app, survey, source, options, cas, phases, rollout)
-    refuse_unaccepted(draft.check(alarms), options.accept, what)
+    try:
+        refuse_unaccepted(draft.check(alarms), options.accept, what)
+    except Refused as err:
+        # Do not offer the typed command with both flags: pods would have no API access during the whole pause.
+        if options.keep_old and accept_flag(NO_CROSS_SIGNING.name) in err.with_flags:
+            err.with_flags = ()
+        raise
 
     settings = read_settings(app, survey, notes)
     if settings.policy.ca_validity_s and is_new:

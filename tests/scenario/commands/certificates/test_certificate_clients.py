@@ -217,5 +217,14 @@ def test_ca_that_cannot_cross_sign_is_refused_with_hints_that_work(operate, over
     run(*REPLACE, *override.split())
 
 
+@pytest.mark.parametrize(("flags", "expected"), [((), 1), (("--keep-old",), 0)])
+def test_retry_without_cross_signing_is_not_offered_with_keep_old(operate, flags, expected):
+    refusal = operate(with_path_length(0))(*REPLACE, *flags, code=20).err
+
+    commands = [line for line in refusal.splitlines() if "orchestrator certificates replace-ca" in line]
+    assert len(commands) == expected, refusal
+    assert "omit --keep-old" in refusal
+
+
 def test_ca_that_allows_one_intermediate_is_replaced(operate):
     assert "Replaced the CAs" in operate(with_path_length(1))(*REPLACE).out
