@@ -232,7 +232,8 @@ def refuse_unaccepted(findings: Iterable[Finding], accepted: Collection[str], wh
     except OrchestratorError as err:
         if isinstance(err, Interrupted) or not unaccepted(collected, accepted):
             raise
-        stopped = (CHECKS_STOPPED.finding(CLUSTER, str(err), err.remedy, override_flags=err.with_flags),)
+        notes = "\n".join(getattr(err, "__notes__", ()))  # such as the errors of other hosts
+        stopped = (CHECKS_STOPPED.finding(CLUSTER, str(err), err.remedy, detail=notes, override_flags=err.with_flags),)
     found = worst_first(collected)
     if blocking := (*unaccepted(found, accepted), *stopped):
         why, remedy = refusal(blocking, what)

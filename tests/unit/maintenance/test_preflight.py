@@ -14,7 +14,9 @@ def findings(*checks, then=None):
     for check in checks:
         yield check.finding(CLUSTER, "it is wrong", "fix it")
     if then:
-        raise then("cp-2 does not answer", remedy="check cp-2")
+        error = then("cp-2 does not answer", remedy="check cp-2")
+        error.add_note("nor does cp-3")
+        raise error
 
 
 def test_refusal_lists_every_problem():
@@ -43,7 +45,7 @@ def test_forbidden_finding_cannot_be_accepted():
 
 
 def test_error_of_a_later_check_does_not_hide_a_problem():
-    with refused_by("NoSpare", "ChecksStopped", match="cp-2 does not answer hint: check cp-2"):
+    with refused_by("NoSpare", "ChecksStopped", match=r"cp-2 does not answer \| nor does cp-3 hint: check cp-2"):
         refuse_unaccepted(findings(NO_SPARE, then=HostUnreachable), (), "the run")
 
 
