@@ -58,4 +58,4 @@ def test_no_module_builds_a_decoder_by_itself():
 
     found = [str(path.relative_to(package)) for path in package.rglob("*.py") if own.search(path.read_text())]
 
-    assert found == ["decoding.py"]
+    assert found == ["formats/decoding.py"]
