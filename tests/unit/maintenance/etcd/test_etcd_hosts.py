@@ -1,6 +1,7 @@
 """Parse what hosts report about their etcd members."""
 
 import re
+from dataclasses import replace
 
 import pytest
 from msgspec import structs
@@ -324,6 +325,16 @@ def test_problems_list_each_missing_member_and_unhealthy_endpoint():
     assert "member 2 has never started" in reported
     assert "member m1 does not respond" in reported
     assert "https://10.0.0.1:2379 is not healthy: slow" in reported
+
+
+def test_problems_except_strays_keep_the_other_members_problems():
+    health = {"https://10.0.0.1:2379": "slow", "https://10.0.0.2:2379": "serves a different cluster"}
+    found = cluster([], [member(1), member(2)], health)
+    found = replace(found, facts=replace(found.facts, stray_urls=("https://10.0.0.2:2379",)))
+
+    assert "https://10.0.0.1:2379 is not healthy: slow" in found.problems_except_strays
+    assert "different cluster" in " ".join(found.problems)
+    assert "different cluster" not in " ".join(found.problems_except_strays)
 
 
 def test_no_members_means_no_member_problems():
