@@ -27,9 +27,21 @@ class Release:
     ready_made: bool = False
 
 
+def before(version: str, minor: int) -> bool:
+    """Return whether a version is older than 1.MINOR."""
+    return int(version.split(".")[1]) < minor
+
+
 KUBERNETES: Mapping[str, Release] = MappingProxyType(
     {
-        # kubeadm 1.31 to 1.33 start older patches of etcd 3.5 and of CoreDNS.
+        # kubeadm before 1.34 starts older versions of etcd and of CoreDNS.
+        "1.20.3": Release("1.20.3", etcd="3.5.21", coredns="1.12.1", pause="3.2", ready_made=True),
+        "1.21.2": Release("1.21.2", etcd="3.5.21", coredns="1.12.1", pause="3.4.1", ready_made=True),
+        "1.23.6": Release("1.23.6", etcd="3.5.21", coredns="1.12.1", pause="3.6", ready_made=True),
+        "1.24.3": Release("1.24.3", etcd="3.5.21", coredns="1.12.1", pause="3.7", ready_made=True),
+        "1.25.3": Release("1.25.3", etcd="3.5.21", coredns="1.12.1", pause="3.8", ready_made=True),
+        "1.29.4": Release("1.29.4", etcd="3.5.21", coredns="1.12.1", pause="3.9", ready_made=True),
+        "1.30.3": Release("1.30.3", etcd="3.5.21", coredns="1.12.1", pause="3.9", ready_made=True),
         "1.31.4": Release("1.31.4", etcd="3.5.21", coredns="1.12.1", pause="3.10", ready_made=True),
         "1.32.3": Release("1.32.3", etcd="3.5.21", coredns="1.12.1", pause="3.10", ready_made=True),
         "1.33.4": Release("1.33.4", etcd="3.5.21", coredns="1.12.1", pause="3.10", ready_made=True),
