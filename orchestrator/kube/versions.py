@@ -22,6 +22,9 @@ KUBELET_MAY_LAG = 3
 LAG_SINCE_MINOR = 25
 #: How many minor versions a controller manager or a scheduler may be older than its API server.
 MANAGER_MAY_LAG = 1
+#: Before this version, `kubeadm upgrade apply` refuses kubelets that are more than one minor version older.
+#: Source: `MaximumAllowedMinorVersionKubeletSkew` in kubeadm's `phases/upgrade/policy.go`.
+_KUBEADM_FOLLOWS_POLICY_SINCE = (1, 29)
 
 _VERSION = re.compile(
     r"^v?(?P<major>\d+)\.(?P<minor>\d+)(?:\.(?P<patch>\d+))?"  # v1.37.0
@@ -63,6 +66,10 @@ class Version:
     def __str__(self) -> str:
         pre = "" if self.released else f"-{_PRERELEASE_NAMES[self.prerelease_rank]}.{self.prerelease_number}"
         return f"v{self.major}.{self.minor}.{self.patch}{pre}{self.vendor}"
+
+
+#: The oldest version from which an upgrade is tested. pkgs.k8s.io has no older packages.
+OLDEST_TESTED_UPGRADE = Version(1, 24, 0)
 
 
 def minor(version: Version) -> str:
@@ -300,31 +307,41 @@ def upgrade_path(
     if to == current and kubelet == current:
         return ()
     newest = _newest_by_minor(v for v in offered if v.released)
-    targets = [_intermediate_release(minor, to, newest) for minor in range(current.minor + 1, to.minor)]
-    targets += [to]
-    if _is_too_old_for(kubelet, targets[0]):
+    targets: list[Version] = []
+    for number in range(current.minor + 1, to.minor):
+        if (to.major, number) not in newest:
+            raise _missing_minor_error(number, to, reachable=targets)
+        targets.append(newest[to.major, number])
+    targets.append(to)
+    if blocks_upgrade(kubelet, targets[0]):
         targets = [current, *targets]  # workers catch up first, or the skew would become too large
     return tuple(_plan_stages(targets, kubelet, workers))
+
+
+def blocks_upgrade(kubelet: Version, to: Version) -> bool:
+    """Return whether a kubelet is too old for that version's API server, or for its kubeadm."""
+    if to.major_minor < _KUBEADM_FOLLOWS_POLICY_SINCE:
+        return kubelet.major_minor < _older(to, 1)
+    return _is_too_old_for(kubelet, to)
 
 
 def _newest_by_minor(offered: Iterable[Version]) -> Mapping[tuple[int, int], Version]:
     return {v.major_minor: v for v in sorted(offered)}
 
 
-def _intermediate_release(minor: int, to: Version, newest: Mapping[tuple[int, int], Version]) -> Version:
-    release = newest.get((to.major, minor))
-    if release is None:
-        raise Refused(
-            f"upgrading to {to} requires 1.{minor} first, which is not available in the nodes' package repositories",
-            remedy=f"make the 1.{minor} packages available on every node; minor versions cannot be skipped ({POLICY})",
-        )
-    return release
+def _missing_minor_error(number: int, to: Version, reachable: list[Version]) -> Refused:
+    remedy = f"make the 1.{number} packages available on every node; minor versions cannot be skipped ({POLICY})"
+    return Refused(
+        f"upgrading to {to} requires 1.{number} first, which is not available in the nodes' package repositories",
+        remedy=f"{remedy}\nor upgrade as far as possible:" if reachable else remedy,
+        with_flags=(f"--to {minor(reachable[-1])}",) if reachable else (),
+    )
 
 
 def _plan_stages(targets: list[Version], kubelet: Version, workers: WorkerOrder) -> Iterator[Stage]:
     """Upgrade workers as requested, and before they would be too old for the next stage."""
     for version, next_version in pairwise(targets):
-        includes_workers = workers is WorkerOrder.EACH_HOP or _is_too_old_for(kubelet, next_version)
+        includes_workers = workers is WorkerOrder.EACH_HOP or blocks_upgrade(kubelet, next_version)
         if includes_workers:
             kubelet = version
         yield Stage(version, workers=includes_workers)

@@ -52,6 +52,7 @@ class Finding:
     override_flags: tuple[str, ...] = ()
     suggested_flag: str = ""  # a flag that avoids the problem, such as `--keep-edits`; the remedy mentions it
     always_shown: bool = False  # see `Check`
+    version: str = ""  # the hop of an upgrade that it is about, if it comes from trying that version
 
 
 @dataclass(frozen=True, slots=True)

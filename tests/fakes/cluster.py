@@ -135,6 +135,7 @@ class FakeCluster:
         self.start_failure = lambda pod: ""  # why the containers of a new pod do not start
         self.operators = []  # functions that run whenever the controllers do
         self.custom = {}  # resource type -> a function that returns its objects
+        self.node_annotations = {}  # node -> those that only its manifest shows
         self.pages = {}  # URL, or NAMESPACE/SERVICE/PATH -> a function that returns its JSON
         self.commands = {}  # the command of a health check -> a function that returns its exit code and output
         self.lifecycle = FakeRequests(self)
@@ -789,6 +790,9 @@ class FakeView:
     def manifests(self, path, *, selector="", name=""):
         with self._asked("manifests"):
             found = next((read() for kind, read in self._cluster.custom.items() if path.endswith(f"/{kind.name}")), [])
+            if path == "/api/v1/nodes":
+                annotations = self._cluster.node_annotations
+                found = [{"metadata": {"name": n, "annotations": annotations.get(n)}} for n in self._cluster.nodes]
             return [each for each in found if name in ("", each["metadata"]["name"])]
 
     def read_service(self, namespace, service, path):

@@ -32,9 +32,9 @@ from tests.fakes.step_rules import CheckedActions
 from tests.fakes.time import FakeClock, FakeWorkers
 
 
-def kubeadm_cluster(planes=1, workers=1, **certificates):
+def kubeadm_cluster(planes=1, workers=1, version="1.36.3", **certificates):
     """Return a cluster without applications, for a `Simulation`. `certificates` is passed to `ClusterPki.create`."""
-    site = FakeSite(FakeClock(), None, planes=planes, workers=workers)
+    site = FakeSite(FakeClock(), None, planes=planes, workers=workers, version=version)
     site.pki.create(**certificates)
     site.revision, site.backs_up_configuration = 100, True
     return site

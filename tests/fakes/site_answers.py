@@ -10,6 +10,8 @@ from orchestrator.cluster.facts.packages import KUBERNETES_BINARIES
 from orchestrator.cluster.facts.pod_logs import CRASHES
 from orchestrator.cluster.facts.units import UNITS
 from orchestrator.cluster.unfinished.facts import STATES
+from orchestrator.commands.upgrade.chores.facts import KUBELET_ENV
+from orchestrator.commands.upgrade.chores.steps import READ_WITH_MODE
 from orchestrator.commands.upgrade.proxy_steps import READ_PROXY_SERVER
 from orchestrator.commands.upgrade.read_membership import MEMBERSHIP
 from orchestrator.commands.upgrade.try_data.command import FIND_IMAGE, TRY_DATA
@@ -49,6 +51,7 @@ def answer(machine, query, words, since, stdin=b""):
         queries.JOB_PLANS: lambda: _plans_with_files(machine),
         REMOVABLE_PATHS: lambda: "\n".join(p for p in words if p in machine.files or machine.is_empty_directory(p)),
         queries.EXAMINE: lambda: _examine(machine),
+        READ_WITH_MODE: lambda: f"600\n{machine.files[words[0]].decode()}",
         queries.CLOCK: lambda: section("clock", text=f"{machine.site.wall() + machine.ahead_s:.3f}"),
         LAYOUT: lambda: _layout(machine),
         STATES: lambda: states_of_machine(machine),
@@ -116,6 +119,10 @@ def _examine(machine):
     services = "".join(section("service", name) for name in machine.units.binaries)
     packages = [name for name in machine.system.installed if "containerd" in name]
     services += "".join(section("containerd-package", text=name) for name in packages)
+    if KUBELET_ENV in machine.files:
+        flags = machine.files[KUBELET_ENV].decode()
+        arguments = ["kubelet", *flags.split('"')[1].split()]
+        services += section("file", KUBELET_ENV, text=flags) + section("arguments", text="\n".join(arguments))
     return _look(machine) + services + section("disk", "/", text="overlay 100000000000 1 90000000000 1% /")
 
 

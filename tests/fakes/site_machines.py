@@ -53,6 +53,7 @@ MANIFESTS = "/etc/kubernetes/manifests"
 NAMED = re.compile(rb"(?m)(?<=:/v)\d+\.\d+(?=/deb/)")
 #: Minor -> etcd of its kubeadm.
 ETCD = {
+    **{f"1.{minor}": "3.5.9-0" for minor in range(20, 33)},
     "1.33": "3.5.21-0",
     "1.34": "3.6.5-0",
     "1.35": "3.6.5-0",

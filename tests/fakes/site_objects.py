@@ -21,7 +21,7 @@ class SiteLeases(FakeLeases):
 
 
 class SiteObjects:
-    """`ApiObjects`, as far as `cluster stop` and `cluster start` use it."""
+    """`ApiObjects`, as far as `cluster stop`, `cluster start` and upgrades use it."""
 
     def __init__(self, site, life):
         self._site, self._life = site, life
@@ -34,6 +34,10 @@ class SiteObjects:
         return {"spec": {}} if _pod_key(path) in self._site.pods else None
 
     def merge(self, path, body):
+        if path.startswith("/api/v1/nodes/"):
+            annotations = self._site.node_annotations[path.rpartition("/")[2]]
+            self._life.effect(("annotate", path), lambda: annotations.update(body["metadata"]["annotations"]))
+            return
         assert body == {"spec": {"holderIdentity": ""}}
         self._life.effect(("resign", path.rpartition("/")[2]), lambda: None)
 

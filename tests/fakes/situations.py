@@ -103,6 +103,7 @@ def situation(*hosts, to=(V137,), **changes):
         refused_pods={n: {} for n in names},
         deprecated_requests=(),
         configuration=CONFIGURATION,
+        current=min((h.api_server_version for h in hosts if h.api_server_version), default=V136),
         hops=hops,
         upgrading=names,
         now=NOW,

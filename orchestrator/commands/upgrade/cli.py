@@ -22,6 +22,7 @@ from orchestrator.cli.output import discard, say, show
 from orchestrator.cli.result_lines import ResultDetails
 from orchestrator.cli.upgrade_flags import Detour, FinishFlags, OnTrial, TryData, UpgradeFlags
 from orchestrator.cluster.connection import DryRun
+from orchestrator.commands.upgrade import itinerary
 from orchestrator.commands.upgrade import output as upgrade_output
 from orchestrator.commands.upgrade import summary as screens
 from orchestrator.commands.upgrade.arguments import options_from_flags
@@ -253,6 +254,9 @@ def _refusal(app: App, prepared: PreparedUpgrade) -> Refused:
     if prepared.loses_edits:  # kubeadm would overwrite manual edits
         remedy = "to keep the edits, upgrade with this command:"
         flags = (KEEP_EDITS,)
+    elif furthest := itinerary.furthest_version(itinerary.legs(prepared)):
+        remedy = f"nothing blocks the steps up to {furthest}. Fix the problems above, or upgrade that far:"
+        flags = (f"--to {str(furthest).removeprefix('v')}",)
     elif flags:
         remedy = "fix the problems above, or upgrade anyway with this command:"
     if hint := _resume_hint(app):

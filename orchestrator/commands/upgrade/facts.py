@@ -231,6 +231,8 @@ class UpgradeFacts:
     edits: ClusterEdits = field(default_factory=ClusterEdits)
     host_updates: HostWork = field(default_factory=HostWork)  # OS updates and reboots
     trial_since: float | None = None  # when the trial began, or begins
+    cri_sockets: Mapping[str, str] = field(default_factory=dict)  # node -> its kubelet's socket, if kubeadm has another
+    network_plugins: tuple[str, ...] = ()  # their DaemonSets; only read for a long path
 
     # ---- what the plan does to the API and to workloads -------------------------------------------------------------
     now: float = 0.0  # seconds since the epoch

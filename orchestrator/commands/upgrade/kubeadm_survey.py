@@ -10,6 +10,8 @@ from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade import offers
+from orchestrator.commands.upgrade.chores.facts import flags_to_remove
+from orchestrator.commands.upgrade.chores.survey import read_chores
 from orchestrator.commands.upgrade.downtime import restarted_api_nodes
 from orchestrator.commands.upgrade.early_health_check import find_failing_checks
 from orchestrator.commands.upgrade.edits import edits_not_put_back, read_edits, with_edits
@@ -86,11 +88,11 @@ def _current_version(hosts: Mapping[str, HostFacts], control_planes: Sequence[st
 def read_node_work(
     app: Connection, options: UpgradeOptions, facts: UpgradeFacts, say: Callable[[str], None]
 ) -> UpgradeFacts:
-    """Read the manual edits and the OS updates of the nodes to upgrade. The checks report unreachable ones."""
+    """Read the manual edits, chores and OS updates of the nodes to upgrade. The checks report unreachable ones."""
     say("Running kubeadm's preflight checks")
     if facts.hops:
         edits = read_edits(app.reader, facts.hosts_to_upgrade, facts.configuration, facts.hops, options.patches)
-        facts = replace(facts, edits=edits)
+        facts = read_chores(app.reader, replace(facts, edits=edits))
     if options.host_updates:
         nodes = [node for node in facts.nodes if node.name in facts.upgrading and node.name in facts.hosts]
         work = read_work(app.reader, nodes, options.host_updates, facts.control_planes, leader_member_names(facts.etcd))
@@ -126,6 +128,8 @@ def nodes_for_plan(options: UpgradeOptions, facts: UpgradeFacts) -> list[Upgrade
                 uses_packages=host.install_method != FILES.name,
                 is_container=host.layout.container,
                 files=offers.files_to_send(host, facts.files, facts.hops, is_selected=is_selected),
+                dead_flags=flags_to_remove(host, facts.hops),
+                cri_socket=facts.cri_sockets.get(name, ""),
             )
             if is_control_plane:
                 node = replace(node, uses_own_api_server=host.uses_own_api_server)

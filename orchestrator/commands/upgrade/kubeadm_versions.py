@@ -31,6 +31,9 @@ from orchestrator.maintenance.nodes.membership.replace.command import find_machi
 from orchestrator.maintenance.nodes.membership.replace.plan import Replacement
 from orchestrator.maintenance.rolling.provisioning import version_suffix
 
+#: Older clusters default to `--workers last`. Newer ones keep the default that earlier releases had for them.
+_DRAINS_RARELY_BEFORE = (1, 31)
+
 
 def choose_versions(
     app: Connection,
@@ -65,7 +68,7 @@ def choose_versions(
     )
 
     if facts.upgrading:
-        facts = _with_offered_hops(facts, to, locations, WorkerOrder.LAST if replaces_workers else options.workers)
+        facts = _with_offered_hops(facts, to, locations, _worker_order(options, facts))
     if options.trial_phase is TrialPhase.BEGIN:  # keep what remains to be done; etcd stays at its version
         remaining = trials.remaining_path(facts.hops, facts.control_plane_hosts, facts.configuration)
         facts = replace(facts, hops=remaining, etcd_hops=())
@@ -77,6 +80,11 @@ def choose_versions(
         replacements = _find_replacements(app, options, facts) if facts.hops else ()
         facts = replace(facts, upgrading=_selected_control_planes(facts), replacements=replacements)
     return replace(facts, behind=() if facts.hops else _older_nodes(facts))
+
+
+def _worker_order(options: UpgradeOptions, facts: UpgradeFacts) -> WorkerOrder:
+    is_catching_up = facts.current.major_minor < _DRAINS_RARELY_BEFORE and "--workers" not in options.explicit_flags
+    return WorkerOrder.LAST if is_catching_up or facts.strategy == "replace" else options.workers
 
 
 def _kubernetes_locations(options: UpgradeOptions, facts: UpgradeFacts, hosts: Sequence[HostFacts]) -> tuple[str, ...]:

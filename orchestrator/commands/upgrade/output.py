@@ -11,7 +11,7 @@ from itertools import groupby
 from typing import Any
 
 from orchestrator.cluster.unfinished import trial_output as trials
-from orchestrator.commands.upgrade import schema
+from orchestrator.commands.upgrade import itinerary, schema
 from orchestrator.commands.upgrade.changes import unified_diff
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
 from orchestrator.commands.upgrade.services import output as services
@@ -36,7 +36,10 @@ def document(upgrade: PreparedUpgrade, durations: Durations) -> schema.UpgradePl
         schema.UpgradePlan,
         upgrade,
         current=str(facts.current),
-        hops=[schema.HopShape(str(hop.to), hop.workers) for hop in facts.hops],
+        hops=[
+            schema.HopShape(str(leg.hop.to), leg.hop.workers, list(leg.chores), list(leg.blocked_by))
+            for leg in itinerary.legs(upgrade)
+        ],
         strategy=facts.strategy,
         behind=facts.behind,
         diff=unified_diff(facts),

@@ -14,6 +14,8 @@ class HopShape(Shape):
 
     to: str  # The version.
     workers: bool  # Whether workers get this version, too.
+    chores: list[str] = msgspec.field(default_factory=list)  # What else the upgrade does for it, in words.
+    blocked_by: list[str] = msgspec.field(default_factory=list)  # The checks whose findings begin to block here.
 
 
 class PlannedStep(Shape):

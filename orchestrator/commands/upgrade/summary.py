@@ -8,11 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 from dataclasses import replace
+from itertools import pairwise
 from typing import TYPE_CHECKING
 
 from orchestrator.accepting import shown_name
 from orchestrator.cluster.unfinished import trial_output as trials
-from orchestrator.commands.upgrade import output
+from orchestrator.commands.upgrade import itinerary, output
 from orchestrator.commands.upgrade.changes import VERSION_CHANGES, changed_settings
 from orchestrator.commands.upgrade.downtime import (
     MAX_NAMES,
@@ -56,6 +57,7 @@ from orchestrator.output.text import count, wrap_to_terminal
 if TYPE_CHECKING:
     from orchestrator.commands.upgrade.prepared import PreparedRollback, PreparedUpgrade
     from orchestrator.engine.plan import Plan
+    from orchestrator.kube.versions import Version
     from orchestrator.maintenance.rolling.durations import Durations
     from orchestrator.messages.suggest import Suggestion
 
@@ -72,7 +74,7 @@ _STRATEGY_NOTES = {"replace": "each worker is drained once its new one is up"}
 
 def confirmation(upgrade: PreparedUpgrade, durations: Durations, cluster: str, *, verbose: bool) -> str:
     """Return what the user confirms. The findings themselves have been printed above it."""
-    lines = _overview(upgrade, durations, cluster)
+    lines = _overview(upgrade, itinerary.legs(upgrade), durations, cluster)
     if warnings := _finding_names(f for f in upgrade.findings if f.severity is Severity.WARNING):
         lines += _labelled("Warnings", f"{names(warnings)} (see above)")
     return "\n".join(lines if verbose else [*lines, _verbose_hint(upgrade.findings)])
@@ -94,10 +96,11 @@ def plan_screen(
     else:
         if verbose:
             blocks.append(["Steps:", *output.waves(upgrade.plan, durations)])
-        blocks.append(_overview(upgrade, durations, cluster))
+        path = itinerary.legs(upgrade)
+        blocks.append(_overview(upgrade, path, durations, cluster))
         findings = [_without_workload_list(finding) for finding in upgrade.findings]
         blocks.append(findings_text(findings, upgrade.accepted, verbose=verbose).splitlines())
-        blocks.append(_verdict(upgrade, apply, verbose=verbose))
+        blocks.append(_verdict(upgrade, apply, itinerary.furthest_version(path), verbose=verbose))
     return paragraphs(*blocks)
 
 
@@ -157,13 +160,13 @@ def nothing_to_do(upgrade: PreparedUpgrade) -> str:
     return f"Nothing to do: the cluster is already at {facts.current}."
 
 
-def _overview(upgrade: PreparedUpgrade, durations: Durations, cluster: str) -> list[str]:
+def _overview(upgrade: PreparedUpgrade, path: list[itinerary.Leg], durations: Durations, cluster: str) -> list[str]:
     facts = upgrade.facts
     lines = [host_updates_output.text(facts.host_updates, durations), ""] if facts.host_updates.tasks else []
     lines += wrap_to_terminal(
         f"{_title(upgrade, cluster)} ({estimated_duration(upgrade.plan, durations)})", _HANGING_INDENT
     )
-    lines += [*outline(upgrade.plan), *services.etcd_line(facts.layout.services, facts.etcd_hops)]
+    lines += [*_path_lines(upgrade, path), *services.etcd_line(facts.layout.services, facts.etcd_hops)]
     chosen_automatically = bool(facts.strategy_reason)
     if chosen_automatically or facts.strategy != "rolling":
         note = facts.strategy_reason or _STRATEGY_NOTES.get(facts.strategy, "")
@@ -191,6 +194,13 @@ def _overview(upgrade: PreparedUpgrade, durations: Durations, cluster: str) -> l
     if accepted := _accepted_errors(upgrade):
         lines += _labelled("Accepted errors", ", ".join(accepted))
     return lines
+
+
+def _path_lines(upgrade: PreparedUpgrade, path: list[itinerary.Leg]) -> list[str]:
+    if len(path) > 1:
+        return ["", *itinerary.table(upgrade, path), "", "In each step:", *outline(upgrade.plan, once=True)]
+    chores = [chore for leg in path for chore in leg.chores]
+    return [*outline(upgrade.plan), *(_labelled("Also", "; ".join(chores)) if chores else ())]
 
 
 def _soak_lines(upgrade: PreparedUpgrade) -> list[str]:
@@ -236,16 +246,16 @@ def _title(upgrade: PreparedUpgrade, cluster: str) -> str:
     facts = upgrade.facts
     if not facts.hops:
         return f"Update {cluster}; Kubernetes stays at {facts.current}"
-    *via, to = (str(hop.to) for hop in facts.hops)
+    to = str(facts.target)
     if upgrade.options.trial_phase is TrialPhase.FINISH:
         return f"End the trial and finish upgrading {cluster} to {to}"
     start = "Start a trial upgrade of" if upgrade.options.trial_phase is TrialPhase.BEGIN else "Upgrade"
     # After a partial upgrade, the API servers already have the target version.
     origin = "" if str(facts.current) == to else f" from {facts.current}"
-    return f"{start} {cluster}{origin} to {to}" + (f" via {', '.join(via)}" if via else "")
+    return f"{start} {cluster}{origin} to {to}" + (f" in {len(facts.hops)} steps" if len(facts.hops) > 1 else "")
 
 
-def _verdict(upgrade: PreparedUpgrade, apply: Suggestion, *, verbose: bool) -> list[str]:
+def _verdict(upgrade: PreparedUpgrade, apply: Suggestion, furthest: Version | None, *, verbose: bool) -> list[str]:
     lines = [] if verbose else [_verbose_hint(upgrade.findings)]
     if not upgrade.blocking_findings:
         warnings = group_findings(f for f in upgrade.findings if f.severity is Severity.WARNING)
@@ -258,10 +268,18 @@ def _verdict(upgrade: PreparedUpgrade, apply: Suggestion, *, verbose: bool) -> l
         lines.append(f"To keep the edits: {replace(apply, args=(*apply.args, KEEP_EDITS))}")
     else:
         lines.append("Next: fix the problems above, then run this command again.")
+    if furthest:
+        lines.append(f"To upgrade as far as possible: {_with_target(apply, furthest)}")
     if flags := accept_flags(upgrade.blocking_findings):
         args = [word for flag in flags for word in flag.split()]
         lines.append(f"To upgrade anyway: {replace(apply, args=(*apply.args, *args))}")
     return lines
+
+
+def _with_target(apply: Suggestion, version: Version) -> Suggestion:
+    pairs = pairwise(("", *apply.args))
+    others = [word for previous, word in pairs if "--to" not in (previous, word.partition("=")[0])]
+    return replace(apply, args=(*others, "--to", str(version).removeprefix("v")))
 
 
 def _verbose_hint(findings: Iterable[Finding]) -> str:
@@ -286,9 +304,11 @@ def _finding_names(findings: Iterable[Finding]) -> list[str]:
 # ---- what happens in which order ------------------------------------------------------------------------------------
 
 
-def outline(plan: Plan) -> list[str]:
-    """Return a short numbered list of what the plan does to which nodes."""
+def outline(plan: Plan, *, once: bool = False) -> list[str]:
+    """Return a short numbered list of what the plan does to which nodes. With `once`, for any one version."""
     rows = outline_rows(plan)
+    if once:
+        rows = list({(row.activities, *row.nodes): replace(row, version="") for row in rows}.values())
     several_versions = len({row.version for row in rows if row.version}) > 1
     shown = rows[:_MAX_ROWS]
     width = max((len(names(row.nodes, MAX_NAMES)) for row in shown), default=0)

@@ -9,6 +9,7 @@ from orchestrator.cluster.facts.services import COMPONENTS
 from orchestrator.errors import GoalNotReached, Paused
 from tests.fakes import openpgp
 from tests.fakes.crash import Crash, Life
+from tests.fakes.neglected import chores_are_done, neglect
 from tests.fakes.pki import DAY_S, NOW
 from tests.fakes.rollbacks import keep_backups, keep_copies_of_manifests
 from tests.fakes.site_edits import edit_by_hand, has_edits
@@ -143,6 +144,13 @@ OPERATIONS = {
     "upgrade": Operation(UPGRADE, is_upgraded, add_addons, NEW, ONE),
     "upgrade of an edited cluster": Operation(
         UPGRADE, has_a_renewed_key_and_its_edit, let_the_key_expire_and_edit_kube_proxy, NEW, ONE
+    ),
+    "upgrade of a neglected cluster": Operation(
+        "upgrade apply --to 1.27 --yes",
+        chores_are_done,
+        lambda simulation: neglect(simulation.site),
+        "1.27.16",
+        {**ONE, "version": "1.26.15"},
     ),
     "upgrade after a pause": Operation("resume {run}", is_upgraded, pause_an_upgrade, NEW, ONE),
     "undo of an upgrade": Operation(

@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 
 from orchestrator.cluster.facts.kubeadm import SYSTEM_VERIFICATION, with_version
+from orchestrator.commands.upgrade.chores.steps import CorrectCriSocket, RemoveKubeletFlags
 from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.kubelet_check_steps import FLAGS_REFUSED, CheckKubelet
 from orchestrator.commands.upgrade.method import Steps, UpgradeMethod
@@ -45,6 +46,8 @@ KUBELET_PACKAGES = ("kubelet", "kubectl")
 ALL_PACKAGES = ("kubeadm", *KUBELET_PACKAGES)
 #: The label of the check that a kubelet watches the restarted API server again. Journals store it in step IDs.
 _KUBELET_RECONNECTED = "followed"
+#: Before, the first control plane node upgrades the addons. Source: kubeadm 1.28, `UpgradeAddonsBeforeControlPlane`.
+_ADDONS_COME_LAST_SINCE = (1, 28)
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +70,8 @@ class UpgradeNode:
     edited_units: tuple[str, ...] = ()  # the packages' systemd files that were edited
     kept_units: tuple[str, ...] = ()  # those among them to keep
     announced: tuple[Setting, ...] | None = None  # the settings that the plan lets change; None if it could not compare
+    dead_flags: Mapping[Version, tuple[str, ...]] = field(default_factory=dict)  # by the kubelet that rejects them
+    cri_socket: str = ""  # the socket that its kubelet uses, if kubeadm has another one
 
 
 @dataclass(slots=True)
@@ -95,6 +100,7 @@ class KubeadmMethod(UpgradeMethod):
         self.control_planes = [node for node in control_plane_order(nodes) if node.selected]
         #: Node -> its OS updates and reboot. The node's first drain takes them from here, and `end` plans the rest.
         self._unplanned_os_work = {n.name: n.os_work for n in nodes if n.selected and n.os_work and not n.os_work.idle}
+        self._unplanned_sockets = {node.name: node.cri_socket for node in nodes if node.cri_socket}
         self._planned = _PlannedSoFar()
 
     def begin(self, path: Sequence[Stage]) -> None:
@@ -166,6 +172,8 @@ class KubeadmMethod(UpgradeMethod):
 
     def _upgrades_addons(self, node: UpgradeNode, to: Version) -> bool:
         """Return whether kubeadm may replace kube-proxy and CoreDNS on this node: no API server is older after it."""
+        if to.major_minor < _ADDONS_COME_LAST_SINCE:
+            return node is self.control_planes[0] and not self._earlier_run_applied(to)
         # Source: kubeadm 1.34, `UnupgradedControlPlaneInstances`.
         unselected = [each for each in self.nodes.values() if each.control_plane and not each.selected]
         if any(each.installed_version and behind(each, to) for each in unselected):
@@ -252,6 +260,9 @@ class KubeadmMethod(UpgradeMethod):
             return []
         self._planned.ran_on.add(node.name)
         steps: Steps = []
+        if socket := self._unplanned_sockets.pop(node.name, ""):
+            correct = CorrectCriSocket.Params(version=str(to), summary="correct the CRI socket", socket=socket)
+            steps.append(self.build.step(node.name, correct, FILE_S))
         if self._writes_patches(node):
             write = WritePatches.Params(
                 version=str(to),
@@ -395,6 +406,7 @@ class KubeadmMethod(UpgradeMethod):
 
         check = CheckKubelet.Params(version=version, accepted=FLAGS_REFUSED.is_accepted(self.options.accept))
         return [
+            *self._remove_dead_flags(node, to),
             self.build.step(name, check, FETCH_S),
             *os_updates.install_in_service(maintenance, os_work),
             *maintenance.out_of_service(name, while_drained),
@@ -402,6 +414,13 @@ class KubeadmMethod(UpgradeMethod):
                 name, self._gate(node, "settled", checks=maintenance.recovery_checks(name), version=version)
             ),
         ]
+
+    def _remove_dead_flags(self, node: UpgradeNode, to: Version) -> Steps:
+        if to not in node.dead_flags:
+            return []
+        flags = node.dead_flags[to]
+        params = RemoveKubeletFlags.Params(version=str(to), summary=f"remove {', '.join(flags)}", flags=flags)
+        return [self.build.step(node.name, params, FILE_S)]
 
     def _check_new_kubelet(self, node: UpgradeNode, version: str) -> Step[HealthGate.Params]:
         checks = self.maintenance.node_checks(node.name)

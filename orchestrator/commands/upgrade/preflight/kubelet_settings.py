@@ -1,7 +1,4 @@
-"""Find the settings that the new kubelet will have, and those that it will reject. Pure.
-
-A hop is one version on the upgrade path; workers may skip it.
-"""
+"""Find the settings that the new kubelet will have, and those that it will reject. Pure."""
 
 from __future__ import annotations
 
@@ -10,6 +7,8 @@ from typing import Any
 
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.commands.upgrade import removed_apis
+from orchestrator.commands.upgrade.chores.facts import KUBELET_ENV
+from orchestrator.commands.upgrade.chores.table import dead_flags
 from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.kubelet_check_steps import EDIT_KUBELET_CONFIG
 from orchestrator.commands.upgrade.preflight.removal_findings import (
@@ -31,8 +30,6 @@ from orchestrator.maintenance.preflight import Check, Finding, Severity
 
 INVALID_KUBELET_CONFIG = Check("KubeletConfig", Severity.ERROR, "a kubelet's configuration is invalid")
 
-#: The kubelet flags that kubeadm manages. It rewrites this file in each upgrade.
-KUBELET_ENV = "/var/lib/kubelet/kubeadm-flags.env"
 _UNIT = "the kubelet's unit (`systemctl cat kubelet`)"
 
 
@@ -45,8 +42,8 @@ def kubelets(facts: UpgradeFacts) -> Iterator[Finding]:
         files_by_flag = _kubelet_flags(host)
         for removed in removed_apis.removed_flags(files_by_flag.keys(), target):
             files = files_by_flag[removed.name]
-            if files == [KUBELET_ENV] and _kubeadm_removes_flag(facts, host, removed.name):
-                continue
+            if files == [KUBELET_ENV] and removed.name in dead_flags(target):
+                continue  # the upgrade removes it
             remedy = f"remove {removed.name} from {' and '.join(files)} on {host.node}"
             yield removal_finding(REMOVED_FLAGS, host.node, "kubelet flag", removed, remedy)
         if _kubelet_config(host) is None:
@@ -98,16 +95,6 @@ def kubelet_config_location(host: HostFacts) -> str:
     if _reads_kubeadm_config(host):
         return f"the kubelet ConfigMap: {EDIT_KUBELET_CONFIG}"
     return f"{host.layout.kubelet_config} on {host.node}"
-
-
-def _kubeadm_removes_flag(facts: UpgradeFacts, host: HostFacts, flag: str) -> bool:
-    """Return whether kubeadm will remove a flag from the host's `KUBELET_ENV`.
-
-    Only one minor version of kubeadm removes each flag, and a worker may skip that hop.
-    """
-    removing_minor = removed_apis.REMOVED_BY_KUBEADM.get(flag)
-    hops_of_host = (hop for hop in facts.hops if hop.workers or host.control_plane)
-    return any(hop.to.major_minor == removing_minor for hop in hops_of_host)
 
 
 def _kubelet_flags(host: HostFacts) -> Mapping[str, list[str]]:

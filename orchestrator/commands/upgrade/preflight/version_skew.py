@@ -13,7 +13,18 @@ from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import CONTROL_PLANE
 from orchestrator.cluster.facts.services import ETCD, KUBELET
 from orchestrator.commands.upgrade.facts import UpgradeFacts
-from orchestrator.kube.versions import POLICY, Component, Version, Violation, minor, parse, violations
+from orchestrator.kube.versions import (
+    POLICY,
+    Component,
+    Skew,
+    Version,
+    Violation,
+    blocks_upgrade,
+    kubelet_skew,
+    minor,
+    parse,
+    violations,
+)
 from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages.text import names as format_names
 
@@ -90,7 +101,7 @@ def _skew_during_upgrade(
     stages: Sequence[_SimulatedStage],
     tolerated: Collection[Component],
 ) -> Iterator[Finding]:
-    """Report each new violation once, for the first stage that has it."""
+    """Report each new violation once, for the first stage that has it. A kubectl may lag until its node's turn."""
 
     def identity(violation: Violation) -> tuple[str, str, str]:
         # With kubeadm, a violation is new again once other versions are allowed. A service is reported only once, so
@@ -99,9 +110,11 @@ def _skew_during_upgrade(
 
     advice = "upgrade all nodes, with --workers each-hop" if facts.uses_kubeadm else SELECT_ALL_HOSTS
     reported = set(map(identity, violations_now))
+    final_parts = set(stages[-1].components.values()) if stages else set()
     for stage in stages:
         for violation in _violations(facts, stage.components):
-            if identity(violation) not in reported and violation.part not in tolerated:
+            is_passing_kubectl = violation.part.name == "kubectl" and violation.part not in final_parts
+            if identity(violation) not in reported and violation.part not in tolerated and not is_passing_kubectl:
                 reported.add(identity(violation))
                 severity = _severity(violation, default=Severity.FORBIDDEN)
                 text = f"{stage.description}: {violation}"
@@ -124,7 +137,8 @@ def _running_components(facts: UpgradeFacts) -> _Components:
 
 def _simulate_kubeadm(facts: UpgradeFacts, components: _Components) -> Iterator[_SimulatedStage]:
     """Return what runs after each stage of the plan: a control plane node, its kubelet, the workers."""
-    # Source: kubeadm 1.31 and later upgrades kube-proxy on all nodes with the last control plane node.
+    # Source: kubeadm 1.28 and later upgrades kube-proxy on all nodes with the last control plane node. Older versions
+    # do so with the first, which no operator can avoid.
     upgrades_all_control_planes = {host.node for host in facts.control_plane_hosts} <= set(facts.upgrading)
     for hop in facts.hops:
         for host in (h for h in facts.hosts_to_upgrade if h.control_plane):
@@ -222,3 +236,17 @@ def kubelets(facts: UpgradeFacts) -> Iterator[Finding]:
         versions = "; ".join(f"{version}: {format_names(names)}" for version, names in sorted(by_minor.items()))
         text = f"the kubelets have different minor versions: {versions}"
         yield MIXED_VERSIONS.finding(CLUSTER, text, "")
+
+
+def kubelets_left_behind(facts: UpgradeFacts) -> Iterator[Finding]:
+    """Find unselected kubelets that an old kubeadm refuses, although the policy allows them."""
+    if not any(host.control_plane for host in facts.hosts_to_upgrade):
+        return
+    for node in facts.nodes:
+        kubelet = parse(node.kubelet_version)
+        if kubelet is None or node.name in facts.upgrading:
+            continue
+        refusing = (hop.to for hop in facts.hops if blocks_upgrade(kubelet, hop.to))
+        if (to := next(refusing, None)) and kubelet_skew(str(kubelet), str(to)) is Skew.WITHIN:
+            text = f"kubeadm {minor(to)} refuses kubelets that are more than one minor version older, such as {kubelet}"
+            yield SKEW_ON_THE_WAY.finding(node.name, text, SELECT_ALL_HOSTS)

@@ -18,6 +18,7 @@ from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.kubeadm import KubeadmBackup
 from orchestrator.cluster.facts.manifest import value_at
 from orchestrator.cluster.protocols import ClusterReader
+from orchestrator.commands.upgrade.chores.facts import NO_SOCKET_ANNOTATION_SINCE, SOCKET_ANNOTATION
 from orchestrator.commands.upgrade.prepared import PreparedRollback, Remainder
 from orchestrator.commands.upgrade.rollback import control_plane, history
 from orchestrator.commands.upgrade.rollback.checks import (
@@ -86,9 +87,6 @@ FINISHED_UPGRADE = Check(
 NO_OLDER_VERSION = Check("NoOlderVersion", Severity.FORBIDDEN, "nothing shows which version a node had before")
 _RECENT_S = 24 * 3600.0
 _COMMAND = "upgrade rollback"
-#: Source: kubernetes#129279: an upgrade moves the socket to instance-config.yaml, which older versions do not read.
-_SOCKET_ANNOTATION = "kubeadm.alpha.kubernetes.io/cri-socket"
-_NO_SOCKET_ANNOTATION_SINCE = (1, 34)
 #: The steps of `--os-packages`.
 _OS_UPDATES = frozenset({InstallUpdates.name, UpdateMachine.name})
 
@@ -517,15 +515,15 @@ def _earlier_changes(cluster: _UpgradedCluster, request: ClusterRollback) -> Ite
 
 def _removed_annotations(reader: ClusterReader, request: ClusterRollback) -> Iterator[Remainder]:
     """Yield the nodes that return to a kubeadm which reads their runtime's socket from an annotation."""
-    affected = [each.node for each in request.nodes if each.to.major_minor < _NO_SOCKET_ANNOTATION_SINCE]
-    if request.upgraded_to.major_minor < _NO_SOCKET_ANNOTATION_SINCE:
+    affected = [each.node for each in request.nodes if each.to.major_minor < NO_SOCKET_ANNOTATION_SINCE]
+    if request.upgraded_to.major_minor < NO_SOCKET_ANNOTATION_SINCE:
         return
     nodes_by_socket = defaultdict(list)
     for node, settings in run_all(affected, lambda name: read_host_settings(reader, name)).items():
         if socket := value_at(settings.instance_config, *RUNTIME_ENDPOINT):
             nodes_by_socket[socket].append(node)
     for socket, nodes in nodes_by_socket.items():
-        annotate = suggest.kubectl("annotate --overwrite node", *nodes, f"{_SOCKET_ANNOTATION}={socket}")
+        annotate = suggest.kubectl("annotate --overwrite node", *nodes, f"{SOCKET_ANNOTATION}={socket}")
         text = "the annotation that kubeadm 1.34 has removed from the nodes. Before you run an older kubeadm there:"
         yield Remainder(text, str(annotate))
 

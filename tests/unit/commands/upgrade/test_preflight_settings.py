@@ -8,7 +8,7 @@ from orchestrator.cluster.facts.kubeadm import DataDirMismatch, data_dir_remedy
 from orchestrator.cluster.facts.layout import HostLayout
 from orchestrator.commands.upgrade import removed_apis
 from orchestrator.kube.model import FieldManagerUse
-from orchestrator.kube.versions import Stage, parse
+from orchestrator.kube.versions import parse
 from orchestrator.maintenance.preflight import Severity, unaccepted
 from tests.fakes.mentions import Mentions
 from tests.fakes.situations import (
@@ -45,7 +45,7 @@ def test_removed_flag_is_reported_with_its_file():
     ("paths", "told"),
     [([ENV], False), (["/etc/default/kubelet"], True), ([ENV, "/etc/default/kubelet"], True)],
 )
-def test_flag_that_kubeadm_removes_is_ignored(paths, told):
+def test_flag_that_the_upgrade_removes_is_ignored(paths, told):
     flag = "--pod-infra-container-image=registry.k8s.io/pause:3.10"
     host = at(kubelet(files=dict.fromkeys(paths, f'KUBELET_ARGS="--v=2 {flag}"'), arguments=(flag,)), parse("v1.34.1"))
 
@@ -354,27 +354,6 @@ def test_control_plane_node_requires_containerd(name, told):
 
 
 # ---- what the cluster gives its kubelets ------------------------------------------------------------------------
-
-
-@pytest.mark.parametrize(
-    ("hops", "plane_told", "worker_told"),
-    [
-        ([("v1.35.4", True), ("v1.36.3", True)], False, False),
-        ([("v1.35.4", False), ("v1.36.3", False), ("v1.37.2", True)], False, True),
-        ([("v1.36.3", True)], True, True),
-    ],
-)
-def test_flag_is_reported_if_the_node_skips_the_kubeadm_that_removes_it(hops, plane_told, worker_told):
-    flag = "--pod-infra-container-image=registry.k8s.io/pause:3.10"
-    files = {ENV: f'KUBELET_KUBEADM_ARGS="{flag}"'}
-    hosts = replace(plane(), files={**plane().files, **files}), kubelet(files=files)
-    way = tuple(Stage(parse(version), workers) for version, workers in hops)
-
-    reported = found(situation(*hosts, hops=way), "RemovedFlags")
-
-    assert [f.where for f in reported] == [
-        host.node for host, told in zip(hosts, (plane_told, worker_told), strict=True) if told
-    ]
 
 
 def test_a_setting_of_the_node_alone_does_not_help_the_new_kubelet():
