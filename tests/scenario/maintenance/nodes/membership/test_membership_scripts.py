@@ -29,7 +29,7 @@ def test_claim_records_what_was_there_and_survives_the_kubelets_start(host):
     assert (
         host.read(f"{OWN}/added/there") + host.read(f"{OWN}/added/held") == "/etc/cni/net.d/10-own.conf\ncontainerd\n"
     )
-    host.invoke("maintenance/rolling/remove_plan_files.sh", directory=OWN)
+    host.invoke("maintenance/remove_plan_files.sh", directory=OWN)
     assert not host.path(OWN).parent.exists()
 
 
