@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
+from typing import TypeVar
 
 from orchestrator.cluster.connection import Connection, DryRun
 from orchestrator.cluster.facts import queries
@@ -17,17 +18,21 @@ from orchestrator.cluster.unfinished.facts import UnfinishedState
 from orchestrator.commands.upgrade import removed_apis, selection
 from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions
+from orchestrator.commands.upgrade.preflight import migrations
 from orchestrator.commands.upgrade.preflight.services import hosts_to_check_for_stale_members
 from orchestrator.commands.upgrade.read_membership import survey_membership
 from orchestrator.commands.upgrade.services.plan import planned_switches
 from orchestrator.commands.upgrade.services.survey import check_all_flags, discover_services, has_only_unversioned
 from orchestrator.engine.parallel import attempt_all, run_all
 from orchestrator.engine.plan import Plan
-from orchestrator.errors import OrchestratorError
+from orchestrator.errors import ApiForbidden, OrchestratorError
+from orchestrator.formats.decoding import convert
 from orchestrator.kube.managed import check_kubeadm_upgrades
 from orchestrator.kube.metrics import requested_deprecated_apis
 from orchestrator.kube.model import FieldManagerUse, Node
+from orchestrator.kube.selectors import Selector
 from orchestrator.kube.versions import Version
+from orchestrator.kube.wirescheduling import NodeAffinity
 from orchestrator.maintenance.drain.forecast.survey import survey_plan
 from orchestrator.maintenance.drain.rules.classification import classify_pods
 from orchestrator.maintenance.drain.rules.filters import PodAction
@@ -41,6 +46,8 @@ from orchestrator.maintenance.rolling import strategy
 from orchestrator.maintenance.rolling.command import read_safeguards
 from orchestrator.maintenance.runs.stored.earlier_runs import unfinished_run
 from orchestrator.output.text import count
+
+T = TypeVar("T")
 
 #: Unfinished work that the preflight reports, under names that scripts and `--accept` use.
 _REPORTED_AS_FINDINGS = (UnfinishedState.TRIAL, UnfinishedState.STRAY_MANIFEST)
@@ -141,7 +148,7 @@ def read_api_and_workloads(app: Connection, facts: UpgradeFacts, plan: Plan) -> 
         # With `--wait-for-jobs`, the pods in `pods.jobs` finish before the drain, so they do not block it.
         refused_pods[step.node] = {each.pod.key: each.reasons for each in refused if each.pod.key not in pods.jobs}
     drains = survey_plan(reader, plan, now)
-    return replace(
+    facts = replace(
         facts,
         now=now,
         api_problems=run_all(api_hosts, partial(_api_problem, reader)),
@@ -155,6 +162,44 @@ def read_api_and_workloads(app: Connection, facts: UpgradeFacts, plan: Plan) -> 
         removed_api_uses=_removed_api_uses(reader, facts.current, target) if target else (),
         unreadable_objects=_unreadable_objects(reader, facts.current, target) if target else (),
     )
+    return read_migrations(reader, facts)
+
+
+def read_migrations(reader: ClusterReader, facts: UpgradeFacts) -> UpgradeFacts:
+    """Read the DaemonSets' affinities, the PodSecurityPolicies and the volumes, if the upgrade affects them."""
+    if migrations.reaches(facts, migrations.MASTER_LABEL_REMOVED_IN):
+        facts = replace(facts, daemon_set_terms=_daemon_set_terms(reader))
+    if migrations.reaches(facts, migrations.POD_SECURITY_POLICIES_REMOVED_IN):
+        counts = reader.object_counts()
+        policies = None if counts is None else counts.get("podsecuritypolicies.policy", 0)
+        facts = replace(facts, pod_security_policies=policies)
+    if migrations.affected_volume_plugins(facts):
+        facts = replace(facts, volumes=_unless_forbidden(reader.volumes))
+        if migrations.in_tree_volume_users(facts):
+            facts = replace(facts, csi_drivers=_unless_forbidden(partial(_csi_drivers, reader)))
+    return facts
+
+
+def _unless_forbidden(read: Callable[[], T]) -> T | None:
+    try:
+        return read()
+    except ApiForbidden:
+        return None
+
+
+def _daemon_set_terms(reader: ClusterReader) -> dict[str, tuple[Selector, ...]]:
+    terms = {}
+    for daemon_set in reader.manifests("/apis/apps/v1/daemonsets"):
+        affinity = daemon_set["spec"]["template"]["spec"].get("affinity") or {}
+        if required := convert(affinity.get("nodeAffinity") or {}, NodeAffinity).required:
+            terms[daemon_set["metadata"]["uid"]] = required.fact()
+    return terms
+
+
+def _csi_drivers(reader: ClusterReader) -> frozenset[str]:
+    # Source: storage/v1 CSINode: each kubelet lists the drivers that have registered with it. A CSIDriver is optional.
+    csi_nodes = reader.manifests("/apis/storage.k8s.io/v1/csinodes")
+    return frozenset(driver["name"] for each in csi_nodes for driver in each["spec"].get("drivers") or ())
 
 
 def _removed_api_uses(reader: ClusterReader, current: Version, to: Version) -> tuple[FieldManagerUse, ...] | None:

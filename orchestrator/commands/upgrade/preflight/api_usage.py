@@ -19,6 +19,15 @@ UNREADABLE_OBJECTS = Check(
     "UnreadableObjects", Severity.ERROR, "the new version cannot read objects of this kind; delete them first"
 )
 
+#: The field managers of Kubernetes itself, which change their API versions with the upgrade.
+#: Source: `managedFields` in new clusters; k8s.io/apiserver, `ConfigConsumerAsFieldManager`.
+_KUBERNETES_MANAGERS = (
+    "api-priority-and-fairness-config-",
+    "kube-apiserver",
+    "kube-controller-manager",
+    "kube-scheduler",
+)
+
 
 def forbidden_reads(facts: UpgradeFacts) -> Iterator[Finding]:
     """Report what cannot be checked, because the user may not read it."""
@@ -34,9 +43,11 @@ def forbidden_reads(facts: UpgradeFacts) -> Iterator[Finding]:
         yield APIS_UNREAD.finding(CLUSTER, text, remedy)
 
 
-def unreadable_objects(facts: UpgradeFacts) -> Iterator[Finding]:
-    """Report stored objects that the new version cannot read."""
+def unreadable_objects(facts: UpgradeFacts, target: Version) -> Iterator[Finding]:
+    """Report stored objects that `target`, or a version on the way, cannot read."""
     for kind, count in facts.unreadable_objects or ():
+        if not kind.applies_to(target):
+            continue
         text = f"there are {count} {kind.name}, which {kind.since} cannot read"
         delete = suggest.kubectl("delete", kind.name, "--all", "--all-namespaces")
         remedy = f"delete them now, and recreate them after the upgrade: {delete}"
@@ -47,6 +58,8 @@ def written_in_removed_apis(facts: UpgradeFacts, target: Version) -> Iterator[Fi
     """Report objects that were written in an API version that `target` does not serve."""
     # Only a warning: the objects are still served in other versions, but their client's next write would fail.
     for use in facts.removed_api_uses or ():
+        if use.manager.startswith(_KUBERNETES_MANAGERS):
+            continue
         for removed in removed_apis.apis([use.api], target):
             text = (
                 f"{use.manager or 'a client'} wrote {use.count} objects as {use.api}, which was removed in "
@@ -56,7 +69,7 @@ def written_in_removed_apis(facts: UpgradeFacts, target: Version) -> Iterator[Fi
             yield WRITTEN_IN_REMOVED_APIS.finding(CLUSTER, text, remedy)
 
 
-def requested_api_finding(request: str, target: Version) -> Finding:
+def requested_api_finding(request: str, current: Version, target: Version) -> Finding:
     """Return the finding for an API that clients request: `GROUP/VERSION/RESOURCE@RELEASE`."""
     # RELEASE is the version that removes the API, if the server knows it. The core group is empty.
     name, _, release = request.removeprefix("/").rpartition("@")
@@ -68,6 +81,14 @@ def requested_api_finding(request: str, target: Version) -> Finding:
     if removed_in is None:
         text = f"clients request {name}, which is deprecated; its removal is not scheduled yet"
         return DEPRECATED_APIS.finding(CLUSTER, text, remedy, severity=Severity.NOTE)
+    own_until = removed_apis.requested_by_kubernetes_until(name)
+    if own_until and current.minor <= own_until:
+        text = f"Kubernetes {minor(current)} itself requests {name}, which hides any other clients; {since} removes it"
+        return DEPRECATED_APIS.finding(CLUSTER, text, remedy, severity=Severity.NOTE)
+    if own_until and current.minor == own_until + 1:
+        # An API server is upgraded before the controllers, and remembers their requests until it restarts.
+        text = f"clients request {name}, which {since} removes; this may only date from the upgrade to {minor(current)}"
+        return DEPRECATED_APIS.finding(CLUSTER, text, remedy)
     if removed_in.major_minor <= target.major_minor:
         text = f"clients request {name}, which was removed in {since}"
         return REMOVED_APIS.finding(CLUSTER, text, remedy)

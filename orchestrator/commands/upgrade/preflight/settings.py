@@ -40,7 +40,7 @@ from orchestrator.messages.text import names
 REMOVALS_NOT_CHECKED = Check(
     "RemovalsNotChecked",
     Severity.WARNING,
-    "orchestrator does not know what a version on the path removed: it is before 1.31 or after 1.38",
+    "orchestrator does not know what a version on the path removed: it is before 1.21 or after 1.38",
 )
 CLUSTER_CONFIGURATION = Check("ClusterConfiguration", Severity.ERROR, "kubeadm's configuration is missing or invalid")
 ETCD_DATA = Check("EtcdData", Severity.FORBIDDEN, "kubeadm would start etcd on a different data directory")
@@ -49,7 +49,13 @@ RUNTIME = Check("Runtime", Severity.FORBIDDEN, "a control plane node does not us
 CGROUP_V1 = Check(
     "CgroupV1",
     Severity.ERROR,
-    "the new kubelet refuses cgroup v1 (error), or it is deprecated",
+    "the host uses cgroup v1, which the kubelet refuses by default from 1.35 on; an error if the new one would",
+    also=(Severity.WARNING,),
+)
+PROXY_MODE = Check(
+    "ProxyMode",
+    Severity.ERROR,
+    "kube-proxy's mode was removed (error), or is deprecated, as IPVS is from 1.35 on",
     also=(Severity.WARNING,),
 )
 CONTAINERD = Check("Containerd", Severity.WARNING, "containerd 1.x is deprecated")
@@ -59,8 +65,16 @@ SELINUX_MOUNT = Check(
 )
 
 EDIT_KUBEADM_CONFIG = suggest.kubectl("edit configmap kubeadm-config -n kube-system")
+EDIT_PROXY_CONFIG = suggest.kubectl("edit configmap kube-proxy -n kube-system")
 
 _SELINUX_MOUNT_SINCE = (1, 37)
+#: Source: changelog of 1.26 (#112133).
+_USERSPACE_PROXY_REMOVED_IN = (1, 26)
+#: Source: the feature gate NFTablesProxyMode is locked from this version on.
+_NFTABLES_STABLE_SINCE = (1, 33)
+#: Removed flags that an old kubeadm wrote into manifests, and that a newer one leaves out.
+#: Source: `phases/controlplane/manifests.go` of kubeadm 1.20 to 1.23.
+_KUBEADM_FLAGS = ("--insecure-port=0", "--port=0")
 #: Section of ClusterConfiguration -> component.
 _SECTIONS = {
     "apiServer": "kube-apiserver",
@@ -91,8 +105,24 @@ def proxies(facts: UpgradeFacts) -> Iterator[Finding]:
     if facts.target is None:
         return
     for removed in removed_apis.rejected_gates(gates, facts.target):
-        remedy = f"remove {removed.name}: {suggest.kubectl('edit configmap kube-proxy -n kube-system')}"
+        remedy = f"remove {removed.name}: {EDIT_PROXY_CONFIG}"
         yield removal_finding(REMOVED_FEATURE_GATES, CLUSTER, "kube-proxy feature gate", removed, remedy)
+
+
+def proxy_mode(facts: UpgradeFacts) -> Iterator[Finding]:
+    """Find a mode of kube-proxy that the new version has removed, or that a later one will."""
+    if facts.target is None:
+        return
+    mode = yaml_section(facts.proxy_config).get("mode")
+    if mode == "userspace" and facts.target.major_minor >= _USERSPACE_PROXY_REMOVED_IN:
+        text = "kube-proxy's userspace mode was removed in 1.26, and the new version will not start with it"
+        yield PROXY_MODE.finding(CLUSTER, text, f"set `mode: iptables`: {EDIT_PROXY_CONFIG}")
+    if mode == "ipvs":
+        # Source: KEP-5495, as updated in kubernetes/enhancements#6120.
+        text = "kube-proxy uses IPVS mode, which is deprecated as of 1.35, and planned to be off by default in 1.40"
+        when = "" if facts.current.major_minor >= _NFTABLES_STABLE_SINCE else " once the cluster runs 1.33"
+        remedy = f"plan a switch to `mode: nftables`{when}, or to `mode: iptables`: {EDIT_PROXY_CONFIG}"
+        yield PROXY_MODE.finding(CLUSTER, text, remedy, severity=Severity.WARNING)
 
 
 def components(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -124,7 +154,7 @@ def _component_findings(
         in_configuration.add(removed.name)
         yield removal_finding(check, CLUSTER, kind, removed, _remove_hint(removed))
     for host in facts.hosts_to_upgrade:
-        manifest_args = manifest_flags(host.manifests.get(component))
+        manifest_args = [each for each in manifest_flags(host.manifests.get(component)) if each not in _KUBEADM_FLAGS]
         for check, kind, removed in _removed_from(component, manifest_args, target):
             if removed.name not in in_configuration:
                 remedy = f"remove {removed.name} from /etc/kubernetes/manifests/{component}.yaml on {host.node}"
@@ -141,9 +171,11 @@ def _removed_from(component: str, arguments: list[str], target: Version) -> Iter
         yield REMOVED_FLAGS, f"{component} flag", removed
     for removed in removed_apis.rejected_gates(parse_feature_gates(arguments), target):
         yield REMOVED_FEATURE_GATES, f"{component} feature gate", removed
-    # Source: k8s.io/apiserver, `server/resourceconfig`: an unknown API version keeps the API server from starting.
-    for removed in removed_apis.apis(parse_switches(arguments, "--runtime-config"), target):
+    for removed in removed_apis.rejected_runtime_config(parse_switches(arguments, "--runtime-config"), target):
         yield REMOVED_FLAGS, f"API version in --runtime-config of {component}", removed
+    for flag in ("--enable-admission-plugins", "--disable-admission-plugins"):
+        for removed in removed_apis.removed_admission_plugins(parse_switches(arguments, flag), target):
+            yield REMOVED_FLAGS, "admission plugin", removed
 
 
 # ---- etcd's manifest ------------------------------------------------------------------------------------------------
@@ -185,10 +217,10 @@ def apis(facts: UpgradeFacts) -> Iterator[Finding]:
     if target is None:
         return
     yield from forbidden_reads(facts)
-    yield from unreadable_objects(facts)
+    yield from unreadable_objects(facts, target)
     yield from written_in_removed_apis(facts, target)
     for request in facts.deprecated_requests or ():
-        yield requested_api_finding(request, target)
+        yield requested_api_finding(request, facts.current, target)
 
 
 # ---- what the kubelet needs to start --------------------------------------------------------------------------------
@@ -241,7 +273,7 @@ def old_runtimes(facts: UpgradeFacts) -> Iterator[Finding]:
 
 def cgroup_v1_deprecation(host: HostFacts) -> Finding:
     """Return the warning for a host that uses cgroup v1."""
-    text = "the host uses cgroup v1, which Kubernetes has deprecated"
+    text = "the host uses cgroup v1, which is deprecated as of 1.35: from then on, the kubelet refuses it by default"
     return CGROUP_V1.finding(host.node, text, _cgroup_v2_hint(host), severity=Severity.WARNING)
 
 
@@ -291,4 +323,4 @@ def selinux(facts: UpgradeFacts) -> Iterator[Finding]:
 
 
 #: The checks of kubeadm's settings, for `all_checks`.
-CHECKS = (kubelets, components, proxies, etcd, etcd_data, kubelet_requirements, selinux)
+CHECKS = (kubelets, components, proxies, proxy_mode, etcd, etcd_data, kubelet_requirements, selinux)

@@ -70,8 +70,8 @@ def test_pinned_etcd_that_cannot_be_asked_is_not_checked(image, ask, why):
 
 @pytest.mark.parametrize(
     ("current", "target", "unknown"),
-    [("1.23.6", "1.24.3", "1.24"), ("1.38.1", "1.39.0", "1.39"), ("1.29.4", "1.31.4", "1.30"),
-     ("1.30.1", "1.31.4", ""), ("1.39.0", "1.39.1", "")],
+    [("1.19.6", "1.20.3", "1.20"), ("1.38.1", "1.39.0", "1.39"), ("1.19.4", "1.31.4", "1.20"),
+     ("1.20.1", "1.31.4", ""), ("1.39.0", "1.39.1", "")],
 )  # fmt: skip
 def test_versions_outside_the_tables_are_not_checked(current, target, unknown):
     nodes = tuple(node(name, kubelet_version=current) for name in ("cp1", "w1"))

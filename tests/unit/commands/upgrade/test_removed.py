@@ -102,7 +102,7 @@ def test_kubeadm_has_gates_of_its_own():
     [
         ("storage.k8s.io/v1beta1/volumeattributesclasses", "1.37.2", "1.37", "storage.k8s.io/v1"),
         ("storage.k8s.io/v1beta1/volumeattributesclasses", "1.36.3", "", ""),
-        ("storage.k8s.io/v1beta1/csinodes", "1.37.2", "", ""),
+        ("storage.k8s.io/v1beta1/csistoragecapacities", "1.26.2", "", ""),
         ("scheduling.k8s.io/v1alpha2/workloads", "1.37.0", "1.37", "scheduling.k8s.io/v1beta1"),
         ("scheduling.k8s.io/v1alpha2", "1.37.0", "1.37", "scheduling.k8s.io/v1beta1"),
         ("flowcontrol.apiserver.k8s.io/v1beta3/flowschemas", "1.32.0", "1.32", "flowcontrol.apiserver.k8s.io/v1"),
