@@ -462,7 +462,8 @@ _STILL_KNOWN = re.compile(r"/v\dbeta|^(node|rbac\.authorization|storage)\.k8s\.i
 _STILL_KNOWN_IF_REMOVED_BY = Version(1, 32, 0)
 
 #: API -> the last minor version whose own control plane requests it. The garbage collector, for one, watches every
-#: resource, even one that only has a deprecated version. Source: the metrics and audit logs of new clusters.
+#: resource, even one that only has a deprecated version.
+#: Source: the metrics of new clusters, and the preferred version of each resource.
 REQUESTED_BY_KUBERNETES: Mapping[str, int] = {
     "batch/v1beta1": 20,
     "discovery.k8s.io/v1beta1": 20,

@@ -76,7 +76,8 @@ def requested_api_finding(request: str, current: Version, target: Version) -> Fi
     removed = removed_apis.apis([name], target)
     since = removed[0].since if removed else release
     instead = removed[0].instead if removed else ""
-    remedy = f"use {instead or 'its newer version'}; to find the clients, search the audit log for k8s.io/deprecated"
+    find_clients = "to find the clients, search the audit log for k8s.io/deprecated"
+    remedy = f"use {instead or 'its newer version'}; {find_clients}"
     removed_in = parse(since)
     if removed_in is None:
         text = f"clients request {name}, which is deprecated; its removal is not scheduled yet"
@@ -84,7 +85,7 @@ def requested_api_finding(request: str, current: Version, target: Version) -> Fi
     own_until = removed_apis.requested_by_kubernetes_until(name)
     if own_until and current.minor <= own_until:
         text = f"Kubernetes {minor(current)} itself requests {name}, which hides any other clients; {since} removes it"
-        return DEPRECATED_APIS.finding(CLUSTER, text, remedy, severity=Severity.NOTE)
+        return DEPRECATED_APIS.finding(CLUSTER, text, find_clients, severity=Severity.NOTE)
     if own_until and current.minor == own_until + 1:
         # An API server is upgraded before the controllers, and remembers their requests until it restarts.
         text = f"clients request {name}, which {since} removes; this may only date from the upgrade to {minor(current)}"
