@@ -161,6 +161,7 @@ class Pod:
     pinned: bool = False  # the pod was created with `spec.nodeName`, so no scheduler chose its node
     responders: tuple[str, ...] = ()  # who wants to be asked before an eviction (`spec.evictionResponders`)
     storage: tuple[PodStorage, ...] = ()  # the volumes that it can write to, except emptyDir
+    in_tree_plugins: tuple[str, ...] = ()  # the legacy volume plugins of its inline volumes, such as `rbd`
     pre_stop: bool = False  # its default container has a preStop hook
     #: The numbers and names of its ports, each with whether a preStop hook keeps it open. Empty if all are alike.
     pre_stop_by_port: tuple[tuple[int | str, bool], ...] = ()
@@ -564,6 +565,7 @@ class PersistentVolume:
     directory: bool = False  # it is a directory or a disk of a node: `local` or `hostPath`
     attached_as: str = ""  # its name in `Node.attached_volumes`; "" unless it is a CSI volume
     terminating: bool = False  # it was deleted, and only exists as long as its PVC does
+    in_tree_plugin: str = ""  # its legacy volume plugin, such as `rbd`
 
 
 @dataclass(frozen=True, slots=True)

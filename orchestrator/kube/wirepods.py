@@ -368,6 +368,7 @@ class PodObject(Wire):
             pinned=meta.created_with_node_name,
             responders=tuple(responder.name for responder in self.spec.eviction_responders or ()),
             storage=self.spec.storage(),
+            in_tree_plugins=tuple(filter(None, map(Volume.in_tree_plugin, self.spec.volumes or ()))),
             pre_stop=self.spec.default_container(annotations).has_pre_stop,
             pre_stop_by_port=self.spec.pre_stop_by_port(),
             gates=tuple(gate.name for gate in self.spec.scheduling_gates or ()),

@@ -14,6 +14,7 @@ from orchestrator.kube.model import Claim, PersistentVolume, Webhook
 from orchestrator.kube.scheduling import DEFAULT_SCHEDULER, NODE_NAME, HostPort, PodTerm, Scheduling, Spread
 from orchestrator.kube.selectors import Requirement, Selector
 from orchestrator.kube.wire import ObjectMeta, SelectorObject, Wire, is_shared
+from orchestrator.kube.wirevolumes import InTreeSources
 
 NULL = b"null"
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
@@ -181,7 +182,7 @@ class CsiSource(Wire):
     volume_handle: str = ""
 
 
-class VolumeSpec(Wire):
+class VolumeSpec(InTreeSources):
     access_modes: list[str] | None = None
     claim_ref: Reference | None = None
     node_affinity: VolumeAffinity | None = None
@@ -220,6 +221,7 @@ class VolumeObject(Wire):
             # Source: `pkg/volume/csi`, GetVolumeName, and GetUniqueVolumeName in `pkg/volume/util`.
             attached_as=f"kubernetes.io/csi/{spec.csi.driver}^{spec.csi.volume_handle}" if spec.csi else "",
             terminating=self.metadata.deletion_timestamp is not None,
+            in_tree_plugin=spec.in_tree_plugin(),
         )
 
 

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from operator import attrgetter
 from typing import Any
+
+import msgspec
 
 from orchestrator.kube.model import PodStorage, StorageKind
 from orchestrator.kube.wire import Wire
@@ -34,7 +37,38 @@ class VolumeSource(Wire):
     read_only: bool = False
 
 
-class Volume(Wire):
+class InTreeSources(Wire):
+    """The volume sources, of pods and of PVs, whose plugins Kubernetes has removed or handed over to CSI drivers."""
+
+    aws_elastic_block_store: VolumeSource | None = None
+    azure_disk: VolumeSource | None = None
+    azure_file: VolumeSource | None = None
+    cephfs: VolumeSource | None = None
+    cinder: VolumeSource | None = None
+    flocker: VolumeSource | None = None
+    gce_persistent_disk: VolumeSource | None = None
+    git_repo: VolumeSource | None = None
+    glusterfs: VolumeSource | None = None
+    portworx_volume: VolumeSource | None = None
+    quobyte: VolumeSource | None = None
+    rbd: VolumeSource | None = None
+    scale_io: VolumeSource | None = msgspec.field(default=None, name="scaleIO")
+    storageos: VolumeSource | None = None
+    vsphere_volume: VolumeSource | None = None
+
+    def in_tree_plugin(self) -> str:
+        """Return the API's name of the source that is set; "" if it is none of these."""
+        values = _in_tree_values(self)
+        if not any(values):
+            return ""
+        return next(field.encode_name for field, value in zip(_IN_TREE_FIELDS, values, strict=True) if value)
+
+
+_IN_TREE_FIELDS = msgspec.structs.fields(InTreeSources)
+_in_tree_values = attrgetter(*(field.name for field in _IN_TREE_FIELDS))
+
+
+class Volume(InTreeSources):
     """A pod's volume. Only the sources that can hold data are decoded. Source: core/v1 VolumeSource."""
 
     name: str = ""
@@ -43,12 +77,8 @@ class Volume(Wire):
     host_path: VolumeSource | None = None
     ephemeral: VolumeSource | None = None
     nfs: VolumeSource | None = None
-    azure_file: VolumeSource | None = None
     iscsi: VolumeSource | None = None
     fc: VolumeSource | None = None
-    aws_elastic_block_store: VolumeSource | None = None
-    gce_persistent_disk: VolumeSource | None = None
-    azure_disk: VolumeSource | None = None
 
     def storage(self) -> PodStorage | None:
         """Return where its data is; None for an emptyDir, and if it has no data or the source is read-only."""

@@ -28,7 +28,8 @@ if TYPE_CHECKING:
     from orchestrator.cluster.facts.packages import AvailablePackages
     from orchestrator.commands.upgrade.removed_apis import RemovedFeature
     from orchestrator.errors import OrchestratorError
-    from orchestrator.kube.model import Budget, FieldManagerUse, Node, Pod, Workload
+    from orchestrator.kube.model import Budget, FieldManagerUse, Node, PersistentVolume, Pod, Workload
+    from orchestrator.kube.selectors import Selector
     from orchestrator.maintenance.backups.store.records import RecordedHost
     from orchestrator.maintenance.drain.rules.filters import Reason
     from orchestrator.maintenance.kubeadm.api_address.facts import ApiAddress
@@ -251,6 +252,12 @@ class UpgradeFacts:
     removed_api_uses: tuple[FieldManagerUse, ...] | None = ()
     #: Kinds of objects that the new version cannot read, and their number.
     unreadable_objects: tuple[tuple[RemovedFeature, int], ...] | None = ()
+    #: The next three are only read if the upgrade affects them, and are None if this user may not read them.
+    pod_security_policies: int | None = 0  # how many there are
+    volumes: tuple[PersistentVolume, ...] | None = ()
+    csi_drivers: frozenset[str] | None = frozenset()  # those that are registered on a node
+    #: The UID of a DaemonSet -> its required node affinity, which its pods do not show. Only read on the way to 1.24.
+    daemon_set_terms: Mapping[str, tuple[Selector, ...]] = field(default_factory=dict)
 
     # ---- what kubeadm would do --------------------------------------------------------------------------------------
     restarts_api: bool = True  # False if the plan leaves all API servers running

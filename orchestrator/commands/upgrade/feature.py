@@ -39,6 +39,7 @@ FEATURE = Feature(
             *need.KUBEADM,
             *need.rules("", "configmaps", "get", namespace="kube-system", name="kubelet-config", optional=True),
             *need.rules("", "configmaps", "get", namespace="kube-system", name="kube-proxy", optional=True),
+            *need.rules("storage.k8s.io", "csinodes", "list", optional=True),
         )
     },
     runs={

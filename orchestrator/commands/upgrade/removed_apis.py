@@ -127,13 +127,6 @@ ETCD_EXPERIMENTAL_REMOVED_IN = 37
 #: A minor version of etcd -> the first Kubernetes whose kubeadm installs it. Source: kubeadm, `SupportedEtcdVersion`.
 ETCD_INSTALLED_SINCE = {Version(3, 5, 0): (1, 22), Version(3, 6, 0): (1, 34), Version(3, 7, 0): (1, 37)}
 
-#: Flags that kubeadm removes from `/var/lib/kubelet/kubeadm-flags.env`, and the only minor version that does.
-#: Source: `phases/upgrade/postupgrade.go` of kubeadm 1.26 and 1.35; 1.36 takes out none (kubernetes#135807).
-REMOVED_BY_KUBEADM: Mapping[str, tuple[int, int]] = {
-    "--container-runtime": (1, 26),
-    "--pod-infra-container-image": (1, 35),
-}
-
 #: Minor version -> feature gates that all components removed.
 GATES: Mapping[int, tuple[str, ...]] = {
     21: _names(

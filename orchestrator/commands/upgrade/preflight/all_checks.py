@@ -13,6 +13,7 @@ from orchestrator.commands.upgrade.preflight import (
     etcd,
     hosts,
     long_path,
+    migrations,
     services,
     settings,
     version_skew,
@@ -40,6 +41,7 @@ _COMMON_CHECKS = (
     settings.apis,
     settings.unknown_removals,
     settings.old_runtimes,
+    *migrations.CHECKS,
     *applications.CHECKS,
 )
 _KUBEADM_CHECKS = (

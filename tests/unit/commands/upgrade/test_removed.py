@@ -137,7 +137,6 @@ def test_tables_are_well_formed_and_have_no_duplicates():
     assert all(re.fullmatch(r"--[a-z][a-z0-9-]+", flag) for _, flag in flags)
     assert all(re.fullmatch(r"[A-Za-z0-9]+", gate) for gate in (*gates, *locked))
     assert all(re.fullmatch(r"[a-z.0-9]+/v\d\w*(/[a-z]+)?", api) for api in apis)
-    assert {flag for _, flag in flags} >= removed_apis.REMOVED_BY_KUBEADM.keys()
 
 
 @pytest.mark.parametrize(
