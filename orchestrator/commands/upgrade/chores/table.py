@@ -39,7 +39,7 @@ _BY_MINOR: Mapping[int, _Needs] = {
     24: _Needs(
         pause="3.7",
         dead_flags="""--cni-bin-dir --cni-cache-dir --cni-conf-dir --docker-endpoint --image-pull-progress-deadline
-        --experimental-dockershim-root-directory --network-plugin --network-plugin-mtu --non-masquerade-cidr""",
+        --network-plugin --network-plugin-mtu --non-masquerade-cidr""",
     ),
     25: _Needs(pause="3.8"),
     # The kubelet needs CRI v1, and only logs to standard error. Source: kubernetes#110618 and #112120. The flags that
