@@ -99,6 +99,13 @@ TrustKey = Annotated[
         help="Trust this new signing key of the package repository.",
     ),
 ]  # fmt: skip
+Repository = Annotated[
+    str,
+    typer.Option(
+        "--repository", metavar="URL", rich_help_panel=ADVANCED,
+        help="Move nodes that still use the legacy package repository to this one, such as a mirror.",
+    ),
+]  # fmt: skip
 Renewal = Annotated[
     bool,
     typer.Option(
@@ -159,6 +166,7 @@ class UpgradeFlags(HookFlags):
     reboot: Reboot = None
     files: Files = None
     trust_key: TrustKey = None
+    repository: Repository = "https://pkgs.k8s.io"
     certificate_renewal: Renewal = True
     close_connections: CloseConnections = True
     patches: Patches = ""

@@ -27,6 +27,11 @@ CHANGE_REPOSITORY = "https://kubernetes.io/docs/tasks/administer-cluster/kubeadm
 GLOBAL_KEYRING_PREFIX = "/etc/apt/trusted.gpg"
 SWITCHED_OFF = "lists a Kubernetes repository that is disabled or no longer exists"
 
+#: Source: Kubernetes blog, "pkgs.k8s.io: Introducing Kubernetes Community-Owned Package Repositories". Mirrors keep the
+#: names of the suite and of the directory.
+_LEGACY_ENTRY = re.compile(r"apt\.kubernetes\.io|kubernetes-xenial|kubernetes-el\d", re.IGNORECASE)
+#: Of its deb and rpm packages, as in `1.24.3-00`. Those of pkgs.k8s.io end like `-1.1`.
+_LEGACY_REVISIONS = ("-00", "-0")
 #: Source: dpkg-query(1), `db:Status-Status`: packages of which at most configuration files are left.
 _UNINSTALLED_STATES = ("not-installed", "config-files")
 _APT_ERROR_PREFIXES = ("E:", "Err:", "Error:")
@@ -107,8 +112,17 @@ class AvailablePackages:
     key_expiry_by_file: Mapping[str, float] = field(default_factory=dict)
     keyrings: Mapping[str, tuple[PgpKey, ...]] = field(default_factory=dict)  # keyring path -> its keys
     published_keys: tuple[PgpKey, ...] = ()  # the keys that the repository offers for download
-    #: The repository's key in base64, if the host's copy has to be renewed before apt accepts the repository.
+    #: The repository's key in base64, if the host only gets it during the upgrade.
     renewed_key: str = ""
+    #: If the upgrade moves the host from the legacy repository: the new one, such as `https://…/core:/stable:/v1.25`.
+    new_repository: str = ""
+
+
+def uses_legacy_repository(sources: Sequence[RepositoryFile], installed: Mapping[str, Package]) -> bool:
+    """Return whether a host's source is the repository from before pkgs.k8s.io, or was until somebody disabled it."""
+    if entries := [entry for source in sources for entry in source.entries]:
+        return any(map(_LEGACY_ENTRY.search, entries))
+    return "kubelet" in installed and installed["kubelet"].revision.endswith(_LEGACY_REVISIONS)
 
 
 def parse_sources(parts: Mapping[str, Sequence[Section]]) -> tuple[RepositoryFile, ...]:

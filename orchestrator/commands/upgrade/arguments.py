@@ -13,7 +13,13 @@ from orchestrator.cli.machine_flags import MachineFlags, read_machines
 from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.roll_settings import canary_and_soak_s, roll_settings
 from orchestrator.cli.upgrade_flags import UpgradeFlags
-from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions, check_strategy_and_pause, workers_mode
+from orchestrator.commands.upgrade.options import (
+    TrialPhase,
+    UpgradeOptions,
+    check_strategy_and_pause,
+    parse_repository,
+    workers_mode,
+)
 from orchestrator.commands.upgrade.signing_key.command import parse_fingerprint
 from orchestrator.engine import runs
 from orchestrator.errors import BadUsage
@@ -67,6 +73,7 @@ def options_from_flags(
         files=tuple(flags.files or ()),
         accept=tuple(sorted(accept)),
         trusted_keys=tuple(map(parse_fingerprint, flags.trust_key or ())),
+        repository=parse_repository(flags.repository),
         strategy=flags.strategy,
         workers=workers_mode(flags.workers),
         max_unavailable=flags.max_unavailable,

@@ -9,7 +9,12 @@ from pathlib import Path
 
 from orchestrator.cluster.facts import kubeadm
 from orchestrator.cluster.facts.host import HostFacts
-from orchestrator.cluster.facts.packages import KUBERNETES_BINARIES, AvailablePackages, parse_available
+from orchestrator.cluster.facts.packages import (
+    KUBERNETES_BINARIES,
+    AvailablePackages,
+    parse_available,
+    uses_legacy_repository,
+)
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade.facts import PinnedEtcd
 from orchestrator.commands.upgrade.pinned_etcd import ask_pinned_etcd
@@ -45,10 +50,28 @@ def check_files_given(hosts: Sequence[HostFacts], locations: Sequence[str]) -> N
             remedy += "\nor leave out these nodes with --skip-node"
         raise Refused(f"Kubernetes is not installed from packages on {names(without_packages)}", remedy=remedy)
     if locations and not without_packages:
+        legacy = [host.node for host in hosts if is_legacy(host)]
+        remedy = "remove --files; if these hosts are air-gapped, give them a mirror or a file: repository"
+        if legacy:
+            remedy = f"for 1.24 or later, remove --files\nfor older versions, {plain_binaries_hint(legacy)}"
         raise Refused(
             f"--files is for hosts without packages, but packages are used on {names([host.node for host in hosts])}",
-            remedy="remove --files; if these hosts are air-gapped, give them a mirror or a file: repository",
+            remedy=remedy,
         )
+
+
+def is_legacy(host: HostFacts) -> bool:
+    """Return whether a host gets its packages from the repository that pkgs.k8s.io has replaced."""
+    return host.install_method != FILES.name and uses_legacy_repository(host.repository_files, host.packages)
+
+
+def plain_binaries_hint(nodes: Sequence[str]) -> str:
+    """Return how to make hosts with packages accept `--files`. `with_packages.sh` looks for the file."""
+    return (
+        f"let --files replace the packages' binaries; run this on {names(nodes)}:\n"
+        "  sudo install -D -m 644 /dev/null /etc/orchestrator/plain-binaries\n"
+        "delete that file at 1.23 or later, to upgrade with packages again"
+    )
 
 
 def read_offers(
@@ -65,9 +88,11 @@ def read_offers(
         node, minor_version = node_and_minor
         if install_methods[node] == FILES.name:
             return _offer_of_files(versions_in_files, minor_version)
-        return _ask_repository(reader, node, SOURCES[install_methods[node]], minor_version)
+        return ask_repository(reader, node, SOURCES[install_methods[node]], minor_version)
 
-    nodes_with_source = [host.node for host in hosts if host.repository_files or host.install_method == FILES.name]
+    nodes_with_source = [
+        host.node for host in hosts if host.repository_files or host.install_method == FILES.name or is_legacy(host)
+    ]
     answers = run_all(list(product(nodes_with_source, minors)), read_offer)
     offers: dict[str, dict[str, AvailablePackages]] = {host.node: {} for host in hosts}
     for node in nodes_with_source:
@@ -80,9 +105,12 @@ def _offer_of_files(versions: Iterable[Version], minor_version: str) -> Availabl
     return AvailablePackages(patches, error="", not_released=not patches)
 
 
-def _ask_repository(reader: ClusterReader, node: str, source: BinarySource, minor_version: str) -> AvailablePackages:
+def ask_repository(
+    reader: ClusterReader, node: str, source: BinarySource, minor_version: str, *key_and_url: str
+) -> AvailablePackages:
+    """Return what the repository of a minor version offers: the host's, or the one with this key and URL."""
     try:
-        return parse_available(reader.ask(node, source.offers, minor_version))
+        return parse_available(reader.ask(node, source.offers, minor_version, *key_and_url))
     except OrchestratorError as err:
         return AvailablePackages(versions={}, error=str(err))
 
@@ -116,7 +144,9 @@ def run_kubeadm_checks(
     source = SOURCES[host.install_method]
     package_version = offer.versions[to]
     ignored_check = kubeadm.SYSTEM_VERIFICATION if host.layout.container else ""  # expected to fail in a container
-    arguments = (minor(to), package_version, str(to), offer.renewed_key, ignored_check)
+    arguments = [minor(to), package_version, str(to), offer.renewed_key, ignored_check]
+    if offer.new_repository:
+        arguments.append(offer.new_repository)
     kubeadm_binary = Path(files.binary("kubeadm", to, host.architecture).path) if source is FILES else None
     try:
         answer = reader.ask(host.node, source.preflight, *arguments, stdin=kubeadm_binary)

@@ -5,6 +5,7 @@ In a trial, the control plane runs the new version but emulates the old one, so 
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, field
 from enum import StrEnum
 
@@ -21,6 +22,8 @@ from orchestrator.maintenance.rolling.provisioning import NO_MACHINES, Machines
 from orchestrator.maintenance.rolling.strategy import check_strategy
 
 PAUSES = ("first-control-plane", "control-planes", "first-worker")
+#: The repositories of the minor versions are below this URL, as `v1.36`.
+DEFAULT_REPOSITORY = "https://pkgs.k8s.io/core:/stable:"
 
 
 class TrialPhase(StrEnum):
@@ -62,6 +65,7 @@ class UpgradeOptions:
     kubeadm_timeout_s: float = KUBEADM_S  # kubeadm is killed after this time
     trial_phase: TrialPhase = TrialPhase.NONE
     trusted_keys: tuple[str, ...] = ()  # fingerprints of new signing keys of the package repository
+    repository: str = DEFAULT_REPOSITORY  # where hosts with the legacy package repository are moved to
     redirect_api_clients: bool = True  # in a trial, redirect new connections while an API server restarts
     #: The flags that the user typed. The options that a trial has saved do not override them.
     explicit_flags: frozenset[str] = frozenset()
@@ -85,6 +89,20 @@ def workers_mode(text: str) -> WorkerOrder:
         return WorkerOrder(text)
     except ValueError as err:
         raise BadUsage(f'invalid --workers "{text}"', remedy="use each-hop or last") from err
+
+
+def parse_repository(text: str) -> str:
+    """Parse `--repository` into the form of `DEFAULT_REPOSITORY`. The path of pkgs.k8s.io is optional."""
+    if "@" in text:  # the URL would show in process lists and in the journal
+        raise BadUsage(
+            "--repository must not contain a user name or password",
+            remedy="put them into /etc/apt/auth.conf.d on the nodes, or configure the mirror there manually",
+        )
+    if not re.fullmatch(r"(https?://[\w\[]|file:/)[\w.:/%~+\[\]-]*", text, re.ASCII):
+        raise BadUsage(f'invalid --repository "{text}"', remedy="use a URL such as https://mirror.example/kubernetes")
+    # Some mirrors leave out the colons.
+    with_path = re.match(r".*/core:?/stable:?(?=/|$)", text)
+    return with_path[0] if with_path else f"{text.rstrip('/')}/core:/stable:"
 
 
 def parse_target(to: str, current: Version) -> Version:

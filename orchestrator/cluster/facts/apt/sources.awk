@@ -2,6 +2,7 @@ function bare(uri) { sub(/\/\/[^\/@]*@/, "//", uri); sub(/\/+$/, "", uri); retur
 function ours(text,   low, before, many, words, i) {
   low = tolower(text); before = minors; minors = ""
   if (how == "layout") many = low ~ /core(:|%3a)?\/[a-z_]+(:|%3a)?\/v[0-9]+\.[0-9]/
+  else if (how == "legacy") many = low ~ /apt\.kubernetes\.io|kubernetes-xenial/
   else if (how == "name") { moved(text); many = minors != "" && tolower(file) low ~ /kube|k8s/ && low !~ /cri-o/ }
   else { many = split(text, words); for (i = many; i && !index(uris, " " bare(words[i]) " "); i--); many = i }
   minors = before
@@ -10,6 +11,7 @@ function ours(text,   low, before, many, words, i) {
 function put(text) { if (mode != "told") print text }
 function line(text,   live, front, rest) {
   live = text; sub(/#.*/, "", live)
+  if (mode == "disabled") { print (ours(live) ? "# " : "") text; return }
   front = match(live, /^[ \t]*deb[ \t]+(\[[^]]*\][ \t]*)?/) ? substr(live, 1, RLENGTH) : ""
   rest = substr(live, length(front) + 1)
   if (front != "" && ours(rest)) {
@@ -30,7 +32,8 @@ function stanza(   i, name, value, text, on) {
   on = on && ours(text)
   if (on) { gsub(/[ \t]+/, " ", text); shown = shown masked(moved(text)) "\n" }
   for (i = 1; i <= many; i++)
-    if (on && names[i] ~ /^(uris|suites|components):$/) put(moved(lines[i]))
+    if (mode == "disabled") print (ours(text) ? "# " : "") lines[i]
+    else if (on && names[i] ~ /^(uris|suites|components):$/) put(moved(lines[i]))
     else if (on || mode == "all") put(lines[i])
   many = 0
 }

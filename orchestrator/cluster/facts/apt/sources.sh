@@ -1,8 +1,10 @@
 # `in_apt_sources MODE MINOR FILE…` prints the entries of Kubernetes in apt source files, with their minor changed to
 # MINOR.
 # The mode `only` prints these entries, `all` the whole file, and `told` a section for each file that has any.
+# `disabled` prints the whole file with these entries commented out.
 # `find_apt_sources` sets `known` to these sections, and `files` to all source files. Credentials do not leave the host.
-# The entries have the layout of pkgs.k8s.io; or they offer kubeadm, according to apt; or they have a matching name.
+# The entries have the layout of pkgs.k8s.io; or they offer kubeadm, according to apt; or they have a matching name;
+# or they are those of the legacy repository.
 # Source: sources.list(5): an entry is a line, or a stanza (deb822) in a file that ends with `.sources`. Options do not
 # identify the repository, and a stanza may be disabled. Kubernetes documentation, "Changing The Kubernetes Package
 # Repository": only the minor in the URL changes. Mirrors have the minor elsewhere in the path, in the suite or in a
@@ -24,14 +26,13 @@ find_apt_sources() {
   for file in /etc/apt/sources.list /etc/apt/sources.list.d/*.list /etc/apt/sources.list.d/*.sources; do
     if [ -f "$file" ]; then files="$files $file"; fi
   done
-  former='/core(:|%3a)?/[a-z_]+(:|%3a)?/v[0-9]|apt\.kubernetes\.io|kubernetes-xenial'
+  unused='/core(:|%3a)?/[a-z_]+(:|%3a)?/v[0-9]|apt\.kubernetes\.io|kubernetes-xenial'
   uris=
-  for how in layout apt name; do
+  for how in layout apt name legacy; do
     if [ "$how" = apt ]; then uris=$(offering kubeadm); fi
     known=$(in_apt_sources told "" $files)
     [ -z "$known" ] || break
   done
-  # Disabled (an Ubuntu release upgrade does that), or from before 2024. Source: Kubernetes' documentation, "Changing The
-  # Kubernetes Package Repository".
-  [ -n "$known" ] || known=$(grep -l -i -E "$former" /dev/null $files | sed 's/^/@@unused /')
+  # Disabled entries. An Ubuntu release upgrade leaves those behind.
+  [ -n "$known" ] || known=$(grep -l -i -E "$unused" /dev/null $files | sed 's/^/@@unused /')
 }

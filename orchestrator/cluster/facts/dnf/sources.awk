@@ -2,6 +2,7 @@ function ours(id, urls, excluded,   low) {
   low = tolower(id " " urls)
   if (low ~ /cri-o/) return 0
   if (how == "layout") return low ~ /core(:|%3a)?\/[a-z_]+(:|%3a)?\/v[0-9]+\.[0-9]/
+  if (how == "legacy") return low ~ /kubernetes-el[0-9]/
   return how == "name" ? low ~ /kube|k8s/ || (excluded ~ /kube/ && urls ~ /[\/v-]1\.[0-9][0-9]/) : index(ids, " " id " ")
 }
 function section(   i, id, key, value, urls, on, excluded) {
@@ -22,6 +23,7 @@ function section(   i, id, key, value, urls, on, excluded) {
   if (on) { gsub(/[ \t]+/, " ", urls); shown = shown " [" id "]" masked(moved(urls)) "\n" }
   for (i = 1; i <= many; i++)
     if (on && mode ~ /^\^/ && keys[i] ~ mode) { gsub(/,/, " ", values[i]); print moved(values[i]) }
+    else if (mode == "disabled") print (ours(id, urls, excluded) && lines[i] ~ /^[ \t]*[^#; \t\r]/ ? "# " : "") lines[i]
     else if (mode == "held") print lines[i] (on && lines[i] ~ /^\[/ ? "\nexclude=kubelet kubeadm kubectl cri-tools kubernetes-cni" : "")
     else if (mode == "all" || (on && mode == "only"))
       print (on && keys[i] ~ /^(baseurl|mirrorlist|metalink|gpgkey)$/ ? moved(lines[i]) : lines[i])

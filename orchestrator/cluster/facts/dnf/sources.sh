@@ -1,7 +1,8 @@
 # `find_dnf_sources` sets `files` to all `.repo` files, `known` to a report of their Kubernetes sections, and `how` and
 # `ids` to the way it recognized them: by the URL layout, by name, or because dnf finds kubeadm there. Call it first.
 # `in_dnf_sources MODE MINOR FILE…` prints these sections, with their minor changed to MINOR. The mode `told` prints the
-# report, `all` the whole file, and `held` is `all` with an `exclude=` for the packages.
+# report, `all` the whole file, and `held` is `all` with an `exclude=` for the packages. `disabled` is the whole
+# file with these sections commented out. With `how=legacy`, they are those of the legacy repository.
 # `setting KEY MINOR` prints the words of a setting of these sections; KEY is a regular expression.
 # Source: dnf.conf(5): a value continues on lines that begin with a space. Kubernetes documentation, "Changing The
 # Kubernetes Package Repository": the minor is in `baseurl` and in `gpgkey`.

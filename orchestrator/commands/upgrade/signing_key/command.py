@@ -115,13 +115,17 @@ def _require_trust(
                 untrusted.setdefault(renewal.key.fingerprint, {})[node] = renewal
 
     for fingerprint, by_node in untrusted.items():
-        description = _describe_new_key(list(by_node), list(by_node.values()), now)
-        if not confirm or not confirm(description):
-            raise Refused(
-                f"{description}\nnothing was changed",
-                remedy="compare the fingerprint with the one that the repository's owner publishes, then trust it",
-                with_flags=(f"--trust-key {fingerprint}",),
-            )
+        confirm_or_refuse(fingerprint, _describe_new_key(list(by_node), list(by_node.values()), now), confirm)
+
+
+def confirm_or_refuse(fingerprint: str, description: str, confirm: ConfirmKey | None) -> None:
+    """Ask whether to trust a key that `--trust-key` does not list. Raise Refused if not, or if nobody can be asked."""
+    if not confirm or not confirm(description):
+        raise Refused(
+            f"{description}\nnothing was changed",
+            remedy="compare the fingerprint with the one that the repository's owner publishes, then trust it",
+            with_flags=(f"--trust-key {fingerprint}",),
+        )
 
 
 def _describe_new_key(nodes: list[str], renewals: list[KeyRenewal], now: float) -> str:
@@ -129,8 +133,8 @@ def _describe_new_key(nodes: list[str], renewals: list[KeyRenewal], now: float) 
     known_keys = {key.fingerprint: key for renewal in renewals for key in renewal.trusted_keys}
     lines = [
         f"the package repository of {names(nodes)} has a new signing key",
-        *(f"  known: {_described(key, now)}" for key in known_keys.values()),
-        f"  new:   {_described(new_key, now)}",
+        *(f"  known: {describe_key(key, now)}" for key in known_keys.values()),
+        f"  new:   {describe_key(new_key, now)}",
     ]
     return "\n".join(lines)
 
@@ -139,8 +143,7 @@ def _find_host_keys(reader: ClusterReader, node: str, offers: Mapping[str, Avail
     """Find the keys that a host needs, and use them to retry the repositories that apt refused."""
     keyrings = _keyrings(offers)
     published = _published_keys(offers)
-    # The repositories of older minor versions keep an expired copy. Source: kubernetes/release#3818.
-    valid_published = _latest_copies(key for key in published if key.expires > now and key.is_valid)
+    valid_published = valid_keys(published, now)
     extended_keys = list(_extended_keys(keyrings, valid_published))
     candidates = extended_keys + _new_keys(keyrings, valid_published)
 
@@ -203,6 +206,12 @@ def _published_keys(offers: Mapping[str, AvailablePackages]) -> list[PgpKey]:
     return [key for offer in offers.values() for key in offer.published_keys]
 
 
+def valid_keys(published: Iterable[PgpKey], now: float) -> dict[str, PgpKey]:
+    """Return the latest copy of each published key that can be used, by fingerprint."""
+    # The repositories of older minor versions keep an expired copy. Source: kubernetes/release#3818.
+    return _latest_copies(key for key in published if key.expires > now and key.is_valid)
+
+
 def _latest_copies(keys: Iterable[PgpKey]) -> dict[str, PgpKey]:
     """Return the copy of each key that expires last, by fingerprint."""
     return {key.fingerprint: key for key in sorted(keys, key=lambda key: key.expires)}
@@ -246,7 +255,7 @@ def _renewal_notes(node: str, renewals: Collection[KeyRenewal], now: float) -> I
             after = _expiry(renewal.key.expires, now)
             text = f"{before}; the upgrade renews it, and then it {after}"
         else:
-            text = f"is new; the upgrade adds {_described(renewal.key, now)}"
+            text = f"is new; the upgrade adds {describe_key(renewal.key, now)}"
         yield REPOSITORY_KEY.finding(
             node, f"the repository's signing key {text}: {renewal.path}", severity=Severity.NOTE, remedy=""
         )
@@ -272,7 +281,8 @@ def _expiry(expires_at: float, now: float) -> str:
     return f"{'expires' if expires_at > now else 'expired'} on {day(expires_at)}"
 
 
-def _described(key: PgpKey, now: float) -> str:
+def describe_key(key: PgpKey, now: float) -> str:
+    """Return a key's fingerprint and expiry date."""
     return f"{key.fingerprint} ({_expiry(key.expires, now)})"
 
 

@@ -24,6 +24,12 @@ REPOSITORY_KEY = Check(
     "the repository's signing key expires within 30 days, has been revoked, or will be renewed",
     also=(Severity.NOTE,),
 )
+LEGACY_REPOSITORY = Check(
+    "LegacyRepository",
+    Severity.NOTE,
+    "a node is moved from the legacy package repository to pkgs.k8s.io",
+    also=(Severity.WARNING,),
+)
 
 #: The official repository. The minor version follows, as in `v1.36`.
 REPOSITORY = "https://pkgs.k8s.io/core:/stable:/v"
@@ -39,6 +45,8 @@ def unusable_repository(
     text = f"cannot use the {minor_version} package repository: {available.error}{effect}"
     if available.not_released:
         remedy = f"add {minor_version} to that repository or mirror, or use another one: {CHANGE_REPOSITORY}"
+    elif available.new_repository:
+        remedy = f"check that {host.node} can reach {available.new_repository}/, or pass a mirror with --repository URL"
     elif SWITCHED_OFF in available.error:
         remedy = f"enable the repository in that file, or use another one: {CHANGE_REPOSITORY}"
     elif host.install_method == "dnf":

@@ -9,6 +9,7 @@ Each has a subdirectory, such as `apt/`, whose scripts have the same names and a
 | `unpack.sh`     | puts a new kubeadm or kubelet into a temporary directory, for its checks |
 | `prefetch.sh`   | downloads packages, and the images of a control plane, while the node is in service |
 | `repository.sh` | changes to the repository of another minor version |
+| `legacy.sh`     | defines what the move from the legacy repository to pkgs.k8s.io needs |
 | `install.sh`    | defines `install_packages`, which upgrades or downgrades, and leaves holds as they were |
 
 Plain files have no repository: `files/locations.py` finds them, and `staging_steps.py` sends them.
@@ -45,6 +46,16 @@ class BinarySource:
     def preflight(self) -> Query:
         """The query for the preflight of another version's kubeadm, which is not installed."""
         return define("preflight", self.after_unpack("preflight.sh"), 180.0)
+
+    @property
+    def published_keys(self) -> Query:
+        """The query for the signing keys of a repository that the host does not use yet. `FILES` has none."""
+        return define("published keys", script(__file__, f"{self.name}/legacy.sh", "published_keys.sh"), 120.0)
+
+    @property
+    def move_script(self) -> str:
+        """The script that moves a host from the legacy repository. `FILES` has none."""
+        return script(__file__, f"{self.name}/legacy.sh", "move_repository.sh")
 
     def after_unpack(self, main_script: str) -> str:
         """Return a script's text: the functions of this source's `unpack.sh`, then `main_script`, which calls them."""

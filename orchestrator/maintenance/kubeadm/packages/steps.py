@@ -95,7 +95,7 @@ def held_before(facts: PackageFacts, step: Step[Any], history: History) -> list[
     return (recorded(history, step.id, PackageFacts) or facts).held
 
 
-def source_of(facts: PackageFacts | SetPackageRepository.Facts) -> BinarySource:
+def source_of(facts: PackageFacts | SetPackageRepository.Facts | MoveRepository.Facts) -> BinarySource:
     """Return where a host's binaries come from."""
     return SOURCES[facts.source]
 
@@ -171,6 +171,7 @@ class PrefetchPackages(Converge):
         """`images`: also pull the control plane images."""
 
         images: bool
+        move_step_id: str = ""  # the node's `MoveRepository`, if the plan has one
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> PackageFacts:
         return package_state(reader, step)
@@ -183,9 +184,10 @@ class PrefetchPackages(Converge):
             return Done("downloaded")
         if source_of(facts) is FILES:  # the binaries are uploaded by another step
             return Needed(f"pull any missing {version} images")
+        download = f"download the {version} packages{' and images' if step.params.images else ''}"
         if not facts.repository_files:
-            return _no_repository(step.node)
-        return Needed(f"download the {version} packages{' and images' if step.params.images else ''}")
+            return _no_repository(step.node, step.params.move_step_id, download)
+        return Needed(download)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: PackageFacts, run: StepContext) -> None:
         """Download. Nothing is installed, and the host's repositories stay as they are."""
@@ -200,6 +202,47 @@ class PrefetchPackages(Converge):
         check_result(writer.host(step.node), run_job(writer, step, argv, run), remedy=remedy)
 
 
+class MoveRepository(Converge):
+    """Replace the legacy repository with pkgs.k8s.io or a mirror. The old file stays as `FILE.legacy.bak`.
+
+    The legacy kubeadm deb has /etc/systemd/system/kubelet.service.d/10-kubeadm.conf, which dpkg keeps, and which hides
+    the new package's file in /usr/lib. It has to stay: it may be edited, and the first debs of pkgs.k8s.io do not read
+    /etc/default/kubelet. Later ones have the same settings. Source: kubernetes/release#3392, and its commit 7dbe5990.
+    """
+
+    name = "packages.move"
+    label = "move to pkgs.k8s.io"
+
+    class Params(StepParams, frozen=True):
+        """A repository, and its key, which the user has trusted."""
+
+        url: str  # of one minor version, such as `https://pkgs.k8s.io/core:/stable:/v1.24`
+        key: str  # the contents of the key file, in base64
+
+    class Facts(StepFacts, frozen=True, kw_only=True):
+        source: str = "apt"
+        moved: bool = False  # the host has a repository like pkgs.k8s.io, for any minor version
+
+    def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
+        host = host_facts(reader, step.node)
+        without_minor = step.params.url.rpartition("/")[0]
+        moved = any(without_minor in entry for file in host.repository_files for entry in file.entries)
+        return self.Facts(source=host.install_method, moved=moved)
+
+    def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
+        if facts.moved:
+            return Done("the legacy repository is replaced")
+        if source_of(facts) is FILES:
+            return Blocked(f"{step.node} no longer gets Kubernetes from packages", "start a new upgrade")
+        return Needed(f"replace the legacy repository with {step.params.url}")
+
+    def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        run.guard()
+        argv = invocation(source_of(facts).move_script, url=step.params.url, key=step.params.key)
+        remedy = f"check that /etc is writable on {step.node}, then resume"
+        run_command(writer, step.node, argv, timeout_s=REPOSITORY_TIMEOUT_S, remedy=remedy)
+
+
 class SetPackageRepository(Converge):
     """Switch to the repository of a minor version. The old file stays as `FILE.v1.36.bak`; apt and dnf ignore it."""
 
@@ -210,6 +253,7 @@ class SetPackageRepository(Converge):
         """A minor version, such as `1.37`."""
 
         minor: str
+        move_step_id: str = ""  # the node's `MoveRepository`, if the plan has one
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         source: str = "apt"  # where the binaries come from: `apt`, `dnf` or `files`
@@ -222,9 +266,10 @@ class SetPackageRepository(Converge):
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         """Done when no repository file refers to another minor version."""
-        if not facts.minors_by_file:
-            return _no_repository(step.node)
         configured = {version for file_minors in facts.minors_by_file.values() for version in file_minors}
+        awaits_move = step.params.move_step_id and not configured  # the legacy repository has no minor in its URL
+        if awaits_move or not facts.minors_by_file:
+            return _no_repository(step.node, step.params.move_step_id, f"switch to {step.params.minor}")
         if not configured:  # no URL contains a version
             return Done("the repository has all minor versions")
         if others := sorted(configured - {step.params.minor}):
@@ -302,9 +347,11 @@ def _with_versions(step: Step[Any]) -> list[str]:
     return [f"{name}={packages.pattern(target_version(step))}" for name in step.params.packages]
 
 
-def _no_repository(node: str) -> Blocked:
+def _no_repository(node: str, move_step_id: str, preview_reason: str) -> Blocked:
     return Blocked(
         f"{node}: no Kubernetes package repository (…/core:/stable:/v1.36/) is configured, and no other"
         " repository offers kubeadm",
         f"update the package lists on {node}, or add a repository: {packages.CHANGE_REPOSITORY}",
+        unblocked_by=move_step_id,
+        preview_reason=preview_reason,
     )

@@ -1,5 +1,5 @@
 # Print the versions that the repository of a minor version offers, and its signing keys.
-# $1 the minor version, such as 1.37; $2 a key for `with_key`, if any
+# $1 the minor version, such as 1.37; $2 a key for `with_key`, if any; $3 a URL for `simulate_move`, if any
 # `$dir` is a temporary directory. `$files` lists all of the host's repository files. `$known` has a line `@@source FILE
 # …` for each file with a Kubernetes repository. `sandboxed` runs the package manager with temporary lists for the
 # requested minor version. `in_apt_sources MODE MINOR FILE…` finds the Kubernetes entries, and gives them that minor
@@ -8,7 +8,7 @@
 . ./cluster/facts/frame.sh
 . ./maintenance/kubeadm/packages/apt/keys.sh
 set -u
-make_sandbox "$1"
+make_sandbox "$1" "${3:-}" "${2:-}"
 with_key "${2:-}"
 sandboxed apt-get update > "$dir/output" 2>&1; rc=$?
 heading update "$rc"; body < "$dir/output"

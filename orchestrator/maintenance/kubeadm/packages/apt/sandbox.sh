@@ -1,14 +1,16 @@
 # After `make_sandbox MINOR`, `sandboxed apt-get …` runs apt with the package lists of that minor, in the temporary
-# directory `$dir`. It uses the host's keys and settings.
+# directory `$dir`. It uses the host's keys and settings. `make_sandbox MINOR URL KEY` first calls `simulate_move`.
 # `$known` has a line `@@source FILE …` for each file with a Kubernetes repository. `in_apt_sources MODE MINOR FILE…`
 # finds the Kubernetes entries, and gives them that minor version, if any: `only` prints just those entries.
 . ./cluster/facts/apt/sources.sh
 . ./cluster/facts/temp_dir.sh
+. ./maintenance/kubeadm/packages/apt/legacy.sh
 # Print the name of a source file's copy in the sandbox.
 part() { case $1 in */sources.list) echo main.list ;; *) echo "${1##*/}" ;; esac; }
 make_sandbox() {
   find_apt_sources
   make_temp_dir
+  simulate_move "${2:-}" "${3:-}"
   mkdir -p "$dir/lists/partial" "$dir/parts"
   : > "$dir/none.list"
   for file in $(echo "$known" | sed -n 's/^@@source \([^ ]*\).*/\1/p'); do

@@ -1,11 +1,12 @@
 # $1 the minor version; $2 the package revision; $3 the version; $4 a key for `with_key`, if any
+# $6 a URL for `simulate_move`, if any
 # With these arguments, and after `prepare_unpack`, `unpack` puts that kubeadm below `$dir/new`, and `installable`
 # prints what blocks the packages.
 # `$files` lists all of the host's repository files. `sandboxed` runs the package manager with temporary lists for the
 # requested minor version. `in_apt_sources MODE MINOR FILE…` finds the Kubernetes entries, and gives them that minor
 # version, if any: `all` prints the whole file.
 . ./maintenance/kubeadm/packages/apt/sandbox.sh
-prepare_unpack() { make_sandbox "$1"; with_key "${4:-}"; }
+prepare_unpack() { make_sandbox "$1" "${6:-}" "${4:-}"; with_key "${4:-}"; }
 unpack() {
   sandboxed apt-get update && cd "$dir" && sandboxed apt-get download "kubeadm=$2" && dpkg-deb -x kubeadm_*.deb "$dir/new"
 }

@@ -7,7 +7,7 @@
 . ./maintenance/kubeadm/packages/dnf/sandbox.sh
 . ./cluster/facts/frame.sh
 set -u
-make_sandbox "$1"
+make_sandbox "$1" "${3:-}" "${2:-}"
 sandboxed only -y repoquery --available --arch="$(uname -m),noarch" \
   --qf '%{name} | %{version}-%{release} | %{repoid}\n' kubeadm kubelet kubectl > "$dir/offered" 2> "$dir/errors"; rc=$?
 heading update "$rc"; [ "$rc" = 0 ] || without_credentials < "$dir/errors" | body

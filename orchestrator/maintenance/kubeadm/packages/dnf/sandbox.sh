@@ -1,13 +1,16 @@
 # After `make_sandbox MINOR`, `sandboxed REPOSITORIES ARGUMENT…` runs dnf with the repository of that minor, and a cache
 # in the temporary directory `$dir`.
 # REPOSITORIES is `only` for those of Kubernetes, or `all`. No key is imported: see `check_signature`.
+# `make_sandbox MINOR URL KEY` first calls `simulate_move`.
 # `$files` lists all of the host's repository files. `despite_others` runs dnf without holds, and only needs the
 # Kubernetes repositories to be reachable.
 . ./cluster/facts/dnf/sources.sh
 . ./cluster/facts/temp_dir.sh
+. ./maintenance/kubeadm/packages/dnf/legacy.sh
 make_sandbox() {
   find_dnf_sources
   make_temp_dir
+  simulate_move "${2:-}" "${3:-}"
   minor=$1
   mkdir "$dir/only" "$dir/all" "$dir/cache"
   for file in $files; do

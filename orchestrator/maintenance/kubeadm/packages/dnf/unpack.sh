@@ -3,9 +3,10 @@
 # version.
 # `unpack` puts kubeadm below `$dir/new`, and `installable` prints what blocks the packages.
 # All functions take: $1 the minor version; $2 the package's version and revision.
+# `prepare_unpack` also takes $4 and $6, a key and a URL for `simulate_move`, if any.
 . ./maintenance/kubeadm/packages/dnf/sandbox.sh
 prepare_unpack() {
-  make_sandbox "$1"
+  make_sandbox "$1" "${6:-}" "${4:-}"
   link_cache "$dir/cache"
   for id in $(repository_ids); do rm -rf -- "$dir/cache/$id"[-.]*; done
 }
