@@ -11,3 +11,18 @@ containerd_dump() (
 # Print VALUE from the first line `NAME = "VALUE"` on standard input whose name matches the pattern.
 first_setting() { grep -E "^ *$1 = ['\"][^'\"]" | sed -E "s/^[^'\"]*.([^'\"]*).*/\1/; 1q"; }
 containerd_setting() { containerd_dump | first_setting "$1"; }
+# `cri_works` is true if the running containerd has loaded its CRI plugin. containerd also runs if that has failed.
+cri_works() { ctr plugins ls 2> /dev/null | grep -q 'grpc\.v1 *cri .*ok'; }
+# `restart_containerd` fails unless the CRI plugin works afterwards. Containers keep running.
+# Source: containerd's `containerd.service`: `KillMode=process`.
+restart_containerd() (
+  systemctl reset-failed containerd 2> /dev/null
+  if systemctl restart containerd; then
+    for _ in $(seq 60); do
+      if cri_works; then exit 0; fi
+      sleep 0.5
+    done
+  fi
+  echo "containerd's CRI plugin does not start: see journalctl -u containerd" >&2
+  exit 1
+)

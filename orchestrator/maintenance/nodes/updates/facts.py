@@ -246,7 +246,7 @@ def summarize_failure(output: str) -> str:
 
 # Source of the format: apt-get 2.6 on Debian 12, seen. `RelStr` in apt's `pkgcache.cc` makes `LABEL:VERSION/SUITE`.
 #: `Inst NAME [OLD] (NEW ARCHIVES [ARCH])`, as in `Inst curl [7.88.1-9] (7.88.1-10 Debian:12/stable [amd64])`.
-_APT_INSTALL = re.compile(r"^Inst (\S+) (?:\[(\S+)\] )?\((\S+) (.*?) ?\[(\w+)\]\)", re.MULTILINE)
+APT_INSTALL = re.compile(r"^Inst (\S+) (?:\[(\S+)\] )?\((\S+) (.*?) ?\[(\w+)\]\)", re.MULTILINE)
 #: `Conf NAME (VERSION ...`. A package with this line but no `Inst` line was unpacked before dpkg was interrupted.
 _APT_CONFIGURE = re.compile(r"^Conf (\S+) \((\S+) ", re.MULTILINE)
 #: A line of `--print-uris`: `'URI' NAME_VERSION_ARCH.deb SIZE`
@@ -279,7 +279,7 @@ def _parse_apt(node: str, parts: Sections) -> _SimulatedUpgrade:
             size=sizes.get((name.partition(":")[0], arch), 0),
             security=bool(_SECURITY_ARCHIVE.search(archives)),
         )
-        for name, old, new, archives, arch in _APT_INSTALL.findall(simulated.text)
+        for name, old, new, archives, arch in APT_INSTALL.findall(simulated.text)
     )
     unconfigured = tuple(
         Update(name, old=version, new=version, size=0, security=False)

@@ -1,0 +1,71 @@
+"""What the container runtime of a node needs for an upgrade. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from orchestrator.cluster.facts.sections import define, sections
+from orchestrator.commands.upgrade.chores.table import containerd_needed
+from orchestrator.kube.versions import Version, parse
+from orchestrator.maintenance.preflight import Finding
+from orchestrator.shell import script
+
+#: `parse_containerd` parses its answer.
+CONTAINERD_STATE = define("containerd state", script(__file__, "describe.sh"), 60.0)
+
+#: Source: Kubernetes' blog, "k8s.gcr.io Image Registry Will Be Frozen From the 3rd of April 2023".
+FROZEN_REGISTRY = "k8s.gcr.io"
+REGISTRY = "registry.k8s.io"
+#: The first minor version whose kubeadm uses `REGISTRY` in every patch.
+NEW_REGISTRY_SINCE = (1, 25)
+
+
+@dataclass(frozen=True, slots=True)
+class ContainerdState:
+    """containerd on a host."""
+
+    running: Version | None
+    cri_works: bool
+    sandbox_image: str  # according to its configuration, or its default
+    pause_images: tuple[str, ...]  # those that the host has
+    kubelet_image: str  # `--pod-infra-container-image` in kubeadm-flags.env
+    mirrored: tuple[str, ...]  # registries
+
+    @property
+    def uses_frozen_registry(self) -> bool:
+        """Whether it would pull its pause image from the frozen registry itself."""
+        return registry_of(self.sandbox_image) == FROZEN_REGISTRY and FROZEN_REGISTRY not in self.mirrored
+
+
+@dataclass(frozen=True, slots=True)
+class RuntimeWork:
+    """What an upgrade has to do about containerd on a node."""
+
+    running: Version
+    moves_pause_image: bool = False
+    new: Version | None = None  # the version that it gets
+    updates: tuple[str, ...] = ()  # `NAME=VERSION` of the packages for that
+    findings: tuple[Finding, ...] = ()  # they only apply to an upgrade that needs a newer containerd
+
+    def is_too_old_for(self, kubernetes: Version) -> bool:
+        """Return whether that version of Kubernetes needs a newer containerd than the one that runs."""
+        needed = containerd_needed(kubernetes)
+        return needed is not None and self.running < needed
+
+
+def registry_of(image: str) -> str:
+    """Return the registry in the name of an image."""
+    return image.partition("/")[0]
+
+
+def parse_containerd(answer: str) -> ContainerdState:
+    """Parse the answer of `CONTAINERD_STATE`."""
+    parts = sections(answer)
+    return ContainerdState(
+        running=parse(parts.text("running")),
+        cri_works="cri" in parts,
+        sandbox_image=parts.text("sandbox"),
+        pause_images=tuple(parts.text("pulled").split()),
+        kubelet_image=parts.text("flag"),
+        mirrored=tuple(parts.text("mirrored").split()),
+    )
