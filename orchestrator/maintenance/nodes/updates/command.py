@@ -86,7 +86,7 @@ class HostWork:
     api_downtime_nodes: tuple[str, ...] = ()
     outage_reason: str = ""
     replaced: Mapping[str, str] = field(default_factory=dict)  # old worker -> its replacement
-    findings: tuple[Finding, ...] = ()  # why hosts cannot be updated or rebooted; these always block the run
+    findings: tuple[Finding, ...] = ()  # why hosts cannot be updated or rebooted; errors always block the run
 
     @property
     def nothing_to_do(self) -> bool:
@@ -243,7 +243,8 @@ def _run_checks(
     rebooting = [task.name for task in tasks if task.may_reboot]
     stopping = [nodes[task.name] for task in tasks if task.restarts_node_services or task.may_reboot]
 
-    not_awaited = TRANSIENT if work.findings else options.accept  # do not wait for a run that cannot start
+    cannot_start = bool(unaccepted(work.findings, ()))
+    not_awaited = TRANSIENT if cannot_start else options.accept
     findings = [*work.findings, *check_hosts(app, [task.name for task in tasks], not_awaited, say, rebooting=rebooting)]
     findings += quorum_findings(stopping, cluster.etcd)
     findings += slow_disk_findings(app.reader, (node.name for node in stopping if node.name in cluster.control_planes))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from orchestrator.cluster.facts.queries import REBOOT
@@ -10,6 +10,12 @@ from orchestrator.cluster.facts.reboot import parse_reboot
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.kube.model import Node
 from orchestrator.maintenance.nodes.updates import plan as planner
+from orchestrator.maintenance.nodes.updates.containerd import (
+    CONTAINERD_CONFIG,
+    TRY_CONTAINERD,
+    changes_minor_version,
+    parse_trial,
+)
 from orchestrator.maintenance.nodes.updates.containers import find_unbootable
 from orchestrator.maintenance.nodes.updates.facts import UPDATES, HostUpdates, parse_updates, query_arguments
 from orchestrator.maintenance.nodes.updates.host_command import (
@@ -55,7 +61,8 @@ def read_host_updates(
 ) -> HostUpdates:
     """Return the host's pending updates, and whether it already needs a reboot."""
     if options.selection:
-        return parse_updates(name, reader.ask(name, UPDATES, *query_arguments(options.selection)))
+        host = parse_updates(name, reader.ask(name, UPDATES, *query_arguments(options.selection)))
+        return replace(host, findings=(*host.findings, *_try_new_containerd(reader, name, host)))
     if options.policy is not RebootPolicy.IF_REQUIRED or options.command:
         return _NO_UPDATES  # the policy decides about the reboot, or a check after the command does
     answer = parse_reboot(reader.ask(name, REBOOT))
@@ -66,6 +73,15 @@ def read_host_updates(
         remedy = f"fix that on {name}, or reboot it anyway: {suggest.orchestrator('reboot', name)}"
         return replace(_NO_UPDATES, findings=(REBOOT_UNKNOWN.finding(name, text, remedy),))
     return replace(_NO_UPDATES, reboot_pending=answer.required, packages_requiring_reboot=answer.packages)
+
+
+def _try_new_containerd(reader: ClusterReader, name: str, host: HostUpdates) -> Iterator[Finding]:
+    """If the updates include another minor version of containerd, try it with the host's configuration."""
+    for update in filter(changes_minor_version, host.updates):
+        answer = reader.ask(name, TRY_CONTAINERD, update.name, update.new)
+        trial = parse_trial(name, update.name, update.new, answer)
+        # The package may only be installable together with the other updates, which were simulated already.
+        yield from (finding for finding in trial.findings if finding.check == CONTAINERD_CONFIG.name)
 
 
 def pending_command(command: HostCommand | None, kubelet_version: str) -> HostCommand | None:

@@ -99,8 +99,14 @@ class InstallUpdates(Converge):
     class Params(UpdatesParams, frozen=True):
         """The packages to install. Set `control_planes` for disruptive ones: the step then waits for etcd quorum."""
 
-    def __init__(self, tools: Tools | None = None, install_script: str = INSTALL) -> None:
+    def __init__(
+        self,
+        tools: Tools | None = None,
+        install_script: str = INSTALL,
+        remedy: str = "check `df -h` and `apt-get check` or `dnf check`",
+    ) -> None:
         super().__init__(tools)
+        self._remedy = remedy
         self._install_script = install_script
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> UpdateFacts:
@@ -149,7 +155,7 @@ class InstallUpdates(Converge):
         wait_until_member_may_restart(writer, step, facts.job_state, run)
         run.guard()
         done = run_installation(writer, step, argv, facts.job_state, run)
-        _raise_if_failed(step, done, f"check `df -h` and `apt-get check` or `dnf check` on {step.node}, then resume")
+        _raise_if_failed(step, done, f"{self._remedy} on {step.node}, then resume")
 
 
 class UpdateMachine(Converge):
