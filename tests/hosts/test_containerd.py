@@ -36,7 +36,7 @@ fi
 [ "$1" = restart ] && ! grep -qsf /run/fails {CONFIG} || exit 1
 setsid containerd < /dev/null > /run/log 2>&1 &
 echo $! > /run/pid
-ctr version > /dev/null
+timeout 30 sh -c 'until ctr version > /dev/null 2>&1; do sleep 0.1; done'
 """
 
 
@@ -126,10 +126,11 @@ def test_smallest_jump_is_tried_next_to_the_running_daemon(host):
 @pytest.mark.parametrize(
     ("config", "severity", "reason"),
     [
-        (f'[{CRI}.cni]\nbin_dir = "/a"\nbin_dirs = ["/b"]\n', Severity.FORBIDDEN, "bin_dirs"),
+        (f'[{CRI}]\ndrain_exec_sync_io_timeout = "x"\n', Severity.FORBIDDEN, 'invalid duration "x"'),
+        (f'[{CRI}.containerd.runtimes.runc]\nruntime_type = "io.containerd.runc.v1"\n', Severity.FORBIDDEN, "runc.v2"),
         ('required_plugins = ["io.containerd.runtime.v1.linux"]\n', Severity.FORBIDDEN, "runtime.v1.linux"),
         ('[plugins."io.containerd.snapshotter.v1.overlayfs"]\nroot_path = "/data"\n', Severity.WARNING, "root_path"),
-        (f'[{CRI}.containerd]\nsnapshotter = "none"\n', Severity.WARNING, "even the installed version"),
+        (f'[{CRI}.registry]\nconfig_path = "/m"\nmirrors.a.endpoint = ["b"]\n', Severity.WARNING, "even the installed"),
     ],
 )
 def test_configuration_that_is_rejected_or_cannot_be_tried_is_a_finding(host, config, severity, reason):

@@ -2,8 +2,10 @@
 
 import pytest
 
+from orchestrator.commands.upgrade.runtime.survey import read_runtime
 from orchestrator.engine.plan import Done, Needed
 from orchestrator.errors import BadUsage, CommandFailed, Refused
+from orchestrator.kube.versions import Version
 from orchestrator.maintenance.nodes.updates.facts import select
 from orchestrator.maintenance.nodes.updates.package_steps import FetchUpdates, InstallUpdates, read_updates
 from tests.fakes.dnfhost import DnfHost
@@ -187,3 +189,12 @@ def test_an_installation_that_lost_power_is_finished(node):
     assert isinstance(after, Done)
     now = node.machine.do("rpm -q --qf '%{NAME}-%{VERSION} ' curl libcurl plain kernel; dnf check")
     assert now.split() == ["curl-3", "libcurl-3", "plain-3", "kernel-1"]
+
+
+def test_containerd_is_chosen_among_the_offered_versions_and_an_unsigned_one_is_not_run(node):
+    node.machine.offer("2.0.0", {"containerd.io": ""})
+
+    work = read_runtime(node, "n", Version(1, 5, 9), "containerd.io", Version(1, 26, 15))
+
+    assert work.updates == ("containerd.io=2.0.0-1",)
+    assert ["verified" in finding.text for finding in work.findings] == [True]

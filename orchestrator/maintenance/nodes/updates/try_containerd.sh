@@ -33,6 +33,13 @@ heading simulated "$rc"; without_credentials < "$dir/simulated" | body
 new=$dir/new/usr/bin/containerd
 [ -x "$new" ] || unchecked "its package could not be downloaded, verified and unpacked"
 "$new" --version > /dev/null 2>&1 || unchecked "it does not run with the host's current libraries"
+# containerd 2 has removed two runtimes. It starts with them, but cannot run their pods. Source: its RELEASES.md.
+removed=$(containerd_dump | grep -E '^ *runtime_type = ' | grep -o -E 'io\.containerd\.(runtime\.v1\.linux|runc\.v1)' | sed 1q)
+if [ -n "$removed" ] && ! "$new" --version | grep -q -E ' v?1\.'; then
+  heading rejected "$containerd_config"
+  echo "io.containerd.runc.v2 has replaced the runtime_type $removed" | body
+  exit 0
+fi
 shared=$(shared_settings | sed 1q)
 [ -z "$shared" ] || unchecked "a second containerd would share the running one's $shared"
 if loads_cri "$new" > "$dir/log"; then heading works; exit 0; fi
