@@ -29,7 +29,7 @@ class StepShape(Shape):
     #: `member.add`, `member.manifest`, `member.start`, `member.promote`, `member.quorum`, `member.listed`,
     #: `member.join`, `member.joined`, `member.back`, `member.return`, `member.forget`. Removed nodes: `remove.detach`,
     #: `remove.member`, `remove.reset`, `remove.node`, `remove.return`. Upgrades and rollbacks also: `etcd.snapshot`,
-    #: `packages.key`,
+    #: `packages.key`, `packages.move`,
     #: `packages.prefetch`, `packages.repository`, `packages.install`, `packages.hold`, `packages.downgrade`,
     #: `kubeadm.upgrade`, `kubeadm.rollback`, `kubeadm.settings`, `kubelet.upgrade`, `cluster.note`, `cluster.gate`,
     #: `run.pause`, `files.stage`, `service.switch`, `hook.run`, `host.tidy`, `replace.create`, `replace.destroy`.

@@ -31,6 +31,7 @@ from tests.fakes.rollbacks import rollback_answers
 from tests.fakes.services import section
 from tests.fakes.site_machines import LEFT, MANIFESTS, minors_named, snapshot_of
 from tests.fakes.site_probes import node_port_error
+from tests.fakes.site_signing_keys import LEGACY_ENTRY
 from tests.fakes.unfinished import states_of_machine
 
 #: Of the cluster.
@@ -144,7 +145,11 @@ def _look(machine):
     ]
     lists = [path for path in machine.files if path.endswith((".list", ".sources"))]
     named = {path: minors_named(machine.files[path]) for path in sorted(lists)}
-    parts += [section("source", path, *minors, text="deb …") for path, minors in named.items() if minors]
+    for path, minors in named.items():
+        entry = machine.files[path].decode().strip()
+        if minors or entry == LEGACY_ENTRY:
+            shown = entry if entry == LEGACY_ENTRY or entry.startswith("deb https://pkgs.k8s.io") else "deb …"
+            parts.append(section("source", path, *minors, text=shown))
     parts += [section("stray", path) for path in machine.files if _is_stray(path)]
     parts += [section("manifest", f"{MANIFESTS}/{name}.yaml", text=machine.manifest(name)) for name in STATIC_PODS
               if name in machine.manifests]  # fmt: skip
@@ -421,7 +426,7 @@ def _etcd_hash(machine, revision):
     return section("hash", text=said) + section("end")
 
 
-def _offers(machine, minor, key=""):
+def _offers(machine, minor, key="", _url=""):
     if machine.needed_key not in ("", key):
         return section("update", "100", text="W: GPG error: EXPKEYSIG") + section("madison") + machine.keys
     versions = machine.offers.get(minor, ())

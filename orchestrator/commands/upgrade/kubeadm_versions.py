@@ -15,6 +15,7 @@ from orchestrator.cluster.facts.services import ETCD
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade import offers
 from orchestrator.commands.upgrade.facts import UpgradeFacts
+from orchestrator.commands.upgrade.legacy_repository import find_moves
 from orchestrator.commands.upgrade.offers import NodePackages
 from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions, parse_target
 from orchestrator.commands.upgrade.services.survey import read_services
@@ -59,12 +60,13 @@ def choose_versions(
     offers.check_files_given(hosts, locations)
     facts = read_services(app.reader, facts, ReleaseFiles(options.files, say), components=(ETCD,))
     packages = _read_packages(app.reader, facts, nodes_needing_packages, to)
-    keys = find_renewals(app.reader, packages, options.trusted_keys, confirm_key, app.clock.wall())
+    moves = find_moves(app.reader, hosts, packages, options, confirm_key, app.clock.wall())
+    keys = find_renewals(app.reader, moves.packages, options.trusted_keys, confirm_key, app.clock.wall())
     facts = replace(
         facts,
         available_packages=keys.packages_after_renewal,
         key_renewals=keys.renewals,
-        survey_findings=(*facts.survey_findings, *keys.notes),
+        survey_findings=(*facts.survey_findings, *moves.notes, *keys.notes),
     )
 
     if facts.upgrading:

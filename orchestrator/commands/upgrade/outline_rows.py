@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 #: Action -> its words in the outline. Other actions are left out, or are described by `_activities`.
 _ACTIVITIES = {
+    "packages.move": "move to pkgs.k8s.io",
     "packages.key": "renew signing key",
     HandOverAddress.name: "hand over virtual IP",
     DrainParams.ACTION: "drain",

@@ -14,6 +14,7 @@ from orchestrator.commands.upgrade import kubeadm_survey, kubeadm_versions, surv
 from orchestrator.commands.upgrade.changes import version_note
 from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.kubeadm.plan import KubeadmMethod
+from orchestrator.commands.upgrade.legacy_repository import add_move_steps
 from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions
 from orchestrator.commands.upgrade.plan import upgrade
 from orchestrator.commands.upgrade.preflight import all_checks
@@ -71,6 +72,7 @@ def _build_plan(options: UpgradeOptions, facts: UpgradeFacts) -> Plan:
     if not facts.uses_kubeadm:
         return upgrade(services, facts.hops)
     nodes = kubeadm_survey.nodes_for_plan(options, facts)
+    add_move_steps(build, facts.available_packages)
     add_renewal_steps(build, facts.key_renewals)
     services.prepare_external_etcd(facts.hops)
     return upgrade(_METHODS[options.trial_phase](build, options, facts, nodes), facts.hops)

@@ -17,6 +17,7 @@ from orchestrator.commands.upgrade.signing_key.steps import RenewSigningKey
 from orchestrator.engine.plan import Plan
 from orchestrator.kube.versions import Version
 from orchestrator.maintenance.kubeadm.api_address.facts import ApiAddress
+from orchestrator.maintenance.kubeadm.packages.steps import MoveRepository
 from orchestrator.maintenance.preflight import Finding, worst_first
 
 
@@ -54,8 +55,8 @@ class PreparedUpgrade:
 
     @property
     def renews_keys(self) -> bool:
-        """Whether the plan renews the package repository's signing key on a host."""
-        return any(self.plan.steps_of(RenewSigningKey.Params))
+        """Whether the plan gives a host a signing key: a renewed one, or that of a new repository."""
+        return any(self.plan.steps_of(RenewSigningKey.Params)) or any(self.plan.steps_of(MoveRepository.Params))
 
     @property
     def has_nothing_to_do(self) -> bool:

@@ -1,5 +1,6 @@
 """Upgrades of Kubernetes."""
 
+import base64
 import hashlib
 
 import pytest
@@ -14,12 +15,14 @@ from tests.fakes.pki import DAY_S, NOW
 from tests.fakes.rollbacks import keep_backups, keep_copies_of_manifests
 from tests.fakes.site_edits import edit_by_hand, has_edits
 from tests.fakes.site_probes import KubeProxy, add_dns
+from tests.fakes.site_signing_keys import LEGACY_ENTRY
 from tests.fakes.site_units import ELF
 from tests.scenario.operations.operation import NEW, OLD, ONE, THREE, Operation, runs
 
 UPGRADE, TRIAL = "upgrade apply --to 1.37 --yes", "upgrade apply --trial --yes"
 KEYRING, PROXY_SERVER = "/etc/apt/keyrings/k.gpg", "https://127.0.0.1:6443"
 DROP_IN = "/usr/lib/systemd/system/kubelet.service.d/10-kubeadm.conf"
+NEW_KEY = openpgp.Signer("pkgs.k8s.io")
 
 
 def versions(site):
@@ -42,6 +45,15 @@ def let_the_key_expire_and_edit_kube_proxy(simulation):
 def has_a_renewed_key_and_its_edit(site):
     expiries = [parse_keys(machine.files[KEYRING])[0].expires for machine in site.machines.values()]
     return min(expiries) > NOW + 700 * DAY_S and site.machines["cp-1"].proxy_server == PROXY_SERVER
+
+
+def use_the_legacy_repository(simulation):
+    add_addons(simulation)
+    published = NEW_KEY.key()
+    for machine in simulation.site.machines.values():
+        [path] = [path for path in machine.files if path.endswith((".list", ".sources"))]
+        machine.files[path], machine.keys = LEGACY_ENTRY.encode(), openpgp.section("published", published)
+        machine.needed_key = base64.b64encode(parse_keys(published)[0].packets).decode()
 
 
 def edit_a_unit_and_more(simulation):
@@ -151,6 +163,9 @@ OPERATIONS = {
         lambda simulation: neglect(simulation.site),
         "1.27.16",
         {**ONE, "version": "1.26.15"},
+    ),
+    "upgrade from the legacy repository": Operation(
+        f"{UPGRADE} --trust-key {NEW_KEY.fingerprint}", is_upgraded, use_the_legacy_repository, NEW, ONE
     ),
     "upgrade after a pause": Operation("resume {run}", is_upgraded, pause_an_upgrade, NEW, ONE),
     "undo of an upgrade": Operation(

@@ -35,7 +35,12 @@ from orchestrator.maintenance.kubeadm.edits.put_back_steps import OverrideUnits,
 from orchestrator.maintenance.kubeadm.edits.steps import KeptEdit, VerifyEdits, WritePatches
 from orchestrator.maintenance.kubeadm.edits.unplanned import Setting
 from orchestrator.maintenance.kubeadm.packages.staging_steps import STAGE_FILES_S, StageFiles
-from orchestrator.maintenance.kubeadm.packages.steps import InstallPackages, PrefetchPackages, SetPackageRepository
+from orchestrator.maintenance.kubeadm.packages.steps import (
+    InstallPackages,
+    MoveRepository,
+    PrefetchPackages,
+    SetPackageRepository,
+)
 from orchestrator.maintenance.nodes.membership.add.plan import AddRequest
 from orchestrator.maintenance.nodes.membership.replace.plan import replace_batch
 from orchestrator.maintenance.nodes.updates import plan as os_updates
@@ -246,7 +251,9 @@ class KubeadmMethod(UpgradeMethod):
         if node.kept_units:
             steps.append(self.build.step(node.name, OverrideUnits.Params(files=node.kept_units), FILE_S))
         if node.uses_packages:
-            steps.append(self.build.step(node.name, SetPackageRepository.Params(minor=minor(to)), FILE_S))
+            move = self.build.latest(node.name, MoveRepository.Params)
+            switch = SetPackageRepository.Params(minor=minor(to), move_step_id=move)
+            steps.append(self.build.step(node.name, switch, FILE_S))
         steps.append(
             self.build.step(node.name, InstallPackages.Params(version=str(to), packages=("kubeadm",)), PACKAGE_S)
         )
@@ -342,7 +349,10 @@ class KubeadmMethod(UpgradeMethod):
     def _download(self, node: UpgradeNode, to: Version) -> Steps:
         steps: Steps = []
         if node.uses_packages or node.control_plane:
-            params = PrefetchPackages.Params(version=str(to), packages=ALL_PACKAGES, images=node.control_plane)
+            move = self.build.latest(node.name, MoveRepository.Params)
+            params = PrefetchPackages.Params(
+                version=str(to), packages=ALL_PACKAGES, images=node.control_plane, move_step_id=move
+            )
             steps.append(self.build.step(node.name, params, FETCH_S))
         if behind(node, to) and node.name in self._unplanned_os_work:
             steps += os_updates.fetch_steps(self.maintenance, self._unplanned_os_work[node.name])
