@@ -47,7 +47,8 @@ WorkersWhen = Annotated[
     str,
     typer.Option(
         "--workers", metavar="WHEN", rich_help_panel=STRATEGY,
-        help="each-hop: upgrade workers at every minor version. last: only when the version skew policy requires it.",
+        help="each-hop: upgrade workers at every minor version. last: only when the version skew policy requires it; "
+        "this is the default for clusters older than 1.31.",
     ),
 ]  # fmt: skip
 MaxUnavailable = Annotated[

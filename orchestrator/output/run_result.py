@@ -38,6 +38,7 @@ class StepShape(Shape):
     #: With patches for kubeadm also: `kubeadm.patches`, `kubeadm.edits`. Around kubeadm: `kubeadm.save`,
     #: `kubeadm.override_units`, `kubeadm.put_back`, `kubeadm.compare`; in a rollback, `kubelet.restore_settings`,
     #: `kubelet.restore_files`, `pods.delete_failing`, `kubeadm.rollback_proxy`.
+    #: Chores: `containerd.upgrade`, `containerd.pause_image`, `kubelet.remove_flags`, `node.cri_socket`.
     #: Trials also: `kubeadm.emulate`, `trial.options`. Undoing a rollback: `kubeadm.reinstate`.
     #: Updates and reboots of hosts also: `system.fetch`, `system.install`, `system.update`, `system.check`,
     #: `system.reboot`, `cluster.soak`. Playbooks: `playbook.command`, `playbook.shell`, `playbook.release`. Restored

@@ -33,6 +33,7 @@ from tests.fakes.hostupdates import FakeSystem
 from tests.fakes.rollbacks import restore_static_pods
 from tests.fakes.scripts import named, unchained
 from tests.fakes.site_address import AddressOnHost
+from tests.fakes.site_containerd import ContainerdOnHost
 from tests.fakes.site_edits import ENDPOINT, EditsOnHost
 from tests.fakes.site_etcd import EtcdOnHost
 from tests.fakes.site_joining import JoiningOnHost
@@ -247,13 +248,13 @@ class FakeMachine:
         self.etcd, self.joining, self.pki = EtcdOnHost(self), JoiningOnHost(self), PkiOnHost(self)
         self.power, self.units, self.rebuild = PowerOnHost(self), UnitsOnHost(self), RebuildOnHost(self)
         self.virtual_ip = AddressOnHost(self)
-        self.edits = EditsOnHost(self)
+        self.edits, self.containerd = EditsOnHost(self), ContainerdOnHost(self)
         self._gone = []
 
     @cached_property
     def parts(self):
         others = (self.edits, self.virtual_ip, OwnApiOnHost(self), SigningKeysOnHost(self), ProbesOnHost(self))
-        return (self.etcd, self.joining, self.pki, self.power, self.units, self.rebuild, *others)
+        return (self.etcd, self.joining, self.pki, self.power, self.units, self.rebuild, self.containerd, *others)
 
     @cached_property
     def part_answers(self):

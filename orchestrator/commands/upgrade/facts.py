@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from orchestrator.cluster.facts.openpgp import PgpKey
     from orchestrator.cluster.facts.packages import AvailablePackages
     from orchestrator.commands.upgrade.removed_apis import RemovedFeature
+    from orchestrator.commands.upgrade.runtime.facts import RuntimeWork
     from orchestrator.errors import OrchestratorError
     from orchestrator.kube.model import Budget, FieldManagerUse, Node, PersistentVolume, Pod, Workload
     from orchestrator.kube.selectors import Selector
@@ -231,6 +232,7 @@ class UpgradeFacts:
     # ---- other work on the nodes of a kubeadm cluster ---------------------------------------------------------------
     edits: ClusterEdits = field(default_factory=ClusterEdits)
     host_updates: HostWork = field(default_factory=HostWork)  # OS updates and reboots
+    runtimes: Mapping[str, RuntimeWork] = field(default_factory=dict)  # by node, if it runs containerd
     trial_since: float | None = None  # when the trial began, or begins
     cri_sockets: Mapping[str, str] = field(default_factory=dict)  # node -> its kubelet's socket, if kubeadm has another
     network_plugins: tuple[str, ...] = ()  # their DaemonSets; only read for a long path

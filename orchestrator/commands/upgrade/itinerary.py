@@ -14,6 +14,7 @@ from orchestrator.commands.upgrade.preflight import all_checks
 from orchestrator.commands.upgrade.preflight.long_path import plugin_checkpoints
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
 from orchestrator.kube.versions import Stage, Version
+from orchestrator.maintenance.kubeadm.packages.steps import MoveRepository
 from orchestrator.maintenance.preflight import unaccepted
 from orchestrator.output.text import columns
 
@@ -30,11 +31,12 @@ class Leg:
 def legs(upgrade: PreparedUpgrade) -> list[Leg]:
     """Return the hops of an upgrade, in order."""
     chores = [step.params for step in upgrade.plan.steps() if isinstance(step.params, ChoreParams)]
-    found = []
+    moves = [MoveRepository.label] if any(upgrade.plan.steps_of(MoveRepository.Params)) else []
+    found: list[Leg] = []
     earlier: Counter[str] = Counter()
     for hop, blocking in zip(upgrade.facts.hops, _blocking_by_target(upgrade), strict=True):
-        summaries = dict.fromkeys(chore.summary for chore in chores if chore.version == str(hop.to))
-        found.append(Leg(hop, tuple(summaries), blocked_by=tuple(blocking - earlier)))
+        summaries = [*([] if found else moves), *(chore.summary for chore in chores if chore.version == str(hop.to))]
+        found.append(Leg(hop, tuple(dict.fromkeys(summaries)), blocked_by=tuple(blocking - earlier)))
         earlier |= blocking
     return found
 

@@ -21,6 +21,7 @@ from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions
 from orchestrator.commands.upgrade.preflight import distribution
 from orchestrator.commands.upgrade.preflight.etcd import hosts_to_check_for_stale_members
 from orchestrator.commands.upgrade.read_membership import survey_membership
+from orchestrator.commands.upgrade.runtime.survey import read_runtimes
 from orchestrator.commands.upgrade.selection import non_node_hosts, select_hosts
 from orchestrator.commands.upgrade.trial.facts import find_trial
 from orchestrator.engine.parallel import merge_errors, run_all
@@ -93,6 +94,7 @@ def read_node_work(
     if facts.hops:
         edits = read_edits(app.reader, facts.hosts_to_upgrade, facts.configuration, facts.hops, options.patches)
         facts = read_chores(app.reader, replace(facts, edits=edits))
+        facts = replace(facts, runtimes=read_runtimes(app.reader, facts))
     if options.host_updates:
         nodes = [node for node in facts.nodes if node.name in facts.upgrading and node.name in facts.hosts]
         work = read_work(app.reader, nodes, options.host_updates, facts.control_planes, leader_member_names(facts.etcd))
@@ -165,6 +167,7 @@ def ask_new_kubeadm(app: Connection, options: UpgradeOptions, facts: UpgradeFact
         failing_gates=find_failing_checks(reader, app.clock, serving) if facts.hops and serving else {},
         survey_findings=(
             *facts.survey_findings,
+            *facts.host_updates.findings,  # only warnings are left
             *slow_disk_findings(reader, restarted_nodes),
             *edits_not_put_back(app.session.server),
         ),

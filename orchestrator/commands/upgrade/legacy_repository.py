@@ -17,6 +17,7 @@ from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade.offers import NodePackages, ask_repository, is_legacy, plain_binaries_hint
 from orchestrator.commands.upgrade.options import DEFAULT_REPOSITORY, UpgradeOptions
+from orchestrator.commands.upgrade.preflight.long_path import new_cluster_hint
 from orchestrator.commands.upgrade.signing_key.command import ConfirmKey, confirm_or_refuse, describe_key, valid_keys
 from orchestrator.commands.upgrade.timeouts import FILE_S
 from orchestrator.engine.parallel import run_all
@@ -69,7 +70,9 @@ def find_moves(
         raise Refused(
             f"there are no Kubernetes {_first_step(minors)} packages for {names(list(stuck))}: "
             f"the legacy repository is gone, and pkgs.k8s.io starts at 1.{_OLDEST_MINOR}",
-            remedy=f"use a mirror of the legacy repository, or {plain_binaries_hint(list(stuck))}\nthen upgrade with:",
+            remedy=f"{new_cluster_hint()}\n"
+            f"otherwise use a mirror of the legacy repository, or {plain_binaries_hint(list(stuck))}\n"
+            "then upgrade with:",
             with_flags=("--files https://dl.k8s.io/release",),
         )
     found = run_all(list(stuck), lambda node: _read_repository(reader, stuck[node], options.repository, minors, now))

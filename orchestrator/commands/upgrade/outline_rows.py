@@ -14,7 +14,7 @@ from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.drain.cordon_steps import UncordonAfterMaintenance
 from orchestrator.maintenance.drain.rules.params import DrainParams
 from orchestrator.maintenance.kubeadm.api_address.steps import HandOverAddress
-from orchestrator.maintenance.kubeadm.packages.steps import PackagesParams
+from orchestrator.maintenance.kubeadm.packages.steps import MoveRepository, PackagesParams
 from orchestrator.maintenance.nodes.membership.add.steps import JoinCluster
 from orchestrator.maintenance.nodes.membership.remove.steps import DeleteNode
 from orchestrator.maintenance.nodes.membership.replace.steps import CreateMachine, DestroyMachine
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 #: Action -> its words in the outline. Other actions are left out, or are described by `_activities`.
 _ACTIVITIES = {
-    "packages.move": "move to pkgs.k8s.io",
+    MoveRepository.name: MoveRepository.label,
     "packages.key": "renew signing key",
     HandOverAddress.name: "hand over virtual IP",
     DrainParams.ACTION: "drain",

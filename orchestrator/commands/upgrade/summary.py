@@ -39,6 +39,7 @@ from orchestrator.maintenance.kubeadm.edits.put_back_steps import OverrideUnits
 from orchestrator.maintenance.kubeadm.edits.settings import UNITS
 from orchestrator.maintenance.kubeadm.edits.steps import VerifyEdits
 from orchestrator.maintenance.kubeadm.packages.checks import REPOSITORY_KEY
+from orchestrator.maintenance.kubeadm.packages.steps import MoveRepository
 from orchestrator.maintenance.nodes.updates import output as host_updates_output
 from orchestrator.maintenance.preflight import (
     Finding,
@@ -199,7 +200,7 @@ def _overview(upgrade: PreparedUpgrade, path: list[itinerary.Leg], durations: Du
 def _path_lines(upgrade: PreparedUpgrade, path: list[itinerary.Leg]) -> list[str]:
     if len(path) > 1:
         return ["", *itinerary.table(upgrade, path), "", "In each step:", *outline(upgrade.plan, once=True)]
-    chores = [chore for leg in path for chore in leg.chores]
+    chores = [chore for leg in path for chore in leg.chores if chore != MoveRepository.label]  # the outline has that
     return [*outline(upgrade.plan), *(_labelled("Also", "; ".join(chores)) if chores else ())]
 
 
@@ -308,7 +309,8 @@ def outline(plan: Plan, *, once: bool = False) -> list[str]:
     """Return a short numbered list of what the plan does to which nodes. With `once`, for any one version."""
     rows = outline_rows(plan)
     if once:
-        rows = list({(row.activities, *row.nodes): replace(row, version="") for row in rows}.values())
+        repeated = (row for row in rows if row.activities != MoveRepository.label)
+        rows = list({(row.activities, *row.nodes): replace(row, version="") for row in repeated}.values())
     several_versions = len({row.version for row in rows if row.version}) > 1
     shown = rows[:_MAX_ROWS]
     width = max((len(names(row.nodes, MAX_NAMES)) for row in shown), default=0)

@@ -56,6 +56,17 @@ def use_the_legacy_repository(simulation):
         machine.needed_key = base64.b64encode(parse_keys(published)[0].packets).decode()
 
 
+def neglect_containerd(simulation):
+    for machine in simulation.site.machines.values():
+        machine.containerd.neglect()
+
+
+def has_a_new_containerd(site):
+    runtimes = [machine.containerd for machine in site.machines.values()]
+    image = "registry.k8s.io/pause:3.10.2"
+    return {(each.running, each.sandbox_image, each.kubelet_image) for each in runtimes} == {("1.6.20", image, image)}
+
+
 def edit_a_unit_and_more(simulation):
     edit_by_hand(simulation.site)
     simulation.site.machines["cp-1"].edits.edited_units = [DROP_IN]
@@ -167,6 +178,7 @@ OPERATIONS = {
     "upgrade from the legacy repository": Operation(
         f"{UPGRADE} --trust-key {NEW_KEY.fingerprint}", is_upgraded, use_the_legacy_repository, NEW, ONE
     ),
+    "upgrade with an old containerd": Operation(UPGRADE, has_a_new_containerd, neglect_containerd, NEW, ONE),
     "upgrade after a pause": Operation("resume {run}", is_upgraded, pause_an_upgrade, NEW, ONE),
     "undo of an upgrade": Operation(
         "undo {run} --yes", holds_its_packages, install_kubeadm_halfway, None, ONE, healthy=False

@@ -21,6 +21,7 @@ from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.kubelet_check_steps import FLAGS_REFUSED, CheckKubelet
 from orchestrator.commands.upgrade.method import Steps, UpgradeMethod
 from orchestrator.commands.upgrade.options import UpgradeOptions
+from orchestrator.commands.upgrade.runtime.plan import RuntimePlanner
 from orchestrator.commands.upgrade.steps import UpgradeKubelet, UpgradeWithKubeadm
 from orchestrator.commands.upgrade.timeouts import FETCH_S, FILE_S, KUBEADM_EXTRA_S, PACKAGE_S, SNAPSHOT_S
 from orchestrator.engine.plan import PlanBuilder, Step, StepParams
@@ -107,6 +108,7 @@ class KubeadmMethod(UpgradeMethod):
         self._unplanned_os_work = {n.name: n.os_work for n in nodes if n.selected and n.os_work and not n.os_work.idle}
         self._unplanned_sockets = {node.name: node.cri_socket for node in nodes if node.cri_socket}
         self._planned = _PlannedSoFar()
+        self._runtime = RuntimePlanner(self.maintenance, facts.runtimes, facts.hops)
 
     def begin(self, path: Sequence[Stage]) -> None:
         """Refuse an upgrade without any node."""
@@ -158,11 +160,12 @@ class KubeadmMethod(UpgradeMethod):
     def _upgrade_control_plane_node(self, node: UpgradeNode, to: Version, early_workers: Sequence[UpgradeNode]) -> None:
         """Add the waves of one node. To save time, `early_workers` install kubeadm during its `kubeadm upgrade`."""
         preparation = [*self.baseline_and_before_hook(node, to), *self.install_kubeadm_once(node, to)]
-        if not early_workers:
+        extra_drain = self._runtime.extra_drain(node.name, to)
+        if not early_workers and not extra_drain:
             self.build.wave([*preparation, *self._upgrade_components(node, to)])
             return
         # In a wave of its own, so that the workers start only after this node's checks and installation succeeded.
-        self.build.wave(preparation)
+        self.build.wave([*preparation, *extra_drain])
         worker_lanes = [self.install_kubeadm_once(worker, to) for worker in early_workers]
         self.build.wave(self._upgrade_components(node, to), *worker_lanes)
 
@@ -395,6 +398,7 @@ class KubeadmMethod(UpgradeMethod):
         name, version = node.name, str(to)
         maintenance = self.maintenance
         os_work = self._unplanned_os_work.pop(name, HostTask(name, reboot=False))  # only in its first drain
+        runtime = self._runtime.for_drain(name, to)
 
         def while_drained(drain: Step[DrainParams]) -> Steps:
             kubelet = UpgradeKubelet.Params(
@@ -408,6 +412,7 @@ class KubeadmMethod(UpgradeMethod):
             )
             return [
                 *os_updates.install_steps(maintenance, os_work),
+                *runtime.while_drained,
                 self.build.step(name, kubelet, PACKAGE_S),
                 *os_updates.reboot_steps(maintenance, os_work),
                 self._check_new_kubelet(node, version),
@@ -418,6 +423,7 @@ class KubeadmMethod(UpgradeMethod):
         return [
             *self._remove_dead_flags(node, to),
             self.build.step(name, check, FETCH_S),
+            *runtime.before,
             *os_updates.install_in_service(maintenance, os_work),
             *maintenance.out_of_service(name, while_drained),
             *maintenance.end_node(

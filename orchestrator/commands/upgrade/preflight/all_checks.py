@@ -19,6 +19,7 @@ from orchestrator.commands.upgrade.preflight import (
     version_skew,
 )
 from orchestrator.commands.upgrade.preflight.etcd_pin import pinned_tag
+from orchestrator.commands.upgrade.runtime.checks import containerd
 from orchestrator.maintenance.drain.forecast.findings import APPLICATIONS_AT_RISK
 from orchestrator.maintenance.health.custom.preflight import HEALTH_CHECK_UNAVAILABLE, STORAGE_DEGRADED
 from orchestrator.maintenance.kubeadm.packages.checks import UNUSABLE_REPOSITORY
@@ -50,6 +51,7 @@ _KUBEADM_CHECKS = (
     pinned_tag,
     version_skew.kubelets,
     version_skew.kubelets_left_behind,
+    containerd,
     *hosts.CHECKS,
     *settings.CHECKS,
     *edits.CHECKS,

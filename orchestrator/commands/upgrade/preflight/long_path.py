@@ -26,13 +26,17 @@ def untested(facts: UpgradeFacts) -> Iterator[Finding]:
     """Require consent for an upgrade from a version before the tested ones, and describe the alternative."""
     if facts.target and facts.current.major_minor < OLDEST_TESTED_UPGRADE.major_minor:
         text = f"upgrades are tested from {minor(OLDEST_TESTED_UPGRADE)} on, but the cluster is at {facts.current}"
-        remedy = (
-            "it may be quicker to create a new cluster, and move there:\n"
-            f"1. {suggest.orchestrator('resources export DIR')}\n"
-            "2. orchestrator resources restore DIR --context NEW_CLUSTER\n"
-            "3. copy the data in the volumes, which an export does not have"
-        )
-        yield UNTESTED.finding(CLUSTER, text, remedy)
+        yield UNTESTED.finding(CLUSTER, text, new_cluster_hint())
+
+
+def new_cluster_hint() -> str:
+    """Describe the alternative to an upgrade."""
+    return (
+        "it may be quicker to create a new cluster, and move there:\n"
+        f"1. {suggest.orchestrator('resources export DIR')}\n"
+        "2. orchestrator resources restore DIR --context NEW_CLUSTER\n"
+        "3. copy the data in the volumes, which an export does not have"
+    )
 
 
 def plugin_checkpoints(facts: UpgradeFacts) -> list[Version]:

@@ -47,6 +47,7 @@ from orchestrator.commands.upgrade.rollback.restore_point import (
     find_manifests,
 )
 from orchestrator.commands.upgrade.rollback.settings import NodeManifests, SettingsChoice, read_manifests
+from orchestrator.commands.upgrade.runtime.steps import SetPauseImage, UpgradeContainerd
 from orchestrator.commands.upgrade.services.rollback_target import ROLLBACK_SKEW
 from orchestrator.engine import runs
 from orchestrator.engine.journal import Contents
@@ -87,8 +88,12 @@ FINISHED_UPGRADE = Check(
 NO_OLDER_VERSION = Check("NoOlderVersion", Severity.FORBIDDEN, "nothing shows which version a node had before")
 _RECENT_S = 24 * 3600.0
 _COMMAND = "upgrade rollback"
-#: The steps of `--os-packages`.
-_OS_UPDATES = frozenset({InstallUpdates.name, UpdateMachine.name})
+#: What stays on a host after a rollback -> the steps that do it.
+_HOST_CHANGES = {
+    "the OS updates": (InstallUpdates.name, UpdateMachine.name),
+    "the newer containerd": (UpgradeContainerd.name,),
+    "containerd's new pause image": (SetPauseImage.name,),
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -508,9 +513,10 @@ def _earlier_changes(cluster: _UpgradedCluster, request: ClusterRollback) -> Ite
     if earlier := [version for version in history.last_upgrade_versions((), [last]) if version < request.upgraded_to]:
         advice = f"to go back further, repeat this afterwards: {suggest.orchestrator(_COMMAND)}"
         yield Remainder(f"the upgrade to {earlier[-1]}: a rollback goes back one version", advice)
-    updated = (step.node for step in last.plan.steps() if step.action in _OS_UPDATES and step.id in last.history)
-    if nodes := list(dict.fromkeys(updated)):
-        yield Remainder(f"the OS updates on {names(nodes)}")
+    for change, actions in _HOST_CHANGES.items():
+        changed = (step.node for step in last.plan.steps() if step.action in actions and step.id in last.history)
+        if nodes := list(dict.fromkeys(changed)):
+            yield Remainder(f"{change} on {names(nodes)}")
 
 
 def _removed_annotations(reader: ClusterReader, request: ClusterRollback) -> Iterator[Remainder]:
