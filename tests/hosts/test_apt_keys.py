@@ -10,7 +10,7 @@ import pytest
 
 from orchestrator.cluster.facts.openpgp import parse_keys
 from orchestrator.cluster.facts.packages import parse_available
-from orchestrator.commands.upgrade.signing_key.command import find_renewals
+from orchestrator.commands.upgrade.signing_key.command import add_renewal_steps, find_renewals
 from orchestrator.commands.upgrade.signing_key.steps import RenewSigningKey
 from orchestrator.engine.plan import Done, Needed, PlanBuilder
 from orchestrator.errors import Refused
@@ -73,7 +73,7 @@ def planned(node, trusted=(), confirm=None):
     offer = parse_available(node.ask("n", OFFERS, "1.37"))
     found = find_renewals(node, {"n": {"1.37": offer}}, trusted, confirm, time.time())
     build = PlanBuilder(plan="u")
-    found.add_steps(build)
+    add_renewal_steps(build, found.renewals)
     steps = [step.params for step in build.plan("upgrade", "").steps()]
     notes = [note.text for note in found.notes]
     return SimpleNamespace(before=offer, after=found.packages_after_renewal["n"]["1.37"], steps=steps, notes=notes)

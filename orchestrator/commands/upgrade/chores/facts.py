@@ -44,7 +44,8 @@ def flags_to_remove(host: HostFacts, hops: UpgradePath) -> dict[Version, tuple[s
 def without_flags(environment_file: str, flags: Iterable[str]) -> str:
     """Remove flags with their values from an environment file, and leave the rest as it is."""
     names = "|".join(flag.removeprefix("--").replace("-", "[-_]") for flag in flags)
-    return re.sub(rf"[ \t]*(?<![\w-])--(?:{names})(?![\w-]){_VALUE}", "", environment_file)
+    rest = re.sub(rf"[ \t]*(?<![\w-])--(?:{names})(?![\w-]){_VALUE}", "", environment_file)
+    return re.sub(r"""(?m)^(\w+=["']?)[ \t]+""", r"\1", rest)  # the space after a flag that came first
 
 
 def annotated_socket(node: Mapping[str, Any]) -> str:

@@ -52,13 +52,13 @@ def prepared(facts, nodes=()):
 @pytest.mark.parametrize(
     ("before", "after"),
     [
-        ('A="--logtostderr=true --v=2"\n', 'A=" --v=2"\n'),
+        ('A="--logtostderr=true --v=2"\n', 'A="--v=2"\n'),
         ('A="--v=2 --logtostderr"\n', 'A="--v=2"\n'),
         ('A="--v=2 --logtostderr --x=1"', 'A="--v=2 --x=1"'),
         ("A='--v=2 --container-runtime remote'\r\n", "A='--v=2'\r\n"),
         ("A=--container_runtime=remote", "A="),
-        ('A="--container-runtime=\\"remote\\" --v=2"', 'A=" --v=2"'),
-        ("A=\"--container-runtime='remote' --v=2\"", 'A=" --v=2"'),
+        ('A="--container-runtime=\\"remote\\" --v=2"', 'A="--v=2"'),
+        ("A=\"--container-runtime='remote' --v=2\"", 'A="--v=2"'),
         (
             'A="--container-runtime-endpoint=x --alsologtostderr"',
             'A="--container-runtime-endpoint=x --alsologtostderr"',

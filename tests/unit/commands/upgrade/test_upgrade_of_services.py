@@ -251,6 +251,7 @@ def situation_of(cluster=None, *, versions=(ETCD,), hosts=None, unreached=None, 
     known = {n: HostServices(n, own[n], is_node=n in cluster.nodes, **(hosts or {}).get(n, {})) for n in names}
     etcd = etcd or members(*cluster.etcd_hosts)
     usual = UpgradeFacts(
+        current=parse("1.36.3"),
         services=ClusterServices(known, unreached or {}),
         hosts=host_facts or {},
         layout=cluster,

@@ -185,7 +185,9 @@ def test_json_document_has_findings_and_steps(accepted):
     body = bodies.body(report.document(prepared([BAD], accepted), {}))
 
     assert json.loads(json.dumps(body)) == body
-    assert (body["current"], body["hops"]) == ("v1.36.3", [{"to": "v1.37.2", "workers": True}])
+    assert body["current"] == "v1.36.3"
+    blockers = [] if accepted else ["SystemVerification"]
+    assert body["hops"] == [{"to": "v1.37.2", "workers": True, "chores": [], "blockedBy": blockers}]
     assert body["findings"][0]["accepted"] is bool(accepted)
     assert [s["id"] for s in body["steps"]] == [s.id for s in plan().steps()]
     assert {s["lastTookS"] for s in body["steps"]} == {None}
