@@ -1,5 +1,6 @@
 # Print everything that an upgrade's preflight checks need to know about this host. `host.py` parses it.
 # Runs after: cluster/facts/with_packages.sh
+. ./cluster/facts/kubeconfig.sh
 . ./cluster/facts/layout.sh
 . ./cluster/facts/node.sh
 . ./cluster/facts/manifest_values.sh
@@ -45,8 +46,27 @@ if [ -f /etc/kubernetes/admin.conf ]; then
   ask machines kubectl --kubeconfig=/etc/kubernetes/admin.conf --request-timeout=10s get nodes -o \
     'jsonpath={range .items[*]}{.metadata.name}{" "}{.metadata.annotations.cluster\.x-k8s\.io/machine}{"\n"}{end}'
 fi
-if [ -f /etc/kubernetes/admin.conf ] || [ -f /etc/kubernetes/manifests/kube-apiserver.yaml ]; then
-  output=$(kubeadm certs check-expiration -o json 2>/dev/null); rc=$?
-  heading certificates "$rc"; printf '%s\n' "$output" | body
-  [ "$rc" = 0 ] || { heading certificates-error; kubeadm certs check-expiration 2>&1 >/dev/null | tail -n 3 | body; }
+# The certificates that kubeadm manages, by its names for them. No private key is printed.
+# Source: "PKI certificates and requirements". kubeadm can only renew a certificate if it has the key of its CA.
+# `certificate NAME CA` takes PEM on standard input. CA is the path of the CA below `$pki`, without its extension.
+certificate() {
+  if [ -f "$pki/$2.key" ]; then heading certificate "$1"; else heading certificate "$1" external; fi
+  tr -d '\r' | sed -n '/^-----BEGIN CERTIFICATE-----/,/^-----END CERTIFICATE-----/p' | body
+}
+# `certificates_of CA FILE…` prints a CA, and those of the certificates that exist.
+certificates_of() {
+  for file; do
+    [ ! -f "$pki/$file.crt" ] || certificate "$(echo "$file" | tr / -)" "$1" < "$pki/$file.crt"
+  done
+}
+if [ -f /etc/kubernetes/manifests/kube-apiserver.yaml ]; then
+  [ -f "$pki/apiserver.crt" ] || heading certificate apiserver
+  certificates_of ca apiserver apiserver-kubelet-client
+  certificates_of front-proxy-ca front-proxy-client
+  [ ! -f /etc/kubernetes/manifests/etcd.yaml ] ||
+    certificates_of etcd/ca etcd/server etcd/peer etcd/healthcheck-client apiserver-etcd-client
+  for name in admin.conf super-admin.conf controller-manager.conf scheduler.conf; do
+    pem=$(kubeconfig_pem "/etc/kubernetes/$name" client-certificate 2> /dev/null)
+    [ -z "$pem" ] || printf '%s\n' "$pem" | certificate "$name" ca
+  done
 fi

@@ -122,8 +122,7 @@ def parse_host(node: str, answer: str) -> HostFacts:
     # The kernel appends `(deleted)` to the target of /proc/PID/exe.
     kubelet_binary_replaced = any("(deleted)" in section.fields for section in running_kubelets)
     _program, *kubelet_args = text("arguments").split("\n")
-    certificates_error = _certificates_error(parts)
-    has_certificates = bool(text("certificates")) and not certificates_error
+    certificates, certificates_error = kubeadm.parse_certificates(parts.get("certificate", ()))
     return HostFacts(
         node,
         # Binaries and packages
@@ -161,7 +160,7 @@ def parse_host(node: str, answer: str) -> HostFacts:
         files=_texts_by_subject(parts, "file"),
         api_server_url=text("server"),
         capi_machines=_pairs(line.split() for line in text("machines").splitlines()),
-        certificates=kubeadm.parse_certificates(text("certificates")) if has_certificates else (),
+        certificates=certificates,
         certificates_error=certificates_error,
     )
 
@@ -188,13 +187,6 @@ def _pairs(rows: Iterable[Sequence[str]]) -> dict[str, str]:
 
 def _install_method(parts: Sections) -> str:
     return parts["install-method"][0].fields[0] if "install-method" in parts else "apt"
-
-
-def _certificates_error(parts: Sections) -> str:
-    """Return why `kubeadm certs check-expiration` failed; "" if it did not."""
-    has_failed = any(map(kubeadm.has_failed, parts.get("certificates", ())))
-    message = _joined_text(parts, "certificates-error") or kubeadm.NO_MESSAGE
-    return message if has_failed else ""
 
 
 def _directory_sizes(node: str, du_output: str) -> dict[str, int]:

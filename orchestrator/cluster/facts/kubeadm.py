@@ -1,24 +1,22 @@
 """What kubeadm prints on a host, and the files that it writes there. Pure.
 
-Source of all formats: kubeadm 1.36 and 1.37, seen on real clusters; API group `output.kubeadm.k8s.io/v1alpha3`.
+Source of all formats: kubeadm 1.36 and 1.37, seen on real clusters.
 """
 
 from __future__ import annotations
 
-import math
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-import msgspec
 import yaml
 
 from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.facts.sections import Section, sections
 from orchestrator.errors import FactUnreadable
-from orchestrator.formats.decoding import decoder
+from orchestrator.kube.pem import load_certificates
 from orchestrator.kube.versions import Version
 from orchestrator.messages import suggest
 
@@ -43,9 +41,11 @@ _MAX_ERROR_LENGTH = 512
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 #: Such as `[ERROR Port-6443]: Port 6443 is in use`. A check's name can include a file name, such as `ca.crt`.
 _PREFLIGHT_LINE = re.compile(r"^\s*\[(?P<level>ERROR|WARNING) (?P<check>\w[\w.-]*)\]: (?P<text>.*)$")
+#: Source: kubeadm 1.20 to 1.30 use the past tense.
 _MANIFEST_REPLACED = re.compile(
-    r'^\[upgrade/staticpods\] Moving new manifest to "([^"]+)" and backing up old manifest to "([^"]+)"'
+    r'^\[upgrade/staticpods\] Mov(?:ing|ed) new manifest to "([^"]+)" and back(?:ing|ed) up old manifest to "([^"]+)"'
 )
+_CAS = ("ca", "etcd-ca", "front-proxy-ca")
 _RECOVERED = "kubeadm has tried to recover everything into the earlier state"
 #: Source: kubeadm 1.36, `CreateTimestampDir`.
 _TIMESTAMP_FORMAT = "%Y-%m-%d-%H-%M-%S"
@@ -179,40 +179,24 @@ class Certificate:
     """A certificate, or the certificate in a kubeconfig, of one control plane node."""
 
     name: str
-    expires: float | None  # seconds since the epoch, or None
+    expires: float  # seconds since the epoch
     is_ca: bool  # a CA, which an upgrade does not renew
     external: bool  # kubeadm does not have the CA's key, so it cannot renew the certificate
-    missing: bool
 
 
-class _WireCertificate(msgspec.Struct, rename="camel"):
-    name: str
-    expiration_date: datetime | None = None
-    externally_managed: bool = False
-    missing: bool = False
-
-
-class _WireCertificates(msgspec.Struct, rename="camel"):
-    certificates: list[_WireCertificate]
-    certificate_authorities: list[_WireCertificate]
-
-
-def parse_certificates(stdout: str) -> tuple[Certificate, ...]:
-    """Parse the output of `kubeadm certs check-expiration -o json`, the first to expire first."""
-    try:
-        report = decoder(_WireCertificates).decode(stdout.encode())
-    except msgspec.MsgspecError as err:
-        raise FactUnreadable(
-            f"cannot parse the output of `kubeadm certs check-expiration`: {err}", remedy="run it manually on that host"
-        ) from err
-
-    def certificate(wire: _WireCertificate, *, is_ca: bool) -> Certificate:
-        expires = wire.expiration_date.timestamp() if wire.expiration_date else None
-        return Certificate(wire.name, expires, is_ca, wire.externally_managed, wire.missing)
-
-    certificates = [certificate(wire, is_ca=False) for wire in report.certificates]
-    certificates += [certificate(wire, is_ca=True) for wire in report.certificate_authorities]
-    return tuple(sorted(certificates, key=lambda c: (math.inf if c.expires is None else c.expires, c.name)))
+def parse_certificates(found: Iterable[Section]) -> tuple[tuple[Certificate, ...], str]:
+    """Parse the certificates that `examine.sh` prints: the first to expire first, and why some cannot be read."""
+    certificates = []
+    unreadable = []
+    for section in found:
+        name = section.fields[0]
+        if chain := load_certificates(section.text.strip().encode()):
+            expires = chain[0].not_valid_after_utc.timestamp()
+            certificates.append(Certificate(name, expires, name in _CAS, external="external" in section.fields))
+        else:
+            unreadable.append(name)
+    problem = f"missing or damaged: {', '.join(unreadable)}" if unreadable else ""
+    return tuple(sorted(certificates, key=lambda each: (each.expires, each.name))), problem
 
 
 # ---- progress of an upgrade ------------------------------------------------------------------------------------------

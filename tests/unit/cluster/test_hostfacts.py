@@ -107,7 +107,7 @@ def test_its_disks_settings_and_certificates_are_known(plane):
         plane.files["/etc/default/kubelet"] == "KUBELET_EXTRA_ARGS=--runtime-cgroups=/system.slice/containerd.service"
     )
     assert "registry.k8s.io/etcd:3.7.0-0" in plane.images
-    assert len(plane.certificates) == 14
+    assert [certificate.name for certificate in plane.certificates] == ["apiserver", "ca"]
 
 
 def test_a_worker_has_no_part_of_a_control_plane(worker):
@@ -179,7 +179,6 @@ def test_an_api_server_is_as_old_as_the_older_one_of_its_manifest_and_its_proces
         ("@@disk /\n df: cannot\n", "df printed 'df: cannot'"),
         ("@@disk /\n overlay many 1 2 3% /\n", "df .*'many'"),
         ("@@sizes\n much\t/var/lib/etcd\n", "du .*'much'"),
-        ("@@certificates\n error\n", "certs check-expiration"),
     ],
 )
 def test_malformed_section_is_an_error(answer, what):
@@ -361,9 +360,11 @@ def test_a_version_that_is_offered_is_one_without_the_packages_revision():
 @pytest.mark.parametrize(
     ("answer", "why"),
     [
-        ("@@certificates 1\n \n@@certificates-error\n error: no such file\n", "error: no such file"),
-        ("@@certificates 1\n@@certificates-error\n", kubeadm.NO_MESSAGE),
-        ("@@certificates 0\n", ""),
+        ("@@certificate apiserver\n", "missing or damaged: apiserver"),
+        (
+            "@@certificate ca\n -----BEGIN CERTIFICATE-----\n AAAA\n -----END CERTIFICATE-----\n",
+            "missing or damaged: ca",
+        ),
         ("", ""),
     ],
 )

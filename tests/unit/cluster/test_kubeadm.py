@@ -7,7 +7,9 @@ import pytest
 
 from lab.installation import CHECKOUT
 from orchestrator.cluster.facts import kubeadm
-from orchestrator.errors import FactUnreadable
+from orchestrator.cluster.facts.sections import sections
+from tests.fakes.pki import DAY_S, NOW, Pair
+from tests.fakes.services import section
 
 FACTS = CHECKOUT / "tests/facts/kubeadm"
 MANIFESTS = "/etc/kubernetes/manifests"
@@ -35,32 +37,28 @@ def test_warnings_are_not_fatal(name, checks):
     assert [failed.check for failed in kubeadm.parse_fatal_checks(b"", captured(name).encode())] == checks
 
 
+def certificate(*fields, pem):
+    return section("certificate", *fields, text=pem.decode())
+
+
 def test_certificates_are_sorted_by_expiry():
-    found = kubeadm.parse_certificates(captured("certificates.1.36.json"))
+    ca = Pair("ca", days=(-1, 3000))
+    answer = certificate("ca", "external", pem=ca.pem + Pair("next", days=(-1, 4000)).pem)
+    answer += certificate("admin.conf", pem=Pair("admin", ca, days=(-400, -35)).pem)
 
-    assert [c.expires for c in found] == sorted(c.expires for c in found)
-    assert {c.name for c in found if c.is_ca} == {"ca", "etcd-ca", "front-proxy-ca"}
-    assert {"admin.conf", "apiserver", "etcd-peer"} <= {c.name for c in found if not c.is_ca}
-    assert not any(c.missing or c.external for c in found)
+    found, problem = kubeadm.parse_certificates(sections(answer)["certificate"])
 
-
-def test_missing_certificate_has_no_expiry():
-    """Control plane nodes that joined have no super-admin.conf: kubeadm 1.36 gives it a null there."""
-    missing = {"name": "super-admin.conf", "expirationDate": None, "residualTime": 0, "missing": True}
-    there = {"name": "apiserver", "expirationDate": "2027-11-24T10:25:00Z", "missing": False}
-
-    found = kubeadm.parse_certificates(json.dumps({"certificates": [missing, there], "certificateAuthorities": []}))
-
-    assert [(c.name, c.expires is None, c.missing) for c in found] == [
-        ("apiserver", False, False),
-        ("super-admin.conf", True, True),
-    ]
+    assert problem == ""
+    assert found == (
+        kubeadm.Certificate("admin.conf", NOW - 35 * DAY_S, is_ca=False, external=False),
+        kubeadm.Certificate("ca", NOW + 3000 * DAY_S, is_ca=True, external=True),
+    )
 
 
-@pytest.mark.parametrize("text", ["error: x", '{"certificates": 1}', "{"])
-def test_unknown_output_is_an_error(text):
-    with pytest.raises(FactUnreadable, match="check-expiration"):
-        kubeadm.parse_certificates(text)
+def test_progress_is_parsed_in_the_wording_before_1_31():
+    line = '[upgrade/staticpods] Moved new manifest to "/m/etcd.yaml" and backed up old manifest to "/b/etcd.yaml"'
+
+    assert kubeadm.parse_progress(line).replaced == {"/m/etcd.yaml": "/b/etcd.yaml"}
 
 
 def test_its_progress_has_each_manifest_with_the_place_of_the_old_one():

@@ -32,16 +32,14 @@ def certificates(facts: UpgradeFacts) -> Iterator[Finding]:
     for host in facts.control_plane_hosts:
         if host.certificates_error:
             text = f"cannot read the certificates' expiry dates: {host.certificates_error}"
-            remedy = f"run on {host.node}: `kubeadm certs check-expiration`"
+            remedy = f"check the files: {suggest.orchestrator('certificates --node', host.node)}"
             yield CERTIFICATES_UNREAD.finding(host.node, text, remedy)
         # Source: kubeadm 1.36, `upgradeComponent`: certificates are renewed only with a changed manifest.
         manifests_change = _manifests_change(facts, host)
         for certificate in host.certificates:
-            # A missing certificate cannot expire: only the first control plane node has super-admin.conf.
-            if not certificate.missing and certificate.expires is not None:
-                remaining_s = certificate.expires - facts.now
-                renewed = manifests_change and _kubeadm_renews(facts, certificate)
-                yield from _certificate(host.node, certificate, remaining_s, renewed=renewed)
+            remaining_s = certificate.expires - facts.now
+            renewed = manifests_change and _kubeadm_renews(facts, certificate)
+            yield from _certificate(host.node, certificate, remaining_s, renewed=renewed)
 
 
 def _kubeadm_renews(facts: UpgradeFacts, certificate: Certificate) -> bool:

@@ -319,37 +319,36 @@ def test_unreadable_certificates_are_an_error():
 
 
 def test_expiring_certificates_are_reported_without_renewal():
-    certificate = Certificate("apiserver", NOW + 5 * DAY, is_ca=False, external=False, missing=False)
+    certificate = Certificate("apiserver", NOW + 5 * DAY, is_ca=False, external=False)
     made = situation(plane(certificates=(certificate,)), worker(), renews_certificates=False)
 
     assert "apiserver" in only(made, "CertificateEnds").text
 
 
 def test_certificates_are_not_renewed_on_an_already_upgraded_node():
-    certificate = Certificate("etcd-server", NOW + 3 * DAY, is_ca=False, external=False, missing=False)
+    certificate = Certificate("etcd-server", NOW + 3 * DAY, is_ca=False, external=False)
     ahead = at(plane(certificates=(certificate,)), V137)
 
     assert "etcd-server" in only(situation(ahead, worker()), "CertificateEnds").text
 
 
 @pytest.mark.parametrize(
-    ("days", "is_ca", "external", "missing", "upgrading", "check", "severity"),
+    ("days", "is_ca", "external", "upgrading", "check", "severity"),
     [
-        (-3, False, False, False, True, "CertificateEnded", Severity.FORBIDDEN),
-        (-3, False, True, False, True, "CertificateEnded", Severity.FORBIDDEN),
-        (-3, False, False, True, True, "", None),
-        (5, False, False, False, True, "", None),
-        (5, False, False, False, False, "CertificateEnds", Severity.WARNING),
-        (5, False, True, False, True, "CertificateEnds", Severity.WARNING),
-        (31, False, True, False, True, "", None),
-        (31, False, False, False, False, "", None),
-        (-3, True, False, False, True, "AuthorityEnded", Severity.FORBIDDEN),
-        (300, True, False, False, True, "AuthorityEnds", Severity.WARNING),
-        (400, True, False, False, True, "", None),
+        (-3, False, False, True, "CertificateEnded", Severity.FORBIDDEN),
+        (-3, False, True, True, "CertificateEnded", Severity.FORBIDDEN),
+        (5, False, False, True, "", None),
+        (5, False, False, False, "CertificateEnds", Severity.WARNING),
+        (5, False, True, True, "CertificateEnds", Severity.WARNING),
+        (31, False, True, True, "", None),
+        (31, False, False, False, "", None),
+        (-3, True, False, True, "AuthorityEnded", Severity.FORBIDDEN),
+        (300, True, False, True, "AuthorityEnds", Severity.WARNING),
+        (400, True, False, True, "", None),
     ],
 )
-def test_expiring_and_expired_certificates(days, is_ca, external, missing, upgrading, check, severity):
-    certificate = Certificate("x", NOW + days * DAY, is_ca, external, missing)
+def test_expiring_and_expired_certificates(days, is_ca, external, upgrading, check, severity):
+    certificate = Certificate("x", NOW + days * DAY, is_ca, external)
     made = situation(plane(certificates=(certificate,)), worker(), upgrading=("cp1", "w1") if upgrading else ("w1",))
 
     reported = [f for f in all_checks.findings(made) if f.check.startswith(("Certificate", "Authority"))]
@@ -428,7 +427,7 @@ def test_images_to_pull_need_room_where_they_are_kept(image, told):
 
 def test_trial_warns_about_etcd_certificates_because_it_does_not_renew_them():
     names = ("apiserver-etcd-client", "etcd-server")
-    soon = tuple(Certificate(name, NOW + 5 * DAY, is_ca=False, external=False, missing=False) for name in names)
+    soon = tuple(Certificate(name, NOW + 5 * DAY, is_ca=False, external=False) for name in names)
     made = situation(plane(certificates=soon), worker())
 
     assert found(made, "CertificateEnds") == []
