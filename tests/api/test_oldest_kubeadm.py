@@ -1,11 +1,11 @@
-"""The preflight checks of a patch upgrade within the oldest version, whose kubeadm has no phases for them."""
+"""The preflight checks of a patch upgrade within 1.31, the last version whose kubeadm has no phases for them."""
 
 import json
 
 import pytest
 import yaml
 
-from lab import programs, versions
+from lab import programs
 from orchestrator.cluster.facts.kubeadm import parse_preflight, parse_required_images
 from orchestrator.kube.versions import minor, parse
 from orchestrator.maintenance.kubeadm.packages.sources import FILES
@@ -13,7 +13,7 @@ from tests.conftest import control_plane
 from tests.fakes.kubeadmhost import ADDRESS, NODE, KubeadmHost
 
 pytestmark = [pytest.mark.api, pytest.mark.lab_full]
-VERSION = versions.OLDEST
+VERSION = "1.31.4"
 KUBECTL = 'kubectl --kubeconfig=/etc/kubernetes/admin.conf "$@"'
 
 
@@ -63,5 +63,4 @@ def test_dry_run_passes_and_changes_no_file(host):
     failed_checks, problem = parse_preflight(answer)
     assert (problem, [check for check in failed_checks if check.fatal]) == ("", [])
     assert f"registry.k8s.io/kube-apiserver:v{VERSION}" in parse_required_images(answer)
-    # Seen: this kubeadm leaves two directories of its dry run in /etc/kubernetes/tmp.
-    assert {path: text for path, text in host.tree().items() if not path.startswith("etc/kubernetes/tmp")} == before
+    assert host.tree() == before

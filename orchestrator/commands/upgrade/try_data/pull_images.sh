@@ -1,6 +1,7 @@
 # $1 a version
-# The installed kubeadm pulls the images of a newer version, too: their names follow from the cluster's configuration.
+# The installed kubeadm also knows the API server's image of a newer version: its name follows from the cluster's
+# configuration. The other images that it lists, such as etcd's, may be the wrong ones for that version.
 # Parameters: version
 . ./maintenance/kubeadm/packages/images.sh
 make_temp_dir
-pull_images kubeadm "$1"
+pull_images kubeadm "$1" /kube-apiserver

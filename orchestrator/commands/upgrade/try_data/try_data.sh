@@ -20,7 +20,8 @@ configure_curl
 current_binary=$server_binary
 cp flags present.flags; cp flags new.flags
 [ $# = 0 ] || printf '%s\n' "$@" > new.flags
-responds_at() { [ "$(send options --max-time 5 -o /dev/null "$url/$1")" = 200 ]; }
+status_at() { send options --max-time 5 -o /dev/null "$url/$1"; }
+responds_at() { [ "$(status_at "$1")" = 200 ]; }
 alive() { kill -0 "$server" 2> /dev/null; }
 # `wait_for_paths SECONDS PATH…` waits until the server answers at all paths.
 wait_for_paths() {
@@ -57,8 +58,11 @@ restart() {
   # A socket in the EncryptionConfiguration belongs to a KMS plugin.
   if grep -q -s '^[^#]*unix://' encryption.yaml && ! { wait_for_paths 15 readyz/kms-providers || responds_at readyz/kms-provider-0; }
   then echo "error: it does not reach the KMS plugin that has the keys" >> server.log; return 1; fi
-  wait_for_paths 30 readyz/poststarthook/crd-informer-synced readyz/poststarthook/apiservice-discovery-controller \
-    readyz/autoregister-completion || heading unready "$role"
+  # Source: runs of kube-apiserver 1.24 and 1.25: without aggregated discovery, a server lacks this check.
+  discovery=readyz/poststarthook/apiservice-discovery-controller
+  [ "$(status_at "$discovery")" != 404 ] || discovery=
+  wait_for_paths 30 readyz/poststarthook/crd-informer-synced $discovery readyz/autoregister-completion ||
+    heading unready "$role"
 }
 # Report the last error in the server's log, and exit.
 exit_with_server_error() { heading ended "$1"; grep -E '^[EF][0-9]|^[Ee]rror|^panic' server.log | tail -n 1 | body; exit 0; }

@@ -8,8 +8,22 @@
 wanted() {
   kubectl --kubeconfig=/etc/kubernetes/admin.conf --request-timeout=20s -n kube-system get configmap kubeadm-config \
     -o 'jsonpath={.data.ClusterConfiguration}' > "$dir/now.yaml" || return
-  patched_document "$dir/now.yaml" "{\"kubernetesVersion\": \"$2\"}" > "$dir/configuration.yaml" || return
+  new_registry=
+  if leaves_former_registry "$1" "$2"; then new_registry=', "imageRepository": "registry.k8s.io"'; fi
+  patched_document "$dir/now.yaml" "{\"kubernetesVersion\": \"$2\"$new_registry}" > "$dir/configuration.yaml" || return
   "$1" config images list --config "$dir/configuration.yaml"
+}
+# Succeed if the upgrade to that version replaces k8s.gcr.io in the configuration `$dir/now.yaml`.
+# Source: kubeadm, `MutateImageRepository`. 1.25 has it, and so do the late patches of older versions, whose default is
+# the new registry. 1.26 no longer has it. With the former registry, 1.25 lists a CoreDNS that does not exist
+# (kubernetes#112131).
+leaves_former_registry() {
+  grep -q '^imageRepository: *"\?k8s\.gcr\.io"\? *$' "$dir/now.yaml" || return
+  case $2 in
+    v1.2[0-4].*) "$1" config images list --kubernetes-version "$2" 2> /dev/null | grep -q '^registry\.k8s\.io/' ;;
+    v1.25.*) true ;;
+    *) grep -q '^kubernetesVersion: *"\?v1\.2[0-4]\.' "$dir/now.yaml" ;;
+  esac
 }
 # Filter kubeadm's pause image out of a list if containerd starts pods with another one.
 # Source: kind, `pkg/build/nodeimage/buildcontext.go`: node images contain containerd's pause image, not kubeadm's.
@@ -17,14 +31,16 @@ without_unused_pause() {
   awk -v used="$(containerd_setting 'sandbox(_image)?')" 'used == "" || $0 == used || !/\/pause:/'
 }
 # Write the images that the host lacks to `$dir/missing`, and those of them that it cannot do without to `$dir/needed`.
+# With a third argument, here and in `pull_images`, only the images whose names contain it count.
 find_missing_images() {
   ctr --namespace k8s.io images ls -q > "$dir/present" && wanted "$1" "$2" > "$dir/wanted" || return
   grep -vxF -f "$dir/present" "$dir/wanted" > "$dir/missing"
+  if [ -n "${3:-}" ]; then grep -F -e "$3" "$dir/missing" > "$dir/selected"; mv "$dir/selected" "$dir/missing"; fi
   without_unused_pause < "$dir/missing" > "$dir/needed"
 }
 # Pull the missing images through the CRI, because `ctr images pull` ignores the registry mirrors and credentials.
 pull_images() {
-  find_missing_images "$1" "$2" || return
+  find_missing_images "$@" || return
   [ -s "$dir/needed" ] || return 0
   socket=unix:///run/containerd/containerd.sock
   if command -v crictl > /dev/null; then
@@ -43,5 +59,5 @@ pull_images() {
     printf 'kind: InitConfiguration\nnodeRegistration:\n  criSocket: %s\n' "$socket"
   } >> "$dir/configuration.yaml"
   "$1" config images pull --config "$dir/configuration.yaml" && return
-  find_missing_images "$1" "$2" && [ ! -s "$dir/needed" ]
+  find_missing_images "$@" && [ ! -s "$dir/needed" ]
 }

@@ -3,6 +3,7 @@
 # (prints what blocks the packages). `wanted`, from images.sh, lists kubeadm's images.
 # $1 the minor version; $2 the package revision; $3 the version; $4 a repository key, if any
 # $5 the checks whose errors are only warnings, if any
+. ./at_exit.sh
 . ./cluster/facts/frame.sh
 . ./maintenance/kubeadm/packages/images.sh
 . ./maintenance/kubeadm/packages/pinned_etcd.sh
@@ -25,9 +26,22 @@ check() {
   elif has_apply_phases "$2"; then
     "$dir/new/usr/bin/kubeadm" upgrade apply phase preflight --dry-run --yes $ignore $allow_prerelease "$1"
   else
-    "$dir/new/usr/bin/kubeadm" upgrade apply --dry-run --yes $ignore $allow_prerelease "$1"
+    without_leftovers "$dir/new/usr/bin/kubeadm" upgrade apply --dry-run --yes $ignore $allow_prerelease "$1"
   fi
 }
+# `without_leftovers COMMAND…` removes the directories that a dry run creates in /etc/kubernetes/tmp.
+# Source: kubeadm 1.24 to 1.31, `GetKubeletDir` and `WriteKubeletConfigFiles`: no variable moves them elsewhere.
+without_leftovers() (
+  tmp=/etc/kubernetes/tmp
+  ls -d "$tmp" "$tmp"/* > "$dir/existing" 2> /dev/null
+  is_new() { [ -d "$1" ] && ! grep -qxF -e "$1" "$dir/existing"; }
+  remove_leftovers() {
+    for path in "$tmp"/kubeadm-upgrade-dryrun*; do if is_new "$path"; then rm -rf -- "$path"; fi; done
+    for path in "$tmp"/kubeadm-kubelet-config* "$tmp"; do if is_new "$path"; then rmdir -- "$path" 2> /dev/null; fi; done
+  }
+  at_exit remove_leftovers
+  "$@"
+)
 if [ -f /etc/kubernetes/manifests/kube-apiserver.yaml ]; then
   wanted "$dir/new/usr/bin/kubeadm" "$3" > "$dir/images" 2> "$dir/why"; rc=$?
   heading images "$rc"; without_unused_pause < "$dir/images" | body

@@ -4,6 +4,7 @@ import pytest
 
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.commands.upgrade.steps import RUN_KUBEADM
+from orchestrator.commands.upgrade.try_data.command import FIND_IMAGE
 from orchestrator.maintenance.health.probe.facts import PAUSE_IMAGE
 from orchestrator.maintenance.kubeadm.packages.sources import FILES
 from orchestrator.maintenance.kubeadm.packages.staging_steps import IMPORT_IMAGE
@@ -15,6 +16,7 @@ SERVER, PAUSE, ETCD = (f"registry.k8s.io/{name}" for name in ("kube-apiserver:v1
 CONTAINERD_1 = '    sandbox_image = "{pause}"\n      snapshotter = "native"\n      snapshotter = ""\n'
 CONTAINERD_2 = "    snapshotter = 'native'\n      sandbox = '{pause}'\n      sandboxer = 'podsandbox'\n"
 KIND_PAUSE = "registry.k8s.io/pause:3.10"
+PREFETCH = (FILES.script("prefetch"), "1.34", "v1.34.3", "yes")
 PULL = scripts.whole("commands/upgrade/try_data/pull_images.sh")
 
 
@@ -40,32 +42,63 @@ def make_host(directory, *, has=(), registry=(), dump=CONTAINERD_2, pause=KIND_P
           upgrade*) echo "$*" >> /log ;;
         esac""",
     )
+    host.write("/usr/bin/.orchestrator/v1.34.3/kubeadm", host.read("/usr/bin/kubeadm"), 0o755)
     return host
 
 
 def test_only_missing_images_are_pulled(tmp_path):
     host = make_host(tmp_path, has=[SERVER, PAUSE], registry=[ETCD])
 
-    host.do(PULL, "v1.34.3")
+    host.do(*PREFETCH)
 
     assert host.read("/log").split() == [ETCD]
 
 
 def test_images_are_prefetched_with_the_staged_kubeadm(tmp_path):
     host = make_host(tmp_path, has=[SERVER, PAUSE], registry=[ETCD])
-    host.write("/usr/bin/.orchestrator/v1.34.3/kubeadm", host.read("/usr/bin/kubeadm"), 0o755)
     host.program("kubeadm", "exit 1")
 
-    host.do(FILES.script("prefetch"), "1.34", "v1.34.3", "yes")
+    host.do(*PREFETCH)
 
     assert host.read("/log").split() == [ETCD]
+
+
+@pytest.mark.parametrize("crictl", [True, False])
+def test_data_check_only_needs_the_image_of_the_api_server(tmp_path, crictl):
+    host = make_host(tmp_path, registry=[SERVER], crictl=crictl)
+
+    host.do(PULL, "v1.34.3")
+
+    assert host.read("/images").split() == [SERVER]
+
+
+@pytest.mark.parametrize(
+    ("current", "target", "default", "registry"),
+    [
+        ("1.24.3", "1.24.8", "k8s.gcr.io", "k8s.gcr.io"),
+        ("1.24.3", "1.24.17", "registry.k8s.io", "registry.k8s.io"),
+        ("1.24.3", "1.25.3", "registry.k8s.io", "registry.k8s.io"),
+        ("1.24.3", "1.34.3", "k8s.gcr.io", "registry.k8s.io"),  # the data check asks the installed kubeadm
+        ("1.26.1", "1.27.16", "registry.k8s.io", "k8s.gcr.io"),
+    ],
+)
+def test_images_come_from_the_registry_that_the_upgrade_will_use(tmp_path, current, target, default, registry):
+    host = make_host(tmp_path)
+    configuration = f"imageRepository: k8s.gcr.io\nkubernetesVersion: v{current}\n"
+    host.write("/configuration", host.read("/configuration") + configuration)
+    configured = """$(sed -n 's/^imageRepository: //p' "$5")"""
+    host.program("kubeadm", f'[ "$4" = --config ] && echo "{configured}/kube-apiserver" || echo {default}/pause')
+
+    answer = host.ask("n1", FIND_IMAGE, f"v{target}")
+
+    assert sections(answer).text("api-server-image") == f"{registry}/kube-apiserver"
 
 
 @pytest.mark.parametrize(("dump", "crictl"), [(CONTAINERD_1, False), (CONTAINERD_2, True)])
 def test_pause_image_that_containerd_does_not_use_needs_no_registry(tmp_path, dump, crictl):
     host = make_host(tmp_path, has=[SERVER, ETCD], dump=dump, crictl=crictl)
 
-    host.do(PULL, "v1.34.3")
+    host.do(*PREFETCH)
 
     assert host.read("/log") == ""
 
@@ -75,7 +108,7 @@ def test_pause_image_that_containerd_does_not_use_needs_no_registry(tmp_path, du
 def test_failed_pull_of_pause_counts_only_if_containerd_uses_it(tmp_path, crictl, pause, succeeds):
     host = make_host(tmp_path, has=[ETCD], registry=[SERVER], pause=pause, crictl=crictl)
 
-    done = host.run(PULL, "v1.34.3")
+    done = host.run(*PREFETCH)
 
     assert (done.returncode == 0) is succeeds
     assert SERVER in host.read("/images")
