@@ -1,12 +1,17 @@
 """Manual edits of static pods, against the real kubeadm of two versions."""
 
+import json
+from datetime import datetime
+
 import pytest
 
 from lab import versions
+from orchestrator.cluster.facts import queries
+from orchestrator.cluster.facts.host import parse_host
 from orchestrator.errors import FactUnreadable
-from orchestrator.maintenance.kubeadm.edits import patches, survey
+from orchestrator.maintenance.kubeadm.edits import objects, patches, survey
 from orchestrator.maintenance.kubeadm.edits.settings import describe
-from tests.fakes.kubeadmhost import NEW, KubeadmHost
+from tests.fakes.kubeadmhost import NEW, NODE, KubeadmHost
 
 ENCRYPTION = "--encryption-provider-config=/etc/enc/keys.yaml"
 PROBES = ("livenessProbe", "readinessProbe", "startupProbe")
@@ -67,16 +72,43 @@ def test_unedited_manifests_have_no_edits_even_for_the_next_kubeadm(host):
 
 
 @pytest.mark.lab_full
-@pytest.mark.parametrize("version", [versions.OLDEST, "1.32.3"])
-def test_older_kubeadm_renders_all_manifests(host, version):
+@pytest.mark.parametrize("version", ["1.21.2", "1.23.6", "1.24.3", "1.25.3", "1.29.4", "1.30.3", "1.31.4", "1.32.3"])
+def test_older_kubeadm_renders_everything_and_changes_no_file(host, version):
     host.install(version)
+    api_version = "v1beta2" if versions.before(version, 22) else "v1beta3"
+    host.configuration["apiVersion"] = f"kubeadm.k8s.io/{api_version}"
     host.write_manifests()
+    host.edit("etcd", lambda it: it.container["command"].append("--quota-backend-bytes=8589934592"))
+    host.edit("kube-apiserver", encrypt)
+    before = host.tree()
 
     found = host.compare()
-
-    assert (len(found.planned), found.edits) == (4, ())
     addons = host.kubeadm()[0].render(["coredns", "kube-proxy"], {})
-    assert [addon["kind"] for addon in addons.values()] == ["Deployment", "DaemonSet"]
+
+    assert (len(found.planned), len(found.keepable), found.unkeepable) == (4, 4, ())
+    assert (addons["coredns"]["kind"], addons["kube-proxy"]["kind"]) == ("Deployment", "DaemonSet")
+    assert {target for listed in objects.ADDON_OBJECTS.values() for target in listed} <= set(addons)
+    assert host.tree() == before
+
+
+@pytest.mark.lab_full
+@pytest.mark.parametrize("has_ca_key", [True, False])
+def test_certificates_are_those_that_kubeadm_lists(host, has_ca_key):
+    host.do("for phase in certs kubeconfig; do kubeadm init phase $phase all --config /root/kubeadm.yaml; done")
+    if not has_ca_key:
+        host.path("/etc/kubernetes/pki/ca.key").unlink()
+    host.path("/etc/kubernetes/admin.conf").rename(host.path("/root/admin.conf"))  # so that kubeadm asks no server
+    report = json.loads(host.do("kubeadm certs check-expiration --config /root/kubeadm.yaml -o json"))
+    listed = [each for each in (*report["certificates"], *report["certificateAuthorities"]) if not each["missing"]]
+
+    answer = host.do(queries.EXAMINE.script)
+
+    found = parse_host(NODE, answer)
+    assert (found.certificates_error, "PRIVATE" in answer) == ("", False)
+    assert {(each.name, each.expires, each.external) for each in found.certificates} == {
+        (each["name"], datetime.fromisoformat(each["expirationDate"]).timestamp(), each["externallyManaged"])
+        for each in listed
+    }
 
 
 @pytest.mark.lab_full

@@ -22,9 +22,33 @@ from orchestrator.messages.text import names
 VERSION_CHANGES = Check("VersionChanges", Severity.NOTE, "what the new version changes")
 
 #: Minor version -> what its kubeadm writes differently from the one before, apart from images.
-#: Source: the output of kubeadm 1.31 to 1.34, and kubernetes#124465, #133778, #136423 and #139777.
+#: Source: cmd/kubeadm of 1.24 to 1.31, the output of 1.31 to 1.34, and kubernetes#124465, #133778, #136423 and #139777.
 _NEW_DEFAULTS = {
-    (1, 31): ("etcd's probes use /livez and /readyz",),
+    (1, 24): (
+        "control plane nodes lose the label node-role.kubernetes.io/master, and get the taint for control-plane",
+        "the ConfigMap kubelet-config-1.23 is replaced by kubelet-config",
+        "the CRI socket gets the prefix unix://, also in kubeadm-flags.env",
+    ),
+    (1, 25): (
+        "images come from registry.k8s.io instead of k8s.gcr.io, unless imageRepository is another registry",
+        "control plane nodes lose the taint node-role.kubernetes.io/master",
+        "etcd reports the progress of watches every 5 s, and its liveness probe ignores quorum and the NOSPACE alarm",
+        "CoreDNS's pods prefer separate nodes",
+    ),
+    (1, 26): (
+        "kubeadm-flags.env loses --container-runtime",
+        "CoreDNS no longer tolerates the taint node-role.kubernetes.io/master",
+    ),
+    (1, 28): ("CoreDNS may no longer read Nodes",),
+    (1, 29): (
+        "admin.conf is written again, for the group kubeadm:cluster-admins instead of system:masters",
+        "the first control plane node gets super-admin.conf, which bypasses RBAC",
+    ),
+    (1, 31): (
+        "etcd's probes use /livez and /readyz",
+        "static pods mount only the CA directories of /etc/pki",
+        "kubeadm's ClusterConfiguration is converted to v1beta4, in which extraArgs is a list",
+    ),
     (1, 32): (
         "the scheduler's probes use /livez and /readyz",
         "a default Corefile no longer caches the cluster's own domain",

@@ -21,7 +21,7 @@ from orchestrator.errors import FactUnreadable, HostError
 from orchestrator.formats.addresses import is_loopback_url
 from orchestrator.kube.versions import UpgradePath, Version, parse
 from orchestrator.maintenance.kubeadm.edits import objects, queries, survey
-from orchestrator.maintenance.kubeadm.edits.patches import PatchFiles
+from orchestrator.maintenance.kubeadm.edits.patches import PatchFiles, can_patch
 from orchestrator.maintenance.kubeadm.edits.put_back_steps import PutBackEdits
 from orchestrator.maintenance.kubeadm.edits.settings import ADDONS, KUBELET, UNITS, Edit, as_manifest
 from orchestrator.maintenance.kubeadm.edits.steps import KeptEdit
@@ -70,9 +70,10 @@ def read_edits(
     kubelet_config = reader.component_configuration("kubelet")
     by_name = {host.node: host for host in hosts}
     nodes = run_all(by_name, lambda name: _compare_node(reader, by_name[name], kubelet_config or "", patches_dir))
-    edits = ClusterEdits(
-        nodes={name: node.edits for name, node in nodes.items()}, kubelets_compared=kubelet_config is not None
-    )
+    found = {name: node.edits for name, node in nodes.items()}
+    if not all(can_patch(KUBELET, hop.to.major_minor) for hop in upgrade_path):
+        found = {name: _without_kubelet_patches(each) for name, each in found.items()}
+    edits = ClusterEdits(nodes=found, kubelets_compared=kubelet_config is not None)
 
     references = [node.reference for node in nodes.values() if node.reference]
     if not references:
@@ -104,6 +105,13 @@ def _compare_node(reader: ClusterReader, host: HostFacts, kubelet_config: str, p
     if edits.problem:
         return _ComparedNode(edits)
     return _ComparedNode(edits, _AddonReference(host, kubeadm, kubeadm_version, files.user_patches))
+
+
+def _without_kubelet_patches(found: FoundEdits) -> FoundEdits:
+    """Mark the kubelet's edits as unkeepable, for a kubeadm that is too old to patch its configuration."""
+    lost = [edit for edit in found.keepable if edit.target == KUBELET]
+    planned = {target: document for target, document in found.planned.items() if target == KUBELET}
+    return replace(found, unkeepable=(*found.unkeepable, *lost), with_edits={**found.with_edits, **planned})
 
 
 def _is_older_than_api_server(version: Version, host: HostFacts) -> bool:

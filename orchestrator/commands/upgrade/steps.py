@@ -7,6 +7,7 @@ In a trial, the new control plane emulates the previous minor version.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
@@ -276,11 +277,14 @@ def _mirror_pod_problem(reader: ClusterReader, node: str) -> str:
 def kubeadm_command(step: Step[UpgradeWithKubeadm.Params]) -> list[str]:
     """Return the command line of kubeadm."""
     accept = [f"--ignore-preflight-errors={','.join(step.params.accept)}"] if step.params.accept else []
-    if step.params.mode == "node":
-        return ["kubeadm", "upgrade", "node", *accept, *step.params.options]
     version = packages.target_version(step)
+    options = step.params.options
+    if version.major_minor < (1, 22):  # Source: kubeadm 1.21, `cmd/options/constant.go`
+        options = tuple(re.sub("^--patches=", "--experimental-patches=", option) for option in options)
+    if step.params.mode == "node":
+        return ["kubeadm", "upgrade", "node", *accept, *options]
     prerelease = [] if version.released else ["--allow-experimental-upgrades"]
-    return ["kubeadm", "upgrade", "apply", "--yes", *prerelease, *accept, *step.params.options, str(version)]
+    return ["kubeadm", "upgrade", "apply", "--yes", *prerelease, *accept, *options, str(version)]
 
 
 def describe_outdated(facts: StaticPodVersions, wanted: Mapping[str, str]) -> list[str]:

@@ -78,6 +78,14 @@ def reference_of(target: str) -> str:
     return _WORKLOADS.get(target, target)
 
 
+def not_yet_created(current: Mapping[str, Document]) -> tuple[str, ...]:
+    """Return the objects that a cluster lacks because they still have its version in their names."""
+    # Source: kubeadm 1.24, `phases/kubelet/config.go`: they were called `kubelet-config-1.23` and so on.
+    if current.get(KUBELET_CONFIG_MAP):
+        return ()
+    return (KUBELET_CONFIG_MAP, "role/kubeadm:kubelet-config", "rolebinding/kubeadm:kubelet-config")
+
+
 def with_carried_data(planned: Mapping[str, Document], current: Mapping[str, Document]) -> dict[str, Document]:
     """Complete kubeadm's ConfigMaps with what an upgrade takes from the existing ones."""
     result = dict(planned)

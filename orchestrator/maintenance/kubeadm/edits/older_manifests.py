@@ -4,7 +4,7 @@ Manual edits are found by comparing a node's manifest with what kubeadm would wr
 manifest, its different defaults would look like edits. So these functions convert a new pod to the older form.
 A rollback also uses them, to write the manifest for the older version.
 
-Source: kubeadm 1.30 to 1.38, `phases/controlplane` and `phases/etcd/local.go`.
+Source: kubeadm 1.24 to 1.38, `phases/controlplane`, `phases/etcd/local.go` and `util/staticpod`.
 """
 
 from __future__ import annotations
@@ -24,10 +24,11 @@ _PROBE_PORT = "probe-port"
 _NAMED_PORTS_SINCE = (1, 34)
 #: The controller manager had this volume until 1.35.
 _FLEXVOLUME = "flexvolume-dir"
+_WATCH_PROGRESS = "--experimental-watch-progress-notify-interval="
 #: The prefix of an etcd 3.6 flag -> its equivalent in etcd 3.5.
 ETCD_3_5_FLAGS = {
     "--feature-gates=InitialCorruptCheck=": "--experimental-initial-corrupt-check=",
-    "--watch-progress-notify-interval=": "--experimental-watch-progress-notify-interval=",
+    "--watch-progress-notify-interval=": _WATCH_PROGRESS,
 }
 #: etcd reads these only at its first start, and each upgrade rewrites them.
 _ETCD_BOOTSTRAP_FLAGS = ("--initial-cluster=", "--initial-cluster-state=")
@@ -44,6 +45,9 @@ def with_kubeadm_defaults_of(pod: Mapping[str, Any], old: Mapping[str, Any]) -> 
         _use_port_name(container, _probe_ports(old_container)[0])
     _use_old_probe_paths(container, old_container)
     _use_old_etcd_flags(container, old_container)
+    _use_etcd_settings_before_1_25(container, old_container)
+    if "priority" not in old["spec"]:  # late patches of 1.25 added it
+        result["spec"].pop("priority", None)
     _copy_flexvolume(result["spec"], old["spec"], "volumes")
     _copy_flexvolume(container, old_container, "volumeMounts")
     result.setdefault("metadata", {}).pop("creationTimestamp", None)
@@ -119,6 +123,16 @@ def _use_old_etcd_flags(container: dict[str, Any], old: dict[str, Any]) -> None:
             # The manifest is newer than kubeadm: a rollback has left etcd at its version.
             args = [arg.replace(old_prefix, new_prefix) for arg in args]
     container["command"] = args
+
+
+def _use_etcd_settings_before_1_25(container: dict[str, Any], old: dict[str, Any]) -> None:
+    """Remove the queries of etcd's probes, and the flag that came with them. kubeadm may leave etcd as it is."""
+    if _http_probes(old).get("livenessProbe", {}).get("path") != "/health":
+        return
+    for request in _http_probes(container).values():
+        request["path"] = request["path"].partition("?")[0]
+    if not _has_flag(command_and_args(old), _WATCH_PROGRESS):
+        container["command"] = [arg for arg in container["command"] if arg != f"{_WATCH_PROGRESS}5s"]
 
 
 def _has_flag(args: Sequence[str], prefix: str) -> bool:

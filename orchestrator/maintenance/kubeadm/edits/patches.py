@@ -50,6 +50,8 @@ SAVED_PATCH_DIR = "/etc/kubernetes/upgrade-patches"
 _SUFFIX = "~edits"
 #: Source: kubeadm 1.31 to 1.37, `util/patches`. It knows `kubeproxydaemonset` since 1.37.
 _PATCH_TARGETS = {KUBELET: "kubeletconfiguration", COREDNS: "corednsdeployment", KUBE_PROXY: "kubeproxydaemonset"}
+#: Source: `knownTargets` of kubeadm 1.24 to 1.31. An older one ignores the files of these targets.
+_PATCHED_SINCE = {KUBELET: (1, 25), COREDNS: (1, 31)}
 #: A patch file for the kubelet, such as `kubeletconfiguration0+merge.yaml`. Captures the patch type, if there is one.
 _KUBELET_FILE = re.compile(r"kubeletconfiguration[^.+]*(?:\+(json|merge|strategic))?.*\.(?:yaml|json)")
 _FEATURE_GATES = "--feature-gates"
@@ -73,9 +75,14 @@ def has_patch_target(target: str) -> bool:
     return target in STATIC_PODS or target in _PATCH_TARGETS
 
 
-def is_put_back(target: str) -> bool:
-    """Return whether the edits of a target are repeated after kubeadm, because it may not patch them."""
-    return is_object(target) and target != COREDNS
+def can_patch(target: str, kubeadm: tuple[int, int]) -> bool:
+    """Return whether this minor version of kubeadm applies the patches for a static pod, the kubelet or CoreDNS."""
+    return target in STATIC_PODS or (target in _PATCHED_SINCE and kubeadm >= _PATCHED_SINCE[target])
+
+
+def is_put_back(target: str, kubeadm: tuple[int, int]) -> bool:
+    """Return whether the edits of a target are repeated after this minor version of kubeadm, which may lose them."""
+    return is_object(target) and not can_patch(target, kubeadm)
 
 
 def objects_to_put_back(edits: Sequence[Edit], current: Mapping[str, Document]) -> Iterator[tuple[str, Document]]:

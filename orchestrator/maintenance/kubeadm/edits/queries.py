@@ -25,6 +25,7 @@ from orchestrator.cluster.facts.sections import Query, Sections, define, section
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.flags import parse_flags
+from orchestrator.kube.versions import parse
 from orchestrator.maintenance.kubeadm.api_port import api_port
 from orchestrator.maintenance.kubeadm.edits import archive, objects, patches
 from orchestrator.maintenance.kubeadm.edits.patches import PatchFiles
@@ -233,6 +234,14 @@ class Kubeadm:
     configuration: str  # the ClusterConfiguration, as YAML
     api_server: Manifest  # the node's current one
 
+    @property
+    def minor(self) -> tuple[int, int]:
+        """Its major and minor version."""
+        version = parse(self.version)
+        if version is None:
+            raise FactUnreadable(f"kubeadm on {self.node} reports no version", remedy="run there: kubeadm version")
+        return version.major_minor
+
     def render(self, targets: Iterable[str], files: PatchFiles, *, extras: bool = True) -> dict[str, Document]:
         """Return what kubeadm would write with these patches. Raise FactUnreadable if it fails.
 
@@ -269,6 +278,7 @@ class Kubeadm:
     def _configuration_file(self, *, extras: bool) -> str:
         cluster = load_yaml_mapping(self.configuration) or {}
         cluster["kubernetesVersion"] = self.version
+        _convert_for_older_kubeadm(cluster, self.minor)
         if not extras:
             _remove_extras(cluster)
         init_configuration = {
@@ -295,6 +305,18 @@ def _components(cluster: Document) -> list[dict[str, Any]]:
     control_plane = [cluster.get(name) for name in ("apiServer", "controllerManager", "scheduler")]
     local_etcd = (cluster.get("etcd") or {}).get("local")
     return [component for component in (*control_plane, local_etcd) if isinstance(component, dict)]
+
+
+def _convert_for_older_kubeadm(cluster: dict[str, Any], kubeadm: tuple[int, int]) -> None:
+    """Undo the conversion to a newer API version. The first control plane node's upgrade stores it for all others."""
+    # Source: kubeadm 1.22 introduced v1beta3, and 1.31 v1beta4, in which `extraArgs` is a list. Unknown fields only
+    # cause warnings.
+    if kubeadm < (1, 31) and cluster.get("apiVersion") == "kubeadm.k8s.io/v1beta4":
+        cluster["apiVersion"] = "kubeadm.k8s.io/v1beta3"
+        for component in _components(cluster):
+            component["extraArgs"] = {arg["name"]: arg.get("value", "") for arg in component.get("extraArgs") or ()}
+    if kubeadm < (1, 22):
+        cluster["apiVersion"] = "kubeadm.k8s.io/v1beta2"
 
 
 def _remove_extras(cluster: Document) -> None:

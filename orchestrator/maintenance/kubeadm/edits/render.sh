@@ -6,26 +6,31 @@
 . ./cluster/facts/layout.sh
 . ./cluster/facts/proxies.sh
 . ./cluster/facts/temp_dir.sh
+. ./maintenance/kubeadm/components/dry_run_phase.sh
 set -u
 make_temp_dir
 chmod 700 "$dir" || exit 1  # flags and patches can contain secrets
 cd "$dir" && mkdir patches written && tar -x -m -o -f - || exit 1
 export KUBEADM_INIT_DRYRUN_DIR="$dir/written"
-phase() { with_proxies kubeadm init phase "$@" --config=configuration.yaml > printed 2> errors; }
+# Source: kubeadm 1.21: v1beta2 has no field for the patches.
+patches_flag=
+! grep -q '^apiVersion: kubeadm.k8s.io/v1beta2' configuration.yaml || patches_flag=--experimental-patches=patches
+phase() { with_proxies dry_run_phase kubeadm "$@" --config=configuration.yaml > printed 2> errors; }
 addon() {
-  phase addon "$1" --print-manifest && return
-  # Source: a run of kubeadm 1.31.4. It refuses that flag with --config. Its dry run prints each object, indented.
-  grep -q 'can not mix' errors && phase addon "$1" --dry-run || return
+  with_proxies kubeadm init phase addon "$1" --print-manifest --config=configuration.yaml > printed 2> errors && return
+  # Source: runs of kubeadm 1.24 to 1.31. They lack that flag, or refuse it with --config. A dry run prints each object,
+  # indented.
+  grep -q -e 'can not mix' -e 'unknown flag' errors && phase addon "$1" || return
   awk '/^\[dryrun\] Attached object/ { print "---" } sub(/^\t/, "")' printed > objects && mv objects printed
 }
 for target; do
   case $target in
-    control-plane) phase control-plane all --dry-run ;;
-    etcd) phase etcd local --dry-run ;;
+    control-plane) phase control-plane all $patches_flag ;;
+    etcd) phase etcd local $patches_flag ;;
     *) addon "$target" && { heading addon "$target"; body < printed; } ;;
   esac || { heading failed "$target"; body < errors; }
 done
-# kubeadm 1.31 creates a subdirectory for each phase. Source: a run of kubeadm 1.31.4.
+# Up to 1.31, kubeadm creates a subdirectory for each phase. Source: runs of kubeadm 1.24 to 1.31.
 for file in written/*.yaml written/tmp/*/*.yaml; do
   if [ -f "$file" ]; then heading manifest "$file"; body < "$file"; fi
 done

@@ -78,6 +78,8 @@ _FALSE_BY_DEFAULT = {"readOnly", "hostNetwork", "hostPID", "hostIPC", "stdin", "
 _LABELS = {"labels", "annotations", "nodeSelector", "matchLabels"}
 _UNORDERED_FLAGS = {"--feature-gates", "--runtime-config", "--enable-admission-plugins", "--disable-admission-plugins"}
 _TAG_AND_DIGEST = re.compile(r"(:[^:/@]+)?(@.*)?$")
+#: kubeadm moves a cluster from this registry to its successor. Source: kubeadm 1.25, `MutateImageRepository`.
+_FORMER_REGISTRY = re.compile(r"^k8s\.gcr\.io/")
 #: In the key of a list item that has no name, such as a term of an affinity. It would fill several lines.
 _NESTED_MAPPING = re.compile(r"(?<==)\[?\{.*?}]?(?=,\w+=|]$)")
 _FREE_TEXT_KEYS = {"env", "command", "args", "annotations", "httpHeaders", "staticPodURLHeader", "users"}
@@ -273,7 +275,8 @@ def _static_pod_settings(target: str, document: Document) -> Document:
     container = {key: value for key, value in containers[index].items() if key not in ("command", "args")}
     container["name"] = target  # containers are compared by name, and this one may have been renamed
     # The tag is the version, which the upgrade is meant to change.
-    container["image"] = _TAG_AND_DIGEST.sub("", str(container.get("image")), count=1)
+    repository = _TAG_AND_DIGEST.sub("", str(container.get("image")), count=1)
+    container["image"] = _FORMER_REGISTRY.sub("registry.k8s.io/", repository)
     containers[index] = container
 
     flags: dict[str, list[str]] = {}

@@ -148,7 +148,8 @@ def compare_objects(
     proxies = _proxy_variables(default.pop("kube-apiserver"))
     rendered = {target: document for target, document in rendered.items() if is_object(target)}
     planned = objects.with_carried_data(_with_proxies({**rendered, **objects.kubeadm_rbac()}, proxies), current)
-    planned = {target: document for target, document in planned.items() if target in current}
+    not_yet_created = objects.not_yet_created(current)
+    planned = {target: each for target, each in planned.items() if target in current and target not in not_yet_created}
 
     # The API server fills in omitted fields, as it did for the live objects.
     existing = {target: document for target, document in planned.items() if current[target]}
@@ -191,9 +192,10 @@ def render_with_patches(
 ) -> tuple[dict[str, Document], list[Edit]]:
     """Have kubeadm apply patches. Return its documents, and the edits that they lack."""
     rendered = kubeadm.render(dict.fromkeys(edit.target for edit in edits), files)
-    checkable = [edit for edit in edits if edit.target in rendered and not patches.is_put_back(edit.target)]
+    put_back = [edit for edit in edits if patches.is_put_back(edit.target, kubeadm.minor)]
+    checkable = [edit for edit in edits if edit.target in rendered and edit not in put_back]
     dropped = [edit for edit in checkable if not edit.is_present_in(rendered[edit.target])]
-    return rendered, dropped + [e for e in edits if patches.is_put_back(e.target) and not patches.is_repeatable(e)]
+    return rendered, dropped + [edit for edit in put_back if not patches.is_repeatable(edit)]
 
 
 def read_documents(reader: ClusterReader, node: str, files: NodeFiles, targets: Iterable[str]) -> dict[str, Document]:

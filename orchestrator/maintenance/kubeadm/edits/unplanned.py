@@ -25,8 +25,10 @@ from orchestrator.maintenance.kubeadm.edits.settings import (
     is_object,
 )
 
-#: Source: kubeadm 1.34 moves the first to the kubelet's configuration, and 1.35 removes the second (`postupgrade.go`).
-_REMOVED_FLAGS = ((RUNTIME_ENDPOINT_FLAG,), ("--pod-infra-container-image",))
+#: Source: kubeadm's `postupgrade.go`. 1.26 removes the first, 1.34 moves the second to the kubelet's configuration, and
+#: 1.35 removes the third.
+_REMOVED_FLAGS = (("--container-runtime",), (RUNTIME_ENDPOINT_FLAG,), ("--pod-infra-container-image",))
+_SUPER_ADMIN = "super-admin.conf"
 
 
 class Setting(msgspec.Struct, frozen=True):
@@ -50,6 +52,8 @@ def find_unplanned(before: ComparedState, after: ComparedState, announced: Seque
     unplanned = {}
     for target, old in before.documents.items():
         if target == objects.KUBEADM_CONFIG:  # kubeadm converts it to its own API version, and keeps the other keys
+            continue
+        if not old and target in objects.not_yet_created(before.documents):
             continue
         expected = [setting.path for setting in announced if setting.target == target]
         new_defaults = _changed_defaults(target, before, after)
@@ -80,12 +84,17 @@ def _changed_defaults(target: str, before: ComparedState, after: ComparedState) 
     return [change.path for change in differences(target, old, new)]
 
 
-def _is_usual_for_file(change: Edit, before: ComparedState, _after: ComparedState) -> bool:
+def _is_usual_for_file(change: Edit, before: ComparedState, after: ComparedState) -> bool:
     target, path = change.target, change.path
     if target == KUBELET_FLAGS:
-        return path in _REMOVED_FLAGS and change.kubeadm_value is None
+        # Source: kubeadm 1.24, `UpdateKubeletDynamicEnvFileWithURLScheme`.
+        got_scheme = path == (RUNTIME_ENDPOINT_FLAG,) and change.kubeadm_value == f"unix://{change.value}"
+        return got_scheme or (path in _REMOVED_FLAGS and change.kubeadm_value is None)
     if target == KUBELET and path == RUNTIME_ENDPOINT:
         return not change.value or RUNTIME_ENDPOINT_FLAG in before.documents.get(KUBELET_FLAGS, {})
+    if target == KUBECONFIGS and path[0] in ("admin.conf", _SUPER_ADMIN):
+        # Source: kubeadm 1.29, `createSuperAdminKubeConfig`: it writes both files from scratch.
+        return _SUPER_ADMIN not in before.documents[KUBECONFIGS] and _SUPER_ADMIN in after.documents.get(target, {})
     if target == KUBECONFIGS:
         # Source: kubeadm 1.33, `UpdateKubeletKubeconfigServer`: a control plane node's kubelet gets its own API server.
         return path[0] == "kubelet.conf" and path[-1] == "server" and "kube-apiserver" in before.documents
