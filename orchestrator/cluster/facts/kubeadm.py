@@ -239,7 +239,13 @@ def cluster_name(configuration: str) -> str:
 def disables(configuration: str, section: str) -> bool:
     """Whether a ClusterConfiguration disables an addon: `dns` or `proxy`. Source: kubeadm.k8s.io/v1beta4."""
     addon = (load_yaml_mapping(configuration) or {}).get(section) or {}
-    return bool(addon.get("disabled"))
+    return bool(addon.get("disabled")) and can_disable_addons(configuration)
+
+
+def can_disable_addons(configuration: str) -> bool:
+    """Whether a ClusterConfiguration has the fields for that. In older API versions, kubeadm drops them as unknown."""
+    api_version = (load_yaml_mapping(configuration) or {}).get("apiVersion")
+    return api_version not in ("kubeadm.k8s.io/v1beta2", "kubeadm.k8s.io/v1beta3")
 
 
 def control_plane_endpoint(configuration: str) -> str:

@@ -143,3 +143,7 @@ def test_hint_writes_the_new_manifest_before_it_moves_any_data():
     hint = kubeadm.data_dir_remedy("cp-1", kubeadm.DataDirMismatch("/a", "/b", ""), "", ("/a", "/b"))
 
     assert hint.index("sed -i") < hint.index("mv -T")
+
+
+def test_addons_cannot_be_disabled_before_v1beta4():
+    assert not kubeadm.disables("apiVersion: kubeadm.k8s.io/v1beta3\nproxy: {disabled: true}", "proxy")

@@ -10,9 +10,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
+from orchestrator.cluster.facts.kubeadm import can_disable_addons
 from orchestrator.commands.upgrade.facts import ADDON_SECTIONS, UpgradeFacts
 from orchestrator.commands.upgrade.preflight.settings import EDIT_KUBEADM_CONFIG
 from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
+from orchestrator.messages import suggest
 
 ADDON_RETURNS = Check("AddonReturns", Severity.ERROR, "kubeadm would install an addon that the cluster does not use")
 ADDON_REFUSED = Check("AddonRefused", Severity.ERROR, "the API server rejects an addon's object")
@@ -33,13 +35,22 @@ def addons(facts: UpgradeFacts) -> Iterator[Finding]:
             remedy = "to upgrade CoreDNS yourself, add `dns: {disabled: true}` to the ClusterConfiguration:"
             finding = replace(finding, remedy=f"{remedy}\n{EDIT_KUBEADM_CONFIG}")
         yield finding
-    # Source: kubeadm 1.33 to 1.37, `cmd/phases/upgrade/addons.go`. 1.31 skipped an addon without a ConfigMap.
     for name in edits.absent_addons:
         text = f"the cluster has no {name}, and kubeadm would install it alongside its replacement"
-        remedy = f"add `{ADDON_SECTIONS[name]}: {{disabled: true}}` to the ClusterConfiguration:\n{EDIT_KUBEADM_CONFIG}"
-        yield ADDON_RETURNS.finding(CLUSTER, text, remedy)
+        yield ADDON_RETURNS.finding(CLUSTER, text, _how_to_leave_out(name, facts))
     if edits.rejected_job:
         yield _refused(CREATE_JOB, "kubeadm's health check Job", edits.rejected_job)
+
+
+def _how_to_leave_out(addon: str, facts: UpgradeFacts) -> str:
+    # Source: kubeadm 1.32 to 1.37, `cmd/phases/upgrade/addons.go`. Up to 1.31, it skips an addon without a ConfigMap.
+    delete = f"delete its ConfigMap: {suggest.kubectl('-n kube-system delete configmap --ignore-not-found', addon)}"
+    disable = f"add `{ADDON_SECTIONS[addon]}: {{disabled: true}}` to the ClusterConfiguration:\n{EDIT_KUBEADM_CONFIG}"
+    if all(hop.to.major_minor <= (1, 31) for hop in facts.hops):
+        return delete
+    if can_disable_addons(facts.configuration):
+        return disable
+    return f"{delete}\nupgrade to 1.31 first: {suggest.orchestrator('upgrade apply --to 1.31')}\nthen {disable}"
 
 
 def _refused(check: Check, what: str, reason: str) -> Finding:

@@ -20,8 +20,7 @@ configure_curl
 current_binary=$server_binary
 cp flags present.flags; cp flags new.flags
 [ $# = 0 ] || printf '%s\n' "$@" > new.flags
-status_at() { send options --max-time 5 -o /dev/null "$url/$1"; }
-responds_at() { [ "$(status_at "$1")" = 200 ]; }
+responds_at() { [ "$(send options --max-time 5 -o /dev/null "$url/$1")" = 200 ]; }
 alive() { kill -0 "$server" 2> /dev/null; }
 # `wait_for_paths SECONDS PATH…` waits until the server answers at all paths.
 wait_for_paths() {
@@ -58,11 +57,13 @@ restart() {
   # A socket in the EncryptionConfiguration belongs to a KMS plugin.
   if grep -q -s '^[^#]*unix://' encryption.yaml && ! { wait_for_paths 15 readyz/kms-providers || responds_at readyz/kms-provider-0; }
   then echo "error: it does not reach the KMS plugin that has the keys" >> server.log; return 1; fi
-  # Source: runs of kube-apiserver 1.24 and 1.25: without aggregated discovery, a server lacks this check.
-  discovery=readyz/poststarthook/apiservice-discovery-controller
-  [ "$(status_at "$discovery")" != 404 ] || discovery=
-  wait_for_paths 30 readyz/poststarthook/crd-informer-synced $discovery readyz/autoregister-completion ||
+  wait_for_paths 30 readyz/poststarthook/crd-informer-synced readyz/autoregister-completion && wait_for_discovery ||
     heading unready "$role"
+}
+# Source: kube-apiserver 1.24 and 1.25: without aggregated discovery, a server lacks this check.
+wait_for_discovery() {
+  send options --max-time 5 -o checks "$url/readyz?verbose" > /dev/null || return
+  ! grep -q apiservice-discovery-controller checks || wait_for_paths 30 readyz/poststarthook/apiservice-discovery-controller
 }
 # Report the last error in the server's log, and exit.
 exit_with_server_error() { heading ended "$1"; grep -E '^[EF][0-9]|^[Ee]rror|^panic' server.log | tail -n 1 | body; exit 0; }

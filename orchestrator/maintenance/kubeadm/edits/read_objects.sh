@@ -4,7 +4,12 @@
 . ./cluster/facts/layout.sh
 set -u
 namespace=$1; shift
-if objects=$(kubectl --kubeconfig=/etc/kubernetes/admin.conf --request-timeout=20s -n "$namespace" get "$@" \
-  --ignore-not-found --show-managed-fields -o json 2> /dev/null); then
+get() {
+  kubectl --kubeconfig=/etc/kubernetes/admin.conf --request-timeout=20s -n "$namespace" get "$@" --ignore-not-found \
+    -o json 2> /dev/null
+}
+# Source: `kubectl get --help` of 1.20 and 1.21: the older one lacks the flag, because it always shows the managers.
+if objects=$(get "$@" --show-managed-fields) ||
+  { kubectl version --client 2> /dev/null | grep -q '"v1\.20\.' && objects=$(get "$@"); }; then
   heading objects; printf '%s\n' "$objects" | body
 fi
