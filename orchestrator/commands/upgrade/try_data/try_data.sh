@@ -57,13 +57,9 @@ restart() {
   # A socket in the EncryptionConfiguration belongs to a KMS plugin.
   if grep -q -s '^[^#]*unix://' encryption.yaml && ! { wait_for_paths 15 readyz/kms-providers || responds_at readyz/kms-provider-0; }
   then echo "error: it does not reach the KMS plugin that has the keys" >> server.log; return 1; fi
-  wait_for_paths 30 readyz/poststarthook/crd-informer-synced readyz/autoregister-completion && wait_for_discovery ||
-    heading unready "$role"
-}
-# Source: kube-apiserver 1.24 and 1.25: without aggregated discovery, a server lacks this check.
-wait_for_discovery() {
-  send options --max-time 5 -o checks "$url/readyz?verbose" > /dev/null || return
-  ! grep -q apiservice-discovery-controller checks || wait_for_paths 30 readyz/poststarthook/apiservice-discovery-controller
+  # Source: the binaries of 1.24 and 1.25: without aggregated discovery, they lack the last check.
+  wait_for_paths 30 readyz/poststarthook/crd-informer-synced readyz/autoregister-completion \
+    $(grep -aom1 apiservice-discovery-controller "$server_binary" | sed 's|^|readyz/poststarthook/|') || heading unready "$role"
 }
 # Report the last error in the server's log, and exit.
 exit_with_server_error() { heading ended "$1"; grep -E '^[EF][0-9]|^[Ee]rror|^panic' server.log | tail -n 1 | body; exit 0; }

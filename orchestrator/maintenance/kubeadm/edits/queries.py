@@ -254,6 +254,8 @@ class Kubeadm:
             return {}
         inputs = {f"patches/{name}": text for name, text in files.items()}
         inputs["configuration.yaml"] = self._configuration_file(extras=extras)
+        # Source: kubeadm 1.21: v1beta2 has no field for the patches.
+        inputs["patches-flag"] = "--experimental-patches=patches" if self.minor < (1, 22) else ""
         phases = dict.fromkeys("control-plane" if target in CONTROL_PLANE else target for target in targets)
         parts = _ask_with_input(self.reader, self.node, RENDER, phases, archive.pack(inputs))
         documents = {name: manifest.document for name, manifest in parse_manifests(parts.get("manifest", ())).items()}

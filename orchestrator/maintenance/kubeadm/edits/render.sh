@@ -1,5 +1,6 @@
 # Print what kubeadm would write for these targets: `control-plane`, `etcd`, `coredns` or `kube-proxy`.
 # Standard input is a tar archive with `configuration.yaml`, and with the directory `patches` that it refers to.
+# Its file `patches-flag` has the flag for a kubeadm whose configuration cannot refer to them, or nothing.
 # Source: kubeadm 1.34: `upgrade diff` knows no patches, but the phases of `init` use the same code as an upgrade.
 # Parameters: targets...
 . ./cluster/facts/frame.sh
@@ -12,9 +13,7 @@ make_temp_dir
 chmod 700 "$dir" || exit 1  # flags and patches can contain secrets
 cd "$dir" && mkdir patches written && tar -x -m -o -f - || exit 1
 export KUBEADM_INIT_DRYRUN_DIR="$dir/written"
-# Source: kubeadm 1.21: v1beta2 has no field for the patches.
-patches_flag=
-! grep -q '^apiVersion: kubeadm.k8s.io/v1beta2' configuration.yaml || patches_flag=--experimental-patches=patches
+patches_flag=$(cat patches-flag)
 phase() { with_proxies dry_run_phase kubeadm "$@" --config=configuration.yaml > printed 2> errors; }
 addon() {
   with_proxies kubeadm init phase addon "$1" --print-manifest --config=configuration.yaml > printed 2> errors && return

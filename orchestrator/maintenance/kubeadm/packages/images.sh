@@ -18,11 +18,10 @@ wanted() {
 # the new registry. 1.26 no longer has it. With the former registry, 1.25 lists a CoreDNS that does not exist
 # (kubernetes#112131).
 leaves_former_registry() {
-  grep -q '^imageRepository: *"\?k8s\.gcr\.io"\? *$' "$dir/now.yaml" || return
-  case $2 in
-    v1.2[0-4].*) "$1" config images list --kubernetes-version "$2" 2> /dev/null | grep -q '^registry\.k8s\.io/' ;;
-    v1.25.*) true ;;
-    *) grep -q '^kubernetesVersion: *"\?v1\.2[0-4]\.' "$dir/now.yaml" ;;
+  case "$(document_fields "$dir/now.yaml" '{.imageRepository} {.kubernetesVersion}') $2" in
+    "k8s.gcr.io "*" v1.2"[0-4].*) "$1" config images list --kubernetes-version "$2" 2> /dev/null | grep -q '^registry\.k8s\.io/' ;;
+    "k8s.gcr.io "*" v1.25."* | "k8s.gcr.io v1.2"[0-4].*) true ;;
+    *) false ;;
   esac
 }
 # Filter kubeadm's pause image out of a list if containerd starts pods with another one.
