@@ -61,9 +61,6 @@ _ERROR_PREFIX = re.compile(r"^[EF]\d{4} [^]]*\] |^[Ee]rror: ")
 #: What `try_data.sh` calls the two API servers.
 _NEW_SERVER = "new"
 _CURRENT_SERVER = "present"
-#: The keys of kinds that were removed without a successor. Their objects stay in etcd, where nothing reads them.
-#: Another check reports the loss of the feature. Source: Kubernetes 1.24, `SpecialDefaultResourcePrefixes`.
-_ABANDONED_KINDS = ("podsecuritypolicy/",)
 _STAGE_FAILURES = {
     "snapshot": "could not take an etcd snapshot",
     "restore": "could not restore the snapshot",
@@ -98,8 +95,6 @@ def parse_data_check(version: str, node: str, answer: str) -> TriedData:
     object_count, etcd_prefix = parts["objects"][0].fields
     problems = []
     for key, rejection in new_rejections.items():
-        if rejection.is_unserved and key.startswith(_ABANDONED_KINDS):
-            continue
         verdict = _classify(rejection, current_rejections.get(key), is_pod=key.startswith("pods/"))
         if verdict is None:
             continue

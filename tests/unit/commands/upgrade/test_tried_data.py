@@ -145,7 +145,3 @@ def test_a_later_version_repeats_nothing_of_an_earlier_one():
         "DataTried",
         "DataRefused",
     ]
-
-
-def test_pod_security_policies_that_stay_in_etcd_are_not_reported():
-    assert problems(UNSERVED, key="podsecuritypolicy/restricted") == []
