@@ -22,8 +22,8 @@ cp flags present.flags; cp flags new.flags
 [ $# = 0 ] || printf '%s\n' "$@" > new.flags
 responds_at() { [ "$(send options --max-time 5 -o /dev/null "$url/$1")" = 200 ]; }
 alive() { kill -0 "$server" 2> /dev/null; }
-# `wait_for_paths SECONDS PATH…` waits until the server answers at all paths.
-wait_for_paths() {
+# `wait_at SECONDS PATH…` waits until the server answers at all paths.
+wait_at() {
   end=$(($(date +%s) + $1)); shift
   for path; do
     until responds_at "$path"; do
@@ -53,16 +53,16 @@ restart() {
     tr -d ' ' | sed 's/,PodSecurity,/,/')
   [ -n "$disabled_plugins" ] || { echo "error: its help does not list its admission plugins" > server.log; return 1; }
   start_server "$@"
-  wait_for_paths 120 version || return
+  wait_at 120 version || return
   # A socket in the EncryptionConfiguration belongs to a KMS plugin.
-  if grep -q -s '^[^#]*unix://' encryption.yaml && ! { wait_for_paths 15 readyz/kms-providers || responds_at readyz/kms-provider-0; }
+  if grep -q -s '^[^#]*unix://' encryption.yaml && ! { wait_at 15 readyz/kms-providers || responds_at readyz/kms-provider-0; }
   then echo "error: it does not reach the KMS plugin that has the keys" >> server.log; return 1; fi
   # Source: the binaries of 1.24 and 1.25: without aggregated discovery, they lack the last check.
-  wait_for_paths 30 readyz/poststarthook/crd-informer-synced readyz/autoregister-completion \
+  wait_at 30 readyz/poststarthook/crd-informer-synced readyz/autoregister-completion \
     $(grep -aom1 apiservice-discovery-controller "$server_binary" | sed 's|^|readyz/poststarthook/|') || heading unready "$role"
 }
 # Report the last error in the server's log, and exit.
-exit_with_server_error() { heading ended "$1"; grep -E '^[EF][0-9]|^[Ee]rror|^panic' server.log | tail -n 1 | body; exit 0; }
+exit_with_error() { heading ended "$1"; grep -E '^[EF][0-9]|^[Ee]rror|^panic' server.log | tail -n 1 | body; exit 0; }
 
 prefix=$(echo "/$(setting etcd-prefix | grep . || echo registry)/" | tr -s /)
 # Without the API servers' internal keys, which no client sees.
@@ -77,14 +77,14 @@ refused_keys() { list_keys; sed -n '/^@@/{n;s/^ //p;}' answers | grep -x -F -f -
 
 list_keys
 heading objects "$(wc -l < keys)" "$prefix"
-restart new && ask_all new keys || exit_with_server_error new
+restart new && ask_all new keys || exit_with_error new
 refused_keys
 # Only what fails twice counts: a server that has just started may not list all of its kinds yet.
-[ ! -s refused ] || ask_all new refused || exit_with_server_error new
+[ ! -s refused ] || ask_all new refused || exit_with_error new
 cat answers; heading asked new
 if [ -s answers ]; then
   refused_keys
-  restart present && ask_all present refused || exit_with_server_error present
+  restart present && ask_all present refused || exit_with_error present
   cat answers
 fi
 heading asked present
