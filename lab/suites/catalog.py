@@ -123,6 +123,7 @@ SUITES = (
     _on_api("api-forecast", "forecast forecast_scheduler scale"),
     _on_api("api-access", "credentials kubectl_logins kubectl_parity rbac certificate_queries wait_for addons"),
     _on_api("api-upgrade-changes", "upgrade_changes"),
+    _on_api("api-kubeadm-versions", "kubeadm_versions"),
     _on_api("api-playbooks", "play fleet fleet_stages rehearse rancher_commands released_programs"),
     _on_api("api-resources", "resources_destinations resources_export resources_restore restore_harm"),
     _on_api("api-etcd", "contents_real decryption_real new_address_real served_real snapshots_real stale_members"),

@@ -7,6 +7,7 @@ longer knows one. Asking a new binary requires its image, so this only checks ve
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader
@@ -34,7 +35,7 @@ def _check_all_versions(reader: ClusterReader, tried_data: Sequence[TriedData], 
     outcomes = attempt_all(tried_data, lambda tried: list(_check_on_node(reader, kept, tried.node, tried.version)))
     findings: list[Finding] = []
     for outcome in outcomes:
-        findings += outcome.value or ()
+        findings += (replace(finding, version=outcome.item.version) for finding in outcome.value or ())
         if outcome.error:
             findings.append(_not_checked(", ".join(kept), outcome.item.version, str(outcome.error)))
     return findings

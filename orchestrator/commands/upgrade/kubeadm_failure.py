@@ -20,7 +20,8 @@ def describe_failure(reader: ClusterReader, node: str, argv: list[str], done: Co
     """Describe why kubeadm failed, and what the node runs now."""
     stdout = done.stdout.decode(errors="replace")
     stderr = done.stderr.decode(errors="replace")
-    lines = [line for line in stderr.splitlines() if line.strip()]
+    # Source: kubeadm 1.24 to 1.31 print no `error:`, and follow the message with a hint about stack traces.
+    lines = [line for line in stderr.splitlines() if line.strip() and not line.startswith("To see the stack trace")]
     errors = [line for line in lines if "[ERROR" in line or line.startswith("error:")] or lines[-1:]
     command = " ".join(argv[:3])  # `kubeadm upgrade apply` or `kubeadm upgrade node`
     if errors:

@@ -293,7 +293,7 @@ class KubeadmMethod(UpgradeMethod):
         """After kubeadm, repeat the edits that it could not keep, and check that nothing else has changed."""
         directory = self._originals(to)
         params: list[StepParams] = []
-        if overwritten := tuple(edit for edit in node.edits if patches.is_put_back(edit.target)):
+        if overwritten := tuple(edit for edit in node.edits if patches.is_put_back(edit.target, to.major_minor)):
             params.append(PutBackEdits.Params(edits=overwritten, directory=directory))
         if node.edits:
             params.append(VerifyEdits.Params(edits=node.edits))

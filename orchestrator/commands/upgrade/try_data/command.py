@@ -69,7 +69,7 @@ def with_data_check(
             result = facts.not_tried(version, node, str(err))
         # Report each problem only for the first version that has it.
         results.append(facts.without_known(result, earlier=results))
-    findings = [finding for result in results for finding in facts.findings(result)]
+    findings = [replace(finding, version=result.version) for result in results for finding in facts.findings(result)]
     return replace(upgrade.with_findings(findings), tried_data=tuple(results))
 
 
