@@ -20,6 +20,7 @@ PACKAGES = ("kubeadm", "kubectl", "kubelet")
 KEYRING = "kubernetes-apt-keyring.gpg"
 _KUBELET_UNIT = "/usr/lib/systemd/system/kubelet.service"
 _KUBEADM_DROP_IN = "/usr/lib/systemd/system/kubelet.service.d/10-kubeadm.conf"
+_CRI_TOOLS = "cri-tools"
 _DEPENDS = {"kubelet": "iptables, conntrack, ethtool", "kubeadm": "kubelet"}
 
 
@@ -31,6 +32,11 @@ def minor(version: str) -> str:
 def revision(version: str) -> str:
     """The package version of a Kubernetes version, as pkgs.k8s.io numbers its first build."""
     return f"{version.replace('-', '~')}-1.1"
+
+
+def needs_crictl(version: str) -> bool:
+    """Return whether this kubeadm needs crictl. Source: kubeadm, `app/util/runtime`: 1.31 has its own CRI client."""
+    return versions.before(version, 31)
 
 
 def signing_key() -> Path:
@@ -47,6 +53,8 @@ def packages(version: str) -> Path:
         versions.KIND,
         Path(__file__),
     ]
+    if needs_crictl(version):
+        inputs.append(gobuild.crictl().name)
     return cache.artifact(f"debs-{version}", inputs, lambda out: _build_packages(version, out))
 
 
@@ -65,13 +73,13 @@ def _build_packages(version: str, out: Path) -> None:
     node = programs.node(version)
     binaries = {"kubeadm": node, "kubelet": node, "kubectl": programs.control_plane(version)}
     units = _node_files() / "etc/systemd/system"
-    extra = {
-        "kubelet": {_KUBELET_UNIT: units / "kubelet.service"},
-        "kubeadm": {_KUBEADM_DROP_IN: units / "kubelet.service.d/10-kubeadm.conf"},
-        "kubectl": {},
-    }
-    for name in PACKAGES:
-        files = {f"/usr/bin/{name}": binaries[name] / name, **extra[name]}
+    contents = {name: {f"/usr/bin/{name}": binaries[name] / name} for name in PACKAGES}
+    contents["kubelet"][_KUBELET_UNIT] = units / "kubelet.service"
+    contents["kubeadm"][_KUBEADM_DROP_IN] = units / "kubelet.service.d/10-kubeadm.conf"
+    if needs_crictl(version):
+        # The same binary under each version's number, so that apt has a dependency to upgrade along with kubeadm.
+        contents[_CRI_TOOLS] = {"/usr/bin/crictl": gobuild.crictl() / "crictl"}
+    for name, files in contents.items():
         with tempfile.TemporaryDirectory(dir=out) as tree:
             _lay_out(Path(tree), name, version, files)
             target = out / f"{name}_{revision(version)}_amd64.deb"
@@ -86,6 +94,9 @@ def _lay_out(tree: Path, name: str, version: str, files: Mapping[str, Path]) -> 
         target.parent.mkdir(parents=True, exist_ok=True)
         shutil.copyfile(source, target)
         target.chmod(0o755 if "/bin/" in path else 0o644)
+    depends = _DEPENDS.get(name, "")
+    if name == "kubeadm" and needs_crictl(version):
+        depends += f", {_CRI_TOOLS} (>= {minor(version)}.0)"
     fields = {
         "Package": name,
         "Version": revision(version),
@@ -93,7 +104,7 @@ def _lay_out(tree: Path, name: str, version: str, files: Mapping[str, Path]) -> 
         "Maintainer": "Rehearsal lab <lab@example.invalid>",
         "Section": "admin",
         "Priority": "optional",
-        **({"Depends": _DEPENDS[name]} if name in _DEPENDS else {}),
+        **({"Depends": depends} if depends else {}),
         "Description": f"{name} of Kubernetes {version}, for the rehearsal lab",
     }
     (tree / "DEBIAN").mkdir()

@@ -30,6 +30,12 @@ NODE = ("kubeadm", "kubelet", "kube-proxy")
 #: Only Go's own library is optimized, which halves the time of a build. The linker leaves out what a debugger needs
 #: (-w), so the compiler need not write it. Source: `go help build`: the last pattern that matches a package counts.
 _COMPILER = ("-gcflags=all=-dwarf=false -N -l", "-gcflags=std=-dwarf=false")
+_CONTROLLER_TYPES = "k8s.io/kube-controller-manager"
+#: Kubernetes version -> its staging modules that not every module proxy serves, and the versions to use instead.
+#: The two from 1.27 contain only configuration types.
+_SUBSTITUTES = {
+    "1.26.15": {"k8s.io/controller-manager": "v0.26.8", "k8s.io/kube-proxy": "v0.27.16", _CONTROLLER_TYPES: "v0.27.16"},
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +49,7 @@ class Program:
         modules: The modules that the packages are in.
         link: Values that the linker sets: variable -> value.
         source: Our own main package, built instead of the only command's.
+        tags: Build tags.
     """
 
     name: str
@@ -51,6 +58,7 @@ class Program:
     modules: tuple[str, ...]
     link: Mapping[str, str]
     source: Path | None = None
+    tags: tuple[str, ...] = ()
 
     @property
     def locked(self) -> Path:
@@ -69,7 +77,10 @@ def node(version: str) -> Path:
 
 
 def etcd(version: str) -> Path:
-    """Return a directory with etcd, etcdctl and etcdutl."""
+    """Return a directory with etcd, etcdctl and etcdutl. The oldest version is prebuilt, and has no etcdutl."""
+    if version == versions.READY_MADE_ETCD:
+        # Source: conda-forge/etcd-feedstock, conda-forge.yml: builds for Apple silicon began after this version.
+        return readymade.programs("etcd-ready-made", f"etcd >={version}")
     return _built(_etcd(version))
 
 
@@ -96,6 +107,11 @@ def kind() -> Path:
     return _built(_kind())
 
 
+def crictl() -> Path:
+    """Return a directory with crictl."""
+    return _built(_crictl())
+
+
 def versitygw() -> Path:
     """Return a directory with versitygw, a server of S3's protocol over a directory."""
     return _built(_versitygw())
@@ -116,6 +132,10 @@ def module_files(module: str, version: str) -> Path:
     program = next((each for each in programs() if each.version == version and module in each.modules), None)
     if program is None:
         raise LabError(f"the lab has no pins for {module} v{version}", remedy="add a program to lab/gobuild.py")
+    return _download(program, module)
+
+
+def _download(program: Program, module: str) -> Path:
     answer = json.loads(run([_go(program), "mod", "download", "-json", module], env=_environment(), cwd=program.locked))
     return Path(answer["Dir"])
 
@@ -125,9 +145,10 @@ def programs() -> tuple[Program, ...]:
     releases = versions.KUBERNETES.values()
     return (
         *(_kubernetes(release.version, *CONTROL_PLANE, *NODE) for release in releases if not release.ready_made),
-        *(_etcd(version) for version in sorted({release.etcd for release in releases})),
+        *(_etcd(version) for version in sorted({release.etcd for release in releases} - {versions.READY_MADE_ETCD})),
         *(_coredns(version) for version in sorted({release.coredns for release in releases})),
         _kind(),
+        _crictl(),
         _versitygw(),
         _kube_router(),
     )
@@ -141,7 +162,9 @@ def _kubernetes(version: str, *names: str) -> Program:
     component = {**link, "gitTreeState": "clean", "gitCommit": "lab", "buildDate": "2026-01-01T00:00:00Z"}
     variables = {f"k8s.io/component-base/version.{name}": value for name, value in component.items()}
     variables |= {f"k8s.io/client-go/pkg/version.{name}": value for name, value in link.items()}
-    return Program("kubernetes", version, commands, (_KUBERNETES,), variables)
+    # The tag leaves out the in-tree cloud providers and their large SDKs, which 1.31 removed.
+    tags = ("providerless",) if versions.before(version, 31) else ()
+    return Program("kubernetes", version, commands, (_KUBERNETES,), variables, tags=tags)
 
 
 def _etcd(version: str) -> Program:
@@ -160,6 +183,12 @@ def _kind() -> Program:
     return Program("kind", versions.KIND, {module: "kind"}, (module,), {})
 
 
+def _crictl() -> Program:
+    module = "sigs.k8s.io/cri-tools"
+    link = {f"{module}/pkg/version.Version": f"v{versions.CRICTL}"}
+    return Program("cri-tools", versions.CRICTL, {f"{module}/cmd/crictl": "crictl"}, (module,), link)
+
+
 def _versitygw() -> Program:
     module = "github.com/versity/versitygw"
     return Program("versitygw", versions.VERSITYGW, {f"{module}/cmd/versitygw": "versitygw"}, (module,), {})
@@ -175,7 +204,7 @@ def _built(program: Program) -> Path:
     forbidden.check("go", program.locked.name)
     if program.name == "kubernetes":
         forbidden.check("compile-kubernetes", program.locked.name)
-    settings = (program.commands, program.link, platform.machine())
+    settings = (program.commands, program.link, platform.machine(), *program.tags)
     inputs: list[str | Path] = [repr(settings), *(program.locked / name for name in _LOCKED)]
     inputs += [program.source] if program.source else []
     return cache.artifact(f"{program.name}-{program.version}", inputs, lambda out: _build(program, out))
@@ -190,14 +219,30 @@ def _build(program: Program, out: Path) -> None:
         "-mod=readonly",
         "-trimpath",
         "-buildvcs=false",
+        f"-tags={','.join(program.tags)}",
         "-ldflags",
         flags,
         *_COMPILER,
     ]
     packages = [str(program.source)] if program.source else [*program.commands]
-    run([*argv, "-o", f"{out}/", *packages], env=_environment() | _memory(), cwd=program.locked)
+    with tempfile.TemporaryDirectory() as scratch:
+        if _CONTROLLER_TYPES in _SUBSTITUTES.get(program.version, ()):
+            argv.append(f"-modfile={_with_taint_manager_field(program, Path(scratch))}")
+        run([*argv, "-o", f"{out}/", *packages], env=_environment() | _memory(), cwd=program.locked)
     for package, binary in program.commands.items():
         (out / _file_name(package)).rename(out / binary)
+
+
+def _with_taint_manager_field(program: Program, scratch: Path) -> Path:
+    """Return a go.mod that uses a copy of 1.27's configuration types, with the one field that 1.26 still needs."""
+    copy = shutil.copytree(_download(program, _CONTROLLER_TYPES), scratch / "types")
+    run(["chmod", "-R", "u+w", str(copy)])
+    types, struct = copy / "config/v1alpha1/types.go", "type NodeLifecycleControllerConfiguration struct {\n"
+    types.write_text(types.read_text().replace(struct, f"{struct}\tEnableTaintManager *bool\n"))
+    for name in _LOCKED:
+        shutil.copy(program.locked / name, scratch)
+    run([_go(program), "mod", "edit", f"-replace={_CONTROLLER_TYPES}={copy}"], env=_environment(), cwd=scratch)
+    return scratch / "go.mod"
 
 
 def _memory() -> dict[str, str]:
@@ -289,7 +334,8 @@ def staged(published: Mapping[str, Any], version: str) -> list[str]:
     replaced = [each for each in published.get("Replace") or () if each["New"]["Path"].startswith("./staging/")]
     local = [each["Old"]["Path"] for each in replaced]
     lines = [f"godebug {each['Key']}={each['Value']}" for each in published.get("GoDebug") or ()]
-    lines += ["replace (", *(f"{path} => {path} {staging}" for path in local), ")", "require ("]
+    substitutes = _SUBSTITUTES.get(version, {})
+    lines += ["replace (", *(f"{path} => {path} {substitutes.get(path, staging)}" for path in local), ")", "require ("]
     for each in published.get("Require") or ():
         lines.append(f"{each['Path']} {staging if each['Path'] in local else each['Version']}")
     return [*lines, ")"]

@@ -18,6 +18,8 @@ FILES = Path(__file__).parent / "files"
 TEST_IMAGE = "docker.io/library/busybox:lab"
 CONTENTS = "contents.json"
 LOADER = "/lib64/ld-linux-x86-64.so.2"
+#: Prebuilt binaries need the loader, and the older ones need these libraries too.
+_C_LIBRARY = (LOADER, *(f"/lib/x86_64-linux-gnu/{name}" for name in ("libc.so.6", "libpthread.so.0", "libdl.so.2")))
 _DIRECTORIES = ("/etc", "/run", "/tmp", "/var")  # noqa: S108 - inside the image
 
 
@@ -62,7 +64,7 @@ def _contents(name: str, version: str) -> tuple[Mapping[str, Path | str], dict[s
     release = versions.KUBERNETES[version]
     match name:
         case "kube-apiserver" | "kube-controller-manager" | "kube-scheduler":
-            files = closure(rootfs.root() / "root", [LOADER])  # ready-made programs ask for it, and for no library
+            files = closure(rootfs.root() / "root", _C_LIBRARY)
             return {**files, f"/usr/local/bin/{name}": programs.control_plane(version) / name}, {}
         case "kube-proxy":
             return {**_network_tools(), "/usr/local/bin/kube-proxy": programs.node(version) / name}, {}
@@ -89,7 +91,7 @@ def _network_tools() -> dict[str, Path | str]:
         path for name in names for path in (root / "etc/alternatives").glob(name) if not path.name.endswith(".gz")
     ]
     found += (root / "usr/lib/x86_64-linux-gnu/xtables").iterdir()
-    return closure(root, [LOADER, "/bin/kmod", *(f"/{path.relative_to(root)}" for path in found)])
+    return closure(root, [*_C_LIBRARY, "/bin/kmod", *(f"/{path.relative_to(root)}" for path in found)])
 
 
 def _build_test(out: Path) -> None:

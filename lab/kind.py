@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 # Source: kind 0.33 `loadbalancer.Image`.
 _BALANCER_IMAGE = "docker.io/envoyproxy/envoy:v1.36.2"
 _CAP_SYS_RESOURCE = 24
+#: Old clusters name these hosts, and an old kubeadm contacts some of them unasked. Each is the node's own loopback.
+_PUBLIC_HOSTS = ("k8s.gcr.io", "registry.k8s.io", "dl.k8s.io", "apt.kubernetes.io", "pkgs.k8s.io")
 _TAIL_LINES = 25
 _LIMIT_S = 600
 #: kind's own settings of the kubelet. Source: kind 0.33, `ConfigTemplateBetaV4`.
@@ -60,6 +62,11 @@ def create(docker: Docker, cluster: Cluster, *, balancer_image: str) -> None:
 
 def configuration(cluster: Cluster) -> dict[str, Any]:
     """Return what kind is asked for, as its configuration file (JSON is YAML). Source: kind.x-k8s.io/v1alpha4."""
+    kubelet, proxy = component_settings()
+    if _is_before(cluster, 24):
+        kubelet["cgroupDriver"] = "systemd"  # as in the lab's containerd. Source: kind 0.33 would choose cgroupfs
+    if _is_before(cluster, 22):
+        kubelet.pop("featureGates", None)  # these kubelets do not know KubeletInUserNamespace
     return {
         "kind": "Cluster",
         "apiVersion": "kind.x-k8s.io/v1alpha4",
@@ -68,9 +75,13 @@ def configuration(cluster: Cluster) -> dict[str, Any]:
             "podSubnet": network.PODS,
             "serviceSubnet": network.SERVICES,
         },
-        "kubeadmConfigPatches": [json.dumps(settings) for settings in component_settings()],
+        "kubeadmConfigPatches": [json.dumps(settings) for settings in (kubelet, proxy)],
         "nodes": [{"role": node.role} for node in cluster.kubelets()],
     }
+
+
+def _is_before(cluster: Cluster, minor: int) -> bool:
+    return not cluster.published and versions.before(cluster.version, minor)
 
 
 def component_settings() -> tuple[dict[str, Any], dict[str, Any]]:
@@ -112,6 +123,8 @@ def wrapper_script(real: str, cluster: Cluster, balancer_image: str) -> str:
     options = [f"--label {LABEL}={cluster.name}"]
     if not cluster.published:
         options += [f"--dns {network.NOWHERE}", f"--add-host host.docker.internal:{network.GATEWAY}"]
+    if _is_before(cluster, 31):
+        options += [f"--add-host {name}:127.0.0.1" for name in _PUBLIC_HOSTS]
     tied = shlex.join((*TIED_TO_US, real))
     places = (f"    {node.name}) address={node.address} ;;" for node in cluster.nodes())
     return "\n".join(

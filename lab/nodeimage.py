@@ -137,6 +137,8 @@ def _install(version: str, template: str, out: Path) -> None:
     script = template.format(
         pause=release.pause, packages=" ".join(debs.PACKAGES), keyring=debs.KEYRING, version=version
     )
+    if versions.before(version, 25):  # Source: `kubeadm config images list`: registry.k8s.io is used from 1.25
+        script += "sed -i s/registry.k8s.io/k8s.gcr.io/ /etc/containerd/config.toml\n"
     binds = {
         "/run/in/kind": gobuild.module_files("sigs.k8s.io/kind", versions.KIND) / "images/base/files",
         "/run/in/own": _NODE_FILES,

@@ -42,7 +42,4 @@ def kind(*, newest: bool) -> Path:
 
 def etcd(version: str, *, ready_made: bool = False) -> Path:
     """Return a directory with etcd and etcdctl: of the version that kubeadm starts, or an older one of conda-forge."""
-    if not ready_made:
-        return gobuild.etcd(versions.KUBERNETES[version].etcd)
-    # Source: conda-forge/etcd-feedstock, conda-forge.yml: builds for Apple silicon began after this version.
-    return readymade.programs("etcd-ready-made", f"etcd >={versions.READY_MADE_ETCD}")
+    return gobuild.etcd(versions.READY_MADE_ETCD if ready_made else versions.KUBERNETES[version].etcd)

@@ -34,12 +34,16 @@ def before(version: str, minor: int) -> bool:
 
 KUBERNETES: Mapping[str, Release] = MappingProxyType(
     {
-        # kubeadm before 1.34 starts older versions of etcd and of CoreDNS.
-        "1.20.3": Release("1.20.3", etcd="3.5.21", coredns="1.12.1", pause="3.2", ready_made=True),
-        "1.21.2": Release("1.21.2", etcd="3.5.21", coredns="1.12.1", pause="3.4.1", ready_made=True),
+        # kubeadm before 1.34 starts older versions of etcd and of CoreDNS. Before 1.22, they differ in ways that
+        # matter: etcd is 3.4, and CoreDNS reads Endpoints instead of EndpointSlices.
+        "1.20.3": Release("1.20.3", etcd="3.4.16", coredns="1.7.0", pause="3.2", ready_made=True),
+        "1.21.2": Release("1.21.2", etcd="3.4.16", coredns="1.7.0", pause="3.4.1", ready_made=True),
         "1.23.6": Release("1.23.6", etcd="3.5.21", coredns="1.12.1", pause="3.6", ready_made=True),
         "1.24.3": Release("1.24.3", etcd="3.5.21", coredns="1.12.1", pause="3.7", ready_made=True),
         "1.25.3": Release("1.25.3", etcd="3.5.21", coredns="1.12.1", pause="3.8", ready_made=True),
+        "1.26.15": Release("1.26.15", etcd="3.5.21", coredns="1.12.1", pause="3.9"),
+        "1.27.16": Release("1.27.16", etcd="3.5.21", coredns="1.12.1", pause="3.9"),
+        "1.28.15": Release("1.28.15", etcd="3.5.21", coredns="1.12.1", pause="3.9"),
         "1.29.4": Release("1.29.4", etcd="3.5.21", coredns="1.12.1", pause="3.9", ready_made=True),
         "1.30.3": Release("1.30.3", etcd="3.5.21", coredns="1.12.1", pause="3.9", ready_made=True),
         "1.31.4": Release("1.31.4", etcd="3.5.21", coredns="1.12.1", pause="3.10", ready_made=True),
@@ -53,6 +57,8 @@ KUBERNETES: Mapping[str, Release] = MappingProxyType(
     }
 )
 KIND = "0.33.0"
+#: For kubeadm before 1.31, which reaches the container runtime through crictl.
+CRICTL = "1.34.0"
 VERSITYGW = "1.8.0"
 SEAWEEDFS = "4.18"
 KUBE_ROUTER = "2.1.0"
@@ -62,7 +68,7 @@ SHELLCHECK = "0.11.0"
 OLD_ETCD = "3.5.1"
 #: For containerd 2, sudo-rs and Rust coreutils, which Debian 12 lacks or has only in early versions.
 NEWER_SUITE = "forky"
-#: For machines that compile nothing.
+#: For machines that compile nothing. The oldest releases use this etcd too.
 READY_MADE_ETCD = "3.4.16"
 READY_MADE_KIND = "0.31.0"
 #: For machines without Go: conda-forge's version, and its build that needs no C compiler.

@@ -57,6 +57,13 @@ def test_control_file_lists_the_version_and_dependencies(tmp_path):
     assert not any(line.startswith("Depends") for line in kubectl)
 
 
+@pytest.mark.parametrize(("version", "depends"), [("1.30.3", "kubelet, cri-tools (>= 1.30.0)"), ("1.31.4", "kubelet")])
+def test_kubeadm_depends_on_cri_tools_until_it_has_its_own_cri_client(tmp_path, version, depends):
+    debs._lay_out(tmp_path, "kubeadm", version, {})
+
+    assert f"Depends: {depends}" in (tmp_path / "DEBIAN/control").read_text().splitlines()
+
+
 def test_source_line_points_to_the_served_repository():
     line = aptsite.source_line("1.36")
 

@@ -104,6 +104,18 @@ def test_kinds_new_nodes_get_their_fixed_address_and_the_labs_label(tmp_path):
     assert called[-3:] == ["--privileged", "an image", "a b"]
 
 
+def test_old_nodes_find_public_registries_on_their_own_loopback(tmp_path):
+    called = wrapped(tmp_path, cluster(version="1.24.3"), "run", "--name", "lab-worker", "image")
+
+    assert {"k8s.gcr.io:127.0.0.1", "registry.k8s.io:127.0.0.1", "dl.k8s.io:127.0.0.1"} <= set(called)
+
+
+def test_oldest_kubelet_gets_containerds_cgroup_driver_and_no_unknown_feature_gate():
+    kubelet = json.loads(kind.configuration(cluster(version="1.20.3"))["kubeadmConfigPatches"][0])
+
+    assert (kubelet["cgroupDriver"], kubelet.get("featureGates")) == ("systemd", None)
+
+
 def test_nodes_of_published_images_keep_public_dns(tmp_path):
     ours, published = (
         wrapped(tmp_path, cluster(version=version), "run", "--name", "lab-worker", "image")
