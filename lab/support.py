@@ -46,6 +46,8 @@ OTHER_CLAIMS: Mapping[str, str] = {
     "replacing the CAs": "certificates-ha",
     "recovery on new machines": "rebuilds rebuilds-ha",
     "several minor versions in one run": "minor-versions",
+    "from Kubernetes 1.24 to 1.34 in one run": "catch-up",
+    "drains, exports, etcd backups and restores on Kubernetes 1.20": "exercises-1.20",
     "sudo-rs, Rust coreutils, needrestart and unattended-upgrades": "ubuntu",
     "resuming runs of earlier releases": " ".join(f"release-{commit}" for commit in RELEASES),
     "a worker with its own kernel and cgroup v2": "virtual-machine",

@@ -29,6 +29,7 @@ class Suite:
     needs_root: bool = True
     environment: Mapping[str, str] = field(default_factory=dict)
     options: tuple[str, ...] = ()  # further arguments of pytest
+    max_duration_s: int = MAX_DURATION_S
 
     @property
     def arguments(self) -> tuple[str, ...]:
@@ -85,6 +86,7 @@ SUITES = (
     _journey("docs"),
     _journey("bad-updates"),
     _journey("minor-versions"),
+    replace(_journey("catch-up"), max_duration_s=90 * 60),
     _journey("upgrade-faults"),
     _journey("trials"),
     _journey("binaries"),
@@ -132,6 +134,13 @@ SUITES = (
     _on_api("api-versions", "versions oldest_kubeadm"),
     Suite("api-newest", ("tests/contract", "tests/api"), "api and not lab_full", needs_root=False, environment=_NEWEST),
     _on_nodes("exercises", "exercises"),
+    Suite(
+        "exercises-1.20",
+        _modules("lab", "exercises"),
+        "not lab_full",
+        environment={"LAB_VERSION": "1.20.3"},
+        options=("-k", "not test_4_upgrade"),
+    ),
     _on_nodes("drains", "maintenance unnoticed_drains outages"),
     _measuring("forecasts", "forecasts"),
     _on_nodes("field-cases", "field_cases"),

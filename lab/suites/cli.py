@@ -42,7 +42,7 @@ def table(suites: Sequence[Suite], recorded: Mapping[str, Result]) -> list[str]:
     lines = [f"{'SUITE':<{width}}  RESULT     DATE        COMMIT    MINUTES"]
     for suite in results.most_due_first(suites, recorded):
         result = recorded.get(suite.name)
-        lines.append(f"{suite.name:<{width}}  {_columns(result) if result else 'never ran'}")
+        lines.append(f"{suite.name:<{width}}  {_columns(suite, result) if result else 'never ran'}")
     return lines
 
 
@@ -57,11 +57,11 @@ def checkout_for(suites: Sequence[Suite]) -> str:
     return _MAIN_CHECKOUT if any(suite.has_real_nodes for suite in suites) else _CHECKOUT_WITHOUT_NODES
 
 
-def _columns(result: Result) -> str:
+def _columns(suite: Suite, result: Result) -> str:
     notes = []
     if not result.passed:
         notes.append(f"passed on {result.last_passed[:8]}" if result.last_passed else "never passed")
-    if result.duration_s > catalog.MAX_DURATION_S:
+    if result.duration_s > suite.max_duration_s:
         notes.append("too long")
     minutes = result.duration_s / 60
     row = f"{result.outcome:<9}  {result.finished:%Y-%m-%d}  {result.commit[:8]}  {minutes:7.0f}  {', '.join(notes)}"

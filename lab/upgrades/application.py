@@ -6,7 +6,7 @@ import json
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from lab import images
+from lab import images, versions
 from lab.processes import wait_for
 
 if TYPE_CHECKING:
@@ -47,6 +47,12 @@ class Application:
     others: tuple[str, ...] = ()
 
 
+def policy_api(access: Access) -> str:
+    """Return the API version of PDBs. Source: Kubernetes' deprecated API migration guide: v1 exists since 1.21."""
+    cluster = access.cluster
+    return "policy/v1beta1" if not cluster.published and versions.before(cluster.version, 21) else "policy/v1"
+
+
 def objects(
     replicas: int = REPLICAS,
     needed: int = NEEDED,
@@ -55,6 +61,7 @@ def objects(
     anywhere: bool = False,
     hook: bool = True,
     millicores: int = 100,
+    policy: str = "policy/v1",
 ) -> list[dict[str, Any]]:
     """Return the application's Deployment, PDB and Service.
 
@@ -69,6 +76,7 @@ def objects(
         anywhere: Also run on control plane nodes, which is necessary with only one worker.
         hook: Keep serving after termination starts. Without the hook, pods exit immediately, like most applications.
         millicores: Each pod's share of CPU time.
+        policy: The API version of the PDB.
     """
     labels = {"app": name}
     metadata = {"name": name, "labels": _LABELS}
@@ -100,7 +108,7 @@ def objects(
     wanted = {"replicas": replicas, "selector": {"matchLabels": labels}, "template": template}
     budget = {"minAvailable": needed, "selector": {"matchLabels": labels}}
     service = {"selector": labels, "ports": [{"port": PORT}]}
-    budgets = [{"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": metadata, "spec": budget}]
+    budgets = [{"apiVersion": policy, "kind": "PodDisruptionBudget", "metadata": metadata, "spec": budget}]
     return [
         {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": wanted},
         {"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": service},
@@ -129,7 +137,9 @@ def deploy(
     everything = [
         each
         for name in names
-        for each in objects(replicas, needed, name=name, anywhere=anywhere, hook=hook, millicores=millicores)
+        for each in objects(
+            replicas, needed, name=name, anywhere=anywhere, hook=hook, millicores=millicores, policy=policy_api(access)
+        )
     ]
     together = {"apiVersion": "v1", "kind": "List", "items": everything}
     access.kubectl("-n", namespace, "apply", "-f", "-", stdin=json.dumps(together))
@@ -146,9 +156,9 @@ def spread(access: Access, *, namespace: str = NAMESPACE, replicas: int = REPLIC
 
 
 def _roll_out(access: Access, namespace: str, replicas: int) -> None:
-    access.kubectl(
-        "-n", namespace, "rollout", "status", "deployment", "-l", _SELECTOR, f"--timeout={_RETRY_TIMEOUT_S:.0f}s"
-    )
+    # An old kubectl has no selector for `rollout status`.
+    for name in access.kubectl("-n", namespace, "get", "deployments", "-l", _SELECTOR, "-o", "name").split():
+        access.kubectl("-n", namespace, "rollout", "status", name, f"--timeout={_RETRY_TIMEOUT_S:.0f}s")
     settle(access, namespace=namespace, replicas=replicas)
 
 

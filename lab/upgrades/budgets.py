@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 from lab.errors import LabError
 from lab.processes import wait_for
+from lab.upgrades.application import policy_api
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -88,7 +89,8 @@ class BudgetWatch:
         api = access.api()
         self._lock = threading.Lock()
         self._over = threading.Event()
-        pods, budgets, nodes = f"/api/v1{where}/pods", f"/apis/policy/v1{where}/poddisruptionbudgets", "/api/v1/nodes"
+        pods, nodes = f"/api/v1{where}/pods", "/api/v1/nodes"
+        budgets = f"/apis/{policy_api(access)}{where}/poddisruptionbudgets"
         self._pods, self._budgets, self._nodes = (
             _Mirror(api, path, self._look, self._lock, self._over) for path in (pods, budgets, nodes)
         )

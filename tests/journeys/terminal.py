@@ -13,7 +13,8 @@ from lab import progress, terminal
 
 #: Wide enough that the terminal does not break a printed command into two lines.
 COLUMNS = 180
-TIMEOUT_S = 3600
+#: Only ends a command that hangs. An upgrade through ten minor versions can take an hour.
+TIMEOUT_S = 2 * 3600
 KILLED = -signal.SIGKILL
 _NAME_PROMPT = re.compile(r"type the cluster's name \((.+)\):$")
 

@@ -2,6 +2,7 @@
 
 First come the maintenance exercises of administration courses, which `make test-nodes` runs. The suite `exercises`
 adds a short case for each other command that changes a host. Each test starts from what the previous one left.
+The suite `exercises-1.20` sets LAB_VERSION, and leaves out the upgrade.
 """
 
 import dataclasses
@@ -17,8 +18,8 @@ from lab.upgrades.askers import ServiceClient
 from lab.upgrades.budgets import BudgetWatch
 from tests.lab import certifying
 from tests.lab.etcd_database import fragment, is_fragmented
-from tests.lab.real import Place, lab, pod, serving, until
-from tests.lab.upgrading import COMPONENTS, NEW, OLD, RETRY_TIMEOUT_S, as_wanted, machine, own_cluster
+from tests.lab.real import ETCD, VERSION, Place, lab, pod, serving, until
+from tests.lab.upgrading import COMPONENTS, NEW, RETRY_TIMEOUT_S, as_wanted, machine, own_cluster
 
 pytestmark = pytest.mark.lab
 SNAPSHOT = "/opt/snapshot-pre-boot.db"
@@ -26,6 +27,8 @@ LATER_SNAPSHOT = "/opt/snapshot-after-upgrade.db"
 CONTROL_PLANE_FILES = "cat /etc/kubernetes/manifests/*.yaml /etc/kubernetes/pki/*.crt | sha256sum"
 API_SERVER = "/etc/kubernetes/manifests/kube-apiserver.yaml"
 REPLICAS = 2
+#: The cluster's version, and the next one.
+OFFERED = tuple(versions.KUBERNETES)[list(versions.KUBERNETES).index(VERSION) :][:2]
 
 
 @pytest.fixture(scope="module")
@@ -33,10 +36,11 @@ def site(tmp_path_factory):
     """One control plane node, which accepts workloads as in the courses, and one worker with an application."""
     with ThreadPoolExecutor(1) as pool:
         binaries = pool.submit(installation.install_newest, tmp_path_factory.mktemp("installed"))
-        with own_cluster("course", tmp_path_factory.mktemp("course"), shape=Shape(1, 1)) as made:
+        home = tmp_path_factory.mktemp("course")
+        with own_cluster("course", home, shape=Shape(1, 1), version=VERSION, offered=OFFERED) as made:
             made.app = application.deploy(made.access, replicas=REPLICAS, needed=1)
             made.single = application.deploy(made.access, namespace="single", replicas=1, needed=0, hook=False)
-            made.real.kubectl("taint", "node", made.plane, "node-role.kubernetes.io/control-plane-")
+            made.remove_control_plane_taints()
             made.command = dataclasses.replace(made.command, program=str(binaries.result() / "orchestrator"))
             made.command.extra["ORCHESTRATOR_SSH"] = "true"
             yield made
@@ -89,9 +93,9 @@ class TestOneCluster:
 
         assert {name: node["takesWorkloads"] for name, node in nodes(site).items()} == dict.fromkeys(site.nodes, True)
         assert where_the_application_runs(site) == {worker: REPLICAS}
-        for answer in (site.plane, worker, application.NAME, f"v{OLD}"):
+        for answer in (site.plane, worker, application.NAME, f"v{VERSION}"):
             assert answer in status
-        for answer in (versions.KUBERNETES[OLD].etcd, "https://127.0.0.1:2379", "/etc/kubernetes/pki/etcd/server.crt"):
+        for answer in (ETCD, "https://127.0.0.1:2379", "/etc/kubernetes/pki/etcd/server.crt"):
             assert answer in etcd
 
     def test_2_drain_and_uncordon_the_worker(self, site):
@@ -128,7 +132,7 @@ class TestOneCluster:
         assert "default/hr-app" in refused.stderr
         assert (unmanaged["name"], unmanaged["drain"]["flags"]) == ("hr-app", ["--force"])
         assert default.pods()["hr-app"]["metadata"]["uid"] == before
-        assert site.kubelets()[worker] == (f"v{OLD}", True)
+        assert site.kubelets()[worker] == (f"v{VERSION}", True)
         default.kubectl("delete", "pod", "hr-app")
         site.command("uncordon", worker)
 

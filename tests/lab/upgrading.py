@@ -99,6 +99,10 @@ class Site:
             for node in found
         }
 
+    def remove_control_plane_taints(self):
+        """Let the first control plane node run workloads. Its taint is `master` before 1.24, which has both."""
+        self.real.kubectl("patch", "node", self.plane, "-p", '{"spec": {"taints": null}}')
+
     def installs(self, node, package):
         """How often apt moved a package to another version."""
         log = self.access.ssh(node, "cat /var/log/apt/history.log 2> /dev/null || true")
