@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+import re
 import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any, Self
 
 import urllib3
 
+from lab import versions
 from lab.errors import LabError
 
 if TYPE_CHECKING:
@@ -27,6 +29,7 @@ class Client:
 
     def __init__(self, plane: ControlPlane, user: str = "load") -> None:
         self._server = plane.server
+        self._version = plane.version
         self._token = plane.token(user)
         self._pool = urllib3.PoolManager(
             maxsize=_TOGETHER, ca_certs=str(plane.certificate_authority), timeout=_TIMEOUT_S, retries=False
@@ -54,7 +57,8 @@ class Client:
     def attempt(
         self, method: str, path: str, body: object = None, *, content_type: str = "application/json"
     ) -> tuple[int, Any]:
-        """Send a request, and return the status and the JSON of the answer."""
+        """Send a request, and return the status and the JSON of the answer. An old server gets the beta API."""
+        path, body = _for_version(self._version, path, body)
         headers = {"Authorization": f"Bearer {self._token}", "Content-Type": content_type}
         payload = None if body is None else json.dumps(body).encode()
         answer = self._pool.request(method, f"{self._server}{path}", body=payload, headers=headers)
@@ -94,6 +98,20 @@ class Client:
             if time.monotonic() > deadline:
                 raise LabError(f"waited {timeout_s:.0f} s for {what}", remedy="see the control plane logs")
             time.sleep(pause_s)
+
+
+#: Resource -> the first minor version in which it is stable. Source: Kubernetes, "Deprecated API Migration Guide".
+_STABLE_SINCE = {"poddisruptionbudgets": 21, "endpointslices": 21, "cronjobs": 21, "eviction": 22}
+
+
+def _for_version(version: str, path: str, body: object) -> tuple[str, object]:
+    """Return the path and the body of a request in the beta API, if this version lacks the stable one."""
+    segments = path.partition("?")[0].split("/")
+    if not any(versions.before(version, _STABLE_SINCE.get(segment, 0)) for segment in segments):
+        return path, body
+    if isinstance(body, dict) and "apiVersion" in body:
+        body = {**body, "apiVersion": re.sub("/v1$", "/v1beta1", body["apiVersion"])}
+    return re.sub("^(/apis/[^/]+)/v1/", r"\1/v1beta1/", path), body
 
 
 _PLURALS = {"NetworkPolicy": "networkpolicies"}

@@ -264,7 +264,7 @@ class ControlPlane:
             "audit-log-path": self.audit_log,
             "audit-log-maxsize": 500,
         }
-        if self.ready_made:
+        if self.ready_made and not versions.before(self.version, 31):
             # Its cache waits for news of etcd's revision, which this etcd cannot be asked for.
             # Source: k8s.io/apiserver, `pkg/storage/feature/feature_support_checker.go`, RequestWatchProgress.
             flags["watch-cache"] = "false"
@@ -291,6 +291,7 @@ class ControlPlane:
             "kube-api-burst": 1000,
             "concurrent-deployment-syncs": 10,
             "concurrent-replicaset-syncs": 20,
+            **self._no_insecure_port,
         }
         return [str(self.binaries / "kube-controller-manager"), *_flags(flags), *_on("feature-gates", self.gates)]
 
@@ -304,8 +305,14 @@ class ControlPlane:
             "secure-port": self.ports.scheduler,
             "kube-api-qps": 500,
             "kube-api-burst": 1000,
+            **self._no_insecure_port,
         }
         return [str(self.binaries / "kube-scheduler"), *_flags(flags)]
+
+    @property
+    def _no_insecure_port(self) -> dict[str, int]:
+        """Source: `--help` of the scheduler and the controller manager: by default, old ones also serve plain HTTP."""
+        return {"port": 0} if versions.before(self.version, 23) else {}
 
     def _kubelets(self) -> list[str]:
         where = (self.server, self.certificate_authority, self.directory / "kubelets.token")
