@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NamedTuple
 
-from orchestrator.kube.generated import TOKEN_SECRET_TYPE
+from orchestrator.kube.generated import TOKEN_SECRET_TYPE, is_generated_token_name
 from orchestrator.kube.json_maps import map_at, remove_entries
 
 #: Labels that the Job controller writes, from the UID of the Job.
@@ -78,7 +78,39 @@ def _clean_pod(manifest: dict[str, Any], _: Mapping[str, Any]) -> CleanerResult:
         spec.pop(name, None)
     for term in _terms_with_selectors(spec):
         _remove_label_key_expressions(term, map_at(manifest, "metadata", "labels"))
+    _remove_token_volumes(spec)
     return CleanerResult()
+
+
+def _remove_token_volumes(spec: dict[str, Any]) -> None:
+    """Remove the volume of a generated token Secret, which is not restored. The server mounts a new token instead."""
+    # Source: Kubernetes 1.20, `plugin/pkg/admission/serviceaccount`, mountServiceAccountToken.
+    account = spec.get("serviceAccountName", "default")
+    tokens = {
+        volume["name"]
+        for volume in spec.get("volumes") or ()
+        if is_generated_token_name(map_at(volume, "secret").get("secretName", ""), account)
+    }
+    _remove_named(spec, "volumes", tokens)
+    for container in (*(spec.get("initContainers") or ()), *(spec.get("containers") or ())):
+        _remove_named(container, "volumeMounts", tokens)
+
+
+def _clean_account(manifest: dict[str, Any], _: Mapping[str, Any]) -> CleanerResult:
+    """Remove the references to generated token Secrets, which are not restored."""
+    account = map_at(manifest, "metadata").get("name", "")
+    names = (secret.get("name", "") for secret in manifest.get("secrets") or ())
+    _remove_named(manifest, "secrets", {name for name in names if is_generated_token_name(name, account)})
+    return CleanerResult()
+
+
+def _remove_named(parent: dict[str, Any], key: str, names: set[str]) -> None:
+    """Remove the items with these names from the list `parent[key]`, and drop the list if it is then empty."""
+    if not names:
+        return
+    parent[key] = [item for item in parent.get(key) or () if item.get("name") not in names]
+    if not parent[key]:
+        del parent[key]
 
 
 def _terms_with_selectors(spec: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
@@ -143,6 +175,7 @@ def _clean_secret(manifest: dict[str, Any], _: Mapping[str, Any]) -> CleanerResu
 CLEANERS: Mapping[tuple[str, object], Callable[[dict[str, Any], Mapping[str, Any]], CleanerResult]] = {
     ("v1", "Namespace"): _clean_namespace,
     ("v1", "Service"): _clean_service,
+    ("v1", "ServiceAccount"): _clean_account,
     ("batch", "Job"): _clean_job,
     ("v1", "Pod"): _clean_pod,
     ("v1", "PersistentVolumeClaim"): _clean_claim,

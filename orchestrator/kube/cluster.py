@@ -84,6 +84,7 @@ MERGE_PATCH = "application/merge-patch+json"
 STRATEGIC_MERGE_PATCH = "application/strategic-merge-patch+json"
 #: Unprocessable Content.
 INVALID = 422
+_UNAVAILABLE = 503
 #: The statuses with which RBAC and admission refuse a request.
 _REFUSED = (400, 403, INVALID)
 #: The timeout of a dry run. A webhook that does not respond would delay the response by up to 30 s.
@@ -397,6 +398,20 @@ class ApiReader(ApiRequester):
         """Read a document that is not an API object, such as the list of API groups."""
         what = f"read {path}"
         return self._parse(body_decoder, self._get(path, {}, what, accept=accept), what)
+
+    def document_if_available(self, path: str, body_decoder: msgspec.json.Decoder[T]) -> T | None:
+        """Like `document`, but return None at once if the server behind this path is unavailable."""
+        # Source: kube-aggregator, `handler_proxy.go`: 503 for an APIService that is not available.
+        what = f"read {path}"
+        try:
+            answer = self._retried_unless(
+                lambda err: err.status == _UNAVAILABLE, retry.API_READ, lambda: self._attempt("GET", path, what)
+            )
+        except ApiError as err:
+            if err.status in (403, 404, _UNAVAILABLE):
+                return None
+            raise
+        return self._parse(body_decoder, answer, what)
 
     def _list_cached(self, namespace: str, api: str, plural: str, wire_type: type[T]) -> list[T]:
         """List the objects of a namespace; "" for all."""

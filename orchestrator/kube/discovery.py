@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from typing import Protocol, TypeVar
 from urllib.parse import quote
@@ -15,12 +16,20 @@ from orchestrator.kube.wire import Wire
 
 T = TypeVar("T")
 
-#: Source: API concepts, "Aggregated discovery": one document for all groups, stable since Kubernetes 1.30.
-AGGREGATED = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
+#: Source: API concepts, "Aggregated discovery": one document for all groups, stable since Kubernetes 1.30, and in
+#: beta with the same fields since 1.27. Older servers choose the last type, and list only their groups.
+ACCEPT = (
+    "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList,"
+    "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList,"
+    "application/json"
+)
+#: How many groups of an older server are read at once.
+_PARALLEL_REQUESTS = 4
 _CORE_GROUP = ""
+_STALE = "Stale"
 #: Kinds that two groups serve from the same objects -> the group that is kept.
-#: Source: kube-apiserver, `DefaultStorageFactory`, cohabitating resources. The others are gone since Kubernetes 1.22.
-_DUPLICATES = {("events.k8s.io", "events"): _CORE_GROUP}
+#: Source: kube-apiserver, `DefaultStorageFactory`, cohabitating resources.
+_DUPLICATES = {("events.k8s.io", "events"): _CORE_GROUP, ("extensions", "ingresses"): "networking.k8s.io"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,9 +113,42 @@ class _Group(Wire):
     versions: list[_Version] | None = None
 
 
+class _UnaggregatedGroup(Wire):
+    name: str
+    versions: list[_Version] | None = None  # without their resources
+    preferred_version: _Version | None = None
+
+
 class _Groups(Wire):
+    """An APIGroupDiscoveryList. Older servers send APIVersions for the core group, and an APIGroupList."""
+
     kind: str = ""
     items: list[_Group] | None = None
+    versions: list[str] | None = None
+    groups: list[_UnaggregatedGroup] | None = None
+
+
+class _UnaggregatedResource(Wire):
+    name: str
+    kind: str = ""
+    namespaced: bool = False
+    singular_name: str = ""
+    short_names: list[str] | None = None
+    verbs: list[str] | None = None
+
+    def aggregated(self) -> _Resource:
+        return _Resource(
+            resource=self.name,
+            response_kind=_Kind(kind=self.kind),
+            scope="Namespaced" if self.namespaced else "Cluster",
+            singular_resource=self.singular_name,
+            short_names=self.short_names,
+            verbs=self.verbs,
+        )
+
+
+class _ResourceList(Wire):
+    resources: list[_UnaggregatedResource] | None = None
 
 
 class DocumentReader(Protocol):
@@ -115,29 +157,51 @@ class DocumentReader(Protocol):
     def document(self, path: str, body_decoder: msgspec.json.Decoder[T], *, accept: str) -> T:
         """Read and decode one document."""
 
+    def document_if_available(self, path: str, body_decoder: msgspec.json.Decoder[T]) -> T | None:
+        """Like `document`, but return None at once if the server behind this path is unavailable."""
+
 
 def discover(reader: DocumentReader, roots: Iterable[str] = ("/api", "/apis")) -> Discovery:
     """List the kinds whose objects can be listed, each once. `/api` serves the core group, `/apis` all others."""
     served: list[ResourceType] = []
     failed: dict[str, str] = {}
     for path in roots:
-        answer = reader.document(path, decoder(_Groups), accept=AGGREGATED)
-        if answer.kind != "APIGroupDiscoveryList":
-            raise FactUnreadable(
-                "the API server does not support aggregated discovery",
-                remedy="use Kubernetes 1.30 or later, and no proxy that changes the Accept header",
-            )
-        for group in answer.items or ():
-            for version in group.versions or ():  # the preferred one first
-                if version.freshness == "Stale":
-                    failed[f"{group.metadata.name}/{version.version}"] = "its API server is not responding"
-                else:
-                    served += _listable_types(group.metadata.name, version)
+        for group, version in _group_versions(reader, path):
+            if version.freshness == _STALE:
+                failed[f"{group}/{version.version}"] = "its API server is not responding"
+            else:
+                served += _listable_types(group, version)
     types = _in_preferred_versions(served)
     for (duplicate_group, name), preferred_group in _DUPLICATES.items():
         if (preferred_group, name) in types:
             types.pop((duplicate_group, name), None)
     return Discovery(tuple(types[key] for key in sorted(types)), failed)
+
+
+def _group_versions(reader: DocumentReader, root: str) -> list[tuple[str, _Version]]:
+    """Return each version of each group with its resources. A group's preferred version comes first."""
+    answer = reader.document(root, decoder(_Groups), accept=ACCEPT)
+    if answer.kind == "APIGroupDiscoveryList":
+        return [(group.metadata.name, version) for group in answer.items or () for version in group.versions or ()]
+    if answer.kind not in ("APIVersions", "APIGroupList"):
+        raise FactUnreadable(
+            f"the response to {root} is not a list of API groups", remedy="check any proxy in front of the API server"
+        )
+    names = [(_CORE_GROUP, version) for version in answer.versions or ()]
+    for group in answer.groups or ():
+        preferred_first = sorted(group.versions or (), key=lambda version: version != group.preferred_version)
+        names += [(group.name, version.version) for version in preferred_first]
+    with ThreadPoolExecutor(_PARALLEL_REQUESTS) as pool:
+        return list(pool.map(lambda name: _read_group_version(reader, *name), names))
+
+
+def _read_group_version(reader: DocumentReader, group: str, version: str) -> tuple[str, _Version]:
+    path = f"/apis/{group}/{version}" if group else f"/api/{version}"
+    listed = reader.document_if_available(path, decoder(_ResourceList))
+    if listed is None:
+        return group, _Version(version=version, freshness=_STALE)
+    without_subresources = [each.aggregated() for each in listed.resources or () if "/" not in each.name]
+    return group, _Version(version=version, resources=without_subresources)
 
 
 def _in_preferred_versions(preferred_first: Iterable[ResourceType]) -> dict[tuple[str, str], ResourceType]:

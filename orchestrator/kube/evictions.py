@@ -105,6 +105,4 @@ def _read_not_found(status_object: Status | None, text: str) -> EvictionAnswer:
     # If the pod's namespace is gone too, the NamespaceLifecycle admission plugin reports that instead of the pod.
     if status_object and status_object.details and status_object.details.kind in ("pods", "namespaces"):
         return Gone()
-    return Denied(
-        text, "the eviction API requires Kubernetes 1.22; check the server's version, and any proxy in front of it"
-    )
+    return Denied(text, "the eviction API was not found; check any proxy in front of the API server")

@@ -51,13 +51,20 @@ def _is_default_account(stored: Mapping[str, Any]) -> bool:
     return metadata["name"] == "default" and not is_changed
 
 
+def is_generated_token_name(name: str, account: str) -> bool:
+    """Whether a Secret has the name that Kubernetes before 1.24 gives to the token of each ServiceAccount."""
+    # Source: Kubernetes 1.23, `pkg/controller/serviceaccount/tokens_controller.go`: the name is ACCOUNT-token-xxxxx.
+    # k8s.io/apiserver, `storage/names`: at most 58 characters precede the suffix.
+    prefix = f"{account}-token-"[:58]
+    return bool(re.fullmatch(re.escape(prefix) + _RANDOM_SUFFIX, name))
+
+
 def _is_generated_token(stored: Mapping[str, Any]) -> bool:
     """Recognize bootstrap tokens and generated token Secrets, but not a user's, which Kubernetes only fills in."""
-    # Source: Kubernetes 1.23, `pkg/controller/serviceaccount/tokens_controller.go`: the name is ACCOUNT-token-xxxxx.
     metadata = stored["metadata"]
     account = (metadata.get("annotations") or {}).get("kubernetes.io/service-account.name", "")
     if stored.get("type") == TOKEN_SECRET_TYPE:
-        return bool(re.fullmatch(re.escape(account) + "-token-" + _RANDOM_SUFFIX, metadata["name"]))
+        return is_generated_token_name(metadata["name"], account)
     return stored.get("type") == "bootstrap.kubernetes.io/token"
 
 
@@ -95,17 +102,29 @@ def _is_generated_slice(stored: Mapping[str, Any]) -> bool:
     return is_managed(stored) or _is_api_server_service(stored)
 
 
+def _managers(stored: Mapping[str, Any]) -> set[str]:
+    return {entry.get("manager", "") for entry in stored["metadata"].get("managedFields") or ()}
+
+
+def _is_default_flow_control(stored: Mapping[str, Any]) -> bool:
+    """Recognize the API server's defaults. Seen on 1.20.3: they have no annotation yet, only its field managers."""
+    annotations = map_at(stored, "metadata", "annotations")
+    if (updates := annotations.get("apf.kubernetes.io/autoupdate-spec")) is not None:
+        return bool(updates == "true")
+    authors = _managers(stored) - {"api-priority-and-fairness-config-consumer-v1"}  # which writes the status
+    return authors == {"api-priority-and-fairness-config-producer-v1"}
+
+
 def _is_default_rbac(stored: Mapping[str, Any]) -> bool:
     """Recognize unchanged default roles and bindings. The API server would not recreate a user's changes."""
-    managers = {entry.get("manager") for entry in stored["metadata"].get("managedFields") or ()}
-    unchanged = managers <= {"kube-apiserver", "clusterrole-aggregation-controller"}
+    # Seen on 1.20.3: the aggregation controller appears as kube-controller-manager.
+    unchanged = _managers(stored) <= {"kube-apiserver", "clusterrole-aggregation-controller", "kube-controller-manager"}
     return unchanged and _match_metadata("labels", "kubernetes.io/bootstrapping", "rbac-defaults")(stored)
 
 
 #: Source: k3s, `pkg/cloudprovider/servicelb.go`: it creates one for each LoadBalancer Service, named by its UID.
 _is_k3s_service_lb = _match_metadata("labels", "svccontroller.k3s.cattle.io/svcname")
 _is_api_server_service = _match_name("kubernetes", namespace="default")
-_is_default_flow_control = _match_metadata("annotations", "apf.kubernetes.io/autoupdate-spec", "true")
 
 #: API group (`v1` for the core group) and kind -> the function that recognizes what Kubernetes creates.
 IS_GENERATED: Mapping[tuple[str, object], Callable[[Mapping[str, Any]], bool]] = {

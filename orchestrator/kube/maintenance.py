@@ -17,6 +17,8 @@ from orchestrator.formats.decoding import decoder
 from orchestrator.kube import metrics
 from orchestrator.kube.cluster import ApiReader
 from orchestrator.kube.model import Answer, FieldManagerUse, LeaseRenewal
+from orchestrator.kube.server_info import ServerInfo
+from orchestrator.kube.versions import parse
 from orchestrator.kube.wire import ListObject, Wire, read_status
 
 #: The timeout of the request that checks whether the API server is up.
@@ -175,9 +177,17 @@ class KubeMaintenance(ApiReader):
         return self._config_map_value("kubeadm-config", "ClusterConfiguration")
 
     def component_configuration(self, component: str) -> str | None:
-        # Source: kubeadm keeps them in kube-system/kubelet-config and kube-system/kube-proxy.
+        # Source: kubeadm keeps them in kube-system/kubelet-config and kube-system/kube-proxy. Before 1.24, the
+        # name of the former ends with the minor version (KEP-2915).
+        name, key = _CONFIG_MAP_BY_COMPONENT[component]
         try:
-            return self._config_map_value(*_CONFIG_MAP_BY_COMPONENT[component])
+            text = self._config_map_value(name, key)
+            if text or component != "kubelet":
+                return text
+            version = parse(ServerInfo(self._session, self._clock, retry_timeout_s=self._retry_timeout_s).version())
+            if version is None or version.major_minor >= (1, 24):
+                return ""
+            return self._config_map_value(f"{name}-{version.major}.{version.minor}", key)
         except ApiForbidden:
             return None
 

@@ -6,14 +6,17 @@ import re
 from collections.abc import Mapping
 
 _DEPRECATED = re.compile(r"^apiserver_requested_deprecated_apis\{([^}]*)\} ([0-9.e+]+)$", re.MULTILINE)
-_OBJECTS = re.compile(r"^apiserver_(?:resource|storage)_objects\{([^}]*)\} ([0-9.e+-]+)$", re.MULTILINE)
+_OBJECTS = re.compile(
+    r"^(?:apiserver_(?:resource|storage)_objects|etcd_object_counts)\{([^}]*)\} ([0-9.e+-]+)$", re.MULTILINE
+)
 _LABEL = re.compile(r'(\w+)="([^"]*)"')
 
 
 def object_counts(metrics: str) -> Mapping[str, int]:
     """Return `RESOURCE.GROUP` -> the number of stored objects."""
     # Source: k8s.io/apiserver, `storage/etcd3/metrics`: `apiserver_resource_objects` has one label for the group and
-    # one for the resource; the older `apiserver_storage_objects` has both in one label.
+    # one for the resource; the older `apiserver_storage_objects` has both in one label, and so has
+    # `etcd_object_counts`, its name in 1.20.
     counts = {}
     for labels, value in _OBJECTS.findall(metrics):
         label = dict(_LABEL.findall(labels))

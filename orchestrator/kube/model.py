@@ -16,6 +16,8 @@ from typing import Self
 from orchestrator.kube.scheduling import NO_RULES, Scheduling
 from orchestrator.kube.selectors import Requirement, Selector
 
+#: Source: kubeadm labels control plane nodes `master` until 1.23, and `control-plane` since 1.20.
+CONTROL_PLANE_ROLES = frozenset({"control-plane", "master"})
 #: The annotation with the owner of a cordon, as the JSON of a CordonRecord.
 CORDON_ANNOTATION = "kube-orchestrator.io/cordon"
 #: The annotation of a pod that left its ReplicaSet to move, as the JSON of a MoveRecord.
@@ -370,8 +372,8 @@ class Node:
 
     @property
     def control_plane(self) -> bool:
-        """Whether the node has the role control-plane."""
-        return "control-plane" in self.roles
+        """Whether the node has the role control-plane, or its former name."""
+        return not CONTROL_PLANE_ROLES.isdisjoint(self.roles)
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,7 @@
 """Send requests to one API server.
 
-`Session.send` repeats a request only with refreshed credentials or a reloaded CA. `with_retries` retries failures.
+`Session.send` repeats a request only with refreshed credentials, a reloaded CA, or the beta API of an old server.
+`with_retries` retries failures.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from kubernetes.client.rest import RESTResponse
 from orchestrator.engine import retry
 from orchestrator.engine.clock import Clock, SystemClock
 from orchestrator.errors import ApiError, ApiUnauthorized, ApiUnreachable, OrchestratorError
-from orchestrator.kube import expiry, failures, kubeconfig, proxies, transport
+from orchestrator.kube import beta_apis, expiry, failures, kubeconfig, proxies, transport
 from orchestrator.kube.connection_errors import CLOSED_BY_SERVER, root_cause
 from orchestrator.kube.context_validation import validate_context
 from orchestrator.kube.identity import Identities, UserIdentity
@@ -58,8 +59,9 @@ class Response:
 class WatchStream:
     """A streaming response: the lines of a watch."""
 
-    def __init__(self, response: urllib3.BaseHTTPResponse) -> None:
+    def __init__(self, response: urllib3.BaseHTTPResponse, beta: beta_apis.BetaRequest | None = None) -> None:
         self._response = response
+        self._beta = beta
 
     def lines(self) -> Iterator[bytes]:
         """Yield each line as it arrives, until the server or `close` ends the stream.
@@ -70,7 +72,7 @@ class WatchStream:
         try:
             for chunk in self._response.stream(65536, decode_content=True):
                 *complete_lines, rest = (rest + chunk).split(b"\n")
-                yield from complete_lines
+                yield from map(self._beta.convert, complete_lines) if self._beta else complete_lines
         except (urllib3.exceptions.HTTPError, OSError, ValueError) as err:
             raise ApiUnreachable(f"the watch was interrupted: {root_cause(err)}", remedy="it will be reopened") from err
 
@@ -198,8 +200,8 @@ class Session:
         certificate.
         """
         headers = {"Accept": accept} | ({} if body is None else {"Content-Type": content_type})
-        answer = self._request(method, path, query, headers, body, timeout_s=timeout_s)
-        response = Response(answer.status, answer.headers, answer.read())
+        answer, beta = self._request_with_fallback(method, path, query, headers, body, timeout_s=timeout_s)
+        response = Response(answer.status, answer.headers, beta.convert(answer.read()) if beta else answer.read())
         from_load_balancer = response.status in _GATEWAY_ERRORS and read_status(response.body) is None
         if not from_load_balancer:
             self._first_contact.has_response = True
@@ -229,11 +231,11 @@ class Session:
 
     def stream(self, path: str, *, query: Mapping[str, str], read_timeout_s: float) -> WatchStream:
         """Send a GET, and return the response as a stream."""
-        answer = self._request("GET", path, query, headers={}, timeout_s=read_timeout_s, read_body=False)
+        answer, beta = self._request_with_fallback("GET", path, query, {}, timeout_s=read_timeout_s, read_body=False)
         if answer.status != 200:
             raise self.failure(Response(answer.status, answer.headers, answer.read()), f"watch {path}")
         self._first_contact.has_response = True
-        return WatchStream(answer.response)
+        return WatchStream(answer.response, beta)
 
     def failure(self, answer: Response, what: str) -> ApiError:
         """Return the error for a failed response. `what` is the request in words."""
@@ -249,6 +251,26 @@ class Session:
             if certificate_expires_at and certificate_expires_at <= time.time():
                 err.remedy += f"\nif this is a copy of kubeadm's admin.conf, run: {failures.RENEWAL}"
         return err
+
+    def _request_with_fallback(
+        self,
+        method: str,
+        path: str,
+        query: Mapping[str, str] | None,
+        headers: Mapping[str, str],
+        body: object = None,
+        *,
+        timeout_s: float,
+        read_body: bool = True,
+    ) -> tuple[RESTResponse, beta_apis.BetaRequest | None]:
+        """Send a request, and repeat it with a beta API if necessary. Also return that request, if there was one."""
+        answer = self._request(method, path, query, headers, body, timeout_s=timeout_s, read_body=read_body)
+        beta = beta_apis.fallback(method, path, body, answer.read()) if answer.status in beta_apis.REJECTIONS else None
+        if beta:
+            answer = self._request(
+                method, beta.path, query, headers, beta.body, timeout_s=timeout_s, read_body=read_body
+            )
+        return answer, beta
 
     def _request(
         self,

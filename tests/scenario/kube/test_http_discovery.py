@@ -70,11 +70,43 @@ def test_a_kind_has_the_names_that_kubectl_takes(reading):
     assert not any(known.is_called(name) for name in ("", "dep", "deployments.extensions", "deploy.v1"))
 
 
-def test_a_server_without_aggregated_discovery_is_refused(reading):
-    api, reader = reading({})
-    api.on("GET", "/api", ok({"kind": "APIVersions", "versions": ["v1"]}))
+def test_server_without_aggregated_discovery_is_asked_for_each_group(reading):
+    def kinds(*names):
+        listed = [{"name": name, "kind": "Kind", "namespaced": True, "verbs": ["list"]} for name in names]
+        return ok({"resources": listed})
 
-    with pytest.raises(FactUnreadable, match="aggregated discovery"):
+    def group(name, *versions):
+        listed = [{"version": version} for version in versions]
+        return {"name": name, "versions": listed, "preferredVersion": listed[-1]}
+
+    api, reader = reading({})
+    groups = [group("batch", "v1beta1", "v1"), group("extensions", "v1beta1"), group("networking.k8s.io", "v1")]
+    api.on("GET", "/api", ok({"kind": "APIVersions", "versions": ["v1"]}))
+    api.on("GET", "/apis", ok({"kind": "APIGroupList", "groups": [*groups, group("metrics.k8s.io", "v1beta1")]}))
+    api.on("GET", "/api/v1", kinds("pods", "pods/status"))
+    api.on("GET", "/apis/batch/v1", said(429), kinds("jobs"))
+    api.on("GET", "/apis/batch/v1beta1", kinds("cronjobs", "jobs"))
+    api.on("GET", "/apis/extensions/v1beta1", kinds("ingresses"))
+    api.on("GET", "/apis/networking.k8s.io/v1", kinds("ingresses"))
+    api.on("GET", "/apis/metrics.k8s.io/v1beta1", said(503))
+
+    found = discover(reader)
+
+    assert [known.path("shop") for known in found.types] == [
+        "/api/v1/namespaces/shop/pods",
+        "/apis/batch/v1beta1/namespaces/shop/cronjobs",
+        "/apis/batch/v1/namespaces/shop/jobs",
+        "/apis/networking.k8s.io/v1/namespaces/shop/ingresses",
+    ]
+    assert list(found.failed) == ["metrics.k8s.io/v1beta1"]
+    assert len(api.asked("GET", "/apis/metrics.k8s.io/v1beta1")) == 1
+
+
+def test_response_that_is_not_a_list_of_groups_is_refused(reading):
+    api, reader = reading({})
+    api.on("GET", "/api", ok({"status": "ok"}))
+
+    with pytest.raises(FactUnreadable, match="not a list of API groups"):
         discover(reader)
 
 

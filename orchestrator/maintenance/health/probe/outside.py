@@ -23,12 +23,14 @@ _MAX_BACKENDS = 8
 #: How many control plane nodes, and how many others, are tried as the source of the requests.
 _MAX_SOURCES = 2
 _CONTROL_PLANE = "node-role.kubernetes.io/control-plane"
+_MASTER = "node-role.kubernetes.io/master"
 _FIRST_NODES = 10
 
 
 def source_candidates(reader: ClusterReader) -> list[Node]:
     """Return healthy nodes, control plane nodes first: those are never out of service together with another node."""
-    nodes = (*reader.nodes(_CONTROL_PLANE), *reader.schedulable_nodes(_FIRST_NODES))
+    control_planes = reader.nodes(_CONTROL_PLANE) or reader.nodes(_MASTER)
+    nodes = (*control_planes, *reader.schedulable_nodes(_FIRST_NODES))
     return list({node.name: node for node in nodes if not node.problems}.values())
 
 
