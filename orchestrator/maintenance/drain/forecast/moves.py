@@ -13,15 +13,18 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
+from functools import cached_property
 from typing import NamedTuple
 
 from orchestrator.kube.admission import Refusal, RefusedBy
 from orchestrator.kube.model import Deployment, Pod, StorageKind
 from orchestrator.kube.policy_engines import why_unsafe_to_relabel
 from orchestrator.kube.scheduling import HOSTNAME, PodTerm
+from orchestrator.kube.versions import parse
 from orchestrator.maintenance.drain.forecast.facts import Verdict
 from orchestrator.maintenance.drain.forecast.lookup import Lookup
 from orchestrator.maintenance.drain.forecast.prerequisites import unmet_prerequisite
+from orchestrator.maintenance.drain.rules.budgets import opens_with_more_pods
 from orchestrator.maintenance.drain.rules.eviction_strategy import Obstacle
 from orchestrator.maintenance.drain.rules.moved_pods import (
     DISCONNECTED_VALUE,
@@ -171,12 +174,21 @@ class MoveRules:
         for budget in lookup.budgets_of(pod):
             if budget.selector and not budget.selector.holds(labels):
                 yield f"PDB {budget.name} selects it by {HASH_LABEL}"
+            if not opens_with_more_pods(budget) and self._pdbs_need_controllers:
+                yield f"before Kubernetes 1.22, PDB {budget.name} would block all evictions during a move"
         if policy := self._policy_affected_by(pod, HASH_LABEL, labels):
             yield f"{policy} selects it by {HASH_LABEL}"
         # Source: `pkg/controller/controller_ref_manager.go`: a controller adopts each pod that matches its selector
         # and has no controller. It then deletes the pod, or one of its own.
         for workload in lookup.adopters(pod.namespace, labels):
             yield f"{workload.kind} {workload.name} would adopt it, because their selectors overlap"
+
+    @cached_property
+    def _pdbs_need_controllers(self) -> bool:
+        """Whether one pod without a controller may close a PDB, unless its `minAvailable` is an integer."""
+        # Source: kubernetes/kubernetes#103414, in 1.22. No kubelet may be newer than the control plane.
+        kubelets = (parse(text) for text in {node.kubelet_version for node in self._facts.nodes})
+        return any(version is not None and version.major_minor < (1, 22) for version in kubelets)
 
     def _admission_obstacles(self, pod: Pod) -> Iterator[Obstacle]:
         """Yield what the dry runs have found."""

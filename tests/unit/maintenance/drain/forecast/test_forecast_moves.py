@@ -374,3 +374,24 @@ def test_a_pod_that_runs_to_completion_is_work_under_any_owner(kind, wait_s, ver
     found = drain(NODES, runner, wait_for_jobs_s=wait_s)["runner"]
 
     assert (found.worst_impact.verdict, found.blocks_command) == (verdict, False)
+
+
+@pytest.mark.parametrize(
+    ("kubelet", "rule", "moves"),
+    [
+        ("v1.21.2", "maxUnavailable: 1", False),
+        ("v1.21.2", "minAvailable: 50%", False),
+        ("v1.21.2", "minAvailable: 1", True),
+        ("v1.22.0", "maxUnavailable: 1", True),
+    ],
+)
+def test_before_1_22_a_pod_does_not_move_if_its_pdb_needs_its_controller(kubelet, rule, moves):
+    facts = m.facts(NODES, deployment("web", "n1"), budget("web", 1, of=1))
+    nodes = tuple(replace(each, kubelet_version=kubelet) for each in facts.nodes)
+    facts = replace(facts, nodes=nodes, budgets=(replace(facts.budgets[0], rule=rule),))
+
+    forecast = drains.forecast(facts, plan.drain_stages([["n1"]]), DEFAULTS)
+
+    strategy = forecast.eviction_strategies["n1"]["shop/web-0"]
+    assert strategy.moves_first is moves
+    assert moves or "before Kubernetes 1.22" in strategy.obstacle.why
