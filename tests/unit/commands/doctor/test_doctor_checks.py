@@ -76,7 +76,9 @@ def test_clock_skew_is_reported_with_its_direction(ahead_s, level, evidence):
     [
         ("v1.36.3", Severity.NOTE, "v1.36.3"),
         ("v1.31.0-eks-1a2b", Severity.NOTE, "v1.31.0-eks-1a2b"),
-        ("v1.30.9", Severity.WARNING, "v1.30.9"),
+        ("v1.19.16", Severity.WARNING, "v1.19.16 is not supported"),
+        ("v1.20.3", Severity.WARNING, "v1.20.3; supported: 1.20 to 1.38, but upgrades only from 1.24"),
+        ("v1.24.0", Severity.NOTE, "v1.24.0"),
         ("v1.39.0", Severity.WARNING, "v1.39.0"),
         ("v2.36.0", Severity.WARNING, "v2.36.0"),
         ("nightly", Severity.WARNING, "unknown (nightly)"),
