@@ -4,6 +4,7 @@
 # A new token creates new IDs, so a forgotten old member cannot join. Source: etcd's documentation, "Disaster recovery":
 # if the revision is bumped and marked compacted, clients list again instead of waiting for revisions they have already
 # seen. The restored copy needs twice the size of the snapshot, plus a new WAL of two 64 MB files.
+. ./maintenance/etcd/bump_revision.sh
 . ./maintenance/etcd/clean_environment.sh
 restore_snapshot() {
   clear_etcd_variables
@@ -12,6 +13,6 @@ restore_snapshot() {
   [ "$free" -ge "$needed" ] || { echo "$parent_dir has $free bytes free; a restored copy needs $needed" >&2; exit 5; }
   [ "$9" = yes ] || skip=--skip-hash-check
   rm -rf -- "$2"
-  nice -n 19 "$1" snapshot restore "$3" --data-dir "$2" --name "$4" --initial-advertise-peer-urls "$5" \
-    --initial-cluster "$6" --initial-cluster-token "$7" --bump-revision "$8" --mark-compacted $skip >&2
+  restore_bumped "$1" "$3" "$2" "$8" --name "$4" --initial-advertise-peer-urls "$5" \
+    --initial-cluster "$6" --initial-cluster-token "$7" $skip >&2
 }

@@ -5,8 +5,8 @@
 # 2. etcdutl or etcdctl on the host, of the image's minor version;
 # 3. the tool of another image on the node, with the same repository and minor version. Other repositories do not
 #    count: anyone who can start a pod can put an image on the node, and the tool runs as root.
-# Source: etcd 3.5 moved `snapshot restore` to etcdutl, and 3.6 removed it from etcdctl. Both have `--bump-revision`
-# since 3.5.10. Kubernetes' images up to 3.5.21-0, and 3.6.4-0, lack etcdutl (etcd-io/etcd#13764).
+# Source: etcd 3.5 moved `snapshot restore` to etcdutl, and 3.6 removed it from etcdctl. Kubernetes' images
+# up to 3.5.21-0, and 3.6.4-0, lack etcdutl (etcd-io/etcd#13764).
 # Source: Kubernetes, "Restoring an etcd cluster": restore with the same major and minor version.
 . ./maintenance/etcd/mount_image.sh
 restore_tool=''
@@ -24,7 +24,6 @@ host_restore_tool() (
     [ -n "$candidate" ] || continue
     if [ -n "$1" ]; then
       "$candidate" version 2> /dev/null | grep -q -F "${candidate##*/} version: $1." || continue
-      restore_help_has "$candidate" --bump-revision || continue
     fi
     echo "$candidate"; exit
   done

@@ -141,7 +141,7 @@ def machine_findings(
     )
     suitable = []
     for member in members:
-        if problems := machine_problems(machines[member.name], recovery.info, member, snapshot.metadata.storage):
+        if problems := machine_problems(machines[member.name], recovery.info, member, snapshot.metadata.data_version):
             yield UNSUITABLE_MACHINE.finding(member.name, "; ".join(problems), remedy)
         else:
             suitable.append(member.name)

@@ -84,7 +84,7 @@ def _version_findings(state: ClusterState) -> Iterator[Finding]:
         where = "its manifest"
         remedy = f"in etcd.yaml on {node}, use the same image as the other members"
     for status in state.other_statuses:
-        storage = status.storage_version or DEFAULT_STORAGE_VERSION
+        storage = status.storage_version or ("3.4.0" if status.version.startswith("3.4.") else DEFAULT_STORAGE_VERSION)
         if is_too_old_for(version, storage):
             text = f"etcd {version} in {where} cannot read the other members' data ({storage})"
             yield ETCD_TOO_OLD.finding(node, text, remedy)

@@ -57,7 +57,7 @@ def find_blockers(app: Connection, situation: RestoreSituation, key_check: KeyCh
     for host in situation.hosts.values():
         yield from _component_findings(host)
     for host in members.values():
-        yield from member_findings(host, situation.verified.snapshot.storage)
+        yield from member_findings(host, situation.verified.snapshot.data_version)
     if not FAILED_PREFLIGHT.is_accepted(options.accept):  # its queries may be what fails
         yield from prerequisites.find_obstacles(
             reader, situation.hosts, restarted=situation.hosts, members=len(members), now=app.clock.wall()

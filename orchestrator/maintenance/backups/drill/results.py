@@ -26,7 +26,7 @@ from orchestrator.maintenance.backups.drill.script_output import (
 from orchestrator.maintenance.backups.format.contents import OTHER, Kind
 from orchestrator.maintenance.backups.format.snapshot import Snapshot
 from orchestrator.maintenance.backups.store.records import Record
-from orchestrator.maintenance.etcd.members import DEFAULT_STORAGE_VERSION, is_too_old_for
+from orchestrator.maintenance.etcd.members import is_too_old_for
 from orchestrator.messages import suggest
 from orchestrator.output.bodies import build
 
@@ -70,7 +70,7 @@ def compare(name: str, node: str, output: str, expected: Snapshot, record: Recor
     where = node or "this machine"
     require_binaries(parts, where)
     restored = parse_etcd(parts)
-    _refuse_old_etcd(restored.version, expected.storage or DEFAULT_STORAGE_VERSION, where)
+    _refuse_old_etcd(restored.version, expected.data_version, where)
     if failure := _script_failure(parts):
         problems = [failure]
         inconclusive = not _has_rejected_snapshot(parts)

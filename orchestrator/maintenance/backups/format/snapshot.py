@@ -68,6 +68,11 @@ class Snapshot:
     alarms: tuple[str, ...]  # as text, such as `NOSPACE on member 8e9e05c52164694d`
     leases: int
 
+    @property
+    def data_version(self) -> str:
+        """The version of the data, also for an etcd that does not record it."""
+        return self.storage or ("3.5.0" if self.term else "3.4.0")
+
 
 class _Attributes(msgspec.Struct, rename="camel"):
     """A row of the bucket `members`. Source: etcd `membership.Member`."""

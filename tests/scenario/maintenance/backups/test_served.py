@@ -58,8 +58,8 @@ ETCDCTL = f"""case "$*" in
 {STATUS}
 END
 ;;
-*--count-only*--prefix* | *--prefix*--count-only*) echo '"Count" : 1' ;;
-*--count-only*) echo '"Count" : {COUNT}' ;;
+*--limit=1*--prefix* | *--prefix*--limit=1*) echo '"Count" : 1' ;;
+*--limit=1*) echo '"Count" : {COUNT}' ;;
 esac
 """
 SERVER = """[ "$1" != --help ] || {

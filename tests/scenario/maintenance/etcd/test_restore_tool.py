@@ -96,10 +96,10 @@ def test_other_minor_versions_and_other_repositories_are_not_used(host):
     assert host.restore_tool("3.6.4") is None
 
 
-def test_host_tool_that_cannot_bump_the_revision_is_not_used(host):
-    host.install("/opt/bin", "etcdutl", "3.5.1")
+def test_hosts_etcdctl_restores_for_etcd_3_4(host):
+    host.install("/opt/bin", "etcdctl", "3.4.16")
 
-    assert host.restore_tool("3.5.21") is None
+    assert host.restore_tool("3.4.13") == ("host", "etcdctl")
 
 
 # ---- moved manifests --------------------------------------------------------------------------------------------
