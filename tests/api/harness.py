@@ -55,8 +55,9 @@ class RealHarness:
         self._client.ask("DELETE", f"/apis/policy/v1/namespaces/{self.namespace}/poddisruptionbudgets")
         self._client.ask("DELETE", f"/api/v1/namespaces/{self.namespace}/pods?gracePeriodSeconds=0")
         self._client.ask("DELETE", f"/apis/networking.k8s.io/v1/namespaces/{self.namespace}/networkpolicies")
-        for kind in ("services", "resourcequotas"):
-            self._client.ask("DELETE", f"/api/v1/namespaces/{self.namespace}/{kind}")
+        self._client.ask("DELETE", f"/api/v1/namespaces/{self.namespace}/resourcequotas")
+        services = f"/api/v1/namespaces/{self.namespace}/services"  # old servers cannot delete the whole collection
+        self._client.delete([f"{services}/{each['metadata']['name']}" for each in self._client.get(services)["items"]])
         self._client.delete([f"/api/v1/nodes/{name}" for name in self._nodes])
         self._client.delete([LEASE, RECORDS, *self._outside])
 

@@ -8,6 +8,7 @@ import subprocess
 
 import pytest
 
+from lab import versions
 from lab.api import objects
 from lab.api.kubelets import GOES_AFTER, NEVER_READY
 from tests.api.conftest import Observer
@@ -57,7 +58,7 @@ def test_dry_run_changes_nothing_and_reports_pending_work(world, orchestrator, r
 
 @pytest.mark.usefixtures("despite_never")
 @pytest.mark.essential
-def test_server_dry_run_checks_every_eviction_and_evicts_nothing(world, orchestrator, requests):
+def test_server_dry_run_checks_every_eviction_and_evicts_nothing(plane, world, orchestrator, requests):
     world.deploy("web", 3, budget={"maxUnavailable": 0})
 
     said = orchestrator("drain", "n1", "--dry-run=server", code=3)
@@ -65,7 +66,8 @@ def test_server_dry_run_checks_every_eviction_and_evicts_nothing(world, orchestr
     assert len(world.pods("n1")) == 3
     assert not world.cordoned("n1")
     evictions = [status for verb, uri, status in requests.changing() if uri.partition("?")[0].endswith("/eviction")]
-    assert evictions == [429] * 3
+    stable_then_beta = [400, 429]
+    assert sorted(evictions) == sorted((stable_then_beta if versions.before(plane.version, 22) else [429]) * 3)
     assert "web" in said.stderr
 
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from lab import versions
 from lab.api import objects
 from tests.api.conftest import Observer
 
@@ -9,8 +10,9 @@ pytestmark = pytest.mark.api
 
 
 @pytest.mark.essential
-def test_a_service_always_has_as_many_pods_as_before(world, service, orchestrator):
-    budgets = {"web": {"minAvailable": 4}, "db": {"maxUnavailable": 0}}
+def test_a_service_always_has_as_many_pods_as_before(plane, world, service, orchestrator):
+    closed = {"minAvailable": 1} if versions.before(plane.version, 22) else {"maxUnavailable": 0}
+    budgets = {"web": {"minAvailable": 4}, "db": closed}
     serving = {}
     for name, replicas in (("web", 4), ("db", 1), ("api", 2)):
         world.deploy(name, replicas, moves=True, budget=budgets.get(name))
@@ -24,6 +26,16 @@ def test_a_service_always_has_as_many_pods_as_before(world, service, orchestrato
     assert (web.least, db.least, api.least) == (4, 1, 2)
     assert world.without_controller() == []
     assert world.client.get("/apis/apps/v1/namespaces/default/deployments/db")["metadata"]["generation"] == 1
+
+
+@pytest.mark.essential
+def test_pdb_with_max_unavailable_does_not_block_the_drain(world, orchestrator):
+    world.deploy("web", 2, moves=True, budget={"maxUnavailable": 1})
+
+    orchestrator("drain", "n1", "--timeout", "2m")
+
+    assert world.pods("n1") == []
+    assert world.without_controller() == []
 
 
 @pytest.mark.parametrize("then", ["resume", "release"])

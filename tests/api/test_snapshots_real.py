@@ -19,7 +19,8 @@ from tests.fakes.boltfiles import sealed
 pytestmark = [pytest.mark.api, pytest.mark.compiled]
 
 USUAL = versions.KUBERNETES[versions.API_TIER].etcd
-OTHERS = sorted({release.etcd for release in versions.KUBERNETES.values()} - {USUAL})
+#: test_old_etcd.py covers etcd 3.4, which has no etcdutl.
+OTHERS = sorted({each.etcd for each in versions.KUBERNETES.values() if not versions.before(each.version, 31)} - {USUAL})
 ETCDS = [USUAL, *(pytest.param(version, marks=pytest.mark.lab_full) for version in OTHERS)]
 POD = "/registry/pods/default/{}"
 WIDGET = "/registry/stable.example.com/widgets/default/{}"

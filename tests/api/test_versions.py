@@ -21,6 +21,11 @@ PLANES = [
             marks=pytest.mark.compiled if version == versions.API_TIER else pytest.mark.lab_full,
         )
         for version in versions.KUBERNETES
+        if not versions.before(version, 31)
+    ),
+    *(
+        pytest.param((version, True), id=f"{version}-prebuilt", marks=pytest.mark.lab_full)
+        for version in versions.OLD_API_TIERS
     ),
 ]
 

@@ -416,7 +416,7 @@ def test_pdb_allows_evictions_again_once_the_pod_is_replaced(harness):
 
 def test_deletion_ignores_pdbs(harness):
     pod = harness.pod(harness.node(), app="web")
-    harness.budget("web", max_unavailable=0, app="web")
+    harness.budget("web", min_available=1, app="web")
 
     assert delete(harness, pod) == Evicted()
     gone(harness, pod)
@@ -424,8 +424,8 @@ def test_deletion_ignores_pdbs(harness):
 
 def test_pod_with_two_pdbs_is_retried_while_both_cover_it(harness):
     pod = harness.pod(harness.node(), app="web")
-    harness.budget("web", max_unavailable=1, app="web")
-    harness.budget("all", max_unavailable=1)
+    harness.budget("web", min_available=0, app="web")
+    harness.budget("all", min_available=0)
 
     answer = evict(harness, pod)
 
@@ -457,7 +457,7 @@ def test_unready_pod_is_blocked_while_the_pdb_is_not_met(harness):
 @pytest.mark.parametrize("phase", ["Succeeded", "Pending"])
 def test_finished_and_pending_pods_are_evicted_regardless_of_the_pdb(harness, phase):
     pod = harness.pod(harness.node(), phase=phase, ready=False, app="web")
-    harness.budget("web", max_unavailable=0, app="web")
+    harness.budget("web", min_available=1, app="web")
 
     assert evict(harness, pod) == Evicted()
     gone(harness, pod)
@@ -466,7 +466,7 @@ def test_finished_and_pending_pods_are_evicted_regardless_of_the_pdb(harness, ph
 def test_the_pods_of_a_pdb_are_those_that_it_covers_on_any_node(harness):
     covered = [harness.pod(harness.node(), app="web"), harness.pod(harness.node(), app="web")]
     harness.pod(harness.node(), app="api")
-    harness.budget("web", max_unavailable=1, app="web")
+    harness.budget("web", min_available=0, app="web")
 
     found = harness.reader.pods_covered_by(budget(harness, "web"))
 
@@ -651,6 +651,7 @@ def test_dry_runs_of_a_move_change_nothing(harness):
     assert [each for each in harness.reader.pods() if each.namespace == pod.namespace] == [pod]
 
 
+@pytest.mark.since(23)  # Pod Security admission
 def test_a_pod_that_is_not_admitted_is_refused_in_a_dry_run_and_to_its_replica_set(harness):
     node = harness.node()
     harness.deployment("web", 1, node)
@@ -732,7 +733,7 @@ def test_a_watch_of_pods_reports_new_ones(harness):
 
 def test_a_watch_of_pdbs_begins_with_all_of_them_as_they_are(harness):
     harness.pod(harness.node(), app="web")
-    harness.budget("web", max_unavailable=0, app="web")
+    harness.budget("web", min_available=1, app="web")
     harness.budget("api", min_available=0, app="api")
 
     with harness.reader.watch_budgets() as changes:
@@ -761,7 +762,7 @@ def test_a_watch_of_pdbs_reports_that_an_eviction_was_counted(harness):
 
 def test_pdb_watch_reports_a_deleted_pdb_without_a_selector(harness):
     pod = harness.pod(harness.node(), app="web")
-    harness.budget("web", max_unavailable=0, app="web")
+    harness.budget("web", min_available=1, app="web")
 
     with harness.reader.watch_budgets() as changes:
         first(changes, lambda b: b.key == f"{harness.namespace}/web")
@@ -783,6 +784,11 @@ def test_leaving_the_context_stops_the_watch(harness):
 # ---- what a forecast reads ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.since(21)
+def test_namespaces_are_read_with_the_label_of_their_name(harness):
+    assert harness.reader.namespaces()[harness.namespace] == {"kubernetes.io/metadata.name": harness.namespace}
+
+
 def test_volumes_webhooks_namespaces_the_autoscaler_and_a_permission_are_read(harness):
     autoscaled_before, own = harness.reader.has_cluster_autoscaler(), harness.namespace
     harness.local_volume("data", "node-7")
@@ -798,5 +804,5 @@ def test_volumes_webhooks_namespaces_the_autoscaler_and_a_permission_are_read(ha
     ]
     assert Webhook("policy.example.com", own, "policy", pods=Selector({"app": "policy"})) in reader.webhooks()
     assert (own, "policy") in reader.webhook_services()
-    assert reader.namespaces()[own] == {"kubernetes.io/metadata.name": own}
+    assert own in reader.namespaces()
     assert (autoscaled_before, reader.has_cluster_autoscaler()) == (False, True)
