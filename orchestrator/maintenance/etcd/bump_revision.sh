@@ -1,5 +1,5 @@
-# `restore_bumped TOOL SNAPSHOT DIRECTORY BUMP FLAG…` restores a snapshot into a new data directory, with a revision that
-# is higher by BUMP. All older revisions count as compacted. TOOL is etcdutl or etcdctl.
+# `restore_bumped TOOL SNAPSHOT DIRECTORY BUMP FLAG…` restores a snapshot into a new data directory, with a revision
+# that is higher by BUMP. All older revisions count as compacted. TOOL is etcdutl or etcdctl.
 # Tools before etcd 3.5.10, including those of kubeadm's images of etcd 3.4, lack `--bump-revision`. The new revision is
 # then written into the restored copy as its last compaction, which has the same effect.
 # Source: etcd 3.4.16, `mvcc/kvstore.go`, restore: etcd starts at `finishedCompactRev` if no key has a later revision.
@@ -13,7 +13,7 @@ restore_bumped() (
     *) printf '%s\n' "$output"; exit "$status" ;;
   esac
   database=$directory/member/snap/db
-  revision=$(nice -n 19 "$tool" snapshot status "$database" -w json | sed -n 's/.*"revision":\([0-9]*\).*/\1/p')
+  revision=$(nice -n 19 "$tool" snapshot status "$database" --write-out=fields | sed -n 's/^"Revision" : //p')
   if [ -z "$revision" ] || ! record_compaction "$database" "$revision" "$bump"; then
     echo "cannot raise the revision of $database; try another snapshot" >&2; exit 5
   fi
@@ -42,9 +42,10 @@ record_compaction() {
     function number(at, size,   n) { for (n = 0; size-- > 0; ) n = n * 256 + byte[at + size]; return n }
     function text(at, size,   s) { for (s = ""; size-- > 0; ) s = s sprintf("%c", byte[at++]); return s }
     # These return octal escapes for printf, four characters for each byte.
-    function copy(at, size,   s) { for (s = ""; size-- > 0; ) s = s sprintf("\\%03o", byte[at++]); return s }
-    function little(n, size,   s) { for (s = ""; size-- > 0; n = int(n / 256)) s = s sprintf("\\%03o", n % 256); return s }
-    function big(n, size,   s) { for (s = ""; size-- > 0; n = int(n / 256)) s = sprintf("\\%03o", n % 256) s; return s }
+    function copy(at, size,   s) { for (s = ""; size-- > 0; ) s = s escape(byte[at++]); return s }
+    function escape(n) { return sprintf("\\%03o", n % 256) }
+    function little(n, size,   s) { for (s = ""; size-- > 0; n = int(n / 256)) s = s escape(n); return s }
+    function big(n, size,   s) { for (s = ""; size-- > 0; n = int(n / 256)) s = escape(n) s; return s }
     function add(key, value) { keys[++entries] = key; values[entries] = value }
     BEGIN {
       FINISHED = "finishedCompactRev"; BRANCH = 1; MAGIC = 3977042669
@@ -72,7 +73,8 @@ record_compaction() {
 
       for (i = 1; i <= entries; i++) {
         distance = 16 * (entries - i + 1) + length(data) / 4
-        elements = elements little(0, 4) little(distance, 4) little(length(keys[i]) / 4, 4) little(length(values[i]) / 4, 4)
+        elements = elements little(0, 4) little(distance, 4)
+        elements = elements little(length(keys[i]) / 4, 4) little(length(values[i]) / 4, 4)
         data = data keys[i] values[i]
       }
       content = copy(bucket, 26) little(entries, 2) copy(bucket + 28, 4) elements data

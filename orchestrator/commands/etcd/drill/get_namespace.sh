@@ -16,7 +16,7 @@ namespaced_resources() {
 }
 [ -n "$kind" ] || kind=$(namespaced_resources)
 k --request-timeout=60s get -o json -- namespace "$namespace" > object 2> errors && { heading namespace; body < object; }
-k --request-timeout=300s get --namespace="$namespace" --show-managed-fields -o json -- "${kind%,}" > objects 2> errors
+get_json 300s --namespace="$namespace" -- "${kind%,}" > objects
 heading objects; body < objects
 heading served; body < kinds
 heading said; body < errors

@@ -9,9 +9,7 @@
 set -u
 serve_api
 kind=$1 namespace=$2 name=$3
-get_as() {
-  k --request-timeout=60s get --namespace="$namespace" --show-managed-fields -o json -- "$1" "$name" > object 2> errors
-}
+get_as() { get_json 60s --namespace="$namespace" -- "$1" "$name" > object; }
 # If the request needed a conversion webhook, print KIND.VERSION.GROUP of the stored version, which needs none.
 # `STORED_AS`, from serve_api.sh, matches that error, and captures the group, the version and the kind.
 stored_kind() { sed -n "s#.*$STORED_AS.*#\\3.\\2.\\1#p" errors | sed 1q; }

@@ -8,6 +8,13 @@
 # here, so the request is repeated with the stored version, which the error contains.
 # Source: k8s.io/apiextensions-apiserver 1.36.
 STORED_AS='conversion webhook for \([^ ,/]*\)/\([^ ,/]*\), Kind=\([A-Za-z0-9]*\) failed'
+# `get_json TIMEOUT ARGUMENT…` prints objects with their managed fields, and writes errors to the file `errors`.
+# Seen with kubectl 1.20.3: it has no flag for them, because it always prints them.
+get_json() {
+  get_timeout=--request-timeout=$1; shift
+  k "$get_timeout" get --show-managed-fields -o json "$@" 2> errors && return
+  grep -q 'unknown flag: --show-managed-fields' errors && k "$get_timeout" get -o json "$@" 2> errors
+}
 serve_api() {
   prepare_server
   cat > input
