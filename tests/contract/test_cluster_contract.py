@@ -422,10 +422,18 @@ def test_deletion_ignores_pdbs(harness):
     gone(harness, pod)
 
 
+@pytest.mark.since(21)  # in the beta API, an empty selector covers no pods
+def test_pdb_with_an_empty_selector_covers_all_pods(harness):
+    pod = harness.pod(harness.node(), app="web")
+    harness.budget("all", min_available=0)
+
+    assert budget(harness, "all").covers(pod)
+
+
 def test_pod_with_two_pdbs_is_retried_while_both_cover_it(harness):
     pod = harness.pod(harness.node(), app="web")
     harness.budget("web", min_available=0, app="web")
-    harness.budget("all", min_available=0)
+    harness.budget("other", min_available=0, app="web")
 
     answer = evict(harness, pod)
 

@@ -106,8 +106,8 @@ def test_each_answer_has_its_meaning(status, sent, answer):
 @pytest.mark.parametrize(
     ("status", "sent", "why", "remedy"),
     [
-        (404, b"404 page not found", "HTTP 404", "1.22"),
-        (404, body("could not find the requested resource", kind=""), "could not find", "1.22"),
+        (404, b"404 page not found", "HTTP 404", "proxy"),
+        (404, body("could not find the requested resource", kind=""), "could not find", "proxy"),
         (403, body('pods "web-1" is forbidden'), "is forbidden", "orchestrator help rbac"),
         (401, body("Unauthorized"), "Unauthorized", "log in again"),
         (403, body(f"{HOOK}: frozen until Monday, ask platform"), "frozen until Monday", 'webhook "say.example.com"'),
