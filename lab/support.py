@@ -39,9 +39,7 @@ CLAIMS: Mapping[str, tuple[str, str, str, str]] = {
 }
 #: The same for claims that only the reference lists.
 OTHER_CLAIMS: Mapping[str, str] = {
-    "the API of every supported Kubernetes version": "api-versions",
-    "from 1.24 to 1.34 in one run": "catch-up",
-    "drain, export, etcd backup and restore on 1.20": "exercises-1.20",
+    "the API of most supported Kubernetes versions": "api-versions",
     "etcd backup and restore on the newest Kubernetes version": "etcd-newest",
     "renewing certificates, adding and removing a node, stopping and starting a cluster": "year-maintenance",
     "OS updates with apt": "year-maintenance",

@@ -80,6 +80,8 @@ DEFAULT = "1.33.4"
 #: The API tier's version: the newest one with prebuilt binaries.
 API_TIER = "1.34.3"
 DEMO = API_TIER
+#: The essential API tests also run on these. Each lacks an API that the next one has.
+OLD_API_TIERS = ("1.20.3", "1.21.2", "1.25.3", "1.29.4")
 #: For tests that need the newest release.
 NEWEST = "1.37.2"
 OLDEST = "1.31.4"

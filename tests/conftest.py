@@ -23,8 +23,8 @@ from tests.api.command import Command
 
 #: `make lab-full` repeats the tests of the API on the newest release, with the etcd that its kubeadm starts.
 API_VERSION = os.environ.get("LAB_VERSION", versions.API_TIER)
-#: Otherwise control planes have a prebuilt etcd, which is older, unless their tests are marked `compiled`.
-READY_MADE = "LAB_VERSION" not in os.environ
+#: Otherwise control planes have a prebuilt etcd 3.4, unless their tests are marked `compiled`. So have old versions.
+READY_MADE = "LAB_VERSION" not in os.environ or versions.before(API_VERSION, 31)
 #: `make test` leaves out tests with these markers, and API tests that are not `essential`.
 OUTSIDE_MAKE_TEST = {"root", "compiled", "lab", "lab_full"}
 #: Coverage triples the time of tests with these markers, and they reach no lines that other tests miss.
@@ -112,8 +112,21 @@ def _tracing(this_thread, new_threads):
         threading.settrace(previous[1])
 
 
+def _needs_newer_kubernetes(item):
+    """Whether an API test is marked `since` a later version than its control plane has."""
+    since = item.get_closest_marker("since")
+    if since is None or item.get_closest_marker("api") is None:
+        return False
+    parameters = item.callspec.params if hasattr(item, "callspec") else {}
+    version, _ = parameters.get("plane", (API_VERSION, READY_MADE))  # as in test_versions.py
+    return versions.before(version, since.args[0])
+
+
 @pytest.hookimpl(wrapper=True)
-def pytest_collection_modifyitems(items):
+def pytest_collection_modifyitems(config, items):
+    if too_new := [item for item in items if _needs_newer_kubernetes(item)]:
+        config.hook.pytest_deselected(items=too_new)
+        items[:] = [item for item in items if item not in too_new]
     for item in items:
         if "screen" in item.fixturenames:
             item.add_marker("screen")

@@ -56,6 +56,13 @@ def _on_api(name: str, modules: str, *, needs_root: bool = False) -> Suite:
     return Suite(name, _modules("api", modules), needs_root=needs_root)
 
 
+def _on_old_api(version: str) -> Suite:
+    """The essential API tests, on the control plane of an old version."""
+    name = f"api-{version.rpartition('.')[0]}"
+    environment = {"LAB_VERSION": version}
+    return Suite(name, ("tests/api", "tests/contract"), "api and not suite", needs_root=False, environment=environment)
+
+
 def _on_nodes(name: str, modules: str) -> Suite:
     return Suite(name, _modules("lab", modules))
 
@@ -129,10 +136,12 @@ SUITES = (
     _on_api("api-playbooks", "play fleet fleet_stages rehearse rancher_commands released_programs"),
     _on_api("api-resources", "resources_destinations resources_export resources_restore restore_harm"),
     _on_api("api-etcd", "contents_real decryption_real new_address_real served_real snapshots_real stale_members"),
+    _on_api("api-old-etcd", "old_etcd"),
     _on_api("api-stores", "stores_azure stores_s3 stores_seaweedfs"),
     _on_api("api-lab", "control_planes kubelets simulated_demo"),
     _on_api("api-versions", "versions oldest_kubeadm"),
     Suite("api-newest", ("tests/contract", "tests/api"), "api and not lab_full", needs_root=False, environment=_NEWEST),
+    *(_on_old_api(version) for version in versions.OLD_API_TIERS),
     _on_nodes("exercises", "exercises"),
     Suite(
         "exercises-1.20",

@@ -259,5 +259,7 @@ def _avoid_nodes(nodes: Sequence[str]) -> dict[str, Any]:
     terms = {"nodeSelectorTerms": [{"matchFields": fields}]}
     return {
         "affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}},
-        "tolerations": [{"key": "node-role.kubernetes.io/control-plane", "operator": "Exists"}],
+        "tolerations": [
+            {"key": f"node-role.kubernetes.io/{role}", "operator": "Exists"} for role in ("control-plane", "master")
+        ],
     }

@@ -29,7 +29,9 @@ from orchestrator.commands.resources.restore.source import (
     title_of,
 )
 from orchestrator.errors import BadUsage, Refused
+from orchestrator.kube.beta_apis import convert_budget
 from orchestrator.kube.discovery import ResourceType
+from orchestrator.kube.json_maps import copy_json
 from orchestrator.kube.manifests import LAST_APPLIED, is_recreated_by_kubernetes
 from orchestrator.messages import suggest
 
@@ -173,7 +175,10 @@ class EntryBuilder:
         if not resource.versions:  # the kind is not served at all
             return resource, manifest
         self.converted[f"{manifest['apiVersion']} → {resource.api_version}"] += 1
-        return resource, {**manifest, "apiVersion": resource.api_version}
+        converted = copy_json({**manifest, "apiVersion": resource.api_version})
+        if (manifest["apiVersion"], resource.kind) == ("policy/v1beta1", "PodDisruptionBudget"):
+            convert_budget(converted)
+        return resource, converted
 
     def _refuse_duplicate(self, title: str, file: str) -> None:
         if title not in self.file_by_title:

@@ -15,6 +15,7 @@
 . ./maintenance/kubeadm/components/kubelet.sh
 . ./maintenance/etcd/restore_tool.sh
 . ./maintenance/kubeadm/components/stop.sh
+. ./maintenance/etcd/bump_revision.sh
 set -eu; umask 077
 # From the included files: `$pods` is /etc/kubernetes/manifests, `$short_grace_s` is a few seconds, and
 # `find_restore_tool_of` sets `$restore_tool`.
@@ -38,8 +39,7 @@ restore_data_into() {
   find_restore_tool_of "$OLDER_IMAGE"
   require_restore_tool
   rm -rf -- "$1"
-  "$restore_tool" snapshot restore "$data/member/snap/db" --data-dir "$1" --skip-hash-check \
-    --bump-revision 1000000000 --mark-compacted --name "$OLDER_NAME" \
+  restore_bumped "$restore_tool" "$data/member/snap/db" "$1" 1000000000 --skip-hash-check --name "$OLDER_NAME" \
     --initial-cluster "$OLDER_NAME=$OLDER_PEER_URLS" \
     --initial-advertise-peer-urls "$OLDER_PEER_URLS" >&2
 }

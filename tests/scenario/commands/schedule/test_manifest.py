@@ -190,7 +190,9 @@ def test_a_pod_never_runs_on_a_node_that_it_drains(objects):
         {"key": "metadata.name", "operator": "NotIn", "values": ["n1"]},
         {"key": "metadata.name", "operator": "NotIn", "values": ["n2"]},
     ]
-    assert pod["tolerations"] == [{"key": "node-role.kubernetes.io/control-plane", "operator": "Exists"}]
+    assert pod["tolerations"] == [
+        {"key": f"node-role.kubernetes.io/{role}", "operator": "Exists"} for role in ("control-plane", "master")
+    ]
 
 
 @pytest.mark.parametrize(
