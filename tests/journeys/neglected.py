@@ -4,7 +4,6 @@ import tempfile
 
 from lab import debs
 from lab.processes import run
-from tests.lab.real import until
 from tests.lab.upgrading import LIST
 
 LEGACY_SOURCE = "deb https://apt.kubernetes.io/ kubernetes-xenial main"
@@ -36,18 +35,14 @@ grep -q '^127\.0\.0\.1\sapt\.kubernetes\.io$' /etc/hosts
 echo '{LEGACY_SOURCE}' > {LIST}
 rm /etc/apt/keyrings/{debs.KEYRING} /var/lib/apt/lists/*core*
 """
-_LEFTOVER_FLAG = f"""
-sed -i 's/ARGS="/&{DEAD_FLAGS[1]} /' {FLAGS_FILE}
-systemctl daemon-reload
-systemctl restart kubelet
-"""
+#: The kubelet is not restarted for it: 1.24 would then mark its pods as not Ready for a moment.
+_LEFTOVER_FLAG = f"""sed -i 's/ARGS="/&{DEAD_FLAGS[1]} /' {FLAGS_FILE}\nsystemctl daemon-reload\n"""
 
 
 def neglect(site):
     """Give every node the legacy packages, their dead repository and a leftover flag, and a worker a stale socket."""
     for node in site.nodes:
         site.access.ssh(node, _LEGACY_PACKAGES + _LEGACY_REPOSITORY + _LEFTOVER_FLAG)
-        until(f"the kubelet on {node} to restart", lambda node=node: _is_kubelet_healthy(site, node))
     site.real.kubectl("annotate", "--overwrite", "node", site.workers[0], f"{SOCKET_ANNOTATION}={DOCKERSHIM}")
 
 
@@ -69,7 +64,3 @@ def new_key():
     with tempfile.TemporaryDirectory() as home:
         listing = run(["gpg", "--homedir", home, "--with-colons", "--show-keys", f"{debs.signing_key()}/Release.key"])
     return next(line.split(":")[9] for line in listing.splitlines() if line.startswith("fpr:"))
-
-
-def _is_kubelet_healthy(site, node):
-    return site.access.ssh(node, "curl -s -m 5 http://127.0.0.1:10248/healthz || true") == "ok"

@@ -31,9 +31,10 @@ def neglect_the_cluster(journey):
 
 
 def plan_the_whole_way(journey):
-    journey.run(f"orchestrator upgrade plan {FLAGS}")
-    hops = journey.read(f"orchestrator upgrade plan {FLAGS}")["hops"]
+    untrusted = journey.refused(f"orchestrator upgrade plan {FLAGS}")
+    hops = journey.read(f"orchestrator upgrade plan {FLAGS} --trust-key {neglected.new_key()}")["hops"]
 
+    assert f"--trust-key {neglected.new_key()}" in untrusted.text
     assert [hop["to"] for hop in hops] == [f"v{version}" for version in VERSIONS[1:]]
     assert [debs.minor(hop["to"]) for hop in hops if hop["workers"]] == [f"v{minor}" for minor in WORKER_MINORS]
 
