@@ -13,8 +13,6 @@ from orchestrator.messages import suggest
 MIN_PYTHON = (3, 11)
 #: The supported minor versions of Kubernetes 1.
 SUPPORTED = range(20, 39)
-#: The oldest minor version from which `upgrade` is supported.
-UPGRADES_SINCE = 24
 #: A slower response makes every command slow.
 SLOW_S = 1.0
 #: The largest harmless difference between clocks. Leases and certificates depend on the time.
@@ -97,8 +95,8 @@ def server_version(text: str) -> Finding:
     if version.major != 1 or version.minor not in SUPPORTED:
         remedy = "try it on a test cluster first, or use a release of this tool that supports it"
         return warning("server version", f"{text} is not supported; {known}", remedy)
-    if version.minor < UPGRADES_SINCE:
-        evidence = f"{text}; {known}, but upgrades only from 1.{UPGRADES_SINCE}"
+    if version.minor < versions.OLDEST_TESTED_UPGRADE.minor:
+        evidence = f"{text}; {known}, but upgrades only from 1.{versions.OLDEST_TESTED_UPGRADE.minor}"
         return warning("server version", evidence, f"to see the options: {suggest.orchestrator('upgrade plan')}")
     return passed("server version", f"{text}; {known}")
 

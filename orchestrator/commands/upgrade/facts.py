@@ -11,6 +11,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING
 
 from orchestrator.cluster.facts.services import API_SERVER, ETCD, ClusterServices, SystemdService
+from orchestrator.commands.upgrade.chores.table import containerd_needed
 from orchestrator.kube.versions import UpgradePath, Version
 from orchestrator.maintenance.drain.forecast.facts import NodeForecast
 from orchestrator.maintenance.etcd.members import EtcdFacts, Member
@@ -27,7 +28,6 @@ if TYPE_CHECKING:
     from orchestrator.cluster.facts.openpgp import PgpKey
     from orchestrator.cluster.facts.packages import AvailablePackages
     from orchestrator.commands.upgrade.removed_apis import RemovedFeature
-    from orchestrator.commands.upgrade.runtime.facts import RuntimeWork
     from orchestrator.errors import OrchestratorError
     from orchestrator.kube.model import Budget, FieldManagerUse, Node, PersistentVolume, Pod, Workload
     from orchestrator.kube.selectors import Selector
@@ -177,6 +177,22 @@ class KeyRenewal:
     key: PgpKey
     previous_copy: PgpKey | None = None  # the host's copy of the same key, which expires earlier; None for a new key
     trusted_keys: tuple[PgpKey, ...] = ()  # for a new key: those that the host trusts so far
+
+
+@dataclass(frozen=True, slots=True)
+class RuntimeWork:
+    """What an upgrade has to do about containerd on a node."""
+
+    running: Version
+    moves_pause_image: bool = False
+    new: Version | None = None  # the version that it gets
+    updates: tuple[str, ...] = ()  # `NAME=VERSION` of the packages for that
+    findings: tuple[Finding, ...] = ()  # they only apply to an upgrade that needs a newer containerd
+
+    def is_too_old_for(self, kubernetes: Version) -> bool:
+        """Return whether that version of Kubernetes needs a newer containerd than the one that runs."""
+        needed = containerd_needed(kubernetes)
+        return needed is not None and self.running < needed
 
 
 _UNKNOWN_VERSION = Version(0, 0, 0)

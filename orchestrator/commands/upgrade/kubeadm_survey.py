@@ -10,8 +10,13 @@ from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade import offers
-from orchestrator.commands.upgrade.chores.facts import flags_to_remove
-from orchestrator.commands.upgrade.chores.survey import read_chores
+from orchestrator.commands.upgrade.chores.facts import (
+    NO_SOCKET_ANNOTATION_SINCE,
+    annotated_socket,
+    corrected_socket,
+    flags_to_remove,
+)
+from orchestrator.commands.upgrade.chores.steps import NODES
 from orchestrator.commands.upgrade.downtime import restarted_api_nodes
 from orchestrator.commands.upgrade.early_health_check import find_failing_checks
 from orchestrator.commands.upgrade.edits import edits_not_put_back, read_edits, with_edits
@@ -20,6 +25,7 @@ from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
 from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions
 from orchestrator.commands.upgrade.preflight import distribution
 from orchestrator.commands.upgrade.preflight.etcd import hosts_to_check_for_stale_members
+from orchestrator.commands.upgrade.preflight.long_path import find_network_plugins, plugin_checkpoints
 from orchestrator.commands.upgrade.read_membership import survey_membership
 from orchestrator.commands.upgrade.runtime.survey import read_runtimes
 from orchestrator.commands.upgrade.selection import non_node_hosts, select_hosts
@@ -93,13 +99,24 @@ def read_node_work(
     say("Running kubeadm's preflight checks")
     if facts.hops:
         edits = read_edits(app.reader, facts.hosts_to_upgrade, facts.configuration, facts.hops, options.patches)
-        facts = read_chores(app.reader, replace(facts, edits=edits))
+        facts = _read_chores(app.reader, replace(facts, edits=edits))
         facts = replace(facts, runtimes=read_runtimes(app.reader, facts))
     if options.host_updates:
         nodes = [node for node in facts.nodes if node.name in facts.upgrading and node.name in facts.hosts]
         work = read_work(app.reader, nodes, options.host_updates, facts.control_planes, leader_member_names(facts.etcd))
         facts = replace(facts, host_updates=work)
     return replace(facts, trial_since=facts.trial.since if facts.trial else app.clock.wall())
+
+
+def _read_chores(reader: ClusterReader, facts: UpgradeFacts) -> UpgradeFacts:
+    """Add the nodes whose CRI socket annotation is stale, and the network plugin if the path is long."""
+    if facts.current.major_minor < NO_SOCKET_ANNOTATION_SINCE:
+        annotated = {node["metadata"]["name"]: annotated_socket(node) for node in reader.manifests(NODES)}
+        sockets = {host.node: corrected_socket(host, annotated.get(host.node, "")) for host in facts.hosts_to_upgrade}
+        facts = replace(facts, cri_sockets={name: socket for name, socket in sockets.items() if socket})
+    if plugin_checkpoints(facts):
+        facts = replace(facts, network_plugins=find_network_plugins(reader.manifests("/apis/apps/v1/daemonsets")))
+    return facts
 
 
 def nodes_for_plan(options: UpgradeOptions, facts: UpgradeFacts) -> list[UpgradeNode]:

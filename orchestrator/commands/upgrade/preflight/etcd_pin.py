@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.preflight.removal_findings import FLAGS_NOT_CHECKED
-from orchestrator.commands.upgrade.preflight.setting_parsers import yaml_section
 from orchestrator.commands.upgrade.preflight.settings import EDIT_KUBEADM_CONFIG
 from orchestrator.commands.upgrade.removed_apis import ETCD_INSTALLED_SINCE
+from orchestrator.commands.upgrade.setting_parsers import yaml_section
 from orchestrator.kube.versions import Version, minor, parse
 from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 

@@ -16,13 +16,13 @@ from orchestrator.commands.upgrade.preflight.removal_findings import (
     REMOVED_FLAGS,
     removal_finding,
 )
-from orchestrator.commands.upgrade.preflight.setting_parsers import (
+from orchestrator.commands.upgrade.removed_apis import flag_name
+from orchestrator.commands.upgrade.setting_parsers import (
     flags_in_env_file,
     parse_feature_gates,
     parse_mapping,
     yaml_section,
 )
-from orchestrator.commands.upgrade.removed_apis import flag_name
 from orchestrator.kube.versions import Version
 from orchestrator.maintenance.kubeadm.edits.queries import KUBELET_CONFIG
 from orchestrator.maintenance.kubeadm.edits.settings import KUBELET

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from pathlib import PurePosixPath
 from typing import Any
 
 from orchestrator.commands.upgrade.facts import UpgradeFacts
@@ -19,7 +18,7 @@ NETWORK_PLUGIN = Check(
 
 #: A plugin's release is usually tested with three or four minor versions of Kubernetes.
 _MINORS_PER_PLUGIN_RELEASE = 3
-_CNI_CONFIGURATION = PurePosixPath("/etc/cni/net.d")
+_CNI_CONFIGURATION = "/etc/cni/net.d"
 
 
 def untested(facts: UpgradeFacts) -> Iterator[Finding]:
@@ -51,7 +50,7 @@ def find_network_plugins(daemon_sets: Iterable[Mapping[str, Any]]) -> tuple[str,
     for daemon_set in daemon_sets:
         metadata, pod = daemon_set["metadata"], daemon_set["spec"]["template"]["spec"]
         host_paths = (volume["hostPath"]["path"] for volume in pod.get("volumes") or () if volume.get("hostPath"))
-        if _CNI_CONFIGURATION in map(PurePosixPath, host_paths):
+        if _CNI_CONFIGURATION in (path.rstrip("/") for path in host_paths):
             image = pod["containers"][0]["image"].partition("@")[0].rpartition("/")[2]
             plugins.append(f"{metadata['namespace']}/{metadata['name']} ({image})")
     return tuple(plugins)

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 
 from orchestrator.cluster.facts.services import API_SERVER
 from orchestrator.commands.upgrade.facts import UpgradeFacts
-from orchestrator.commands.upgrade.preflight.setting_parsers import (
+from orchestrator.commands.upgrade.setting_parsers import (
     manifest_flags,
     parse_feature_gates,
     parse_switches,

@@ -23,7 +23,8 @@ from orchestrator.commands.upgrade.preflight.removal_findings import (
     REMOVED_FLAGS,
     removal_finding,
 )
-from orchestrator.commands.upgrade.preflight.setting_parsers import (
+from orchestrator.commands.upgrade.removed_apis import RemovedFeature
+from orchestrator.commands.upgrade.setting_parsers import (
     manifest_flags,
     parse_extra_args,
     parse_feature_gates,
@@ -31,7 +32,6 @@ from orchestrator.commands.upgrade.preflight.setting_parsers import (
     parse_switches,
     yaml_section,
 )
-from orchestrator.commands.upgrade.removed_apis import RemovedFeature
 from orchestrator.kube.versions import CGROUP_V1_FAILS, CONTAINERD_1_WARNS, KUBEADM_UPGRADE, Version, minor, parse
 from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages import suggest

@@ -5,9 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from orchestrator.cluster.facts.sections import define, sections
-from orchestrator.commands.upgrade.chores.table import containerd_needed
 from orchestrator.kube.versions import Version, parse
-from orchestrator.maintenance.preflight import Finding
 from orchestrator.shell import script
 
 #: `parse_containerd` parses its answer.
@@ -35,22 +33,6 @@ class ContainerdState:
     def uses_frozen_registry(self) -> bool:
         """Whether it would pull its pause image from the frozen registry itself."""
         return registry_of(self.sandbox_image) == FROZEN_REGISTRY and FROZEN_REGISTRY not in self.mirrored
-
-
-@dataclass(frozen=True, slots=True)
-class RuntimeWork:
-    """What an upgrade has to do about containerd on a node."""
-
-    running: Version
-    moves_pause_image: bool = False
-    new: Version | None = None  # the version that it gets
-    updates: tuple[str, ...] = ()  # `NAME=VERSION` of the packages for that
-    findings: tuple[Finding, ...] = ()  # they only apply to an upgrade that needs a newer containerd
-
-    def is_too_old_for(self, kubernetes: Version) -> bool:
-        """Return whether that version of Kubernetes needs a newer containerd than the one that runs."""
-        needed = containerd_needed(kubernetes)
-        return needed is not None and self.running < needed
 
 
 def registry_of(image: str) -> str:

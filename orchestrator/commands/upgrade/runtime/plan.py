@@ -15,7 +15,8 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from orchestrator.commands.upgrade.chores.table import pause_tag
-from orchestrator.commands.upgrade.runtime.facts import NEW_REGISTRY_SINCE, REGISTRY, RuntimeWork
+from orchestrator.commands.upgrade.facts import RuntimeWork
+from orchestrator.commands.upgrade.runtime.facts import NEW_REGISTRY_SINCE, REGISTRY
 from orchestrator.commands.upgrade.runtime.steps import SetPauseImage, UpgradeContainerd
 from orchestrator.engine.plan import Step
 from orchestrator.kube.versions import UpgradePath, Version

@@ -8,11 +8,10 @@ from dataclasses import replace
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.commands.upgrade.chores.table import containerd_needed
-from orchestrator.commands.upgrade.facts import UpgradeFacts
+from orchestrator.commands.upgrade.facts import RuntimeWork, UpgradeFacts
 from orchestrator.commands.upgrade.runtime.facts import (
     CONTAINERD_STATE,
     NEW_REGISTRY_SINCE,
-    RuntimeWork,
     parse_containerd,
 )
 from orchestrator.engine.parallel import run_all

@@ -5,8 +5,9 @@ from dataclasses import replace
 import pytest
 
 from orchestrator.commands.upgrade.chores.table import ChoreParams
+from orchestrator.commands.upgrade.facts import RuntimeWork
 from orchestrator.commands.upgrade.runtime import checks
-from orchestrator.commands.upgrade.runtime.facts import RuntimeWork, parse_containerd
+from orchestrator.commands.upgrade.runtime.facts import parse_containerd
 from orchestrator.commands.upgrade.runtime.plan import RuntimePlanner
 from orchestrator.commands.upgrade.runtime.steps import SetPauseImage, UpgradeContainerd
 from orchestrator.engine.plan import Done, Needed, PlanBuilder
