@@ -139,7 +139,7 @@ SUITES = (
     _on_api("api-old-etcd", "old_etcd"),
     _on_api("api-stores", "stores_azure stores_s3 stores_seaweedfs"),
     _on_api("api-lab", "control_planes kubelets simulated_demo"),
-    _on_api("api-versions", "versions oldest_kubeadm"),
+    _on_api("api-versions", "versions oldest_kubeadm migrations"),
     Suite("api-newest", ("tests/contract", "tests/api"), "api and not lab_full", needs_root=False, environment=_NEWEST),
     *(_on_old_api(version) for version in versions.OLD_API_TIERS),
     _on_nodes("exercises", "exercises"),

@@ -16,6 +16,7 @@ from typing import Any
 
 import msgspec
 
+from orchestrator.formats.decoding import decoder
 from orchestrator.kube.json_maps import map_at
 from orchestrator.kube.wire import read_status
 
@@ -63,7 +64,7 @@ class BetaRequest:
         if self.convert_object is None:
             return response
         try:
-            document = msgspec.json.decode(response, type=_JsonObject)
+            document = decoder(_JsonObject).decode(response)
         except msgspec.DecodeError:
             return response
         for each in document.get("items") or [document.get("object", document)]:

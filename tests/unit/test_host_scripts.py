@@ -95,6 +95,9 @@ def package_scripts():
     for source in SOURCES.values():
         yield f"{source.name} preflight", source.preflight.script
         yield f"{source.name} kubelet check", kubelet_check(source).script
+        if source.name != "files":
+            yield f"{source.name} move", source.move_script
+            yield f"{source.name} published keys", source.published_keys.script
         for entry in ("install.sh", INSTALL_AND_RESTART, INSTALL_RESTART_AND_CLOSE, DOWNGRADE_AND_RESTART):
             yield f"{source.name} {Path(entry).name}", source.install_script(entry, allow_downgrades=True)
 
@@ -107,6 +110,7 @@ LIBRARIES = {
 }
 NEED_A_SOURCE = {
     *(PACKAGES / name for name in ("install.sh", INSTALL_AND_RESTART, "preflight.sh", "allow_downgrades.sh")),
+    *(PACKAGES / name for name in ("move_repository.sh", "published_keys.sh")),
     Path(INSTALL_RESTART_AND_CLOSE),
     Path(DOWNGRADE_AND_RESTART),
     ROOT / "commands/upgrade/check_kubelet.sh",

@@ -32,7 +32,7 @@ def certificates(facts: UpgradeFacts) -> Iterator[Finding]:
     for host in facts.control_plane_hosts:
         if host.certificates_error:
             text = f"cannot read the certificates' expiry dates: {host.certificates_error}"
-            remedy = f"check the files: {suggest.orchestrator('certificates --node', host.node)}"
+            remedy = f"check the files: {suggest.orchestrator('certificates')}"
             yield CERTIFICATES_UNREAD.finding(host.node, text, remedy)
         # Source: kubeadm 1.36, `upgradeComponent`: certificates are renewed only with a changed manifest.
         manifests_change = _manifests_change(facts, host)

@@ -33,7 +33,7 @@ def new_cluster_hint() -> str:
     return (
         "it may be quicker to create a new cluster, and move there:\n"
         f"1. {suggest.orchestrator('resources export DIR')}\n"
-        "2. orchestrator resources restore DIR --context NEW_CLUSTER\n"
+        f"2. {suggest.orchestrator('resources restore DIR --context NEW_CLUSTER').plain()}\n"
         "3. copy the data in the volumes, which an export does not have"
     )
 

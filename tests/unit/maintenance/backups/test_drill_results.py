@@ -22,7 +22,9 @@ from orchestrator.maintenance.backups.store.records import KeyHash
 
 STATUS = (CHECKOUT / "tests/facts/etcd/status.three.json").read_text()
 REVISION = min(each["Status"]["header"]["revision"] for each in json.loads(STATUS))
-EXPECTED = SimpleNamespace(revision=REVISION, keys=3, prefixes={"/registry/pods": 2}, storage="3.6.0")
+EXPECTED = SimpleNamespace(
+    revision=REVISION, keys=3, prefixes={"/registry/pods": 2}, storage="3.6.0", data_version="3.6.0"
+)
 
 
 #: At its revision, and after the last compaction.
