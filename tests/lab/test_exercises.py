@@ -2,7 +2,7 @@
 
 First come the maintenance exercises of administration courses, which `make test-nodes` runs. The suite `exercises`
 adds a short case for each other command that changes a host. Each test starts from what the previous one left.
-The suite `exercises-1.20` sets LAB_VERSION, and leaves out the upgrade.
+The suite `exercises-1.20` sets LAB_VERSION.
 """
 
 import dataclasses
@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import yaml
 
-from lab import installation, systempackages, versions
+from lab import debs, installation, systempackages, versions
 from lab.state import Shape
 from lab.upgrades import application
 from lab.upgrades.askers import ServiceClient
@@ -19,7 +19,7 @@ from lab.upgrades.budgets import BudgetWatch
 from tests.lab import certifying
 from tests.lab.etcd_database import fragment, is_fragmented
 from tests.lab.real import ETCD, VERSION, Place, lab, pod, serving, until
-from tests.lab.upgrading import COMPONENTS, NEW, RETRY_TIMEOUT_S, as_wanted, machine, own_cluster
+from tests.lab.upgrading import COMPONENTS, RETRY_TIMEOUT_S, as_wanted, machine, own_cluster
 
 pytestmark = pytest.mark.lab
 SNAPSHOT = "/opt/snapshot-pre-boot.db"
@@ -29,6 +29,7 @@ API_SERVER = "/etc/kubernetes/manifests/kube-apiserver.yaml"
 REPLICAS = 2
 #: The cluster's version, and the next one.
 OFFERED = tuple(versions.KUBERNETES)[list(versions.KUBERNETES).index(VERSION) :][:2]
+NEW = OFFERED[-1]
 
 
 @pytest.fixture(scope="module")
@@ -157,9 +158,10 @@ class TestOneCluster:
 
     def test_4_upgrade_without_downtime(self, site):
         left_by_the_restore = {node: site.host(node)["left"] for node in site.nodes}
+        consent = ("--accept", "Untested") if versions.before(VERSION, 24) else ()
 
         with ServiceClient(site.access, site.app) as client, BudgetWatch(site.access) as watch:
-            site.command("upgrade", "apply", "--to", "1.34", "--yes", timeout_s=2 * RETRY_TIMEOUT_S)
+            site.command("upgrade", "apply", "--to", debs.minor(NEW), *consent, "--yes", timeout_s=2 * RETRY_TIMEOUT_S)
             answers, watched = client.stop(), watch.stop()
 
         assert answers.asked > 100
@@ -169,7 +171,8 @@ class TestOneCluster:
         assert site.kubelets() == dict.fromkeys(site.nodes, (f"v{NEW}", False))
         assert {site.running()[name] for name in COMPONENTS} == {f"v{NEW}"}
         for node in site.nodes:
-            assert site.host(node) == as_wanted() | {"left": left_by_the_restore[node]}
+            files = ["kubernetes.list", f"kubernetes.list.v{debs.minor(VERSION)}.bak"]
+            assert site.host(node) == as_wanted(NEW) | {"file": files, "left": left_by_the_restore[node]}
         assert "pre-upgrade" in [each["reason"] for each in site.command.json("etcd", "list")["snapshots"]]
 
     def test_6_restore_with_the_api_server_up(self, site):
