@@ -46,6 +46,12 @@ install -m 644 /run/in/key/{keyring} /etc/apt/keyrings/
 echo v{version} > /kind/version
 """
 
+#: Seen with kubelet 1.20.3: with kind's bind mounts of its cgroups, it exits with "cgroup-root doesn't exist".
+_ONE_MOUNT_PER_CONTROLLER = """
+printf '[Service]\\nExecStartPre=-/bin/sh -c "umount /sys/fs/cgroup/*/kubelet /sys/fs/cgroup/*/kubelet.slice"\\n' \\
+  > $etc/kubelet.service.d/05-cgroup-mounts.conf
+"""
+
 _AS_PACKAGES = "dpkg --install /run/in/debs/*.deb\napt-mark hold {packages}\n"
 _AS_FILES = 'for deb in /run/in/debs/*.deb; do dpkg-deb --fsys-tarfile "$deb" | tar -x -C / ./usr/bin; done\n'
 
@@ -139,6 +145,8 @@ def _install(version: str, template: str, out: Path) -> None:
     )
     if versions.before(version, 25):  # Source: `kubeadm config images list`: registry.k8s.io is used from 1.25
         script += "sed -i s/registry.k8s.io/k8s.gcr.io/ /etc/containerd/config.toml\n"
+    if versions.before(version, 21):
+        script += _ONE_MOUNT_PER_CONTROLLER
     binds = {
         "/run/in/kind": gobuild.module_files("sigs.k8s.io/kind", versions.KIND) / "images/base/files",
         "/run/in/own": _NODE_FILES,
