@@ -126,6 +126,10 @@ def _pack_one(path: str, name: str, out: Path) -> None:
 
 def _installed(name: str, version: str, script: str) -> Path:
     """A directory with the layer of Kubernetes, as a script installs it."""
+    if versions.before(version, 25):  # Source: `kubeadm config images list`: registry.k8s.io is used from 1.25
+        script += "sed -i s/registry.k8s.io/k8s.gcr.io/ /etc/containerd/config.toml\n"
+    if versions.before(version, 21):
+        script += _ONE_MOUNT_PER_CONTROLLER
     own = sorted(_NODE_FILES.iterdir())
     inputs: list[str | Path] = [
         rootfs.root().name,
@@ -143,10 +147,6 @@ def _install(version: str, template: str, out: Path) -> None:
     script = template.format(
         pause=release.pause, packages=" ".join(debs.PACKAGES), keyring=debs.KEYRING, version=version
     )
-    if versions.before(version, 25):  # Source: `kubeadm config images list`: registry.k8s.io is used from 1.25
-        script += "sed -i s/registry.k8s.io/k8s.gcr.io/ /etc/containerd/config.toml\n"
-    if versions.before(version, 21):
-        script += _ONE_MOUNT_PER_CONTROLLER
     binds = {
         "/run/in/kind": gobuild.module_files("sigs.k8s.io/kind", versions.KIND) / "images/base/files",
         "/run/in/own": _NODE_FILES,
