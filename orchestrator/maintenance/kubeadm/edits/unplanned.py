@@ -28,6 +28,8 @@ from orchestrator.maintenance.kubeadm.edits.settings import (
 #: Source: kubeadm's `postupgrade.go`. 1.26 removes the first, 1.34 moves the second to the kubelet's configuration, and
 #: 1.35 removes the third.
 _REMOVED_FLAGS = (("--container-runtime",), (RUNTIME_ENDPOINT_FLAG,), ("--pod-infra-container-image",))
+#: Source: `SetDefaults_DaemonSet`: from 1.21 on, the API server adds this field as 0.
+_MAX_SURGE = ("updateStrategy", "rollingUpdate", "maxSurge")
 _SUPER_ADMIN = "super-admin.conf"
 
 
@@ -107,6 +109,8 @@ def _is_usual_for_object(change: Edit, before: ComparedState, after: ComparedSta
         return _is_new_version_of_corefile(before, after)
     if path[:2] in (("data", "kubelet"), ("data", "config.conf")):  # each version stores the fields that it knows
         return change.value is None or change.kubeadm_value is None or not change.value
+    if path[-3:] == _MAX_SURGE and change.value is None and change.kubeadm_value == 0:
+        return True
     return is_from_old_template(change, _older_addons(before), before.documents)
 
 

@@ -85,3 +85,12 @@ def test_priority_that_was_changed_is_an_edit():
 )
 def test_edits_of_objects_are_put_back_until_kubeadm_can_patch_them(target, minor, is_put_back):
     assert patches.is_put_back(target, (1, minor)) is is_put_back
+
+
+@pytest.mark.parametrize(("max_surge", "is_unplanned"), [(0, False), (1, True)])
+def test_api_server_1_21_may_add_its_default_surge_to_kube_proxy(max_surge, is_unplanned):
+    def proxy(**rolling_update):
+        strategy = {"rollingUpdate": {"maxUnavailable": 1, **rolling_update}}
+        return {"kube-proxy": {"kind": "DaemonSet", "spec": {"updateStrategy": strategy}}}
+
+    assert stops(proxy(), proxy(maxSurge=max_surge)) is is_unplanned
