@@ -44,7 +44,7 @@ def legs(upgrade: PreparedUpgrade) -> list[Leg]:
 def _blocking_by_target(upgrade: PreparedUpgrade) -> Iterator[Counter[str]]:
     """For each hop, count the findings by check that would block an upgrade to its version."""
     facts, blocking = upgrade.facts, upgrade.blocking_findings
-    repeatable = set(all_checks.findings(facts)) if blocking else set()
+    repeatable = set(all_checks.findings(facts)) if blocking and len(facts.hops) > 1 else set()
     from_later_checks = [finding for finding in blocking if finding not in repeatable]
     for count, hop in enumerate(facts.hops, start=1):
         findings = blocking
