@@ -14,6 +14,16 @@ etcd_is_stopping() {
       /proc/uptime "/proc/$member/stat") && [ "$written" -gt "$started" ]
 }
 
+# A controller manager that outlives its API server watches the nodes' Leases again only after a backoff. Meanwhile it
+# misses their heartbeats, and marks all nodes and pods as not Ready (seen: 35 s after the API server began to stop). A
+# new process starts counting from zero. One that has reconnected, to another API server, stays.
+# Source: Kubernetes 1.34, `nodelifecycle`, `tryUpdateNodeHealth`; client-go, `tools/cache/reflector.go`.
+stop_disconnected_controller_manager() {
+  for process in $(pids_of kube-controller-manager); do
+    ss -H -t -n -p state established "( dport = :$port )" | grep -q "pid=$process," || kill "$process" 2> /dev/null
+  done
+}
+
 # Each counter is the number of half seconds for which a state has lasted.
 # - A stopping etcd waits up to 7 s for its API server's streams, which never end (seen: 7.2 s, and 2.2 s with this).
 #   It has to be gone when the kubelet checks whether it may start the new etcd, after 10 s or more, or the delay
@@ -24,12 +34,14 @@ etcd_is_stopping() {
 #   etcd has stopped (seen: 34 s on three of three nodes). Without the connection the call fails immediately, and
 #   the kubelet starts the new etcd.
 close_connections() {
-  stopping=0 closed=0 without_etcd=0
+  stopping=0 closed=0 without_api=0 without_etcd=0
   while sleep 0.5; do
     if etcd_is_stopping; then stopping=$((stopping + 1)); else stopping=0; fi
     [ "$stopping" != 3 ] || close_sockets "( sport = :2379 )"
     if runs kube-apiserver && ! listens "$port"; then closed=$((closed + 1)); else closed=0; fi
     [ "$closed" -lt 4 ] || close_sockets "( sport = :$port )"
+    if listens "$port"; then without_api=0; else without_api=$((without_api + 1)); fi
+    [ "$without_api" != 10 ] || stop_disconnected_controller_manager
     if runs etcd || [ ! -f /etc/kubernetes/manifests/etcd.yaml ]; then without_etcd=0; continue; fi
     without_etcd=$((without_etcd + 1))
     [ "$without_etcd" -ge 16 ] && [ $((without_etcd % 4)) = 0 ] || continue

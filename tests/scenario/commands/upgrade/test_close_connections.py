@@ -56,6 +56,23 @@ def test_etcd_clients_are_disconnected_once_after_its_manifest_changes(host, wri
     assert sum("sport = :2379" in line for line in host.calls("ss")) == int(closes)
 
 
+@pytest.mark.parametrize(
+    ("ports", "reconnected", "stops"), [((), False, True), ((), True, False), ((6443,), False, False)]
+)
+@pytest.mark.slow
+def test_controller_manager_is_stopped_only_if_it_has_lost_its_api_server(host, ports, reconnected, stops):
+    manager = host.start_static_pod("kube-controller-manager")
+    host.listen(*ports)
+    if reconnected:
+        host.program(
+            "ss", f"""echo '0 0 198.18.0.2:40000 198.18.0.2:6443 users:(("kube-controller",pid={manager},fd=7))'"""
+        )
+
+    close_connections(host, rounds=12)
+
+    assert host.calls("kill") == (["kill -TERM kube-controller-manager"] if stops else [])
+
+
 def test_in_flight_requests_get_time_after_the_port_closes(host):
     close_connections(host, rounds=3)
 
