@@ -185,9 +185,9 @@ class KubeMaintenance(ApiReader):
             if text or component != "kubelet":
                 return text
             version = parse(ServerInfo(self._session, self._clock, retry_timeout_s=self._retry_timeout_s).version())
-            if version is None or version.major_minor >= (1, 24):
-                return ""
-            return self._config_map_value(f"{name}-{version.major}.{version.minor}", key)
+            # In an upgrade, the API server is one version ahead until kubeadm has written the new ConfigMap.
+            minors = [minor for minor in (version.minor, version.minor - 1) if minor < 24] if version else []
+            return next(filter(None, (self._config_map_value(f"{name}-1.{minor}", key) for minor in minors)), "")
         except ApiForbidden:
             return None
 

@@ -41,10 +41,10 @@ class OldHost(KubeadmCluster):
             shutil.copytree(other.path(path), self.path(path), dirs_exist_ok=True)
 
     def component_configuration(self, _component):
-        return self.administrator.get("configmap/kubelet-config").get("data", {}).get("kubelet", "")
-
-    def manifests(self, path, name):
-        return [self.get(f"{path.rpartition('/')[2]}/{name}")]
+        name = (
+            f"kubelet-config-1.{self.version.split('.')[1]}" if versions.before(self.version, 24) else "kubelet-config"
+        )
+        return self.administrator.get(f"configmap/{name}")["data"]["kubelet"]
 
     def write_next_manifests(self, patches):
         """Write the manifests that an upgrade will. It then finds them equal, and waits for no pod to restart."""

@@ -17,10 +17,9 @@ from orchestrator.commands.upgrade.facts import ADDON_SECTIONS, ClusterEdits, Up
 from orchestrator.commands.upgrade.kubeadm.plan import UpgradeNode
 from orchestrator.engine import journal, runs
 from orchestrator.engine.parallel import run_all
-from orchestrator.errors import ApiForbidden, FactUnreadable, HostError
+from orchestrator.errors import FactUnreadable, HostError
 from orchestrator.formats.addresses import is_loopback_url
-from orchestrator.kube.versions import UpgradePath, Version, minor, parse
-from orchestrator.maintenance.kubeadm.components.kubeadm_config import configured_version
+from orchestrator.kube.versions import UpgradePath, Version, parse
 from orchestrator.maintenance.kubeadm.edits import objects, queries, survey
 from orchestrator.maintenance.kubeadm.edits.patches import PatchFiles, can_patch
 from orchestrator.maintenance.kubeadm.edits.put_back_steps import PutBackEdits
@@ -37,8 +36,6 @@ EDITS_NOT_PUT_BACK = Check(
 
 #: Source: kubeadm 1.32, `cmd/phases/upgrade/addons.go`. Before, `disabled` had no effect on an upgrade.
 _SKIPS_DISABLED_SINCE = (1, 32)
-#: Before, the ConfigMap has the minor version in its name. Source: kubernetes#108027.
-_UNVERSIONED_KUBELET_CONFIG_SINCE = (1, 24)
 #: Source: kubeadm's default for ClusterConfiguration.imageRepository.
 _IMAGE_REPOSITORY = "registry.k8s.io"
 
@@ -70,7 +67,7 @@ def read_edits(
 
     If a control plane node is among them, also compare the objects, and give kubeadm's health check Job a dry run.
     """
-    kubelet_config = _read_kubelet_configuration(reader, cluster_configuration_yaml)
+    kubelet_config = reader.component_configuration("kubelet")
     by_name = {host.node: host for host in hosts}
     nodes = run_all(by_name, lambda name: _compare_node(reader, by_name[name], kubelet_config or "", patches_dir))
     found = {name: node.edits for name, node in nodes.items()}
@@ -87,19 +84,6 @@ def read_edits(
         return replace(with_addons, rejected_job=_try_health_check_job(reader, oldest.host, cluster_configuration_yaml))
     except (FactUnreadable, HostError) as err:
         return replace(edits, addons=FoundEdits(problem=str(err)))
-
-
-def _read_kubelet_configuration(reader: ClusterReader, cluster_configuration_yaml: str) -> str | None:
-    """Return the configuration from which kubeadm writes those of the kubelets; "" if none, None if forbidden."""
-    configuration = reader.component_configuration("kubelet")
-    version = parse(configured_version(cluster_configuration_yaml))
-    if configuration != "" or version is None or version.major_minor >= _UNVERSIONED_KUBELET_CONFIG_SINCE:
-        return configuration
-    try:
-        found = reader.manifests("/api/v1/namespaces/kube-system/configmaps", name=f"kubelet-config-{minor(version)}")
-    except ApiForbidden:
-        return None
-    return "".join((config_map.get("data") or {}).get("kubelet", "") for config_map in found)
 
 
 def _compare_node(reader: ClusterReader, host: HostFacts, kubelet_config: str, patches_dir: str) -> _ComparedNode:

@@ -42,7 +42,9 @@ def test_watch_falls_back_and_converts_its_events(api, tmp_path):
     assert (budget.name, budget.selector) == ("all", None)
 
 
-@pytest.mark.parametrize(("version", "expected"), [("v1.23.6", "maxPods: 50"), ("v1.24.3", "")])
+@pytest.mark.parametrize(
+    ("version", "expected"), [("v1.23.6", "maxPods: 50"), ("v1.24.3", "maxPods: 50"), ("v1.25.3", "")]
+)
 def test_kubelet_configuration_has_the_version_in_its_name_before_1_24(api, tmp_path, version, expected):
     api.on("GET", f"{CONFIG_MAPS}/kubelet-config", said(404, kind="configmaps"))
     api.on("GET", f"{CONFIG_MAPS}/kubelet-config-1.23", ok({"data": {"kubelet": "maxPods: 50"}}))
