@@ -8,12 +8,17 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.commands.node.lost import plan as planner
 from orchestrator.commands.node.lost.facts import applications
 from orchestrator.engine.plan import Plan
+from orchestrator.errors import Refused
 from orchestrator.kube import rancher
+from orchestrator.kube.versions import minor, parse
 from orchestrator.maintenance.drain.rules.fencing import pods_evicted_by_taint
 from orchestrator.maintenance.drain.rules.placement import cordon_of
 from orchestrator.maintenance.drain.rules.unmanaged import Unmanaged, unmanaged
 from orchestrator.messages import suggest
 from orchestrator.output.text import count
+
+#: Source: KEP-2268: the feature gate `NodeOutOfServiceVolumeDetach` is on by default since 1.26.
+_TAINT_WORKS_SINCE = (1, 26)
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,10 +31,24 @@ class PreparedLoss:
 
 def prepare(app: Connection, name: str, *, fenced: bool, timeout_s: float | None) -> PreparedLoss:
     """Read what is on the node, and build the plan."""
+    _refuse_old_cluster(app, name)
     pods = pods_evicted_by_taint(app.reader.pods_on(name).pods)  # those that the out-of-service taint removes
     workloads = app.reader.workloads()  # after the pods, or a new controller would seem to be missing
     plan = planner.mark_lost(name, fenced=fenced, applications=applications(pods, workloads), timeout_s=timeout_s)
     return PreparedLoss(plan, unmanaged(pods, workloads, budgets=(), now=app.clock.wall()))
+
+
+def _refuse_old_cluster(app: Connection, name: str) -> None:
+    kubelet = parse(app.reader.node(name).kubelet_version)
+    if kubelet is None or kubelet.major_minor >= _TAINT_WORKS_SINCE:  # no kubelet is newer than the control plane
+        return
+    server = parse(app.server_info().version())
+    if server and server.major_minor < _TAINT_WORKS_SINCE:
+        remove = suggest.orchestrator("node remove", name, "--accept", "NodeUnreachable")
+        raise Refused(
+            f"Kubernetes {minor(server)} ignores the out-of-service taint, so the pods of {name} would not move",
+            remedy=f"turn its power off, and remove it. Its volumes are detached 6 minutes later: {remove}",
+        )
 
 
 def summary(node: str, cluster: str) -> str:
