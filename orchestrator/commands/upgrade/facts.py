@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from orchestrator.cluster.facts.kubeadm import PreflightError
     from orchestrator.cluster.facts.openpgp import PgpKey
     from orchestrator.cluster.facts.packages import AvailablePackages
-    from orchestrator.commands.upgrade.removed_apis import RemovedFeature
     from orchestrator.errors import OrchestratorError
     from orchestrator.kube.model import Budget, FieldManagerUse, Node, PersistentVolume, Pod, Workload
     from orchestrator.kube.selectors import Selector
@@ -36,6 +35,7 @@ if TYPE_CHECKING:
     from orchestrator.maintenance.kubeadm.api_address.facts import ApiAddress
     from orchestrator.maintenance.kubeadm.components.addons import OutdatedAddons
     from orchestrator.maintenance.kubeadm.edits.settings import Document, Edit
+    from orchestrator.maintenance.kubeadm.removed_apis import RemovedFeature
     from orchestrator.maintenance.nodes.membership.replace.plan import Replacement
 
 #: Addon -> its section in ClusterConfiguration.

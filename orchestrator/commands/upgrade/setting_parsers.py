@@ -10,8 +10,8 @@ from typing import Any
 import yaml
 
 from orchestrator.cluster.facts.manifest import Manifest
-from orchestrator.commands.upgrade.removed_apis import flag_name
 from orchestrator.kube.flags import parse_flags
+from orchestrator.maintenance.kubeadm.removed_apis import flag_name
 
 #: `--name`, `--name=value` or `--name value` in an environment file. The value may be quoted.
 _FLAG = re.compile(

@@ -15,7 +15,7 @@ from orchestrator.cluster.facts.services import API_SERVER, ETCD
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.cluster.unfinished.check import refuse_unfinished
 from orchestrator.cluster.unfinished.facts import UnfinishedState
-from orchestrator.commands.upgrade import removed_apis, selection
+from orchestrator.commands.upgrade import selection
 from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.options import TrialPhase, UpgradeOptions
 from orchestrator.commands.upgrade.preflight import migrations
@@ -38,6 +38,7 @@ from orchestrator.maintenance.drain.rules.classification import classify_pods
 from orchestrator.maintenance.drain.rules.filters import PodAction
 from orchestrator.maintenance.drain.rules.params import DrainParams
 from orchestrator.maintenance.etcd.disk_check import slow_disk_findings
+from orchestrator.maintenance.kubeadm import removed_apis
 from orchestrator.maintenance.kubeadm.api_address.survey import find_address
 from orchestrator.maintenance.nodes.updates.command import check_hosts
 from orchestrator.maintenance.nodes.updates.options import RebootPolicy

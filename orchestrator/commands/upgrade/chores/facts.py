@@ -8,10 +8,10 @@ from typing import Any
 
 from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.commands.upgrade.chores.table import dead_flags
-from orchestrator.commands.upgrade.removed_apis import flag_name
 from orchestrator.commands.upgrade.setting_parsers import flags_in_env_file, parse_mapping
 from orchestrator.kube.flags import parse_flags
 from orchestrator.kube.versions import UpgradePath, Version
+from orchestrator.maintenance.kubeadm.removed_apis import flag_name
 
 #: The kubelet flags that kubeadm has written. An upgrade with kubeadm does not write them again.
 KUBELET_ENV = "/var/lib/kubelet/kubeadm-flags.env"

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.preflight.removal_findings import FLAGS_NOT_CHECKED
 from orchestrator.commands.upgrade.preflight.settings import EDIT_KUBEADM_CONFIG
-from orchestrator.commands.upgrade.removed_apis import ETCD_INSTALLED_SINCE
 from orchestrator.commands.upgrade.setting_parsers import yaml_section
 from orchestrator.kube.versions import Version, minor, parse
+from orchestrator.maintenance.kubeadm.removed_apis import ETCD_INSTALLED_SINCE
 from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 
 ETCD_PINNED = Check(

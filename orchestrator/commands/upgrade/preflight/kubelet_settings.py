@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from orchestrator.cluster.facts.host import HostFacts
-from orchestrator.commands.upgrade import removed_apis
 from orchestrator.commands.upgrade.chores.facts import KUBELET_ENV
 from orchestrator.commands.upgrade.chores.table import dead_flags
 from orchestrator.commands.upgrade.facts import UpgradeFacts
@@ -16,7 +15,6 @@ from orchestrator.commands.upgrade.preflight.removal_findings import (
     REMOVED_FLAGS,
     removal_finding,
 )
-from orchestrator.commands.upgrade.removed_apis import flag_name
 from orchestrator.commands.upgrade.setting_parsers import (
     flags_in_env_file,
     parse_feature_gates,
@@ -24,8 +22,10 @@ from orchestrator.commands.upgrade.setting_parsers import (
     yaml_section,
 )
 from orchestrator.kube.versions import Version
+from orchestrator.maintenance.kubeadm import removed_apis
 from orchestrator.maintenance.kubeadm.edits.queries import KUBELET_CONFIG
 from orchestrator.maintenance.kubeadm.edits.settings import KUBELET
+from orchestrator.maintenance.kubeadm.removed_apis import flag_name
 from orchestrator.maintenance.preflight import Check, Finding, Severity
 
 INVALID_KUBELET_CONFIG = Check("KubeletConfig", Severity.ERROR, "a kubelet's configuration is invalid")

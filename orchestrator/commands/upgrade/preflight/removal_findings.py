@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from orchestrator.commands.upgrade.removed_apis import RemovedFeature
+from orchestrator.maintenance.kubeadm.removed_apis import RemovedFeature
 from orchestrator.maintenance.preflight import Check, Finding, Severity
 
 REMOVED_FLAGS = Check(

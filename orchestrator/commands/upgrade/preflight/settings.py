@@ -9,11 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from orchestrator.cluster.facts.host import HostFacts
-from orchestrator.commands.upgrade import removed_apis
 from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.commands.upgrade.preflight.api_usage import (
     forbidden_reads,
-    requested_api_finding,
     unreadable_objects,
     written_in_removed_apis,
 )
@@ -23,7 +21,6 @@ from orchestrator.commands.upgrade.preflight.removal_findings import (
     REMOVED_FLAGS,
     removal_finding,
 )
-from orchestrator.commands.upgrade.removed_apis import RemovedFeature
 from orchestrator.commands.upgrade.setting_parsers import (
     manifest_flags,
     parse_extra_args,
@@ -33,6 +30,9 @@ from orchestrator.commands.upgrade.setting_parsers import (
     yaml_section,
 )
 from orchestrator.kube.versions import CGROUP_V1_FAILS, CONTAINERD_1_WARNS, KUBEADM_UPGRADE, Version, minor, parse
+from orchestrator.maintenance.kubeadm import removed_apis
+from orchestrator.maintenance.kubeadm.removed_apis import RemovedFeature
+from orchestrator.maintenance.kubeadm.requested_apis import requested_api_finding
 from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages import suggest
 from orchestrator.messages.text import names

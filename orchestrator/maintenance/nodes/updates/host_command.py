@@ -16,6 +16,7 @@ from orchestrator.kube.model import Node
 from orchestrator.kube.versions import Version
 from orchestrator.maintenance.etcd.checks import ETCD_VERSION
 from orchestrator.maintenance.etcd.members import REPAIRS_MEMBER_LIST_SINCE, EtcdFacts
+from orchestrator.maintenance.kubeadm.requested_apis import requested_api_finding
 from orchestrator.maintenance.kubeadm.shared_checks import APIS_UNREAD, REMOVED_APIS
 from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 
@@ -84,13 +85,9 @@ def api_findings(wanted: Version, requested: Sequence[str] | None) -> Iterator[F
     if requested is None:
         text = "cannot check for removed APIs: you are not allowed to read the API server's metrics"
         yield APIS_UNREAD.finding(CLUSTER, text, "grant `get` on the non-resource URL /metrics")
-    for request in requested or ():
-        name, _, release = request.removeprefix("/").rpartition("@")
-        removed = versions.parse(release)
-        if removed and removed.major_minor <= wanted.major_minor:
-            text = f"clients request {name}, which was removed in {release}"
-            remedy = "use its newer version; to find the clients, search the audit log for k8s.io/deprecated"
-            yield REMOVED_APIS.finding(CLUSTER, text, remedy)
+    current = Version(wanted.major, wanted.minor - 1, 0)  # any other step violates the version skew policy
+    findings = (requested_api_finding(request, current, wanted) for request in requested or ())
+    yield from (finding for finding in findings if finding.check == REMOVED_APIS.name)
 
 
 def etcd_findings(wanted: Version, servers: Iterable[Node], etcd: EtcdFacts) -> Iterator[Finding]:

@@ -4,11 +4,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from orchestrator.commands.upgrade import removed_apis
 from orchestrator.commands.upgrade.facts import PinnedEtcd
 from orchestrator.commands.upgrade.pinned_etcd import ask_pinned_etcd
 from orchestrator.errors import CommandTimedOut
 from orchestrator.kube.versions import parse
+from orchestrator.maintenance.kubeadm import removed_apis
 from tests.fakes.services import section
 from tests.fakes.situations import CONFIGURATION, V135, V136, V137, at, found, node, only, plane, situation, worker
 from tests.fakes.static_pods import static_pod

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.commands.upgrade import itinerary, removed_apis
+from orchestrator.commands.upgrade import itinerary
 from orchestrator.commands.upgrade.chores import table
 from orchestrator.commands.upgrade.chores.facts import (
     KUBELET_ENV,
@@ -21,6 +21,7 @@ from orchestrator.commands.upgrade.preflight.long_path import find_network_plugi
 from orchestrator.commands.upgrade.prepared import PreparedUpgrade
 from orchestrator.errors import Refused
 from orchestrator.kube.versions import Stage, Version, WorkerOrder, upgrade_path
+from orchestrator.maintenance.kubeadm import removed_apis
 from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
 from tests.fakes.situations import at, found, kubelet, node, only, plane, situation
 from tests.fakes.upgrade_plans import upgrade

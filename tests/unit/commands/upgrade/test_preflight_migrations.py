@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from orchestrator.commands.upgrade import removed_apis
 from orchestrator.kube.model import FieldManagerUse, OwnerRef, PersistentVolume, Taint, Toleration
 from orchestrator.kube.scheduling import Scheduling
 from orchestrator.kube.selectors import Requirement, Selector
 from orchestrator.kube.versions import parse
+from orchestrator.maintenance.kubeadm import removed_apis
 from orchestrator.maintenance.preflight import Severity
 from tests.fakes.situations import CONFIGURATION, found, kubelet, node, only, plane, pod, situation, worker
 

@@ -6,9 +6,9 @@ import pytest
 
 from orchestrator.cluster.facts.kubeadm import DataDirMismatch, data_dir_remedy
 from orchestrator.cluster.facts.layout import HostLayout
-from orchestrator.commands.upgrade import removed_apis
 from orchestrator.kube.model import FieldManagerUse
 from orchestrator.kube.versions import parse
+from orchestrator.maintenance.kubeadm import removed_apis
 from orchestrator.maintenance.preflight import Severity, unaccepted
 from tests.fakes.mentions import Mentions
 from tests.fakes.situations import (

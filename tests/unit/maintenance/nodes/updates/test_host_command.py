@@ -35,6 +35,10 @@ def test_only_apis_that_the_version_removes_are_reported(requested, checks):
     assert [each.check for each in api_findings(parse("1.37.2"), requested)] == checks
 
 
+def test_requests_of_the_control_plane_itself_are_not_reported():
+    assert list(api_findings(parse("1.25.3"), ["policy/v1beta1/podsecuritypolicies@1.25"])) == []
+
+
 @pytest.mark.parametrize(
     ("current", "wanted", "members", "checks"),
     [

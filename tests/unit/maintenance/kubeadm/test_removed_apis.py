@@ -4,10 +4,10 @@ import re
 
 import pytest
 
-from orchestrator.commands.upgrade import removed_apis
-from orchestrator.commands.upgrade.removed_apis import RemovedFeature
 from orchestrator.kube.metrics import object_counts, requested_deprecated_apis
 from orchestrator.kube.versions import parse
+from orchestrator.maintenance.kubeadm import removed_apis
+from orchestrator.maintenance.kubeadm.removed_apis import RemovedFeature
 
 
 @pytest.mark.parametrize(
