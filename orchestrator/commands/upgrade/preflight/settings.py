@@ -59,6 +59,7 @@ PROXY_MODE = Check(
     also=(Severity.WARNING,),
 )
 CONTAINERD = Check("Containerd", Severity.WARNING, "containerd 1.x is deprecated")
+CRI_DOCKERD = Check("CriDockerd", Severity.WARNING, "a node with Docker may need a newer cri-dockerd")
 CRI_O = Check("CriO", Severity.WARNING, "CRI-O's minor version is older than that of the new kubelet")
 SELINUX_MOUNT = Check(
     "SELinuxMount", Severity.WARNING, "from 1.37 on, pods with different SELinux labels may be unable to share a volume"
@@ -70,6 +71,8 @@ EDIT_PROXY_CONFIG = suggest.kubectl("edit configmap kube-proxy -n kube-system")
 _SELINUX_MOUNT_SINCE = (1, 37)
 #: Source: changelog of 1.26 (#112133).
 _USERSPACE_PROXY_REMOVED_IN = (1, 26)
+#: Source: changelog of 1.26 (#110618).
+_ONLY_CRI_V1_SINCE = (1, 26)
 #: Source: the feature gate NFTablesProxyMode is locked from this version on.
 _NFTABLES_STABLE_SINCE = (1, 33)
 #: Removed flags that an old kubeadm wrote into manifests, and that a newer one leaves out.
@@ -269,6 +272,11 @@ def old_runtimes(facts: UpgradeFacts) -> Iterator[Finding]:
             text = f"the container runtime is {runtime}, but CRI-O's minor version should match Kubernetes {wanted}"
             remedy = f"upgrade CRI-O to {wanted} on the node"
             yield CRI_O.finding(host.node, text, remedy)
+        # The Node reports only Docker's version. Source: Mirantis/cri-dockerd#136.
+        needs_cri_v1 = host.kubelet and host.kubelet.major_minor < _ONLY_CRI_V1_SINCE <= target.major_minor
+        if runtime.startswith("docker://") and needs_cri_v1:
+            text = "kubelet 1.26 does not start with cri-dockerd before 0.3"
+            yield CRI_DOCKERD.finding(host.node, text, "check its version on the node: cri-dockerd --version")
 
 
 def cgroup_v1_deprecation(host: HostFacts) -> Finding:

@@ -208,3 +208,11 @@ def test_finding_of_a_later_check_blocks_its_version_or_else_the_first(version, 
 
     assert blocked(planned) == {step: ("DataRefused",)}
     assert itinerary.furthest_version(itinerary.legs(planned)) == furthest
+
+
+@pytest.mark.parametrize(("start", "end", "warned"), [(24, 25, []), (24, 26, ["w1"]), (26, 27, [])])
+def test_cri_dockerd_is_reported_on_the_way_to_1_26(start, end, warned):
+    facts = old_cluster(start, end)
+    nodes = (facts.nodes[0], replace(facts.nodes[1], container_runtime="docker://20.10.17"))
+
+    assert [each.where for each in found(replace(facts, nodes=nodes), "CriDockerd")] == warned
