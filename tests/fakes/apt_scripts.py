@@ -12,7 +12,7 @@ INSTALL_AND_RESTART, INSTALL_KUBELET = (
     APT.install_script(sources.INSTALL_AND_RESTART),
     APT.install_script(INSTALL_RESTART_AND_CLOSE),
 )
-DOWNGRADE = APT.install_script(DOWNGRADE_AND_RESTART, allow_downgrades=True)
+DOWNGRADE = APT.install_script(DOWNGRADE_AND_RESTART)
 #: A fake apt-get for which the packages are not downloaded yet.
 NOT_FETCHED = """case "$*" in *" --print-uris "*) echo "'http://a/kubelet.deb' kubelet.deb 9"; exit ;; esac
 """

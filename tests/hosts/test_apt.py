@@ -288,6 +288,19 @@ def test_what_apt_would_refuse_is_known_before_a_node_is_drained(installed, mirr
     assert told in "".join(complaint.text for complaint in found)
 
 
+def test_kubeadm_that_is_ahead_of_the_cluster_is_replaced(installed, mirror):
+    host = installed(f"{mirror}/k8s-v1.36")
+    host.do(SET_REPOSITORY, "1.37")
+    host.do(INSTALL, "", LIST, "kubeadm=1.37.2-*")
+
+    said = host.run(apt_scripts.PREFLIGHT.script, "1.36", "1.36.3-1.1", "v1.36.3").stdout
+    host.do(SET_REPOSITORY, "1.36")
+    host.do(INSTALL, "", LIST, "kubeadm=1.36.3-*")
+
+    assert not parse_preflight(said)[0]
+    assert look(host).packages["kubeadm"].revision == "1.36.3-1.1"
+
+
 def test_downgrade_leaves_dependencies_alone(installed, mirror):
     host = installed(f"{mirror}/k8s-v1.36")
     host.run(SET_REPOSITORY, "1.37")

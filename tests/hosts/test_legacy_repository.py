@@ -177,7 +177,7 @@ def test_host_is_moved_upgraded_and_rolled_back(node_with, site):
     upgraded, update = installed(node), host.run("apt-get update -o APT::Update::Error-Mode=any 2>&1")
     apply(node, SetPackageRepository(), minor="1.24")
     older = [f"{name}=1.24.3-*" for name in KUBERNETES_BINARIES]
-    host.do(APT.install_script(allow_downgrades=True), " ".join(ALL), LIST, *older)
+    host.do(APT.install_script(), " ".join(ALL), LIST, *older)
 
     assert (checks, files_after_plan) == (((), ""), files_before)
     assert upgraded == {name: ("1.25.0-1.1" if name in DEPENDENCIES else "1.25.3-1.1", True) for name in ALL}

@@ -99,7 +99,7 @@ def package_scripts():
             yield f"{source.name} move", source.move_script
             yield f"{source.name} published keys", source.published_keys.script
         for entry in ("install.sh", INSTALL_AND_RESTART, INSTALL_RESTART_AND_CLOSE, DOWNGRADE_AND_RESTART):
-            yield f"{source.name} {Path(entry).name}", source.install_script(entry, allow_downgrades=True)
+            yield f"{source.name} {Path(entry).name}", source.install_script(entry)
 
 
 PACKAGES = ROOT / "maintenance/kubeadm/packages"
@@ -109,7 +109,7 @@ LIBRARIES = {
     *PACKAGES.glob("*/unpack.sh"),
 }
 NEED_A_SOURCE = {
-    *(PACKAGES / name for name in ("install.sh", INSTALL_AND_RESTART, "preflight.sh", "allow_downgrades.sh")),
+    *(PACKAGES / name for name in ("install.sh", INSTALL_AND_RESTART, "preflight.sh")),
     *(PACKAGES / name for name in ("move_repository.sh", "published_keys.sh")),
     Path(INSTALL_RESTART_AND_CLOSE),
     Path(DOWNGRADE_AND_RESTART),

@@ -20,6 +20,7 @@ from orchestrator.commands.upgrade.preflight.disk_space import disks
 from orchestrator.commands.upgrade.preflight.packages import (
     installed,
     keys,
+    newer_packages,
     next_minor_repository,
     repositories,
     unreplaceable_binaries,
@@ -150,7 +151,9 @@ def kubeadm(facts: UpgradeFacts) -> Iterator[Finding]:
                 )
                 continue
             severity = Severity.ERROR if error.fatal else Severity.WARNING
-            remedy = f"fix this on {name}; it is one of kubeadm's own checks" if error.fatal else ""
+            # `installable` (packages/*/unpack.sh) reports in kubeadm's format.
+            origin = "" if error.check == "Packages" else "; it is one of kubeadm's own checks"
+            remedy = f"fix this on {name}{origin}" if error.fatal else ""
             yield Finding(error.check, severity, name, error.text, remedy)  # kubeadm's checks keep their names
         if problem:
             text = f"kubeadm's preflight checks could not run: {problem}"
@@ -186,6 +189,7 @@ CHECKS = (
     repositories,
     next_minor_repository,
     keys,
+    newer_packages,
     installed,
     unreplaceable_binaries,
     binaries,

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from orchestrator.cluster.facts.host import HostFacts
-from orchestrator.cluster.facts.packages import AvailablePackages
+from orchestrator.cluster.facts.packages import KUBERNETES_BINARIES, AvailablePackages
 from orchestrator.commands.upgrade.facts import UpgradeFacts
 from orchestrator.kube.versions import minor
 from orchestrator.maintenance.kubeadm.packages.checks import expiring_keys, unusable_repository
@@ -19,6 +19,7 @@ from orchestrator.messages.text import names as format_names
 PACKAGE_VERSION = Check("PackageVersion", Severity.FORBIDDEN, "a node cannot get the version")
 NOT_PACKAGED = Check("NotPackaged", Severity.ERROR, "a binary is not from a package")
 HELD_PACKAGES = Check("HeldPackages", Severity.NOTE, "packages will be held again after the upgrade")
+NEWER_PACKAGES = Check("NewerPackages", Severity.WARNING, "a package is ahead of the upgrade, and will be downgraded")
 PROGRAMS_READ_ONLY = Check("ProgramsReadOnly", Severity.FORBIDDEN, "a binary is on a read-only file system")
 
 _MAX_VERSIONS_SHOWN = 3
@@ -108,6 +109,20 @@ def installed(facts: UpgradeFacts) -> Iterator[Finding]:
         if held := [package.name for package in host.packages.values() if package.held]:
             text = f"held packages: {', '.join(held)}; they will be held again after the upgrade"
             yield HELD_PACKAGES.finding(host.node, text, "")
+
+
+def newer_packages(facts: UpgradeFacts) -> Iterator[Finding]:
+    """Find packages that somebody has installed ahead of the cluster, hoping to skip the versions between."""
+    # Source: kubernetes/kubeadm#2577 and #2981.
+    for host in facts.hosts_to_upgrade:
+        running = host.api_server_version if host.control_plane else host.running_kubelet_version
+        path = (hop.to for hop in facts.hops if hop.workers or host.control_plane)
+        first = next((to for to in path if running is None or to > running), None)
+        packages = (host.packages[name] for name in KUBERNETES_BINARIES if name in host.packages)
+        newer = [f"{each.name} {each.revision}" for each in packages if first and each.version and each.version > first]
+        if newer:
+            text = f"the upgrade replaces {format_names(newer)} with {first}, the node's next version"
+            yield NEWER_PACKAGES.finding(host.node, text, "")
 
 
 def unreplaceable_binaries(facts: UpgradeFacts) -> Iterator[Finding]:

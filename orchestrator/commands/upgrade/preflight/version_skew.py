@@ -160,7 +160,8 @@ def _upgraded(components: _Components, to: Version, nodes: set[str], names: tupl
     upgraded = dict(components)
     for (node, name), component in components.items():
         if node in nodes and name in names:
-            upgraded[node, name] = Component(name, node, max(component.version, to))
+            version = to if name == "kubectl" else max(component.version, to)  # it is installed with the kubelet
+            upgraded[node, name] = Component(name, node, version)
     return upgraded
 
 

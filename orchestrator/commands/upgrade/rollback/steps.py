@@ -348,6 +348,6 @@ class DowngradePackages(Converge):
             step,
             facts,
             run,
-            command=source.install_script(DOWNGRADE_AND_RESTART, allow_downgrades=True),
+            command=source.install_script(DOWNGRADE_AND_RESTART),
             remedy=remedy,
         )

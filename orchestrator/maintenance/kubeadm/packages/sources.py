@@ -65,11 +65,9 @@ class BinarySource:
         """Return a script of the source, such as `prefetch`."""
         return script(__file__, f"{self.name}/{name}.sh")
 
-    def install_script(self, main_script: str = _INSTALL_ONLY, *, allow_downgrades: bool = False) -> str:
+    def install_script(self, main_script: str = _INSTALL_ONLY) -> str:
         """Return a script's text: this source's `install_packages` function, then `main_script`, which calls it."""
-        preamble = ("allow_downgrades.sh",) if allow_downgrades else ()
-        function_definition = f"{self.name}/install.sh"
-        return script(__file__, *preamble, function_definition, main_script)
+        return script(__file__, f"{self.name}/install.sh", main_script)
 
 
 APT = BinarySource(

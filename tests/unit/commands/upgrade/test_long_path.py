@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from orchestrator.cluster.facts.packages import Package
 from orchestrator.commands.upgrade import itinerary
 from orchestrator.commands.upgrade.chores import table
 from orchestrator.commands.upgrade.chores.facts import (
@@ -216,3 +217,12 @@ def test_cri_dockerd_is_reported_on_the_way_to_1_26(start, end, warned):
     nodes = (facts.nodes[0], replace(facts.nodes[1], container_runtime="docker://20.10.17"))
 
     assert [each.where for each in found(replace(facts, nodes=nodes), "CriDockerd")] == warned
+
+
+@pytest.mark.parametrize(("installed", "replaced"), [("1.27.16-1.1", True), ("1.25.9-00", True), ("1.25.3-1.1", False)])
+def test_kubeadm_that_was_installed_ahead_of_the_cluster_is_announced(installed, replaced):
+    worker = kubelet(packages={"kubeadm": Package("kubeadm", installed, held=False, fully_installed=True)})
+
+    reported = found(old_cluster(24, 27, worker), "NewerPackages")
+
+    assert ["with v1.25.3" in each.text for each in reported if each.where == "w1"] == [True] * replaced

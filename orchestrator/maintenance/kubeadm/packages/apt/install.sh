@@ -6,9 +6,8 @@
 . ./at_exit.sh
 . ./maintenance/kubeadm/packages/apt/update.sh
 . ./maintenance/kubeadm/packages/apt/changes.sh
-# `$downgrade` is `--allow-downgrades` if allow_downgrades.sh precedes this script.
 apt_install() {
-  apt-get install -y ${downgrade:-} --ignore-hold --allow-change-held-packages --no-remove "$@"
+  apt-get install -y --allow-downgrades --ignore-hold --allow-change-held-packages --no-remove "$@"
 }
 # Print the URLs of the packages that are not in apt's cache. Fail if apt cannot resolve the packages.
 pending_downloads() { apt_install -qq --print-uris "$@" 2> /dev/null; }

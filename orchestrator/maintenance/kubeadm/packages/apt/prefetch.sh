@@ -14,7 +14,10 @@ newest_dependencies() { sandboxed apt-cache madison cri-tools kubernetes-cni | a
 sandboxed apt-get update || exit
 mkdir -p /var/cache/apt/archives && cd /var/cache/apt/archives || exit
 # apt's new solver ignores `--ignore-hold`, and pins count for both: see `install.sh`.
-uris() { sandboxed apt-get install -y -qq --print-uris --ignore-hold --allow-change-held-packages "$@" 2> /dev/null; }
+uris() {
+  sandboxed apt-get install -y -qq --print-uris --allow-downgrades --ignore-hold --allow-change-held-packages "$@" \
+    2> /dev/null
+}
 # shellcheck disable=SC2046 # one argument for each package
 fetched=$(uris "$@") || fetched=$(uris "$@" $(newest_dependencies))
 # Turn each line `'URL' NAME_VERSION_ARCH.deb …` into `NAME=VERSION`, and keep the dependencies.

@@ -22,7 +22,7 @@ find_kubelet() {
 # Otherwise, a problem with the kubelet package would only show after the drain. So simulate the installation now, with
 # all of the host's sources and lists, as `install.sh` does.
 simulated() {
-  sandboxed apt-get install -s -y --ignore-hold --allow-change-held-packages --no-remove \
+  sandboxed apt-get install -s -y --allow-downgrades --ignore-hold --allow-change-held-packages --no-remove \
     -o Dir::Etc::sourceparts="$dir/all" "kubeadm=$1" "kubelet=$1" "kubectl=$1" $2
 }
 installable() {

@@ -1,2 +1,0 @@
-# Comes before an `install.sh`. Only apt needs a flag to allow downgrades.
-downgrade=--allow-downgrades
