@@ -11,7 +11,7 @@ from orchestrator.engine.plan import Plan
 from orchestrator.errors import Refused
 from orchestrator.kube import rancher
 from orchestrator.kube.versions import minor, parse
-from orchestrator.maintenance.drain.rules.fencing import pods_evicted_by_taint
+from orchestrator.maintenance.drain.rules.fencing import OUT_OF_SERVICE, pods_evicted_by_taint
 from orchestrator.maintenance.drain.rules.placement import cordon_of
 from orchestrator.maintenance.drain.rules.unmanaged import Unmanaged, unmanaged
 from orchestrator.messages import suggest
@@ -44,10 +44,12 @@ def _refuse_old_cluster(app: Connection, name: str) -> None:
         return
     server = parse(app.server_info().version())
     if server and server.major_minor < _TAINT_WORKS_SINCE:
+        taint = suggest.kubectl("taint node", name, str(OUT_OF_SERVICE))
         remove = suggest.orchestrator("node remove", name, "--accept", "NodeUnreachable")
         raise Refused(
             f"Kubernetes {minor(server)} ignores the out-of-service taint, so the pods of {name} would not move",
-            remedy=f"turn its power off, and remove it. Its volumes are detached 6 minutes later: {remove}",
+            remedy=f"turn its power off, and record that: {taint}\n"
+            f"then remove it; its volumes are detached 6 minutes later: {remove}",
         )
 
 

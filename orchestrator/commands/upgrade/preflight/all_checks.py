@@ -49,6 +49,7 @@ _KUBEADM_CHECKS = (
     cluster.servers,
     etcd.static_pods,
     pinned_tag,
+    version_skew.downgrades,
     version_skew.kubelets,
     version_skew.kubelets_left_behind,
     containerd,

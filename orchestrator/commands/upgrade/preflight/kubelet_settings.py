@@ -44,6 +44,8 @@ def kubelets(facts: UpgradeFacts) -> Iterator[Finding]:
             files = files_by_flag[removed.name]
             if files == [KUBELET_ENV] and removed.name in dead_flags(target):
                 continue  # the upgrade removes it
+            if files == [_UNIT] and removed.name in _removed_by_stopped_run(host):
+                continue  # if it is in the unit after all, `CheckKubelet` finds it before the drain
             remedy = f"remove {removed.name} from {' and '.join(files)} on {host.node}"
             yield removal_finding(REMOVED_FLAGS, host.node, "kubelet flag", removed, remedy)
         if _kubelet_config(host) is None:
@@ -51,6 +53,12 @@ def kubelets(facts: UpgradeFacts) -> Iterator[Finding]:
             text = f"{path} is not valid YAML, so it cannot be checked for removed settings"
             yield INVALID_KUBELET_CONFIG.finding(host.node, text, f"fix {path} on {host.node}")
         yield from _kubelet_gates(facts, host, target)
+
+
+def _removed_by_stopped_run(host: HostFacts) -> frozenset[str]:
+    """Return the flags that the running kubelet may still have, because an upgrade has stopped before its restart."""
+    kubeadm, kubelet = host.kubeadm, host.running_kubelet_version
+    return dead_flags(kubeadm) if kubeadm and kubelet and kubeadm > kubelet else frozenset()
 
 
 def _kubelet_gates(facts: UpgradeFacts, host: HostFacts, target: Version) -> Iterator[Finding]:

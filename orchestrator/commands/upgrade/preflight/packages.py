@@ -115,11 +115,11 @@ def newer_packages(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find packages that somebody has installed ahead of the cluster, hoping to skip the versions between."""
     # Source: kubernetes/kubeadm#2577 and #2981.
     for host in facts.hosts_to_upgrade:
-        running = host.api_server_version if host.control_plane else host.running_kubelet_version
-        path = (hop.to for hop in facts.hops if hop.workers or host.control_plane)
-        first = next((to for to in path if running is None or to > running), None)
+        first = next((hop.to for hop in facts.hops if hop.workers or host.control_plane), None)
+        if first is None or (host.installed_version and host.installed_version >= first):
+            continue
         packages = (host.packages[name] for name in KUBERNETES_BINARIES if name in host.packages)
-        newer = [f"{each.name} {each.revision}" for each in packages if first and each.version and each.version > first]
+        newer = [f"{each.name} {each.revision}" for each in packages if each.version and each.version > first]
         if newer:
             text = f"the upgrade replaces {format_names(newer)} with {first}, the node's next version"
             yield NEWER_PACKAGES.finding(host.node, text, "")

@@ -26,6 +26,7 @@ from orchestrator.kube.versions import (
     violations,
 )
 from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
+from orchestrator.messages import suggest
 from orchestrator.messages.text import names as format_names
 
 SKEW = Check("Skew", Severity.ERROR, "the cluster violates the version skew policy", also=(Severity.WARNING,))
@@ -35,6 +36,7 @@ SKEW_ON_THE_WAY = Check(
     "the version skew policy would be violated during the upgrade",
     also=(Severity.WARNING,),
 )
+ALREADY_NEWER = Check("AlreadyNewer", Severity.FORBIDDEN, "the upgrade would downgrade a node")
 KUBELET_NOT_RESTARTED = Check("KubeletNotRestarted", Severity.WARNING, "an old kubelet still runs")
 MIXED_VERSIONS = Check("MixedVersions", Severity.NOTE, "the kubelets have different minor versions")
 
@@ -251,3 +253,16 @@ def kubelets_left_behind(facts: UpgradeFacts) -> Iterator[Finding]:
         if (to := next(refusing, None)) and kubelet_skew(str(kubelet), str(to)) is Skew.WITHIN:
             text = f"kubeadm {minor(to)} refuses kubelets that are more than one minor version older, such as {kubelet}"
             yield SKEW_ON_THE_WAY.finding(node.name, text, SELECT_ALL_HOSTS)
+
+
+def downgrades(facts: UpgradeFacts) -> Iterator[Finding]:
+    """Find nodes that an earlier upgrade has taken beyond the version that this one would install there first."""
+    for host in facts.hosts_to_upgrade:
+        if not host.control_plane and host.installed_version:
+            continue  # the plan leaves out a worker that has the version, or a later one
+        first = next((hop.to for hop in facts.hops if hop.workers or host.control_plane), None)
+        running = host.api_server_version if host.control_plane else host.running_kubelet_version
+        if first and running and running > first:
+            text = f"it already runs {running}, but the upgrade would install {first}"
+            remedy = f"upgrade to {running} or later, or go back first: {suggest.orchestrator('upgrade rollback')}"
+            yield ALREADY_NEWER.finding(host.node, text, remedy)

@@ -243,19 +243,6 @@ def test_plan_waits_for_workloads_and_lists_pods_that_are_not_recreated(dead):
     assert [step.params.applications for step in prepared.plan.steps_of(WaitForFailover.Params)] == [APPLICATIONS]
 
 
-def test_cluster_that_ignores_the_taint_is_refused_but_an_old_kubelet_is_not(dead):
-    dead.site.change_node("node-1", kubelet_version="v1.25.3")
-
-    def prepare_on(version):
-        connection = SimpleNamespace(**vars(app(dead)), server_info=lambda: SimpleNamespace(version=lambda: version))
-        return prepare(connection, "node-1", fenced=True, timeout_s=60.0)
-
-    with pytest.raises(Refused, match=r"1\.25 ignores the out-of-service taint") as refused:
-        prepare_on("v1.25.3")
-    assert "node remove node-1 --accept NodeUnreachable" in refused.value.remedy
-    assert list(prepare_on("v1.26.15").plan.steps_of(WaitForFailover.Params))
-
-
 def test_only_a_control_plane_node_has_an_etcd_member_to_remove(world):
     world.site.change_pod("kube-system/etcd-cp-1", labels={"component": "etcd"})
 

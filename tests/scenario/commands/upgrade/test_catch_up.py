@@ -6,6 +6,7 @@ import pytest
 
 from orchestrator.commands.upgrade.chores.facts import KUBELET_ENV
 from orchestrator.errors import Refused
+from orchestrator.maintenance.drain.rules.fencing import OUT_OF_SERVICE
 from tests.fakes.neglected import LATEST, chores_are_done, neglect
 from tests.fakes.refusals import blocking_checks
 from tests.fakes.simulation import Simulation, kubeadm_cluster
@@ -88,3 +89,30 @@ def test_old_kubeadm_refuses_a_worker_that_stays_behind(simulation):
 
     assert blocking_checks(refusal) == {"SkewOnTheWay"}
     assert "--to 1.25.3" in refusal.splitlines()[-1]
+
+
+def test_lower_target_does_not_downgrade_an_upgraded_control_plane_node(tmp_path, monkeypatch):
+    simulation = Simulation(kubeadm_cluster(planes=3, workers=1, version="1.28.15"), tmp_path, monkeypatch)
+    neglect(simulation.site)
+    simulation.run("upgrade apply --to 1.29 --yes cp-1 cp-2 cp-3")
+    simulation.run("upgrade apply --to 1.30 --yes cp-2")
+
+    refusal = simulation.run("upgrade apply --to 1.29 --yes", code=Refused.exit_code).err
+    simulation.run("upgrade apply --to 1.30.3 --yes")
+
+    assert blocking_checks(refusal) == {"AlreadyNewer"}
+    assert {machine.running for machine in simulation.site.machines.values()} == {"1.30.3"}
+
+
+def test_dead_node_is_removed_where_node_lost_cannot_move_its_pods(simulation):
+    site = simulation.site
+    site.add_controller("StatefulSet", "shop", "db", 1, on=["node-1"])
+    site.machines["node-1"].power_off()
+    site.pass_time(600)
+
+    refusal = simulation.run("node lost node-1 --fenced --yes", code=Refused.exit_code).err
+    assert f"taint node node-1 {OUT_OF_SERVICE.key}=nodeshutdown:NoExecute" in refusal
+    site.change_node("node-1", taints=(*site.nodes["node-1"].taints, OUT_OF_SERVICE))
+    simulation.run(f"{refusal.splitlines()[-1].partition('orchestrator ')[2]} --accept ApplicationsAtRisk --yes")
+
+    assert "node-1" not in site.nodes

@@ -226,3 +226,16 @@ def test_kubeadm_that_was_installed_ahead_of_the_cluster_is_announced(installed,
     reported = found(old_cluster(24, 27, worker), "NewerPackages")
 
     assert ["with v1.25.3" in each.text for each in reported if each.where == "w1"] == [True] * replaced
+
+
+@pytest.mark.parametrize(("kubeadm", "reported"), [(26, 1), (27, 0)])
+def test_flag_that_a_stopped_run_has_removed_is_not_blamed_on_the_unit(kubeadm, reported):
+    worker = replace(at(kubelet(arguments=("--container-runtime=remote",)), v(26)), kubeadm=v(kubeadm))
+
+    assert len(found(situation(at(plane(), v(26)), worker, to=(v(27),)), "RemovedFlags")) == reported
+
+
+def test_upgrade_that_would_downgrade_a_control_plane_node_is_forbidden():
+    facts = situation(at(plane(), v(29)), at(plane("cp2"), v(30)), at(kubelet(), v(28)), to=(v(29),))
+
+    assert only(facts, "AlreadyNewer").where == "cp2"
