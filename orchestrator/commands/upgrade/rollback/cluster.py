@@ -216,7 +216,8 @@ def _version_to_leave(cluster: _UpgradedCluster, hosts: Sequence[_Host]) -> Vers
     """Return the newest version on the hosts, or that of their last upgrade if it has been rolled back already."""
     upgrades = [run for run in cluster.upgrades if any(host.name in run.plan.nodes() for host in hosts)]
     path = history.last_upgrade_versions((directory for host in hosts for directory in host.copies), upgrades)
-    installed = [host.newest for host in hosts if host.newest]
+    stopped = cluster.stopped_upgrade
+    installed = [version for host in hosts for version in history.versions_to_leave(host.facts, stopped)]
     if not installed:
         raise _nothing_to_roll_back(f"kubeadm is not installed on {names([host.name for host in hosts])}")
     return max([*installed, *path[:1]])

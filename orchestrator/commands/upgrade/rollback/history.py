@@ -21,6 +21,7 @@ from orchestrator.engine.journal import Contents
 from orchestrator.engine.plan import recorded
 from orchestrator.kube.versions import Version, parse
 from orchestrator.maintenance.kubeadm.edits.unplanned import ComparedState
+from orchestrator.maintenance.kubeadm.packages.steps import InstallPackages
 
 #: A host's copies by directory, the newest first.
 Copies = Mapping[str, ComparedState]
@@ -43,6 +44,15 @@ def versions_on(host: HostFacts) -> set[Version]:
     """Return every version of Kubernetes that a host has."""
     packages = [each.version for name, each in host.packages.items() if name in KUBERNETES_BINARIES]
     return kubelet_versions(host) | control_plane_versions(host) | _known([host.kubeadm, *packages])
+
+
+def versions_to_leave(host: HostFacts, stopped: Contents | None) -> set[Version]:
+    """Return a host's versions, without packages that a worker had ahead of the cluster before a stopped upgrade."""
+    if stopped and not host.control_plane and host.running_kubelet_version:
+        installs = [step.id for step in stopped.plan.steps_of(InstallPackages.Params) if step.node == host.node]
+        if installs and installs[0] not in stopped.history:
+            return _known([host.running_kubelet_version])
+    return versions_on(host)
 
 
 def _known(versions: Iterable[Version | None]) -> set[Version]:

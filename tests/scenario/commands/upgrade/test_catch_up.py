@@ -5,10 +5,11 @@ import json
 import pytest
 
 from orchestrator.commands.upgrade.chores.facts import KUBELET_ENV
-from orchestrator.errors import Refused
+from orchestrator.errors import Paused, Refused
 from orchestrator.maintenance.drain.rules.fencing import OUT_OF_SERVICE
 from tests.fakes.neglected import LATEST, chores_are_done, neglect
 from tests.fakes.refusals import blocking_checks
+from tests.fakes.rollbacks import keep_copies_of_manifests
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 
 PLAN, APPLY = "upgrade plan --to 1.34", "upgrade apply --to 1.34 --yes"
@@ -116,3 +117,16 @@ def test_dead_node_is_removed_where_node_lost_cannot_move_its_pods(simulation):
     simulation.run(f"{refusal.splitlines()[-1].partition('orchestrator ')[2]} --accept ApplicationsAtRisk --yes")
 
     assert "node-1" not in site.nodes
+
+
+def test_rollback_ignores_a_kubeadm_that_a_worker_has_ahead_of_the_cluster(tmp_path, monkeypatch):
+    site = kubeadm_cluster(planes=1, workers=2, version="1.24.3")
+    neglect(site)
+    site.machines["node-2"].packages["kubeadm"].version = "1.26.15"
+    keep_copies_of_manifests(site.machines["cp-1"])
+    simulation = Simulation(site, tmp_path, monkeypatch)
+    simulation.run("upgrade apply --to 1.26 --yes --pause-after control-planes", code=Paused.exit_code)
+
+    simulation.run("upgrade rollback --yes")
+
+    assert {machine.running for machine in site.machines.values()} == {site.machines["cp-1"].server} == {"1.24.3"}
