@@ -60,6 +60,7 @@ def _add_cluster_commands(commands: argparse._SubParsersAction[argparse.Argument
     up.add_argument("--offer", nargs="+", default=versions.USUAL, metavar="VERSION", help="versions to upgrade to")
     up.add_argument("--image", default="", metavar="kindest/node:TAG", help="use a published node image")
     up.add_argument("--packages", choices=packaging.CHOICES, help="how Kubernetes is installed (default: apt)")
+    up.add_argument("--ordinary", action="store_true", help="pull images from a local registry, and install Flannel")
     up.add_argument(
         "--from-scratch",
         nargs="?",
@@ -129,7 +130,7 @@ def _add_machine_commands(commands: argparse._SubParsersAction[argparse.Argument
 def _up(args: argparse.Namespace) -> int:
     _leave_at_once_when_interrupted()
     shape, packages = Shape.parse(args.shape), args.packages or ("none" if args.from_scratch or args.like else "apt")
-    form = (args.from_scratch or "", args.etcd_hosts, args.like or "")
+    form = (args.from_scratch or "", args.etcd_hosts, args.like or "", args.ordinary)
     request = cluster.Request(args.name, shape, args.version, tuple(args.offer), args.image, packages, *form)
     made = cluster.up(request)
     progress.say(f"{made.name} is up: {made.shape} nodes, Kubernetes {made.version or made.image}")

@@ -7,7 +7,22 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
-from lab import aptsite, docker, host, kind, network, nodeimage, packaging, progress, releasefiles, ssh, state, versions
+from lab import (
+    aptsite,
+    docker,
+    flannel,
+    host,
+    kind,
+    network,
+    nodeimage,
+    packaging,
+    progress,
+    registry,
+    releasefiles,
+    ssh,
+    state,
+    versions,
+)
 from lab.errors import LabError
 from lab.like import imitations
 from lab.processes import attempt, wait_for
@@ -47,6 +62,7 @@ class Request:
     scratch: str = ""
     own_etcd_hosts: int = 0
     like: str = ""
+    ordinary: bool = False
 
     @classmethod
     def imitating(cls, like: str, name: str, shape: Shape, version: str = versions.DEFAULT) -> Request:
@@ -62,6 +78,9 @@ class Request:
         state.check_name(self.name)
         self._check_imitation()
         self._check_form()
+        if self.ordinary and (self.image or self.scratch or self.like or self.packages != "apt"):
+            remedy = "leave out --image, --packages, --from-scratch and --like"
+            raise LabError("--ordinary needs the lab's own nodes, with kubeadm and apt", remedy=remedy)
         if self.image and self.packages == "dnf":
             raise LabError("published node images have no dnf", remedy="leave out --image or --packages")
         for version in (self.version, *self.offered):
@@ -105,6 +124,7 @@ class Request:
             return Cluster(self.name, str(self.shape), "", (), self.image, slot)
         offered = tuple(sorted({self.version, *self.offered}))
         draft = Cluster(self.name, str(self.shape), self.version, offered, "", slot, packages=self.packages)
+        draft = replace(draft, ordinary=self.ordinary)
         return replace(draft, scratch=self.scratch, own_etcd_hosts=self.own_etcd_hosts, like=self.like)
 
 
@@ -156,6 +176,7 @@ def tidy() -> None:
         if not idle:
             return
         aptsite.stop()
+        registry.stop()
         runs_on = docker.current()
         if runs_on is not None:
             network.remove(runs_on)
@@ -231,14 +252,15 @@ def unhealthy(runs_on: Docker, cluster: Cluster) -> str:
     """Why a cluster is not healthy yet; empty when it is."""
     try:
         nodes = _kubectl(runs_on, cluster, "get", "nodes", "-o", "json")["items"]
-        pods = _kubectl(runs_on, cluster, "-n", "kube-system", "get", "deployments,daemonsets", "-o", "json")["items"]
+        pods = _kubectl(runs_on, cluster, "get", "deployments,daemonsets", "--all-namespaces", "-o", "json")["items"]
     except LabError as error:
         return str(error)
     ready = {node["metadata"]["name"] for node in nodes if _condition(node, "Ready")}
     missing = [node.name for node in cluster.kubelets() if node.name not in ready]
     if missing:
         return f"{', '.join(missing)} not Ready"
-    waiting = [item["metadata"]["name"] for item in pods if not _available(item)]
+    addons = [item for item in pods if item["metadata"]["namespace"] in ("kube-system", "kube-flannel")]
+    waiting = [item["metadata"]["name"] for item in addons if not _available(item)]
     return f"{', '.join(waiting)} not available" if waiting else ""
 
 
@@ -316,6 +338,9 @@ def _finish(runs_on: Docker, cluster: Cluster) -> Cluster:
             scripts = [_first_script(cluster, node, ranges) for node in nodes]
             keys = list(pool.map(lambda node, script: provision(runs_on, node, script), nodes, scripts))
         ssh.write(cluster, {node.name: key for node, key in zip(nodes, keys, strict=True)})
+    if cluster.ordinary:
+        apply = ("kubectl", f"--kubeconfig={cluster.admin_kubeconfig}", "apply", "--filename=-")
+        runs_on.run("exec", "-i", cluster.nodes()[0].name, *apply, stdin=flannel.manifest())
     with progress.step(f"waiting until {cluster.name} is healthy"):
         _wait_until_healthy(runs_on, cluster)
     return replace(cluster, status="up", containers=containers).save()
@@ -348,7 +373,7 @@ def _published_script() -> str:
 def node_script(cluster: Cluster, node: Node, ranges: Mapping[str, str]) -> str:
     """Return the script that joins a node to the pod network, also after a reboot, and shows it where packages are."""
     files = {"/etc/lab/routes": pod_routes(cluster, node, ranges)}
-    if node.name in ranges:
+    if node.name in ranges and not cluster.ordinary:
         files["/etc/cni/net.d/10-lab.conflist"] = json.dumps(_cni(ranges[node.name]), indent=1) + "\n"
     writes = (f"mkdir -p $(dirname {path})\ncat > {path} <<'FILE'\n{text}FILE\n" for path, text in files.items())
     return "".join(writes) + "systemctl restart pod-routes >&2\n" + packaging.sources(cluster)
@@ -368,7 +393,8 @@ def pod_routes(cluster: Cluster, node: Node, ranges: Mapping[str, str]) -> str:
     refused = (f"FORWARD -d {network.SERVICES} -j REJECT", f"FORWARD -s {network.PODS} ! -d {network.RANGE} -j REJECT")
     routes = [f"ip route replace unreachable {network.PODS} metric 9999"]
     routes += [f"iptables -w -C {rule} 2>/dev/null || iptables -w -A {rule}" for rule in refused]
-    routes += [f"ip route replace {ranges[name]} via {address[name]}" for name in sorted(ranges) if name != node.name]
+    others = [] if cluster.ordinary else [name for name in sorted(ranges) if name != node.name]  # Flannel adds its own
+    routes += [f"ip route replace {ranges[name]} via {address[name]}" for name in others]
     return "\n".join(routes) + "\n"
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import os
 import platform
+import re
 import shutil
 import sys
 import tempfile
@@ -50,6 +51,7 @@ class Program:
         link: Values that the linker sets: variable -> value.
         source: Our own main package, built instead of the only command's.
         tags: Build tags.
+        without: Packages that the only command, the `main.go` of its module, is built without.
     """
 
     name: str
@@ -59,6 +61,7 @@ class Program:
     link: Mapping[str, str]
     source: Path | None = None
     tags: tuple[str, ...] = ()
+    without: tuple[str, ...] = ()
 
     @property
     def locked(self) -> Path:
@@ -122,6 +125,11 @@ def kube_router() -> Path:
     return _built(_kube_router())
 
 
+def flannel() -> tuple[Path, Path]:
+    """Return flanneld, and Flannel's CNI plugin."""
+    return _built(_flanneld()) / "flanneld", _built(_flannel_plugin()) / "flannel"
+
+
 def module_files(module: str, version: str) -> Path:
     """Return the read-only directory of a module's files. Fetch them if need be, and check their pinned checksum.
 
@@ -151,6 +159,8 @@ def programs() -> tuple[Program, ...]:
         _crictl(),
         _versitygw(),
         _kube_router(),
+        _flanneld(),
+        _flannel_plugin(),
     )
 
 
@@ -199,6 +209,18 @@ def _kube_router() -> Program:
     return Program("kube-router", versions.KUBE_ROUTER, {f"{module}/cmd/kube-router": "kube-router"}, (module,), {})
 
 
+def _flanneld() -> Program:
+    module = "github.com/flannel-io/flannel"
+    # One backend needs a C compiler, and the other the SDK of a cloud.
+    backends = tuple(f"{module}/pkg/backend/{name}" for name in ("udp", "tencentvpc"))
+    return Program("flannel", versions.FLANNEL, {module: "flanneld"}, (module,), {}, without=backends)
+
+
+def _flannel_plugin() -> Program:
+    module = "github.com/containernetworking/plugins"
+    return Program("cni-plugins", versions.FLANNEL_PLUGIN, {f"{module}/plugins/meta/flannel": "flannel"}, (module,), {})
+
+
 def _built(program: Program) -> Path:
     """Build a program unless it is cached, and return the directory of its binaries."""
     forbidden.check("go", program.locked.name)
@@ -228,9 +250,18 @@ def _build(program: Program, out: Path) -> None:
     with tempfile.TemporaryDirectory() as scratch:
         if _CONTROLLER_TYPES in _SUBSTITUTES.get(program.version, ()):
             argv.append(f"-modfile={_with_taint_manager_field(program, Path(scratch))}")
+        if program.without:
+            main_file = Path(scratch) / f"{program.name}.go"
+            main_file.write_text(_reduced_main(program, _download(program, program.modules[0])))
+            packages = [str(main_file)]
         run([*argv, "-o", f"{out}/", *packages], env=_environment() | _memory(), cwd=program.locked)
     for package, binary in program.commands.items():
         (out / _file_name(package)).rename(out / binary)
+
+
+def _reduced_main(program: Program, module: Path) -> str:
+    lines = (module / "main.go").read_text().splitlines(keepends=True)
+    return "".join(line for line in lines if not any(f'"{package}"' in line for package in program.without))
 
 
 def _with_taint_manager_field(program: Program, scratch: Path) -> Path:
@@ -292,16 +323,26 @@ def relock(name: str = "") -> None:
 
 
 def _relock(program: Program) -> None:
-    imports = "".join(f'\t_ "{package}"\n' for package in program.commands)
     head = "//go:build tools\n\n// Package lab names the commands that the lab builds.\npackage lab\n"
     with tempfile.TemporaryDirectory() as scratch:
         directory = Path(scratch)
+        imports = "".join(f'\t_ "{package}"\n' for package in _imported(program, directory))
         (directory / "tools.go").write_text(f"{head}\nimport (\n{imports})\n")
         (directory / "go.mod").write_text(_requirements(program, directory))
         run(["go", "mod", "tidy"], env=_environment(), cwd=directory)
         program.locked.mkdir(parents=True, exist_ok=True)
         for name in _LOCKED:
             (program.locked / name).write_bytes((directory / name).read_bytes())
+
+
+def _imported(program: Program, directory: Path) -> list[str]:
+    """Return the packages whose modules have to be pinned."""
+    if not program.without:
+        return list(program.commands)
+    download = ["go", "mod", "download", "-json", f"{program.modules[0]}@v{program.version}"]
+    module = Path(json.loads(run(download, env=_environment(), cwd=directory))["Dir"])
+    import_block = _reduced_main(program, module).partition("import (")[2].partition("\n)")[0]
+    return re.findall(r'"([^"/]+\.[^"]+)"', import_block)
 
 
 def _requirements(program: Program, directory: Path) -> str:

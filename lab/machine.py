@@ -110,8 +110,8 @@ def _script(beside: Cluster, machine: Node, ranges: Mapping[str, str]) -> str:
     """Return the script that makes a bare machine of a node that was just started."""
     bare = (images.FILES / "machine.sh").read_text()
     # The network plugin's settings wait until the machine joins.
-    later = "mv /etc/cni/net.d/10-lab.conflist /etc/lab/\n"
-    return f"{{\n{systempackages.sources()}{cluster.node_script(beside, machine, ranges)}{later}{bare}}} >&2\n"
+    later = "" if beside.ordinary else "mv /etc/cni/net.d/10-lab.conflist /etc/lab/\n"
+    return f"{{\n{systempackages.sources()}{cluster.node_script(beside, machine, ranges)}{later}(\n{bare})\n}} >&2\n"
 
 
 def _ranges(of: Cluster) -> Mapping[str, str]:

@@ -7,7 +7,7 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from lab import cache, debs, gobuild, images, layers, rootfs, versions
+from lab import cache, debs, gobuild, images, layers, registry, rootfs, versions
 from lab.layers import Image, Layer
 
 if TYPE_CHECKING:
@@ -72,6 +72,12 @@ def node(version: str, offered: Sequence[str]) -> Image:
     return of_layers(f"node-{version}", offered, _installed(f"node-{version}", version, _INSTALL))
 
 
+def pulling(version: str) -> Image:
+    """Return the node image without any container image. Its containerd pulls them from the lab's registry."""
+    installed = _installed(f"pulling-node-{version}", version, _INSTALL + registry.MIRROR_SCRIPT)
+    return _node_image(f"pulling-node-{version}", installed)
+
+
 def plain(version: str) -> Image:
     """A node image like kindest/node: programs that no package knows, and the container images of its version alone."""
     return of_layers(f"plain-node-{version}", [version], plain_layer(version))
@@ -95,12 +101,16 @@ def of_layers(name: str, offered: Sequence[str], *above: Path) -> Image:
 
 def with_archives(name: str, archives: Sequence[Path], *above: Path, entrypoint: str = ENTRYPOINT) -> Image:
     """Return a node image with the container images in the `archives` directories, and the layers in `above`."""
+    return _node_image(name, _store(archives), *above, entrypoint=entrypoint)
+
+
+def _node_image(name: str, *above: Path, entrypoint: str = ENTRYPOINT) -> Image:
     config: dict[str, object] = {
         "Entrypoint": [entrypoint, "/sbin/init"],
         "StopSignal": "SIGRTMIN+3",
         "Env": [f"PATH={layers.PATH}", "container=docker"],
     }
-    return _tagged(name, tuple(map(Layer.of, (rootfs.root(), _store(archives), *above))), config)
+    return _tagged(name, tuple(map(Layer.of, (rootfs.root(), *above))), config)
 
 
 def load_balancer() -> Image:

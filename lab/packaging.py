@@ -4,9 +4,23 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Literal
 
-from lab import aptsite, building, debs, dnfnodes, images, nodeimage, releasefiles, state, systempackages
+from lab import (
+    aptsite,
+    building,
+    debs,
+    dnfnodes,
+    flannel,
+    images,
+    nodeimage,
+    registry,
+    releasefiles,
+    state,
+    systempackages,
+)
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from lab.layers import Image
     from lab.state import Cluster
 
@@ -16,15 +30,25 @@ CHOICES = ("apt", "dnf", "none")
 def node_image(cluster: Cluster) -> Image:
     """Build the image of a cluster's nodes, and what they are offered."""
     with_apt = building.node_image(cluster.version, cluster.offered)
+    if cluster.ordinary:
+        for archives in _pulled_images(cluster):
+            registry.compressed(archives)
+        return nodeimage.pulling(cluster.version)
     if cluster.packages == "none":
         releasefiles.directory(cluster.offered)
         return nodeimage.plain(cluster.version)
     return dnfnodes.image(cluster.version, cluster.offered) if cluster.packages == "dnf" else with_apt
 
 
+def _pulled_images(cluster: Cluster) -> list[Path]:
+    return [*map(images.of_version, cluster.offered), images.for_tests(), flannel.archives()]
+
+
 def serve(cluster: Cluster) -> None:
     """Offer the nodes the cluster's versions of Kubernetes."""
     aptsite.serve(cluster.offered)
+    if cluster.ordinary:
+        registry.serve(_pulled_images(cluster))
     if cluster.packages == "none":
         releasefiles.serve(cluster.offered)
     if cluster.packages == "dnf":

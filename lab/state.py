@@ -80,6 +80,8 @@ class Cluster:
     own_etcd_hosts: int = 0
     #: One of `IMITATIONS`; empty if the cluster imitates no installer.
     like: str = ""
+    #: Whether the nodes pull their images from the lab's registry, and Flannel connects the pods.
+    ordinary: bool = False
     #: Node -> its address, for nodes that no longer have their first one.
     addresses: dict[str, str] = field(default_factory=dict)
 
@@ -196,6 +198,8 @@ class Cluster:
         """The options of `up` that choose the form; empty for kind's."""
         if self.like:
             return f"--like {self.like}"
+        if self.ordinary:
+            return "--ordinary"
         etcd = f" --etcd-hosts {self.own_etcd_hosts}" if self.own_etcd_hosts else ""
         return f"--from-scratch {self.scratch}{etcd}" if self.scratch else ""
 

@@ -47,7 +47,9 @@ exec /usr/sbin/runc "$@"
 RUNC
 chmod 755 /usr/local/lib/lab/runc
 
-# A cluster's network plugin comes with its DaemonSet as soon as a machine joins; here, with the kubelet's credentials.
+# A cluster's network plugin comes with its DaemonSet as soon as a machine joins. Without Flannel, it comes with the
+# kubelet's credentials.
+[ -e /etc/lab/10-lab.conflist ] || exec systemctl daemon-reload
 cat > pod-network.path <<'UNIT'
 [Path]
 PathChanged=/etc/kubernetes/kubelet.conf

@@ -9,7 +9,7 @@ from tests.journeys.journey import Setup
 from tests.lab.real import lab
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
-SETUP = Setup(Shape(3, 1), customized=True)
+SETUP = Setup(Shape(3, 1), customized=True, form={"ordinary": True})
 SPARE = "journey-spare"
 
 

@@ -11,7 +11,7 @@ from tests.journeys.journey import Setup
 from tests.lab.upgrading import NEW
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
-SETUP = Setup(Shape(3, 1), customized=True)
+SETUP = Setup(Shape(3, 1), customized=True, form={"ordinary": True})
 
 
 def refuse_to_overwrite_the_edits(journey):
