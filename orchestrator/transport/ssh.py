@@ -25,10 +25,12 @@ from orchestrator.transport.backoff import ConnectBackoff
 from orchestrator.transport.config import Hop, Route
 from orchestrator.transport.keyring import Keyring
 from orchestrator.transport.known_hosts import HostKey
+from orchestrator.transport.open_files import connection_limit
 from orchestrator.transport.output import CommandOutput
 from orchestrator.transport.process import connection_lost
 from orchestrator.transport.ssh_channel import BROKEN, ChannelStream, Exchange
 from orchestrator.transport.ssh_login import error_text, log_in
+from orchestrator.transport.ssh_session import SshSession
 
 BANNER_S = 15.0
 CHANNEL_S = 15.0
@@ -58,9 +60,16 @@ logging.getLogger("paramiko").propagate = False
 
 
 class ConnectionPool:
-    """Makes connections. All hosts behind a jump host share one connection to it. Thread-safe."""
+    """Makes connections. All hosts behind a jump host share one connection to it. Thread-safe.
 
-    def __init__(self, keyring: Keyring, clock: Clock | None = None) -> None:
+    `limit` returns how many hosts may stay connected.
+    """
+
+    def __init__(
+        self, keyring: Keyring, clock: Clock | None = None, limit: Callable[[], int] = connection_limit
+    ) -> None:
+        self._limit = limit
+        self._connected: dict[SshTransport, None] = {}  # in the order in which they connected
         self._backoff = ConnectBackoff(clock or SystemClock())
         self._keyring = keyring
         self._jump_connections: dict[Route, paramiko.Transport] = {}
@@ -91,6 +100,18 @@ class ConnectionPool:
         self._backoff.reset((route, transport.address))
         transport.set_keepalive(KEEPALIVE_S)
         return transport
+
+    def make_room_for(self, host: SshTransport) -> None:
+        """Close the oldest idle connections, if there would be too many. Their hosts reconnect when needed."""
+        with self._mutex:
+            self._connected.pop(host, None)
+            limit = self._limit()
+            for other in list(self._connected):
+                if len(self._connected) < limit:
+                    break
+                if other.close_if_idle():
+                    del self._connected[other]
+            self._connected[host] = None
 
     def keys(self, route: Route) -> tuple[HostKey, ...]:
         """Return all keys of the last host of a route, without a login. Each type needs a connection of its own."""
@@ -133,7 +154,7 @@ class ConnectionPool:
     def _handshake_at(self, route: Route, kinds: Sequence[str], *, only_these_kinds: bool) -> paramiko.Transport:
         hop = route[-1]
         sock = self._socket(route)
-        transport = _ClosingTransport(sock, default_window_size=_WINDOW_BYTES)
+        transport = SshSession(sock, default_window_size=_WINDOW_BYTES)
         transport.address = hop.address
         transport.banner_timeout = transport.handshake_timeout = BANNER_S
         options = transport.get_security_options()
@@ -228,6 +249,17 @@ class SshTransport:
                 self._transport.close()
             self._transport = None
 
+    def close_if_idle(self) -> bool:
+        """Close the connection unless it is in use, and return whether it is closed. Never waits."""
+        if not self._condition.acquire(blocking=False):
+            return False
+        try:
+            if not self._open_channels:
+                self.close()
+            return not self._open_channels
+        finally:
+            self._condition.release()
+
     def execute(
         self, argv: Sequence[str], *, stdin: Iterator[bytes], output: CommandOutput, deadline_s: float, repeatable: bool
     ) -> int:
@@ -311,6 +343,7 @@ class SshTransport:
             except BROKEN:
                 self._transport.close()
 
+        self._connections.make_room_for(self)
         transport = self._connections.connect(self._route)
         self._transport = transport
         try:
@@ -336,25 +369,6 @@ def _unreachable(hop: Hop, err: BaseException, where: str = "") -> HostUnreachab
         f"cannot reach {hop.alias} ({hop}): {where}{error_text(err)}",
         remedy=f"check the address, and that the host and its sshd are up; to debug: {hop.debug_command}",
     )
-
-
-class _ClosingTransport(paramiko.Transport):  # type: ignore[misc]
-    """Closes the connection after any error in paramiko's thread.
-
-    Source: paramiko 5.1 `Transport.run` expects two arguments in each OSError, but a broken jump raises one with a
-    single argument. The thread then ends with a traceback, and the connection seems to be active forever.
-    """
-
-    address = ""  # of the host
-
-    def run(self) -> None:
-        try:
-            super().run()
-        except Exception as err:  # noqa: BLE001  users of the connection see that it is closed
-            self.saved_exception = err
-            self.close()
-            if self.completion_event is not None:
-                self.completion_event.set()
 
 
 class ProxyCommandSocket(socket.socket):

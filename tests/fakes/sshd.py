@@ -7,6 +7,7 @@ import subprocess
 import threading
 
 import paramiko
+from paramiko.common import MSG_SERVICE_REQUEST
 
 
 class FakeSshd:
@@ -20,6 +21,7 @@ class FakeSshd:
     Attributes:
         subsystems: Name -> the program that serves it.
         refuses: Commands are not run.
+        after_service_request: What it does when a login begins: `accept` or `disconnect`.
         silent: Requests for a subsystem are not answered.
         ended: It has stopped listening.
         code: What a login needs in addition to a key, when it is set. Source: sshd_config(5), AuthenticationMethods.
@@ -39,6 +41,7 @@ class FakeSshd:
         self.shell = ("sh", "-c")
         self.subsystems = {}
         self.refuses = False
+        self.after_service_request = "accept"
         self.silent = threading.Event()
         self.ended = threading.Event()
         self.transports = []
@@ -74,12 +77,27 @@ class FakeSshd:
                 threading.Thread(target=self._greet, args=(connection,), daemon=True).start()
 
     def _greet(self, connection):
-        transport = paramiko.Transport(connection)
+        transport = _StrictTransport(connection)
+        transport.after_service_request = self.after_service_request
         for key in self.keys:
             transport.add_server_key(key)
         self.transports.append(transport)
         with contextlib.suppress(paramiko.SSHException, EOFError, OSError):
             transport.start_server(event=threading.Event(), server=_Session(self, transport))
+
+
+class _StrictTransport(paramiko.Transport):
+    """Disconnects after a second service request. Source: golang.org/x/crypto/ssh, `serverAuthenticate`."""
+
+    def __init__(self, connection):
+        super().__init__(connection)
+        self._handler_table[MSG_SERVICE_REQUEST] = self._request_service
+
+    def _request_service(self, message):
+        if self.after_service_request == "disconnect":
+            raise EOFError
+        self.after_service_request = "disconnect"
+        self.auth_handler._parse_service_request(message)
 
 
 class _Session(paramiko.ServerInterface):

@@ -1,6 +1,8 @@
 """SSH against a server in this process: keys, logins, jumps, connections that break, root."""
 
 import socket
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -553,3 +555,40 @@ def test_server_that_ran_commands_before_is_retried(config, server):
 def test_a_machine_without_ssh_has_no_services():
     with pytest.raises(HostLacks, match="this machine: sftp needs SSH"):
         local().with_subsystem("sftp", greeted, silence_s=LONG_S)
+
+
+def test_server_that_disconnects_when_the_login_begins_is_unreachable(server, config):
+    server.after_service_request = "disconnect"
+
+    with pytest.raises(HostUnreachable, match="closed the connection during the login"):
+        over_ssh(config).run(["true"], timeout_s=LONG_S, sudo=False)
+
+
+def test_idle_connections_are_closed_to_stay_within_the_limit(server, config):
+    pool = ConnectionPool(Keyring(Secrets()), limit=lambda: 2)
+    transports = [SshTransport(SshConfig(config, None).route("node-1", ""), pool) for _ in range(3)]
+
+    for transport in (*transports, transports[0]):
+        machine(transport).run(["true"], timeout_s=LONG_S, sudo=False)
+
+    assert [transport.connected for transport in transports] == [True, False, True]
+
+
+def test_connection_in_use_is_not_closed_for_another(server, config):
+    server.subsystems["sftp"] = "cat"
+    pool = ConnectionPool(Keyring(Secrets()), limit=lambda: 1)
+    busy, other = (SshTransport(SshConfig(config, None).route("node-1", ""), pool) for _ in range(2))
+
+    def connect_the_other(_stream):
+        machine(other).run(["true"], timeout_s=LONG_S, sudo=False)
+        return busy.connected
+
+    assert busy.with_subsystem("sftp", connect_the_other, silence_s=LONG_S)
+
+
+@pytest.mark.parametrize(("limits", "expected"), [("-Sn 256; ulimit -Hn 900", 708), ("-n 256", 64)])
+def test_soft_limit_of_open_files_is_raised_to_the_hard_one(limits, expected):
+    code = "from orchestrator.transport.open_files import connection_limit; print(connection_limit())"
+    argv = ["sh", "-c", f'ulimit {limits}; exec "$@"', "sh", sys.executable, "-c", code]
+
+    assert int(subprocess.run(argv, capture_output=True, check=True).stdout) == expected
