@@ -59,6 +59,12 @@ def heal(interface: str) -> None:
     run(["ip", "link", "set", "dev", interface, "master", BRIDGE, "arp", "on"])
 
 
+def limit_downloads(interface: str, mbit_per_s: int) -> None:
+    """Limit the traffic to a node until its next start. Source: tc-tbf(8)."""
+    bucket = ["rate", f"{mbit_per_s}mbit", "burst", "256kb", "latency", "20ms"]
+    run(["tc", "qdisc", "replace", "dev", interface, "root", "tbf", *bucket])
+
+
 def is_cut(interface: str) -> bool:
     """Whether the node at this port is cut off."""
     return not (Path("/sys/class/net") / interface / "master").exists()

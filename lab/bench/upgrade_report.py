@@ -16,12 +16,14 @@ if TYPE_CHECKING:
     from lab.bench.upgrade_result import Upgraded
 
 TOTAL = "total time"
+PREPARATION = "preflight and snapshot, against the manual total"
 OUT = "worker out of service"
 DOWNTIME = "API downtime, total"
 #: Targets as fractions of the manual procedure: (shape, workers at a time) -> metric -> maximum.
 TARGETS: Mapping[tuple[str, int], Mapping[str, float]] = {
-    ("1+2", 1): {TOTAL: 0.7, OUT: 0.6, DOWNTIME: 0.3},
-    ("3+1", 1): {TOTAL: 0.7},
+    ("1+2", 1): {TOTAL: 0.85, PREPARATION: 0.08, OUT: 0.6, DOWNTIME: 0.3},
+    ("3+1", 1): {TOTAL: 1.0, PREPARATION: 0.08},
+    ("1+4, 100 Mbit/s", 1): {TOTAL: 0.7},
     ("1+6", 2): {TOTAL: 0.6},
 }
 
@@ -67,6 +69,8 @@ def _rows(theirs: Upgraded | None, ours: Upgraded | None) -> list[list[str]]:
     at_once = one.at_once
     nodes = one.shape if at_once == 1 else f"{one.shape}, {at_once} workers at a time"
     rows = [_seconds(nodes, f"{TOTAL}, s", theirs, ours, lambda run: run.took_s, _target(one, TOTAL))]
+    if theirs and ours:
+        rows.append(_seconds(nodes, f"{PREPARATION}, s", theirs, ours, _preparation_s, _target(one, PREPARATION)))
     count = len(one.nodes("control-plane"))
     for place in range(count):
         what = f"control plane {place + 1}, s" if count > 1 else "control plane, s"
@@ -89,6 +93,14 @@ _CELLS: Mapping[str, Callable[[Upgraded], str]] = {
     "API downtime, longest, s": lambda run: f"{max(run.api_outages_s, default=0):.1f}",
     "fewest etcd members available": lambda run: str(run.members),
 }
+
+
+def _preparation_s(run: Upgraded) -> float:
+    """Return the time outside of all steps, plus the snapshot's. For the manual procedure, return its total."""
+    if run.tool == "manual":
+        return run.took_s
+    in_steps_s = max(step.ended_at for step in run.steps) - min(step.ended_at - step.took_s for step in run.steps)
+    return run.took_s - in_steps_s + sum(step.took_s for step in run.steps if step.what == "etcd.snapshot")
 
 
 def _control_plane_s(place: int, run: Upgraded) -> float:

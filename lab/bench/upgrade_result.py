@@ -14,7 +14,7 @@ class Upgraded:
 
     Attributes:
         tool: `manual` or `orchestrator`.
-        shape: Control planes + workers.
+        shape: Control planes + workers, and the speed of their links if it was limited.
         at_once: Workers upgraded at a time; one for the manual procedure.
         took_s: From the first command to the end of the last.
         steps: The steps on both kinds of nodes. Steps can be nested.

@@ -15,7 +15,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from lab import cluster, debs, docker, host, progress, ssh, state, versions
+from lab import cluster, debs, docker, host, network, progress, ssh, state, versions
 from lab.bench import upgrade_report
 from lab.bench.upgrade_result import Upgraded
 from lab.errors import LabError
@@ -48,6 +48,9 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     upgrade.add_argument(
         "--max-unavailable", type=int, default=1, metavar="N", help="workers that orchestrator upgrades at a time"
     )
+    upgrade.add_argument(
+        "--link", type=int, default=0, metavar="MBIT", help="use an ordinary cluster, whose nodes download at this rate"
+    )
     upgrade.add_argument("--only", choices=TOOLS, help="run only this tool; --json keeps the other's results")
     upgrade.add_argument("--ssh", action="store_true", help="make orchestrator connect to the nodes over SSH")
     upgrade.add_argument("--name", default=NAME, help=f"cluster name; recreated for each run (default: {NAME})")
@@ -62,7 +65,7 @@ def _bench(args: argparse.Namespace) -> int:
     runs = _load(args.json)
     for tool in [args.only] if args.only else TOOLS:
         at_once = args.max_unavailable if tool == OURS else 1
-        done = measure(tool, shape, at_once=at_once, name=args.name, by_ssh=args.ssh)
+        done = measure(tool, shape, at_once=at_once, name=args.name, by_ssh=args.ssh, link_mbit=args.link)
         runs = [*(run for run in runs if run.kind != done.kind), done]
         if args.json:
             args.json.write_text(json.dumps([asdict(run) for run in runs], indent=1))
@@ -83,15 +86,19 @@ def measure(
     at_once: int,
     name: str,
     by_ssh: bool,
+    link_mbit: int = 0,
     options: Callable[[Access], Sequence[str]] = lambda _: (),
 ) -> Upgraded:
     """Upgrade a new cluster, with an application on it and everybody watching; the cluster goes afterwards.
 
-    `options` prepares the cluster, and returns more options for orchestrator.
+    `options` prepares the cluster, and returns more options for orchestrator. With `link_mbit`, the nodes pull their
+    images, and each receives at most that many Mbit/s.
     """
-    with new_cluster(name, shape) as access, ExitStack() as watching:
+    with new_cluster(name, shape, ordinary=bool(link_mbit)) as access, ExitStack() as watching:
         more = options(access)
         app = _application(access, shape)
+        for node in access.cluster.kubelets() if link_mbit else ():
+            network.limit_downloads(network.port(cluster.daemon(), node.name), link_mbit)
         client = watching.enter_context(ServiceClient(access, app))
         api = watching.enter_context(ApiClient(access))
         budgets = watching.enter_context(BudgetWatch(access))
@@ -106,7 +113,7 @@ def measure(
         away = ", ".join(f"{took_s:.1f} s" for _, took_s in answered.outages)
         progress.say(f"API: {answered}; downtime: {away}")
         return Upgraded(
-            tool, str(shape), at_once, took_s, steps,
+            tool, f"{shape}, {link_mbit} Mbit/s" if link_mbit else str(shape), at_once, took_s, steps,
             {node.name: seen.out_of_service_s(node.name) for node in access.workers()},
             answers.asked, len(answers.failures), answers.longest_gap_s, len(seen.shortages),
             [took_s for _, took_s in answered.outages], etcd.stop().lowest,
@@ -121,12 +128,12 @@ def _application(access: Access, shape: Shape) -> Application:
 
 
 @contextmanager
-def new_cluster(name: str, shape: Shape) -> Iterator[Access]:
+def new_cluster(name: str, shape: Shape, *, ordinary: bool = False) -> Iterator[Access]:
     """Run a cluster of that shape while the context lasts, at the version that upgrades start from."""
     if state.load(name):
         cluster.down(name)  # of a run that was killed
     try:
-        yield Access(cluster.up(cluster.Request(name, shape, FROM, versions.USUAL)))
+        yield Access(cluster.up(cluster.Request(name, shape, FROM, versions.USUAL, ordinary=ordinary)))
     finally:
         cluster.down(name)
 

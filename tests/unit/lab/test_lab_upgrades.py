@@ -151,16 +151,23 @@ def run(tool, took_s, out_s):
 def test_both_tools_are_compared_and_the_targets_are_evaluated():
     table = upgrade_report.compared([run(MANUAL, 200.0, 40.0), run(OURS, 180.0, 30.0)])
 
-    assert "| 1+2 | total time, s | 200.0 | 180.0 | **0.90** | <= 0.7: **missed** |" in table
+    assert "| 1+2 | total time, s | 200.0 | 180.0 | **0.90** | <= 0.85: **missed** |" in table
     assert "| 1+2 | control plane, s | 100.0 | 100.0 | **1.00** |  |" in table
     assert "| 1+2 | worker out of service, s, median | 40.0 | 30.0 | **0.75** | <= 0.6: **missed** |" in table
     assert "| 1+2 | failed requests to the application | 0 of 1000 | 0 of 1000 |  |  |" in table
 
 
+def test_preparation_is_the_time_outside_of_the_steps_plus_the_snapshot():
+    steps = (Step("x-control-plane", "etcd.snapshot", 14.0, 4.0), Step("x-worker", "node.drain", 100.0, 86.0))
+    ours = replace(run(OURS, 100.0, 30.0), steps=steps)
+
+    assert "| 200.0 | 14.0 | **0.07** |" in upgrade_report.compared([run(MANUAL, 200.0, 40.0), ours])
+
+
 def test_one_tool_is_shown_alone_and_its_steps_by_kind_of_node():
     alone = run(MANUAL, 200.0, 40.0)
 
-    assert "| 1+2 | total time, s | 200.0 |  |  | <= 0.7 |" in upgrade_report.compared([alone])
+    assert "| 1+2 | total time, s | 200.0 |  |  | <= 0.85 |" in upgrade_report.compared([alone])
     assert "| 1+2 | manual | kubeadm: etcd | 60.0 |  |  |" in upgrade_report.steps([alone])
     assert "| 1+2 | manual | drain |  | 4.0 |  |" in upgrade_report.steps([alone])
 
