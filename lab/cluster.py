@@ -357,6 +357,8 @@ def _first_script(cluster: Cluster, node: Node, ranges: Mapping[str, str]) -> st
     """Return the script that completes a node of a new cluster."""
     if cluster.published:
         return _published_script()
+    if cluster.like == "kind":
+        return f"ssh-keygen -A >&2\nsystemctl mask --now ssh >&2\n{node_script(cluster, node, ranges)}"
     if cluster.like:
         return node_script(cluster, node, ranges)
     return f"rm -f {' '.join(_EXTRA_BINARIES)}\n{node_script(cluster, node, ranges)}"

@@ -53,11 +53,11 @@ def run_scripts(docker: Docker, scripts: Mapping[Node, str]) -> None:
         list(pool.map(lambda node: docker.run("exec", "-i", node.name, "sh", "-eu", stdin=scripts[node]), scripts))
 
 
-def wait_for_boot(docker: Docker, host: Node) -> None:
-    """Wait until the sshd of a host runs."""
+def wait_for_boot(docker: Docker, host: Node, unit: str = "ssh") -> None:
+    """Wait until a service of a host runs."""
     wait_for(
         f"{host.name} to boot",
-        lambda: docker.succeeds("exec", host.name, "systemctl", "is-active", "--quiet", "ssh"),
+        lambda: docker.succeeds("exec", host.name, "systemctl", "is-active", "--quiet", unit),
         timeout_s=_BOOTED_S,
         remedy=f"docker logs {host.name}",
     )

@@ -32,7 +32,7 @@ def restart_with_new_address(known: Cluster, node: Node) -> Node:
         docker.run("network", "connect", f"--ip={moved.address}", network.NAME, node.name)
         changed = replace(known, addresses={**known.addresses, node.name: moved.address}).save()
         docker.run("start", node.name)
-        containers.wait_for_boot(docker, moved)
+        containers.wait_for_boot(docker, moved, "containerd")
         ranges = json.loads((changed.directory / cluster.POD_RANGES).read_text())
         host_keys = {
             each.name: cluster.provision(docker, each, cluster.node_script(changed, each, ranges))

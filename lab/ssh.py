@@ -8,7 +8,7 @@ import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
 
-from lab import cache
+from lab import cache, docker
 from lab.processes import run
 
 if TYPE_CHECKING:
@@ -59,8 +59,17 @@ def write(cluster: Cluster, host_keys: Mapping[str, str]) -> None:
         "ConnectTimeout": 5,
         "LogLevel": "ERROR",
     }
+    if cluster.like == "kind":
+        common |= {"ProxyCommand": _sshd_on_demand(), "ConnectTimeout": 30}
     everyone = "Host *\n" + "".join(f"  {key} {value}\n" for key, value in common.items())
     config(cluster).write_text("".join(map(_host, nodes)) + everyone)
+
+
+def _sshd_on_demand() -> str:
+    """Return a command that serves one connection to a node on which, as in kind, nothing listens on port 22."""
+    daemon = docker.current()
+    client = ["docker", *([f"--host=unix://{daemon.socket}"] if daemon and daemon.socket else [])]
+    return shlex.join([*client, "exec", "-i", "%n", "sh", "-c", "mkdir -p /run/sshd; exec /usr/sbin/sshd -i"])
 
 
 def add(cluster: Cluster, machine: Node, host_keys: str, *, connect_timeout_s: int | None = None) -> None:

@@ -37,7 +37,9 @@ READY_AS_LEADER = "lab.kube-orchestrator.io/ready-as-leader"
 #: The name of a pod in the same namespace. A pod with this annotation crashes at its start until that one is ready.
 NEEDS = "lab.kube-orchestrator.io/needs"
 
-ADDRESS = "127.0.0.1"
+#: The address of all nodes. It is a multicast address for documentation (RFC 5771), so a TCP connection to it fails
+#: without sending a packet. With a loopback address, a command for a node's host would reach this machine.
+ADDRESS = "233.252.0.1"
 PODS = "198.19.0.0/17"
 _CAPACITY = {"cpu": "1k", "memory": "1Ti", "ephemeral-storage": "1Pi", "pods": "1M"}
 _HEALTHY = {"Ready": "True", "MemoryPressure": "False", "DiskPressure": "False", "PIDPressure": "False"}

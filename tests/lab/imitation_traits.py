@@ -38,6 +38,7 @@ def of_kind(site):
         assert runs_containerd_2(site, node)
         assert shares_this_kernel(site, node)
         assert restart_policy(node) == "on-failure:1"
+        assert site.access.ssh(node, "ss -H -l -t sport = :22") == ""
         assert on_path(site, node, "python3", "rsync", "gpg", "dbus-daemon", "etcdctl", "etcdutl") == []
         assert site.access.ssh(node, "dpkg-query -W 'kube*' containerd 2> /dev/null | cut -sf2 || true").split() == []
     list_images = "grep -aoh 'registry.k8s.io/pause:[0-9.]*' /var/lib/containerd/*.bolt/meta.db | sort -u"

@@ -67,7 +67,8 @@ def test_every_program_has_pins_that_list_its_commands_and_version(name):
     gosum = (program.locked / "go.sum").read_text()
 
     assert all(f"{module} v{program.version}" in gomod for module in program.modules)
-    assert all(f'_ "{package}"' in tools for package in program.commands)
+    assert all(f'_ "{package}"' in tools for package in program.commands if not program.without)
+    assert not any(package in tools for package in program.without)
     assert all(f"{module} v{program.version} h1:" in gosum for module in program.modules)
 
 

@@ -6,6 +6,7 @@ import re
 import select
 import subprocess
 import sys
+from dataclasses import replace
 
 import pytest
 
@@ -53,6 +54,16 @@ def test_pods_without_a_route_are_unreachable_and_not_routed_outside():
     behind = ipaddress.ip_network(last[4])
 
     assert all(ipaddress.ip_network(each).subnet_of(behind) for each in RANGES.values())
+
+
+def test_flannel_gets_neither_routes_nor_a_cni_configuration_but_the_fence_stays():
+    made = replace(cluster(), ordinary=True)
+
+    written = files(node_script(made, made.nodes()[1], RANGES))
+
+    assert " via " not in written["/etc/lab/routes"]
+    assert " unreachable " in written["/etc/lab/routes"]
+    assert not [path for path in written if path.startswith("/etc/cni")]
 
 
 def test_a_nodes_pods_get_addresses_of_its_own_range():
