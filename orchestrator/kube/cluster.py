@@ -427,7 +427,9 @@ class ApiReader(ApiRequester):
         path = f"/api/v1/namespaces/{quote(namespace)}/events"
         query = {"fieldSelector": f"involvedObject.uid={uid}"}
         events, _ = self._list(path, wire.EventObject, query, f"list events in {namespace}")
-        newest = max(events, key=lambda event: event.order, default=None)
+        # Source: kubelet 1.33, `SyncPod`: this normal event follows each failure to create a sandbox that is left over.
+        causes = (event for event in events if event.reason != "SandboxChanged")
+        newest = max(causes, key=lambda event: event.order, default=None)
         return newest.message if newest and newest.type == "Warning" else ""
 
     def why_daemon_set_missing(self, namespace: str, name: str) -> str:

@@ -641,6 +641,7 @@ class EventSeries(Wire):
 class EventObject(Wire):
     metadata: ObjectMeta = msgspec.field(default_factory=ObjectMeta)
     type: str = ""
+    reason: str = ""
     message: str = ""
     first_timestamp: datetime | None = None
     last_timestamp: datetime | None = None

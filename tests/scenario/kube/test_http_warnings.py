@@ -35,6 +35,7 @@ def warning(server, clock, tmp_path):
         ((), ""),
         ((FAILED,), "Error creating: exceeded quota"),
         ((FAILED, CREATED), ""),
+        ((FAILED, CREATED | {"reason": "SandboxChanged"}), "Error creating: exceeded quota"),
         ((CREATED, UNPLACED, FAILED), "0/2 nodes are available"),
         ((late(FAILED, 12), late(CREATED, 9)), "Error creating: exceeded quota"),
         ((late(FAILED, 9), late(CREATED, 12)), ""),

@@ -60,6 +60,10 @@ END
 for plugin in /opt/cni/bin/loopback /usr/lib/cni/loopback; do
   package_of "$plugin"
 done | sort -u > "$dir/plugins"
+# A network plugin installs itself into the first, so operators link the two.
+for directory in /opt/cni/bin /usr/lib/cni; do
+  [ ! -L "$directory" ] || echo "$directory $(readlink -f -- "$directory")"
+done > "$dir/plugin-links"
 if has_trait files; then
   mkdir "$dir/$(uname -m)"
   for name in loopback portmap bridge ptp host-local bandwidth; do copy "$(uname -m)" "${plugins:-/opt/cni/bin}/$name"; done

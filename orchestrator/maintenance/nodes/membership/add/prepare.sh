@@ -25,6 +25,11 @@ containerd_accepts() {
 }
 [ -e "$cluster/config.toml" ] && containerd_accepts "$cluster/config.toml" || mv -f -- "$cluster/plain.toml" "$cluster/config.toml"
 put "$cluster/config.toml" /etc/containerd/config.toml
+# After the packages, which may bring the directory. A run of an earlier release has not collected the links.
+[ ! -e "$cluster/plugin-links" ] || while read -r link target; do
+  if [ -e "$link" ] || [ -L "$link" ]; then continue; fi
+  mkdir -p -- "$target"; ln -s -f -n -- "$target" "$cluster/link"; put "$cluster/link" "$link"
+done < "$cluster/plugin-links"
 mkdir -p "$pods"
 systemctl daemon-reload
 use_containerd_config

@@ -177,6 +177,28 @@ def test_runtime_gets_the_clusters_proxy_and_undo_removes_it(plane, host, prepar
     assert not host.path(drop_in).parent.exists()
 
 
+@pytest.mark.parametrize(("link", "target"), [("/opt/cni/bin", "/usr/lib/cni"), ("/usr/lib/cni", "/opt/cni/bin")])
+def test_directories_of_network_plugins_are_linked_as_on_the_control_plane_node(plane, host, prepare, link, target):
+    plane.write(f"{target}/loopback")
+    plane.path(link).parent.mkdir(parents=True, exist_ok=True)
+    plane.path(link).symlink_to(target)
+
+    prepare()
+    assert str(host.path(link).readlink()) == target
+    host.do(UNDO, "add-1")
+
+    assert not host.path(link).is_symlink()
+
+
+def test_host_keeps_its_own_directory_of_network_plugins(plane, host, prepare):
+    plane.path("/usr/lib/cni").symlink_to("/opt")
+    host.write("/usr/lib/cni/bridge", "own")
+
+    prepare()
+
+    assert host.read("/usr/lib/cni/bridge") == "own"
+
+
 def test_host_trusts_the_sites_cas(plane, host, prepare):
     authority = "/usr/local/share/ca-certificates/site.crt"
     plane.write(authority, "of the registry")
