@@ -330,6 +330,10 @@ class UpgradeFacts:
         """The last version of the plan; None if there is nothing to do."""
         return self.hops[-1].to if self.hops else None
 
+    def first_version_of(self, host: HostFacts) -> Version | None:
+        """Return the first version that the upgrade installs on a host. Workers may skip some."""
+        return next((hop.to for hop in self.hops if hop.workers or host.control_plane), None)
+
     @property
     def hosts_to_upgrade(self) -> tuple[HostFacts, ...]:
         """Hosts to upgrade."""

@@ -115,7 +115,7 @@ def newer_packages(facts: UpgradeFacts) -> Iterator[Finding]:
     """Find packages that somebody has installed ahead of the cluster, hoping to skip the versions between."""
     # Source: kubernetes/kubeadm#2577 and #2981.
     for host in facts.hosts_to_upgrade:
-        first = next((hop.to for hop in facts.hops if hop.workers or host.control_plane), None)
+        first = facts.first_version_of(host)
         if first is None or (host.installed_version and host.installed_version >= first):
             continue
         packages = (host.packages[name] for name in KUBERNETES_BINARIES if name in host.packages)

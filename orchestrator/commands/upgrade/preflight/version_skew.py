@@ -260,7 +260,7 @@ def downgrades(facts: UpgradeFacts) -> Iterator[Finding]:
     for host in facts.hosts_to_upgrade:
         if not host.control_plane and host.installed_version:
             continue  # the plan leaves out a worker that has the version, or a later one
-        first = next((hop.to for hop in facts.hops if hop.workers or host.control_plane), None)
+        first = facts.first_version_of(host)
         running = host.api_server_version if host.control_plane else host.running_kubelet_version
         if first and running and running > first:
             text = f"it already runs {running}, but the upgrade would install {first}"
