@@ -69,7 +69,9 @@ def _sshd_on_demand() -> str:
     """Return a command that serves one connection to a node on which, as in kind, nothing listens on port 22."""
     daemon = docker.current()
     client = ["docker", *([f"--host=unix://{daemon.socket}"] if daemon and daemon.socket else [])]
-    return shlex.join([*client, "exec", "-i", "%n", "sh", "-c", "mkdir -p /run/sshd; exec /usr/sbin/sshd -i"])
+    # Without a peer's address, a login through PAM takes over 20 s.
+    serve = "mkdir -p /run/sshd; exec /usr/sbin/sshd -i -o UsePAM=no"
+    return shlex.join([*client, "exec", "-i", "%n", "sh", "-c", serve])
 
 
 def add(cluster: Cluster, machine: Node, host_keys: str, *, connect_timeout_s: int | None = None) -> None:
