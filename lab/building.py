@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from lab import aptsite, debs, gobuild, images, nodeimage, programs, rootfs, systempackages, versions
+from lab import aptsite, debs, gobuild, images, programs, rootfs, systempackages, versions
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from lab.layers import Image
+    from collections.abc import Iterator, Sequence
 
 
-def node_image(version: str, offered: Sequence[str]) -> Image:
-    """Build one version's node image, with the container images of all offered versions, and their packages."""
+@contextmanager
+def offering(offered: Sequence[str]) -> Iterator[None]:
+    """Build the container images and packages of these versions, and their repositories while the block runs."""
     with ThreadPoolExecutor(thread_name_prefix="build") as pool:
         waiting = [pool.submit(rootfs.root), pool.submit(debs.signing_key)]
         # The compiler already uses all cores, so binaries are built one at a time, in parallel with everything else.
@@ -31,7 +31,6 @@ def node_image(version: str, offered: Sequence[str]) -> Image:
             pool.submit(debs.repository, minor, members) for minor, members in aptsite.by_minor(offered).items()
         ]
         repositories.append(pool.submit(systempackages.repositories))
-        node = nodeimage.node(version, offered)
+        yield
         for repository in repositories:
             repository.result()
-        return node

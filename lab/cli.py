@@ -61,6 +61,7 @@ def _add_cluster_commands(commands: argparse._SubParsersAction[argparse.Argument
     up.add_argument("--image", default="", metavar="kindest/node:TAG", help="use a published node image")
     up.add_argument("--packages", choices=packaging.CHOICES, help="how Kubernetes is installed (default: apt)")
     up.add_argument("--ordinary", action="store_true", help="pull images from a local registry, and install Flannel")
+    up.add_argument("--own-kernel", action="store_true", help="run the control plane node in QEMU, with cgroup v2")
     up.add_argument(
         "--from-scratch",
         nargs="?",
@@ -120,7 +121,6 @@ def _add_machine_commands(commands: argparse._SubParsersAction[argparse.Argument
     add = actions.add_parser("add", help="start a machine with sshd and the same OS as the nodes")
     add.add_argument("name")
     add.add_argument("--cluster", default=DEFAULT_NAME, help="the cluster that it can join")
-    add.add_argument("--vm", action="store_true", help="a virtual machine with its own kernel, which joins as a worker")
     add.set_defaults(run=_add_machine)
     remove = actions.add_parser("remove", help="remove a machine")
     remove.add_argument("name")
@@ -130,7 +130,7 @@ def _add_machine_commands(commands: argparse._SubParsersAction[argparse.Argument
 def _up(args: argparse.Namespace) -> int:
     _leave_at_once_when_interrupted()
     shape, packages = Shape.parse(args.shape), args.packages or ("none" if args.from_scratch or args.like else "apt")
-    form = (args.from_scratch or "", args.etcd_hosts, args.like or "", args.ordinary)
+    form = (args.from_scratch or "", args.etcd_hosts, args.like or "", args.ordinary, args.own_kernel)
     request = cluster.Request(args.name, shape, args.version, tuple(args.offer), args.image, packages, *form)
     made = cluster.up(request)
     progress.say(f"{made.name} is up: {made.shape} nodes, Kubernetes {made.version or made.image}")
@@ -227,7 +227,7 @@ def _packages(args: argparse.Namespace) -> int:
 
 def _add_machine(args: argparse.Namespace) -> int:
     host.check_machine()
-    made = (machine.add_virtual if args.vm else machine.add)(args.name, args.cluster)
+    made = machine.add(args.name, args.cluster)
     progress.say(f"{made.name} is up: {made.address}")
     return 0
 

@@ -15,7 +15,10 @@ from lab import (
     kind,
     network,
     nodeimage,
+    ownkernel,
     packaging,
+    podnetwork,
+    programs,
     progress,
     registry,
     releasefiles,
@@ -25,7 +28,7 @@ from lab import (
 )
 from lab.errors import LabError
 from lab.like import imitations
-from lab.processes import attempt, wait_for
+from lab.processes import attempt, run, wait_for
 from lab.scratch import create as scratch
 from lab.scratch import etcdfiles
 from lab.scratch import image as scratch_image
@@ -42,6 +45,7 @@ if TYPE_CHECKING:
 #: The file with the range of each node's pods, in a cluster's directory.
 POD_RANGES = "pod-ranges.json"
 _HEALTHY_S = 180
+_EMULATED_HEALTHY_S = 900
 _BOOTED_S = 60
 _MAX_ETCD_HOSTS = 7
 #: The node image has these for the lab's other images and machines. Neither Debian's base system nor the packages of
@@ -63,6 +67,7 @@ class Request:
     own_etcd_hosts: int = 0
     like: str = ""
     ordinary: bool = False
+    own_kernel: bool = False
 
     @classmethod
     def imitating(cls, like: str, name: str, shape: Shape, version: str = versions.DEFAULT) -> Request:
@@ -78,15 +83,24 @@ class Request:
         state.check_name(self.name)
         self._check_imitation()
         self._check_form()
-        if self.ordinary and (self.image or self.scratch or self.like or self.packages != "apt"):
-            remedy = "leave out --image, --packages, --from-scratch and --like"
-            raise LabError("--ordinary needs the lab's own nodes, with kubeadm and apt", remedy=remedy)
+        self._check_ordinary()
         if self.image and self.packages == "dnf":
             raise LabError("published node images have no dnf", remedy="leave out --image or --packages")
         for version in (self.version, *self.offered):
             if not self.image and version not in versions.KUBERNETES:
                 known = ", ".join(versions.KUBERNETES)
                 raise LabError(f"the lab cannot build Kubernetes {version}", remedy=f"choose one of {known}")
+
+    def _check_ordinary(self) -> None:
+        if not self.ordinary and not self.own_kernel:
+            return
+        if self.image or self.scratch or self.like or self.packages != "apt":
+            flag = "--ordinary" if self.ordinary else "--own-kernel"
+            remedy = f"combine {flag} only with --name, --shape, --version and --offer"
+            raise LabError(f"{flag} needs the lab's own nodes, with kubeadm and apt", remedy=remedy)
+        if self.own_kernel and self.shape.control_planes > 1:
+            remedy = f"--shape 1+{self.shape.workers}"
+            raise LabError("--own-kernel supports only one control plane node", remedy=remedy)
 
     def _check_imitation(self) -> None:
         if not self.like:
@@ -124,7 +138,7 @@ class Request:
             return Cluster(self.name, str(self.shape), "", (), self.image, slot)
         offered = tuple(sorted({self.version, *self.offered}))
         draft = Cluster(self.name, str(self.shape), self.version, offered, "", slot, packages=self.packages)
-        draft = replace(draft, ordinary=self.ordinary)
+        draft = replace(draft, ordinary=self.ordinary or self.own_kernel, own_kernel=self.own_kernel)
         return replace(draft, scratch=self.scratch, own_etcd_hosts=self.own_etcd_hosts, like=self.like)
 
 
@@ -154,6 +168,8 @@ def up(request: Request) -> Cluster:
 def _create(runs_on: Docker, cluster: Cluster, balancer_image: str) -> None:
     if cluster.by_kind:
         kind.create(runs_on, cluster, balancer_image=balancer_image)
+    elif cluster.own_kernel:
+        ownkernel.create(runs_on, cluster)
     elif cluster.like:
         imitations.create(runs_on, cluster)
     else:
@@ -251,8 +267,8 @@ def find_node(name: str) -> tuple[Cluster, Node]:
 def unhealthy(runs_on: Docker, cluster: Cluster) -> str:
     """Why a cluster is not healthy yet; empty when it is."""
     try:
-        nodes = _kubectl(runs_on, cluster, "get", "nodes", "-o", "json")["items"]
-        pods = _kubectl(runs_on, cluster, "get", "deployments,daemonsets", "--all-namespaces", "-o", "json")["items"]
+        nodes = _kubectl(runs_on, cluster, "get", "nodes")["items"]
+        pods = _kubectl(runs_on, cluster, "get", "deployments,daemonsets", "--all-namespaces")["items"]
     except LabError as error:
         return str(error)
     ready = {node["metadata"]["name"] for node in nodes if _condition(node, "Ready")}
@@ -320,7 +336,10 @@ def _reuse(known: Cluster, request: Request) -> Cluster:
     with progress.step(f"{known.name} is up but not healthy: starting what is stopped"):
         with state.lock("lab"):
             _serve(runs_on, known)
-        runs_on.run("start", *known.containers)
+        if known.own_kernel:
+            power(known.nodes()[0], known, "on")
+        if known.containers:
+            runs_on.run("start", *known.containers)
         imitations.after_boot(runs_on, known, known.kubelets())
         _wait_until_healthy(runs_on, known)
     return known
@@ -329,27 +348,29 @@ def _reuse(known: Cluster, request: Request) -> Cluster:
 def _finish(runs_on: Docker, cluster: Cluster) -> Cluster:
     """Do what kind leaves to do: a pod network, ssh, packages, a power button; then wait."""
     containers = runs_on.containers(cluster.name)
-    runs_on.run("update", f"--restart={imitations.restart_policy(cluster)}", *containers)
+    if containers:
+        runs_on.run("update", f"--restart={imitations.restart_policy(cluster)}", *containers)
     with progress.step("pod network, ssh and packages on each node"):
         ranges = {} if cluster.published else _pod_ranges(runs_on, cluster)
         (cluster.directory / POD_RANGES).write_text(json.dumps(ranges, indent=1))
         nodes = [node for node in cluster.nodes() if node.role != "load-balancer"]
         with ThreadPoolExecutor() as pool:
             scripts = [_first_script(cluster, node, ranges) for node in nodes]
-            keys = list(pool.map(lambda node, script: provision(runs_on, node, script), nodes, scripts))
+            keys = list(pool.map(lambda node, script: provision(runs_on, cluster, node, script), nodes, scripts))
         ssh.write(cluster, {node.name: key for node, key in zip(nodes, keys, strict=True)})
     if cluster.ordinary:
-        apply = ("kubectl", f"--kubeconfig={cluster.admin_kubeconfig}", "apply", "--filename=-")
-        runs_on.run("exec", "-i", cluster.nodes()[0].name, *apply, stdin=flannel.manifest())
+        _kubectl(runs_on, cluster, "apply", "--filename=-", stdin=flannel.manifest(dual_stack=cluster.dual_stack))
     with progress.step(f"waiting until {cluster.name} is healthy"):
         _wait_until_healthy(runs_on, cluster)
     return replace(cluster, status="up", containers=containers).save()
 
 
-def provision(runs_on: Docker, node: Node, script: str) -> str:
+def provision(runs_on: Docker, cluster: Cluster, node: Node, script: str) -> str:
     """Run a script on a node, let the lab's key in, and return the node's public host keys."""
     key = f"cat > /root/.ssh/authorized_keys <<'KEY'\n{ssh.public_key()}KEY\n"
     script = f"mkdir -p -m 700 /root/.ssh\n{key}{script}cat /etc/ssh/ssh_host_*_key.pub\n"
+    if (virtual := VirtualMachine(cluster, node)).exists:
+        return virtual.run(script)
     return runs_on.run("exec", "-i", node.name, "sh", "-eu", stdin=script)
 
 
@@ -373,44 +394,8 @@ def _published_script() -> str:
 
 
 def node_script(cluster: Cluster, node: Node, ranges: Mapping[str, str]) -> str:
-    """Return the script that joins a node to the pod network, also after a reboot, and shows it where packages are."""
-    files = {"/etc/lab/routes": pod_routes(cluster, node, ranges)}
-    if node.name in ranges and not cluster.ordinary:
-        files["/etc/cni/net.d/10-lab.conflist"] = json.dumps(_cni(ranges[node.name]), indent=1) + "\n"
-    writes = (f"mkdir -p $(dirname {path})\ncat > {path} <<'FILE'\n{text}FILE\n" for path, text in files.items())
-    return "".join(writes) + "systemctl restart pod-routes >&2\n" + packaging.sources(cluster)
-
-
-def pod_routes(cluster: Cluster, node: Node, ranges: Mapping[str, str]) -> str:
-    """Return the script that routes a node to the pods of all others.
-
-    A pod address whose route is missing must not leave by the default gateway: hence `unreachable`, behind real routes.
-    A pod that asks for a service before kube-proxy knows it is refused, so that it asks again at once: unanswered, its
-    connection would be tried for 30 s, and connection tracking would keep it from kube-proxy's rules all that time.
-
-    Nor does a pod reach anything outside the lab. The machine would block that too, but its refusal would not reach
-    the pod, whose address it has no route to.
-    """
-    address = {other.name: other.address for other in cluster.hosts()}
-    refused = (f"FORWARD -d {network.SERVICES} -j REJECT", f"FORWARD -s {network.PODS} ! -d {network.RANGE} -j REJECT")
-    routes = [f"ip route replace unreachable {network.PODS} metric 9999"]
-    routes += [f"iptables -w -C {rule} 2>/dev/null || iptables -w -A {rule}" for rule in refused]
-    others = [] if cluster.ordinary else [name for name in sorted(ranges) if name != node.name]  # Flannel adds its own
-    routes += [f"ip route replace {ranges[name]} via {address[name]}" for name in others]
-    return "\n".join(routes) + "\n"
-
-
-def _cni(pods: str) -> dict[str, Any]:
-    """One cable to each pod. Source: the CNI plugins ptp, host-local and portmap, as Debian 12 packages them."""
-    addresses = {
-        "type": "host-local",
-        "dataDir": "/run/cni-addresses",  # pods do not outlive a boot, nor may their addresses
-        "routes": [{"dst": "0.0.0.0/0"}],
-        "ranges": [[{"subnet": pods}]],
-    }
-    cable = {"type": "ptp", "ipMasq": False, "mtu": 1500, "ipam": addresses}
-    ports = {"type": "portmap", "capabilities": {"portMappings": True}}
-    return {"cniVersion": "0.3.1", "name": "lab", "plugins": [cable, ports]}
+    """Return the script that joins a node to the pod network, and shows it where packages are."""
+    return podnetwork.script(cluster, node, ranges) + packaging.sources(cluster)
 
 
 def _pod_ranges(runs_on: Docker, cluster: Cluster) -> dict[str, str]:
@@ -418,7 +403,7 @@ def _pod_ranges(runs_on: Docker, cluster: Cluster) -> dict[str, str]:
     found: dict[str, str] = {}
 
     def complete() -> bool:
-        listing = _kubectl(runs_on, cluster, "get", "nodes", "-o", "json")["items"]
+        listing = _kubectl(runs_on, cluster, "get", "nodes")["items"]
         found.update({item["metadata"]["name"]: item["spec"].get("podCIDR", "") for item in listing})
         return len(found) == len(cluster.kubelets()) and all(found.values())
 
@@ -429,23 +414,27 @@ def _pod_ranges(runs_on: Docker, cluster: Cluster) -> dict[str, str]:
 
 def _wait_until_healthy(runs_on: Docker, cluster: Cluster) -> None:
     reasons = [""]
+    timeout_s = _EMULATED_HEALTHY_S if cluster.own_kernel else _HEALTHY_S
 
     def healthy() -> bool:
         reasons.append(unhealthy(runs_on, cluster))
         return not reasons[-1]
 
     try:
-        wait_for(f"{cluster.name} to be healthy", healthy, timeout_s=_HEALTHY_S, pause_s=0.5, remedy="")
+        wait_for(f"{cluster.name} to be healthy", healthy, timeout_s=timeout_s, pause_s=0.5, remedy="")
     except LabError as late:
         remedy = f"python -m lab down --name {cluster.name}; python -m lab up --name {cluster.name}"
         raise LabError(f"{late}; last: {reasons[-1]}", remedy=remedy) from None
 
 
-def _kubectl(runs_on: Docker, cluster: Cluster, *args: str) -> dict[str, Any]:
+def _kubectl(runs_on: Docker, cluster: Cluster, *args: str, stdin: str = "") -> dict[str, Any]:
     """Run kubectl on the first control plane node and return its output. Every node image has kubectl there."""
+    args = (*args, "--output=json")
+    if cluster.own_kernel:  # each start of kubectl takes seconds there
+        here = (str(programs.kubectl(cluster.version)), f"--kubeconfig={cluster.kubeconfig}", "--request-timeout=60s")
+        return dict(json.loads(run([*here, *args], stdin=stdin)))
     kubectl = (f"{cluster.binaries}/kubectl", f"--kubeconfig={cluster.admin_kubeconfig}", "--request-timeout=5s")
-    answer: dict[str, Any] = json.loads(runs_on.run("exec", cluster.nodes()[0].name, *kubectl, *args))
-    return answer
+    return dict(json.loads(runs_on.run("exec", "-i", cluster.nodes()[0].name, *kubectl, *args, stdin=stdin)))
 
 
 def _condition(item: Mapping[str, Any], kind_of: str) -> bool:
@@ -479,10 +468,9 @@ def _strangers(runs_on: Docker, cluster: Cluster) -> set[str]:
 
 
 def _remove(cluster: Cluster) -> None:
-    """Remove the virtual machines and containers of a cluster, and what is remembered of it, in this order."""
+    """Remove the virtual machine and containers of a cluster, and what is remembered of it, in this order."""
     host.check_machine()
-    for machine in cluster.machines():
-        VirtualMachine(cluster, machine).remove()
+    VirtualMachine(cluster, cluster.nodes()[0]).remove()
     runs_on = docker.ensure()
 
     def gone() -> bool:
@@ -541,5 +529,5 @@ def _running(runs_on: Docker | None, cluster: Cluster) -> frozenset[str]:
     if runs_on is None:
         return frozenset()
     told = runs_on.run("ps", f"--filter=label={docker.LABEL}={cluster.name}", "--format={{.Names}}")
-    virtual = (machine.name for machine in cluster.machines() if VirtualMachine(cluster, machine).running)
+    virtual = (node.name for node in cluster.nodes() if VirtualMachine(cluster, node).running)
     return frozenset((*told.split(), *virtual))

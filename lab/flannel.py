@@ -11,10 +11,15 @@ from lab.images import _network_tools, _write  # private: any change of lab/imag
 _DEFAULT_PODS = "10.244.0.0/16"
 
 
-def manifest() -> str:
+def manifest(*, dual_stack: bool = False) -> str:
     """Return the manifest that Flannel's README installs, with the lab's range for pods."""
     module = gobuild.module_files("github.com/flannel-io/flannel", versions.FLANNEL)
-    return (module / "Documentation/kube-flannel.yml").read_text().replace(_DEFAULT_PODS, network.PODS)
+    text = (module / "Documentation/kube-flannel.yml").read_text().replace(_DEFAULT_PODS, network.PODS)
+    if not dual_stack:
+        return text
+    # Source: Flannel's `Documentation/configuration.md`. Without a default route, it has to be told the interface.
+    text = text.replace('"Network":', f'"EnableIPv6": true, "IPv6Network": "{network.PODS_6}", "Network":')
+    return re.sub(r"(?m)^( *- )--ip-masq$", r"\g<0>\n\1--iface=eth0", text)
 
 
 def archives() -> Path:

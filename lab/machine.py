@@ -7,20 +7,15 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from lab import cluster, containers, images, progress, ssh, state, systempackages
+from lab import cluster, containers, images, podnetwork, progress, ssh, state, systempackages
 from lab.errors import LabError
-from lab.processes import attempt
 from lab.state import Node
-from lab.vm import VirtualMachine
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from lab.docker import Docker
     from lab.state import Cluster
-
-_READY_S = 300
-_EMULATED_CONNECT_S = 30  # a busy emulated machine takes more than the usual 5 s for sshd's banner
 
 
 def add(name: str, beside: str) -> Node:
@@ -37,31 +32,8 @@ def add(name: str, beside: str) -> Node:
         with progress.step(f"making {name} a bare machine"):
             systempackages.serve()
             ranges = _ranges(made)
-            ssh.add(made, machine, cluster.provision(runs_on, machine, _script(made, machine, ranges)))
+            ssh.add(made, machine, cluster.provision(runs_on, made, machine, _script(made, machine, ranges)))
             _route(runs_on, made, ranges)
-    return machine
-
-
-def add_virtual(name: str, beside: str) -> Node:
-    """Start a virtual machine, join it to a cluster as a worker, and return it when it is Ready."""
-    state.check_name(name)
-    with state.lock(f"cluster-{beside}"):
-        made = _cluster(beside)
-        _refuse_taken(name)
-        machine = Node(name, "machine", made.free_address())
-        runs_on, virtual = cluster.daemon(), VirtualMachine(made, machine)
-        made.save_machines((*made.machines(), machine))
-        with progress.step(f"creating the disks of {name}"):
-            ssh.add(made, machine, virtual.create(), connect_timeout_s=_EMULATED_CONNECT_S)
-        with progress.step(f"starting {name}, {machine.address}"):
-            virtual.start()
-        with progress.step(f"joining {name} to {beside}"):
-            ranges, plane = _ranges(made), made.nodes()[0].name
-            virtual.run(cluster.node_script(made, machine, ranges))
-            _route(runs_on, made, ranges)
-            virtual.run(runs_on.run("exec", plane, "kubeadm", "token", "create", "--ttl=15m", "--print-join-command"))
-            wait = ("wait", f"node/{name}", "--for=condition=Ready", f"--timeout={_READY_S}s")
-            runs_on.run("exec", plane, "kubectl", "--kubeconfig=/etc/kubernetes/admin.conf", *wait)
     return machine
 
 
@@ -77,7 +49,6 @@ def remove(name: str) -> None:
         if container := runs_on.containers(beside.name).get(name):
             runs_on.kill(container)
             runs_on.run("rm", "--force", "--volumes", container)
-        VirtualMachine(beside, machine).remove()
         ssh.forget(beside, machine)
         beside.save_machines([other for other in beside.machines() if other.name != name])
         _route(runs_on, beside, _ranges(beside))
@@ -91,6 +62,8 @@ def _cluster(name: str) -> Cluster:
         raise LabError(
             f"{name} imitates {known.like}, so machines cannot be added", remedy="python -m lab up --name OTHER"
         )
+    if known.own_kernel:
+        raise LabError(f"{name} has --own-kernel, so machines cannot be added", remedy="python -m lab up --name OTHER")
     if not known.by_kubeadm:
         raise LabError(f"{name} has no kubeadm, which machines need to join", remedy="python -m lab up --name OTHER")
     if known.published or not (known.directory / cluster.POD_RANGES).exists():
@@ -125,15 +98,12 @@ def _ranges(of: Cluster) -> Mapping[str, str]:
 
 
 def _route(runs_on: Docker, of: Cluster, ranges: Mapping[str, str]) -> None:
-    """Give every host its routes, at once or with its next boot; a virtual machine only if it answers."""
+    """Give every host its routes, at once or with its next boot."""
     existing = runs_on.containers(of.name)
     with tempfile.TemporaryDirectory() as directory:
         for host in of.hosts():
             if host.name in ranges and host.name in existing:
                 routes = Path(directory) / "routes"
-                routes.write_text(cluster.pod_routes(of, host, ranges))
+                routes.write_text(podnetwork.routes(of, host, ranges))
                 runs_on.run("cp", str(routes), f"{host.name}:/etc/lab/routes")
                 runs_on.succeeds("exec", host.name, "sh", "/etc/lab/routes")
-            elif VirtualMachine(of, host).running:
-                write = ssh.command(of, host.name, ("cat > /etc/lab/routes && sh /etc/lab/routes",))
-                attempt(write, stdin=cluster.pod_routes(of, host, ranges))

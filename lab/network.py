@@ -21,6 +21,9 @@ GATEWAY = "198.18.0.1"
 PODS = "198.19.0.0/17"
 SERVICES = "198.19.128.0/20"
 NOWHERE = "198.19.255.254"  # what is sent here is refused at once by the rules below
+RANGE_6 = "2001:2::/48"  # Source: RFC 5180, the same for IPv6
+PODS_6 = "2001:2:0:100::/56"
+SERVICES_6 = "2001:2:0:200::/112"
 _CHAIN = "ORCHESTRATOR-LAB"
 
 
@@ -40,11 +43,19 @@ def ensure(docker: Docker, *, sealed: bool) -> None:
             remedy="unset DOCKER_HOST, and use a daemon on this machine or none",
         )
     _guard(sealed=sealed)
+    # Only the nodes have such addresses, and no route to any other. This fails on a machine without IPv6.
+    attempt(["ip", "route", "replace", "unreachable", RANGE_6])
+
+
+def ipv6_address(address: str) -> str:
+    """Return the IPv6 address of the node with this IPv4 address."""
+    return "2001:2::{}:{}".format(*address.split(".")[2:])
 
 
 def remove(docker: Docker) -> None:
     """Remove the rules and the network."""
     _unguard()
+    attempt(["ip", "route", "delete", "unreachable", RANGE_6])
     if docker.succeeds("network", "inspect", NAME):
         docker.run("network", "rm", NAME)
 

@@ -29,15 +29,15 @@ CHOICES = ("apt", "dnf", "none")
 
 def node_image(cluster: Cluster) -> Image:
     """Build the image of a cluster's nodes, and what they are offered."""
-    with_apt = building.node_image(cluster.version, cluster.offered)
-    if cluster.ordinary:
-        for archives in _pulled_images(cluster):
-            registry.compressed(archives)
-        return nodeimage.pulling(cluster.version)
-    if cluster.packages == "none":
-        releasefiles.directory(cluster.offered)
-        return nodeimage.plain(cluster.version)
-    return dnfnodes.image(cluster.version, cluster.offered) if cluster.packages == "dnf" else with_apt
+    with building.offering(cluster.offered):
+        if cluster.ordinary:
+            for archives in _pulled_images(cluster):
+                registry.compressed(archives)
+            return nodeimage.pulling(cluster.version)
+        if cluster.packages == "none":
+            releasefiles.directory(cluster.offered)
+            return nodeimage.plain(cluster.version)
+        return (dnfnodes.image if cluster.packages == "dnf" else nodeimage.node)(cluster.version, cluster.offered)
 
 
 def _pulled_images(cluster: Cluster) -> list[Path]:

@@ -35,7 +35,7 @@ def restart_with_new_address(known: Cluster, node: Node) -> Node:
         containers.wait_for_boot(docker, moved, "containerd")
         ranges = json.loads((changed.directory / cluster.POD_RANGES).read_text())
         host_keys = {
-            each.name: cluster.provision(docker, each, cluster.node_script(changed, each, ranges))
+            each.name: cluster.provision(docker, changed, each, cluster.node_script(changed, each, ranges))
             for each in changed.kubelets()
         }
         ssh.write(changed, host_keys)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
@@ -15,6 +14,9 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from lab.state import Cluster, Node
+
+#: A busy emulated machine takes more than the usual 5 s for sshd's banner, and so can `docker exec`.
+_SLOW_CONNECT_S = 30
 
 
 def client_key() -> Path:
@@ -60,7 +62,9 @@ def write(cluster: Cluster, host_keys: Mapping[str, str]) -> None:
         "LogLevel": "ERROR",
     }
     if cluster.like == "kind":
-        common |= {"ProxyCommand": _sshd_on_demand(), "ConnectTimeout": 30}
+        common |= {"ProxyCommand": _sshd_on_demand(), "ConnectTimeout": _SLOW_CONNECT_S}
+    if cluster.own_kernel:
+        common["ConnectTimeout"] = _SLOW_CONNECT_S
     everyone = "Host *\n" + "".join(f"  {key} {value}\n" for key, value in common.items())
     config(cluster).write_text("".join(map(_host, nodes)) + everyone)
 
@@ -74,20 +78,19 @@ def _sshd_on_demand() -> str:
     return shlex.join([*client, "exec", "-i", "%n", "sh", "-c", serve])
 
 
-def add(cluster: Cluster, machine: Node, host_keys: str, *, connect_timeout_s: int | None = None) -> None:
+def add(cluster: Cluster, machine: Node, host_keys: str) -> None:
     """Write down what ssh needs for one more machine."""
     forget(cluster, machine)
     with known_hosts(cluster).open("a") as file:
         file.write(_known(machine, host_keys))
-    timeout = f"  ConnectTimeout {connect_timeout_s}\n" if connect_timeout_s else ""
-    config(cluster).write_text(_host(machine) + timeout + config(cluster).read_text())
+    config(cluster).write_text(_host(machine) + config(cluster).read_text())
 
 
 def forget(cluster: Cluster, machine: Node) -> None:
     """Undo `add`."""
     known = known_hosts(cluster).read_text().splitlines(keepends=True)
     known_hosts(cluster).write_text("".join(line for line in known if not line.startswith(f"{machine.name},")))
-    config(cluster).write_text(re.sub(rf"{re.escape(_host(machine))}(  .*\n)*", "", config(cluster).read_text()))
+    config(cluster).write_text(config(cluster).read_text().replace(_host(machine), ""))
 
 
 def _known(node: Node, host_keys: str) -> str:

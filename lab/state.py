@@ -82,6 +82,8 @@ class Cluster:
     like: str = ""
     #: Whether the nodes pull their images from the lab's registry, and Flannel connects the pods.
     ordinary: bool = False
+    #: Whether the control plane node is a virtual machine. Such a cluster is ordinary too.
+    own_kernel: bool = False
     #: Node -> its address, for nodes that no longer have their first one.
     addresses: dict[str, str] = field(default_factory=dict)
 
@@ -103,7 +105,12 @@ class Cluster:
     @property
     def by_kind(self) -> bool:
         """Whether kind starts the nodes."""
-        return not self.scratch and self.like in ("", "kind")
+        return not self.scratch and not self.own_kernel and self.like in ("", "kind")
+
+    @property
+    def dual_stack(self) -> bool:
+        """Whether nodes, pods and Services also have IPv6 addresses."""
+        return self.own_kernel
 
     @property
     def by_kubeadm(self) -> bool:
@@ -199,7 +206,7 @@ class Cluster:
         if self.like:
             return f"--like {self.like}"
         if self.ordinary:
-            return "--ordinary"
+            return "--own-kernel" if self.own_kernel else "--ordinary"
         etcd = f" --etcd-hosts {self.own_etcd_hosts}" if self.own_etcd_hosts else ""
         return f"--from-scratch {self.scratch}{etcd}" if self.scratch else ""
 

@@ -50,7 +50,7 @@ OTHER_CLAIMS: Mapping[str, str] = {
     "drains, exports, etcd backups and restores on Kubernetes 1.20": "exercises-1.20",
     "sudo-rs, Rust coreutils, needrestart and unattended-upgrades": "ubuntu",
     "resuming runs of earlier releases": " ".join(f"release-{commit}" for commit in RELEASES),
-    "a worker with its own kernel and cgroup v2": "virtual-machine",
+    "a control plane with its own kernel, cgroup v2, containerd 2, nftables and dual stack": "own-kernel",
 }
 
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from lab import aptsite, cache, debs, host, images, layers, network, nodeimage, rootfs, ssh
 from lab.debs import _build_repository  # private: any change of lab/debs.py rebuilds Kubernetes' packages
 from lab.errors import LabError
+from lab.like import system
 from lab.processes import Daemon, attempt, run, wait_for
 
 if TYPE_CHECKING:
@@ -60,7 +61,7 @@ class VirtualMachine:
         tree.mkdir(parents=True)
         host.ensure_tools(_TOOLS)
         aptsite.offer(_SITE, _packages() / "repository")
-        for layer in nodeimage.node(self.cluster.version, self.cluster.offered).layers:
+        for layer in nodeimage.pulling(self.cluster.version).layers:
             run(["tar", "--extract", "--numeric-owner", f"--file={layer.tar}", f"--directory={tree}"])
         self._install(tree)
         host_keys = "".join(key.read_text() for key in sorted(tree.glob("etc/ssh/ssh_host_*_key.pub")))
@@ -102,6 +103,7 @@ class VirtualMachine:
         (tree / "etc/apt/sources.list.d/kernel.list").write_text(source)
         (tree / "root/.ssh/authorized_keys").write_text(ssh.public_key())
         shutil.copytree(_packages() / "installed", tree / "debs")
+        shutil.copytree(system.containerd_package(), tree / "debs", dirs_exist_ok=True)
         address = f"{self.node.address}/{ipaddress.ip_network(network.NODES).prefixlen}"
         inside = ["unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", f"--root={tree}"]
         script = (images.FILES / "vm-system.sh").read_text()
@@ -109,7 +111,7 @@ class VirtualMachine:
 
     def _command(self) -> list[str]:
         mac = f"52:54:{ipaddress.ip_address(self.node.address).packed.hex(':')}"
-        argv = [_QEMU, "-accel", "tcg", "-m", "2G", "-nodefaults", "-display", "none", "-serial", "stdio"]
+        argv = [_QEMU, "-accel", "tcg", "-m", "4G", "-smp", "2", "-nodefaults", "-display", "none", "-serial", "stdio"]
         argv += ["-netdev", f"tap,id=lab,ifname={self.port},script=no,downscript=no"]
         argv += ["-device", f"virtio-net-pci,netdev=lab,mac={mac},romfile=", "-device", "virtio-rng-pci"]
         for disk in _DISKS:

@@ -9,6 +9,7 @@ rm -r kubelet.service kubelet.service.d kubelet.slice undo-mount-hacks.service
 rm ./*.wants/kubelet.service ./*.wants/undo-mount-hacks.service
 echo KUBELET_EXTRA_ARGS=--cgroup-root=/ > /etc/default/kubelet
 echo net.ipv4.ip_forward=1 > /etc/sysctl.d/kubernetes.conf
+echo br_netfilter > /etc/modules-load.d/kubernetes.conf
 echo "$1" > /etc/hostname
 printf 'LABEL=%s %s ext4 defaults 0 0\n' root / boot /boot > /etc/fstab
 cat > lab-network.service <<UNIT
@@ -34,7 +35,7 @@ ssh-keygen -A
 mkdir -p /etc/initramfs-tools/conf.d /usr/share/initramfs-tools/modules.d
 printf '%s\n' MODULES=list RESUME=none FSTYPE=ext4 COMPRESSLEVEL=1 > /etc/initramfs-tools/conf.d/lab
 printf '%s\n' virtio_pci virtio_blk > /usr/share/initramfs-tools/modules.d/lab
-dpkg --force-unsafe-io --install /debs/*.deb
+dpkg --force-unsafe-io --force-confold --install /debs/*.deb
 apt-mark auto 'linux-image-[0-9]*'
 rm -r /debs
 # The lab's repository lacks what a kernel recommends. Source: apt 2.6, `ResolveByKeep`: an upgrade would keep it back.

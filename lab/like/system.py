@@ -35,7 +35,7 @@ def layer(name: str, script: str) -> Path:
     The script must write /etc/containerd/config.toml. It finds kind's node files in /run/in/kind, and the lab's files
     in /run/in/own.
     """
-    containerd = cache.artifact("containerd-2", [versions.NEWER_SUITE], _download_containerd)
+    containerd = containerd_package()
     whole = _CONTAINERD_2 + script + _KEEP_UNITS_ENABLED
 
     def build(out: Path) -> None:
@@ -65,5 +65,7 @@ def with_lab_config(version: str) -> Path:
     return layer("containerd-2-system", script)
 
 
-def _download_containerd(out: Path) -> None:
-    systempackages.download(out, "containerd", suite=versions.NEWER_SUITE)
+def containerd_package() -> Path:
+    """Return a directory with Debian's package of containerd 2."""
+    suite = versions.NEWER_SUITE
+    return cache.artifact("containerd-2", [suite], lambda out: systempackages.download(out, "containerd", suite=suite))

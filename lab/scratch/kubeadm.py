@@ -32,6 +32,7 @@ class Setup:
     tainted: bool = True  # control plane nodes keep their taint, if there are workers
     settings: Mapping[str, Any] = field(default_factory=dict)  # more fields of the ClusterConfiguration
     join_settings: Mapping[str, Any] = field(default_factory=dict)  # more fields of each JoinConfiguration
+    proxy_settings: Mapping[str, Any] = field(default_factory=dict)  # more fields of the KubeProxyConfiguration
     files: Mapping[str, str] = field(default_factory=dict)  # path -> contents, on the first node
 
 
@@ -48,7 +49,8 @@ def scripts(cluster: Cluster, identities: Identities, setup: Setup) -> dict[Node
     token, certificate_key = f"{secrets.token_hex(3)}.{secrets.token_hex(8)}", secrets.token_hex(32)
     endpoint = f"{setup.endpoint or cluster.endpoint}:{cluster.api_port}"
     init = {"kind": "InitConfiguration", "bootstrapTokens": [{"token": token}], "certificateKey": certificate_key}
-    documents = [_VERSION | init | _registration(first) | _local(cluster, first), *_settings(cluster, setup, endpoint)]
+    init |= _registration(cluster, first) | _local(cluster, first)
+    documents = [_VERSION | init, *_settings(cluster, setup, endpoint)]
     files = {
         **setup.files,
         f"{setup.pki}/ca.crt": identities.kubernetes.certificate.read_text(),
@@ -61,7 +63,7 @@ def scripts(cluster: Cluster, identities: Identities, setup: Setup) -> dict[Node
     bootstrap = {"apiServerEndpoint": endpoint, "token": token, "unsafeSkipCAVerification": True}
     for node in others:
         join = _VERSION | {"kind": "JoinConfiguration", "discovery": {"bootstrapToken": bootstrap}}
-        join |= {**_registration(node), **setup.join_settings}
+        join |= {**_registration(cluster, node), **setup.join_settings}
         if node.role == "control-plane":
             join["controlPlane"] = {"certificateKey": certificate_key, **_local(cluster, node)}
         found[node] = _kubeadm(cluster, setup, {setup.config: yaml.safe_dump(join)}, "join")
@@ -86,7 +88,7 @@ def _kubeadm(cluster: Cluster, setup: Setup, files: Mapping[str, str], command: 
 
 
 def _settings(cluster: Cluster, setup: Setup, endpoint: str) -> list[dict[str, Any]]:
-    _, proxy = kind.component_settings()
+    proxy = kind.component_settings()[1] | dict(setup.proxy_settings)
     whole = {
         "kind": "ClusterConfiguration",
         "clusterName": cluster.name,
@@ -99,8 +101,9 @@ def _settings(cluster: Cluster, setup: Setup, endpoint: str) -> list[dict[str, A
     return [_VERSION | whole, kubelet_configuration(), {"apiVersion": "kubeproxy.config.k8s.io/v1alpha1", **proxy}]
 
 
-def _registration(node: Node) -> dict[str, Any]:
-    flags = [{"name": "node-ip", "value": node.address}]
+def _registration(cluster: Cluster, node: Node) -> dict[str, Any]:
+    addresses = [node.address, network.ipv6_address(node.address)] if cluster.dual_stack else [node.address]
+    flags = [{"name": "node-ip", "value": ",".join(addresses)}]
     return {"nodeRegistration": {"criSocket": CRI_SOCKET, "kubeletExtraArgs": flags}}
 
 

@@ -150,7 +150,7 @@ SUITES = (
     _on_nodes("between-nodes", "between_nodes fleet_views"),
     _on_nodes("rollout-jobs", "rollout_jobs"),
     _on_nodes("k3s-and-rke2", "rancher_hosts"),
-    _on_nodes("virtual-machine", "own_kernel"),
+    replace(_on_nodes("own-kernel", "own_kernel"), options=("--durations=0",), max_duration_s=90 * 60),
     _measuring("lost-nodes", "node_down"),
     _on_nodes("power", "cluster_power"),
     _on_nodes("power-faults", "cluster_power_data"),

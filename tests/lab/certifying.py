@@ -18,7 +18,7 @@ from lab.upgrades.access import Api
 from lab.upgrades.answers import Answers, parse
 from lab.upgrades.askers import ApiClient
 from tests.lab.real import lab, until
-from tests.lab.upgrading import ended, events, seen
+from tests.lab.upgrading import RETRY_TIMEOUT_S, ended, events, seen
 
 RENEW = ("certificates", "renew", "--yes", "--ssh", "--log-format", "json")
 REPLACE = ("certificates", "replace-ca", "--yes", "--ssh", "--log-format", "json")
@@ -45,6 +45,17 @@ def with_own_kubeconfig(command):
     command.home.mkdir(exist_ok=True)
     command.kubeconfig = Path(shutil.copy(command.kubeconfig, command.home / "config"))
     return command
+
+
+def renew_and_check(site):
+    """Renew the certificates. The API server's must expire later, and the user's kubeconfig must work."""
+    command, server = with_own_kubeconfig(site.command), (site.plane, "/etc/kubernetes/pki/apiserver.crt")
+    before = by_file(command)
+
+    command("certificates", "renew", "--yes", timeout_s=RETRY_TIMEOUT_S)
+
+    assert by_file(command)[server]["ends"] > before[server]["ends"]
+    assert status_for(command.kubeconfig) == 200
 
 
 def share_kubeconfig(site):

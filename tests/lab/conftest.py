@@ -12,7 +12,7 @@ from lab.state import Shape
 from tests.api.command import Command
 from tests.lab.real import NAME, VERSION, Place, Real
 
-pytest.register_assert_rewrite("tests.lab.imitation_cases")
+pytest.register_assert_rewrite("tests.lab.certifying", "tests.lab.exercises", "tests.lab.imitation_cases")
 
 #: The shared cluster while it is there.
 _shared = ExitStack()

@@ -1,83 +1,71 @@
-"""A worker with a kernel, a bootloader and a /boot of its own: real reboots, and a kernel that does not fit."""
+"""The exercises, an OS update and a certificate renewal on a control plane node with its own kernel.
+
+QEMU emulates its CPUs, so it is slower than a Raspberry Pi. Every command runs with its default timeouts.
+"""
 
 from pathlib import Path
 
 import pytest
 
-from lab import cluster, versions
-from lab.state import Shape
+from lab import network
 from lab.vm import VirtualMachine
-from tests.lab.real import Place, lab, pod, serving
-from tests.lab.upgrading import own_cluster
+from tests.lab import certifying
+from tests.lab.exercises import Exercises, boot_ids, cordoned, course_cluster
+from tests.lab.real import Place, pod, service, serving, until
+from tests.lab.upgrading import RETRY_TIMEOUT_S
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
-NAME = "kernel"
-VM = f"{NAME}-vm"
-UPGRADE = ("os-upgrade", VM, "--yes", "--ssh")
-#: Under emulation, a reboot takes minutes.
-RETRY_TIMEOUT_S = 1800
+FILL_BOOT = "fallocate --length $(($(df --output=avail /boot | tail -n 1) - 1024))K /boot/filler"
 
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory):
-    """A control plane, and a virtual machine as its only worker. Neither QEMU nor its port outlive the cluster."""
-    home = tmp_path_factory.mktemp(NAME)
-    with own_cluster(NAME, home, shape=Shape(1, 0), version=versions.DEFAULT, offered=versions.USUAL) as made:
-        lab("machine", "add", VM, "--cluster", NAME, "--vm")
-        port = VirtualMachine(*cluster.find_node(VM)).port
+    """Neither QEMU nor its port outlive the cluster."""
+    with course_cluster(tmp_path_factory, own_kernel=True) as made:
+        port = VirtualMachine(made.real.cluster, made.real.cluster.nodes()[0]).port
         yield made
     assert not Path("/sys/class/net", port).exists()
 
 
-@pytest.fixture
-def operator(site, tmp_path):
-    """Somebody with no runs yet."""
-    return site.operator(tmp_path / "operator")
+def node_info(site):
+    return site.real.node(site.plane)["status"]["nodeInfo"]
 
 
-def kernel(site):
-    return site.real.node(VM)["status"]["nodeInfo"]["kernelVersion"]
+class TestOwnKernel(Exercises):
+    def test_a_kernel_that_does_not_fit_into_boot_is_refused_before_the_cordon(self, site):
+        before = boot_ids(site)
+        site.access.ssh(site.plane, FILL_BOOT)
 
+        try:
+            refused = site.command("os-upgrade", site.plane, "--yes", code=20)
+        finally:
+            site.access.ssh(site.plane, "rm /boot/filler")
 
-def in_service(site):
-    return site.real.ready(VM) == "True" and not site.real.node(VM)["spec"].get("unschedulable")
+        assert "/boot" in refused.stderr
+        assert (boot_ids(site), cordoned(site)) == (before, [])
 
+    def test_an_os_update_boots_the_new_kernel(self, site):
+        old_kernel = node_info(site)["kernelVersion"]
 
-def test_the_worker_has_cgroup_v2_and_runs_a_pod_that_other_nodes_reach(site):
-    place = Place(site.real, "default")
+        site.command("os-upgrade", site.plane, "--yes", timeout_s=RETRY_TIMEOUT_S)
 
-    place.create(pod("here", serving("here"), node=VM), pod("there", serving("there"), node=site.plane))
-    try:
-        place.until_ready(2)
-        answer = place.fetched("there", place.pods()["here"]["status"]["podIP"])
-    finally:
-        place.clear()
+        assert node_info(site)["kernelVersion"] != old_kernel
+        assert (cordoned(site), site.real.ready(site.plane)) == ([], "True")
 
-    assert answer == "here\n"
-    assert site.real.ssh(VM, "stat --file-system --format=%T /sys/fs/cgroup") == "cgroup2fs\n"
-    assert in_service(site)
+    def test_certificates_are_renewed(self, site):
+        certifying.renew_and_check(site)
 
+    def test_the_cluster_still_has_its_traits(self, site):
+        [worker], place = site.workers, Place(site.real, "default")
+        ipv6_service = service("there")
+        ipv6_service["spec"]["ipFamilies"] = ["IPv6"]
 
-def test_a_reboot_takes_the_worker_out_and_brings_it_back(site, operator):
-    boot, before = site.real.boot_id(VM), kernel(site)
+        place.create(pod("here", serving("here"), node=site.plane), pod("there", serving("there"), node=worker))
+        place.create(ipv6_service)
+        address = place.read("service", "there")["spec"]["clusterIP"]
 
-    operator("reboot", VM, "--yes", "--ssh", timeout_s=RETRY_TIMEOUT_S)
-
-    assert site.real.boot_id(VM) != boot
-    assert kernel(site) == before
-    assert in_service(site)
-
-
-def test_a_kernel_that_does_not_fit_into_boot_is_refused_before_the_cordon(site, operator):
-    boot = site.real.boot_id(VM)
-    site.real.ssh(VM, "fallocate --length $(($(df --output=avail /boot | tail -n 1) - 1024))K /boot/filler")
-
-    try:
-        said = " ".join(operator(*UPGRADE, code=20, timeout_s=RETRY_TIMEOUT_S).stderr.split())
-    finally:
-        site.real.ssh(VM, "rm /boot/filler")
-
-    assert "/boot" in said
-    assert "cordon" not in said
-    assert site.real.boot_id(VM) == boot
-    assert in_service(site)
+        until("the IPv6 Service to answer", lambda: place.fetched("here", f"[{address}]") == "there\n")
+        assert address.startswith(network.RANGE_6.partition("::")[0])
+        assert site.access.ssh(site.plane, "stat --file-system --format=%T /sys/fs/cgroup") == "cgroup2fs\n"
+        assert node_info(site)["containerRuntimeVersion"].startswith("containerd://2.")
+        assert "table ip6 kube-proxy" in site.access.ssh(site.plane, "nft list tables")

@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from lab import cache, cluster, images, machine, ssh, state, systempackages
+from lab import cache, cluster, images, machine, podnetwork, ssh, state, systempackages
 from lab.errors import LabError
 from lab.state import Cluster, Node
 from lab.vm import VirtualMachine
@@ -42,7 +42,7 @@ def test_machines_get_addresses_that_are_free_and_are_found_by_name(lab):
 def test_a_machines_pods_have_their_route_before_it_joins(lab):
     lab.save_machines([Node("one", "machine", "198.18.3.64")])
 
-    routes = cluster.pod_routes(lab, lab.nodes()[0], machine._ranges(lab))
+    routes = podnetwork.routes(lab, lab.nodes()[0], machine._ranges(lab))
 
     assert "ip route replace 198.19.64.0/24 via 198.18.3.64" in routes.splitlines()
 
@@ -88,26 +88,15 @@ def test_the_scripts_for_machines_and_packages_are_valid_shell():
     assert [is_shell(script) for script in scripts] == [True] * 3
 
 
-def test_ssh_forgets_the_timeout_of_a_machine_with_the_machine(lab):
-    config, one = ssh.config(lab).read_text(), Node("one", "machine", "198.18.3.64")
-
-    ssh.add(lab, one, "ssh-ed25519 BBBB root@one\n", connect_timeout_s=30)
-    added = ssh.config(lab).read_text()
-    ssh.forget(lab, one)
-
-    assert added == f"Host one 198.18.3.64\n  HostName 198.18.3.64\n  ConnectTimeout 30\n{config}"
-    assert ssh.config(lab).read_text() == config
-
-
 def test_the_tap_device_of_the_last_address_has_a_name_that_linux_accepts(lab):
-    port = VirtualMachine(lab, Node("one", "machine", "198.18.126.126")).port
+    port = VirtualMachine(lab, Node("one", "control-plane", "198.18.126.126")).port
 
     assert port == "orch-vm126-126"
     assert len(port) < 16
 
 
 def test_half_created_virtual_machine_is_removed(lab):
-    virtual = VirtualMachine(lab, Node("one", "machine", "198.18.3.64"))
+    virtual = VirtualMachine(lab, lab.nodes()[0])
     (virtual.directory / "tree").mkdir(parents=True)
 
     virtual.remove()
