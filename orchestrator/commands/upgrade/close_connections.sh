@@ -16,11 +16,12 @@ etcd_is_stopping() {
 
 # A controller manager that outlives its API server watches the nodes' Leases again only after a backoff. Meanwhile it
 # misses their heartbeats, and marks all nodes and pods as not Ready (seen: 35 s after the API server began to stop). A
-# new process starts counting from zero. One that has reconnected, to another API server, stays.
+# new process starts counting from zero. One that has reconnected, through a load balancer on any port, stays.
 # Source: Kubernetes 1.34, `nodelifecycle`, `tryUpdateNodeHealth`; client-go, `tools/cache/reflector.go`.
 stop_disconnected_controller_manager() {
+  to=$(sed -n 's/^ *server: .*:\([0-9][0-9]*\)"\{0,1\} *$/\1/p' /etc/kubernetes/controller-manager.conf 2> /dev/null)
   for process in $(pids_of kube-controller-manager); do
-    ss -H -t -n -p state established "( dport = :$port )" | grep -q "pid=$process," || kill "$process" 2> /dev/null
+    ss -H -t -n -p state established "( dport = :${to:-443} )" | grep -q "pid=$process," || kill "$process" 2> /dev/null
   done
 }
 

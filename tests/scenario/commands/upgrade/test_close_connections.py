@@ -64,9 +64,9 @@ def test_controller_manager_is_stopped_only_if_it_has_lost_its_api_server(host, 
     manager = host.start_static_pod("kube-controller-manager")
     host.listen(*ports)
     if reconnected:
-        host.program(
-            "ss", f"""echo '0 0 198.18.0.2:40000 198.18.0.2:6443 users:(("kube-controller",pid={manager},fd=7))'"""
-        )
+        host.write("/etc/kubernetes/controller-manager.conf", "    server: https://198.18.0.2:8443\n")
+        connection = f'0 0 198.18.0.2:40000 198.18.0.2:8443 users:(("kube-controller",pid={manager},fd=7))'
+        host.program("ss", f"""case $* in *"dport = :8443"*) echo '{connection}' ;; esac""")
 
     close_connections(host, rounds=12)
 
