@@ -1,8 +1,8 @@
-# `api …` is `own_api` with a short timeout. Errors are part of the output.
+# `api …` is `own_api` with a timeout. Errors are part of the output. A busy, slow host needs over 3 s for one request.
 . ./cluster/facts/frame.sh
 . ./cluster/facts/own_api.sh
 . ./cluster/facts/node_programs.sh
-api() { own_api --request-timeout=3s "$@" 2>&1; }
+api() { own_api --request-timeout=10s "$@" 2>&1; }
 # The host runs an etcd member, and is not meant to run an API server. own_api.sh sets `address` to that of the host's
 # API server, if it has one.
 only_etcd() { [ -z "$address" ] && [ ! -f /etc/kubernetes/admin.conf ] && [ -n "$(unit_of etcd)" ]; }

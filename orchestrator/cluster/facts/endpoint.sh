@@ -6,7 +6,7 @@ set -u
 # own_api.sh sets `api_config` to a kubeconfig, and `api_url` to the host's own API server, which api.sh checks.
 endpoint=$(kubeconfig_value "$api_config" server)
 if [ "$endpoint" = "$api_url" ] || only_etcd; then exit 0; fi
-read_it() { cluster_api --request-timeout=3s get --raw '/api/v1/namespaces?limit=1' 2>&1; }
+read_it() { cluster_api --request-timeout=10s get --raw '/api/v1/namespaces?limit=1' 2>&1; }
 deadline=$(($(date +%s) + $1))
 while :; do
   output=$(read_it) || { heading broken "$endpoint"; echo "$output" | tail -n 1 | body; exit 0; }

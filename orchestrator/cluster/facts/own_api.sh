@@ -20,7 +20,7 @@ curl_api() (
   # The body lists the checks of readyz that fail. Source: curl(1): `--fail-with-body` exists since 7.76.
   fail=--fail; ! curl -q --fail-with-body --version > /dev/null 2>&1 || fail=--fail-with-body
   kubeconfig_pem "$api_config" client-key | { kubeconfig_pem "$api_config" client-certificate | {
-    kubeconfig_pem "$api_config" certificate-authority | curl -q -sS "$fail" --max-time 3 --noproxy '*' \
+    kubeconfig_pem "$api_config" certificate-authority | curl -q -sS "$fail" --max-time 10 --noproxy '*' \
       --connect-to "$to" --cacert /dev/fd/0 --cert /dev/fd/4 --key /dev/fd/3 "${url%/}$word"
   } 4<&0; } 3<&0
 )

@@ -2,4 +2,4 @@
 # Runs after: cluster/facts/with_own_api.sh
 . ./commands/certificates/ask_cluster.sh
 set -u
-section nodes own_api --request-timeout=5s get --raw /api/v1/nodes
+section nodes own_api --request-timeout=20s get --raw /api/v1/nodes

@@ -11,7 +11,7 @@ set -u
 units=$4
 shift 4
 # `own_api` is kubectl for this host's API server.
-kube_system() { own_api --request-timeout=3s --namespace=kube-system "$@"; }
+kube_system() { own_api --request-timeout=10s --namespace=kube-system "$@"; }
 for name in "$@"; do
   holder=$(kube_system get lease "$name" -o 'jsonpath={.spec.holderIdentity}') || continue
   [ "${holder%_*}" = "$(uname -n)" ] || continue
