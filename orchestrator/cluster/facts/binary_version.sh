@@ -6,7 +6,10 @@
 known_versions=''
 report_version() (
   file_id=$(find -L "$(command -v "$1")" -maxdepth 0 -size +10M -printf '%D:%i:%s:%C@' 2> /dev/null)
-  version=$(printf '%s\n' "$known_versions" | sed -n "s/^${file_id:-none} //p" | sed 1q)
+  set -f; IFS='
+' version=''
+  for line in $known_versions; do case $line in "${file_id:-none} "*) version=${line#* }; break ;; esac; done
+  unset IFS
   [ -n "$version" ] || version=$("$@" 2> /dev/null | sed 1q)
   [ -n "$version" ] || exit 0
   printf ' %s\n' "$version"

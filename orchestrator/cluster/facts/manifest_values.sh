@@ -6,14 +6,25 @@
 # `manifest_values COMPONENT KEY` prints all values of a key, and `manifest_value COMPONENT KEY` the last one.
 # `manifest_flags COMPONENT` prints the flags that are passed, each as `--NAME=VALUE`.
 parsed_manifests=${ORCHESTRATOR_MANIFEST_VALUES:-}
+newline='
+'
+# Nearly every query calls these, so they start no program. `read` would take a system call for each byte.
 manifest_values() (
-  printf '%s\n' "$parsed_manifests" | while read -r component key value; do
-    if [ "$component $key" = "$1 $2" ]; then printf '%s\n' "$value"; fi
+  set -f; IFS=$newline
+  for line in $parsed_manifests; do
+    case $line in "$1 $2 "*) printf '%s\n' "${line#"$1 $2 "}" ;; esac
   done
 )
-manifest_value() { manifest_values "$1" "$2" | tail -n 1; }
+manifest_value() (
+  set -f; IFS=$newline last=''
+  for line in $parsed_manifests; do
+    case $line in "$1 $2 "*) last=${line#"$1 $2 "}$newline ;; esac
+  done
+  printf %s "$last"
+)
 manifest_flags() (
-  printf '%s\n' "$parsed_manifests" | while read -r component key value; do
-    case "$component $key" in "$1 --"*) printf '%s\n' "$key=$value" ;; esac
+  set -f; IFS=$newline
+  for line in $parsed_manifests; do
+    case $line in "$1 --"*) line=${line#"$1 "}; printf '%s\n' "${line%% *}=${line#* }" ;; esac
   done
 )

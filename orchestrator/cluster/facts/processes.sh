@@ -21,10 +21,11 @@ pids_of() (
   # Similar pods are other static pods whose names begin with `NAME-`, such as `etcd-events`.
   manifest_uid=$(manifest_value "$1" uid) similar_pods=$(manifest_values "$1" similar-pod)
   for process in $candidates; do
-    uid=$(sed -n -E 's#.*pod([0-9a-f]{8}[-_0-9a-f]{24,28})([./].*)?$#\1#p' "/proc/$process/cgroup" 2> /dev/null |
-      sed 1q | tr _ -)
+    uid=$(sed -n -E -e 's#.*pod([0-9a-f]{8}[-_0-9a-f]{24,28})([./].*)?$#\1#' -e T -e 'y/_/-/;p;q' \
+      "/proc/$process/cgroup" 2> /dev/null) || true
     case $uid in "") continue ;; *-*) [ "$uid" = "$manifest_uid" ] || continue ;; esac
-    pod=$(find /var/log/pods/ -maxdepth 1 -name "*_$uid" 2> /dev/null | sed 's#.*/##;1q')
+    pod=''
+    for logs in /var/log/pods/*_"$uid"; do [ ! -e "$logs" ] || pod=${logs##*/}; break; done
     case $pod in "" | "kube-system_$1-"*) ;; *) continue ;; esac
     for other in $similar_pods; do case $pod in "kube-system_$other-"*) continue 2 ;; esac; done
     echo "$process"
