@@ -123,7 +123,8 @@ class App(Connection):
         terminal asks even if the plan changes only one node.
         """
         dry = self.settings.dry_run is not DryRun.NONE
-        previews = preview(plan, self.reader, self.actions)
+        with self.machines.asking_once():
+            previews = preview(plan, self.reader, self.actions)
         on_preview(previews)
         decisions = [each.decision for each in previews]
         if precheck := run_kind(plan.kind).precheck:

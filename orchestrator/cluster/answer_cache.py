@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import math
 import threading
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
@@ -34,12 +36,22 @@ class AnswerCache:
         self._answers: dict[QueryKey, _CachedAnswer] = {}
         self._invalidations: Counter[str] = Counter()  # by node
         self._mutex = threading.Lock()
+        self._kept_since = math.inf  # later answers do not expire
+
+    @contextmanager
+    def keeping_answers(self) -> Iterator[None]:
+        """Let no answer expire during the block. It must not wait for a host to change."""
+        self._kept_since = self._clock.now() - self._max_age_s
+        try:
+            yield
+        finally:
+            self._kept_since = math.inf
 
     def get_or_ask(self, key: QueryKey, ask: Callable[[], str]) -> str:
         """Return a recent answer that is not empty, or else call `ask`."""
         with self._mutex:
             cached = self._answers.get(key)
-            if cached and cached.text and self._clock.now() - cached.at < self._max_age_s:
+            if cached and cached.text and cached.at > min(self._kept_since, self._clock.now() - self._max_age_s):
                 return cached.text
             invalidations_before = self._invalidations[key.node]
         text = ask()

@@ -6,6 +6,7 @@ import contextlib
 import platform
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -44,7 +45,7 @@ from orchestrator.transport.secrets import Secrets
 if TYPE_CHECKING:
     from orchestrator.kube.session import Session
 
-#: A host's answer is reused for this long, because a preview sends the same query for each step of a node.
+#: A host's answer is reused for this long, because consecutive steps of a node send the same queries.
 FRESH_S = 1.0
 #: The timeout of a health check's command.
 CHECK_S = 60.0
@@ -136,6 +137,10 @@ class NodeHosts:
         if query.remembers:
             self._arguments_from_last_answer[key] = remembered_arguments(answer)
         return answer
+
+    def asking_once(self) -> AbstractContextManager[None]:
+        """Send each query only once during the block. A preview has the same queries for each step of a node."""
+        return self._cache.keeping_answers()
 
     def invalidate_cache(self, node: str) -> None:
         """Drop the answers of a host, because a command may change the host."""
