@@ -18,8 +18,9 @@ def manifest(*, dual_stack: bool = False) -> str:
     if not dual_stack:
         return text
     # Source: Flannel's `Documentation/configuration.md`. Without a default route, it has to be told the interface.
+    # By default it checks its rules every 5 s, which overloads an emulated node.
     text = text.replace('"Network":', f'"EnableIPv6": true, "IPv6Network": "{network.PODS_6}", "Network":')
-    return re.sub(r"(?m)^( *- )--ip-masq$", r"\g<0>\n\1--iface=eth0", text)
+    return re.sub(r"(?m)^( *- )--ip-masq$", r"\g<0>\n\1--iface=eth0\n\1--iptables-resync=300", text)
 
 
 def archives() -> Path:

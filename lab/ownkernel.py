@@ -17,13 +17,17 @@ _NETWORKS = {
     "podSubnet": f"{network.PODS},{network.PODS_6}",
     "serviceSubnet": f"{network.SERVICES},{network.SERVICES_6}",
 }
+#: As on other small machines: with the defaults, the controller manager and the scheduler exit whenever it is busy.
+_ELECTION = {"lease-duration": "40s", "renew-deadline": "30s", "retry-period": "4s"}
 
 
 def create(docker: Docker, cluster: Cluster) -> None:
     """Start the hosts, and run kubeadm on them."""
     identities = Identities(cluster)
     identities.write_admin_kubeconfig()
-    setup = kubeadm.Setup(settings={"networking": _NETWORKS}, proxy_settings={"mode": "nftables"})
+    patient = {"extraArgs": [{"name": f"leader-elect-{name}", "value": value} for name, value in _ELECTION.items()]}
+    settings = {"networking": _NETWORKS, "controllerManager": patient, "scheduler": patient}
+    setup = kubeadm.Setup(settings=settings, proxy_settings={"mode": "nftables"})
     scripts = {  # the kubelet needs its IPv6 address when it starts
         node: podnetwork.script(cluster, node, {}) + script
         for node, script in kubeadm.scripts(cluster, identities, setup).items()

@@ -42,7 +42,8 @@ rm -r /debs
 echo 'APT::Install-Recommends false;' > /etc/apt/apt.conf.d/lab
 
 # update-grub needs the disks, so the first menu is written here. Each kernel's installation writes the menu anew.
-options='root=LABEL=root rw console=ttyS0 net.ifnames=0'
+# For speed: the kernel would read the HPET instead of the TSC, and QEMU translates code again at each random address.
+options='root=LABEL=root rw console=ttyS0 net.ifnames=0 clocksource=tsc tsc=reliable norandmaps init_on_alloc=0 mitigations=off'
 printf '%s\n' GRUB_TIMEOUT=0 GRUB_TERMINAL=console "GRUB_CMDLINE_LINUX='$options'" > /etc/default/grub
 mkdir -p /boot/grub
 cp -r /usr/lib/grub/i386-pc /boot/grub/

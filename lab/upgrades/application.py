@@ -141,6 +141,10 @@ def deploy(
             replicas, needed, name=name, anywhere=anywhere, hook=hook, millicores=millicores, policy=policy_api(access)
         )
     ]
+    for each in everything:
+        if each["kind"] == "Deployment" and access.cluster.own_kernel:  # an emulated node often answers late
+            [container] = each["spec"]["template"]["spec"]["containers"]
+            container["readinessProbe"] |= {"periodSeconds": 5, "timeoutSeconds": 10}
     together = {"apiVersion": "v1", "kind": "List", "items": everything}
     access.kubectl("-n", namespace, "apply", "-f", "-", stdin=json.dumps(together))
     _roll_out(access, namespace, replicas)

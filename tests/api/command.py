@@ -21,6 +21,7 @@ class Command:
     extra: dict[str, str] = field(default_factory=dict)
     program: str = PROGRAM
     started: list[subprocess.Popen] = field(default_factory=list)
+    timeout_s: int = 600
 
     @property
     def environ(self):
@@ -35,11 +36,11 @@ class Command:
     def runs(self):
         return self.home / "state" / "orchestrator" / "runs"
 
-    def __call__(self, *words, code=0, timeout_s=600):
+    def __call__(self, *words, code=0, timeout_s=None):
         """Return a command's output. The command must exit with `code`, unless that is None."""
         done = subprocess.run(
-            [self.program, *words], env=self.environ, capture_output=True, text=True, timeout=timeout_s, check=False,
-            stdin=subprocess.DEVNULL,
+            [self.program, *words], env=self.environ, capture_output=True, text=True, check=False,
+            stdin=subprocess.DEVNULL, timeout=timeout_s or self.timeout_s,
         )  # fmt: skip
         assert code in (None, done.returncode), f"{words}: exit code {done.returncode}\n{done.stdout}\n{done.stderr}"
         return done

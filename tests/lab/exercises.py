@@ -38,6 +38,13 @@ def course_cluster(tmp_path_factory, **form):
             yield made
 
 
+def client_of(site, app, *, every_s=0.1):
+    """An emulated node is too slow to run the client, or to serve many requests."""
+    if site.real.cluster.own_kernel:
+        return ServiceClient(site.access, app, node=site.workers[0], every_s=1.0, late_s=5.0)
+    return ServiceClient(site.access, app, every_s=every_s)
+
+
 def nodes(site):
     return {node["name"]: node for node in site.command.json("status")["nodes"]}
 
@@ -94,7 +101,7 @@ class Exercises:
         [worker] = site.workers
 
         refused = site.command("drain", worker, code=20)
-        with ServiceClient(site.access, site.single, every_s=0.02) as client:
+        with client_of(site, site.single, every_s=0.02) as client:
             site.command("drain", worker, "--ignore-daemonsets")
             answers = client.stop()
         drained = nodes(site)[worker]
@@ -151,7 +158,7 @@ class Exercises:
         left_by_the_restore = {node: site.host(node)["left"] for node in site.nodes}
         consent = ("--accept", "Untested") if versions.before(VERSION, 24) else ()
 
-        with ServiceClient(site.access, site.app) as client, BudgetWatch(site.access) as watch:
+        with client_of(site, site.app) as client, BudgetWatch(site.access) as watch:
             site.command("upgrade", "apply", "--to", debs.minor(NEW), *consent, "--yes", timeout_s=2 * RETRY_TIMEOUT_S)
             answers, watched = client.stop(), watch.stop()
 

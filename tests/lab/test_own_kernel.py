@@ -1,6 +1,6 @@
 """The exercises, an OS update and a certificate renewal on a control plane node with its own kernel.
 
-QEMU emulates its CPUs, so it is slower than a Raspberry Pi. Every command runs with its default timeouts.
+QEMU emulates its CPUs, so it is much slower than a Raspberry Pi. Every command runs with its default timeouts.
 """
 
 from pathlib import Path
@@ -23,6 +23,7 @@ def site(tmp_path_factory):
     """Neither QEMU nor its port outlive the cluster."""
     with course_cluster(tmp_path_factory, own_kernel=True) as made:
         port = VirtualMachine(made.real.cluster, made.real.cluster.nodes()[0]).port
+        made.command.timeout_s = RETRY_TIMEOUT_S
         yield made
     assert not Path("/sys/class/net", port).exists()
 
@@ -47,7 +48,7 @@ class TestOwnKernel(Exercises):
     def test_an_os_update_boots_the_new_kernel(self, site):
         old_kernel = node_info(site)["kernelVersion"]
 
-        site.command("os-upgrade", site.plane, "--yes", timeout_s=RETRY_TIMEOUT_S)
+        site.command("os-upgrade", site.plane, "--yes")
 
         assert node_info(site)["kernelVersion"] != old_kernel
         assert (cordoned(site), site.real.ready(site.plane)) == ([], "True")
