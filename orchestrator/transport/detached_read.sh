@@ -7,7 +7,7 @@ dir=$1 out=$2 err=$3 max_bytes=$4 wait_s=$5
 # States: absent (not started), running, ended, late (killed after its timeout), vanished (no exit status).
 seconds() { read -r uptime_s _ < /proc/uptime; uptime_s=${uptime_s%.*}; }
 seconds
-end=$((uptime_s + wait_s))
+end=$((uptime_s + wait_s)) quiet_at=$((uptime_s + 3))
 sizes() {
   # shellcheck disable=SC2046
   set -- $(stat -c %s "$dir/stdout" "$dir/stderr" 2> /dev/null)
@@ -25,7 +25,8 @@ while :; do
   [ "$state" = "running -" ] && [ "$out_bytes" -le 0 ] && [ "$err_bytes" -le 0 ] || break
   seconds
   [ "$uptime_s" -lt "$end" ] || break
-  sleep 0.1
+  # Ten checks a second would take much of a small machine's CPU from a long command.
+  if [ "$uptime_s" -lt "$quiet_at" ]; then sleep 0.1; else sleep 0.5; fi
 done
 [ "$out_bytes" -le "$max_bytes" ] || out_bytes=$max_bytes
 [ "$err_bytes" -le "$max_bytes" ] || err_bytes=$max_bytes

@@ -8,23 +8,12 @@
 parsed_manifests=${ORCHESTRATOR_MANIFEST_VALUES:-}
 newline='
 '
-# Nearly every query calls these, so they start no program. `read` would take a system call for each byte.
+# Nearly every query calls these two, so they start no program. `read` would take a system call for each byte.
 manifest_values() (
   set -f; IFS=$newline
   for line in $parsed_manifests; do
-    case $line in "$1 $2 "*) printf '%s\n' "${line#"$1 $2 "}" ;; esac
+    case $line in "$1 $2 "*) printf "%s\n" "${line#"$1 $2 "}" ;; esac
   done
 )
-manifest_value() (
-  set -f; IFS=$newline last=''
-  for line in $parsed_manifests; do
-    case $line in "$1 $2 "*) last=${line#"$1 $2 "}$newline ;; esac
-  done
-  printf %s "$last"
-)
-manifest_flags() (
-  set -f; IFS=$newline
-  for line in $parsed_manifests; do
-    case $line in "$1 --"*) line=${line#"$1 "}; printf '%s\n' "${line%% *}=${line#* }" ;; esac
-  done
-)
+manifest_value() ( all=$(manifest_values "$1" "$2"); [ -z "$all" ] || printf "%s\n" "${all##*"$newline"}"; )
+manifest_flags() { printf "%s\n" "$parsed_manifests" | sed -n "s#^$1 \(--[^ ]*\) #\1=#p"; }

@@ -4,15 +4,17 @@
 . ./cluster/facts/processes.sh
 . ./cluster/facts/sockets.sh
 
-# Whether the kubelet has told the running etcd to stop: its manifest is newer than its process.
+# Whether etcd runs. Sets `member` to its process, and `started` to its start time, unless they are still valid.
 # Source: proc(5): field 22 of `stat` is the start time in ticks since boot.
-etcd_is_stopping() {
+find_etcd() {
+  if [ -n "$member" ] && [ -e "/proc/$member/exe" ]; then return 0; fi
   member=$(pids_of etcd | tail -n 1)
-  [ -n "$member" ] && written=$(stat -c %Y /etc/kubernetes/manifests/etcd.yaml 2> /dev/null) &&
-    started=$(awk -v now="$(date +%s)" -v ticks="$(getconf CLK_TCK)" \
-      'FNR == NR { up = $1; next } { sub(/.*\) /, ""); print int(now - up + $20 / ticks) }' \
-      /proc/uptime "/proc/$member/stat") && [ "$written" -gt "$started" ]
+  [ -n "$member" ] && started=$(awk -v now="$(date +%s)" -v ticks="$(getconf CLK_TCK)" \
+    'FNR == NR { up = $1; next } { sub(/.*\) /, ""); print int(now - up + $20 / ticks) }' \
+    /proc/uptime "/proc/$member/stat")
 }
+# Whether the kubelet has told that etcd to stop: its manifest is newer than its process.
+etcd_is_stopping() { written=$(stat -c %Y "$etcd_manifest" 2> /dev/null) && [ "$written" -gt "${started:-$written}" ]; }
 
 # A controller manager that outlives its API server watches the nodes' Leases again only after a backoff. Meanwhile it
 # misses their heartbeats, and marks all nodes and pods as not Ready (seen: 35 s after the API server began to stop). A
@@ -34,16 +36,21 @@ stop_disconnected_controller_manager() {
 # - While etcd is replaced, the kubelet deletes the old etcd's mirror pod through the API server of this host, whose only
 #   etcd has stopped (seen: 34 s on three of three nodes). Without the connection the call fails immediately, and
 #   the kubelet starts the new etcd.
+# A round must start few processes, or it takes a small machine's CPU from the starting API server.
 close_connections() {
-  stopping=0 closed=0 without_api=0 without_etcd=0
+  etcd_manifest=/etc/kubernetes/manifests/etcd.yaml member='' stopping=0 without_api=0 without_etcd=0
   while sleep 0.5; do
-    if etcd_is_stopping; then stopping=$((stopping + 1)); else stopping=0; fi
-    [ "$stopping" != 3 ] || close_sockets "( sport = :2379 )"
-    if runs kube-apiserver && ! listens "$port"; then closed=$((closed + 1)); else closed=0; fi
-    [ "$closed" -lt 4 ] || close_sockets "( sport = :$port )"
     if listens "$port"; then without_api=0; else without_api=$((without_api + 1)); fi
+    [ "$without_api" != 4 ] || close_sockets "( sport = :$port )"
     [ "$without_api" != 10 ] || stop_disconnected_controller_manager
-    if runs etcd || [ ! -f /etc/kubernetes/manifests/etcd.yaml ]; then without_etcd=0; continue; fi
+    [ -f "$etcd_manifest" ] || continue
+    if find_etcd; then
+      without_etcd=0
+      if etcd_is_stopping; then stopping=$((stopping + 1)); else stopping=0; fi
+      [ "$stopping" != 3 ] || close_sockets "( sport = :2379 )"
+      continue
+    fi
+    stopping=0
     without_etcd=$((without_etcd + 1))
     [ "$without_etcd" -ge 16 ] && [ $((without_etcd % 4)) = 0 ] || continue
     kubelet=$(systemctl show kubelet --property=MainPID --value)
