@@ -91,6 +91,7 @@ def _network_tools() -> dict[str, Path | str]:
         path for name in names for path in (root / "etc/alternatives").glob(name) if not path.name.endswith(".gz")
     ]
     found += (root / "usr/lib/x86_64-linux-gnu/xtables").iterdir()
+    found.append(root / "etc/protocols")  # without it, nft lists `tcp` as 6, and kube-proxy deletes that rule as stale
     return closure(root, [*_C_LIBRARY, "/bin/kmod", *(f"/{path.relative_to(root)}" for path in found)])
 
 
