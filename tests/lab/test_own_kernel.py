@@ -43,6 +43,7 @@ class TestOwnKernel(Exercises):
             site.access.ssh(site.plane, "rm /boot/filler")
 
         assert "/boot" in refused.stderr
+        assert "cordon" not in refused.stderr
         assert (boot_ids(site), cordoned(site)) == (before, [])
 
     def test_an_os_update_boots_the_new_kernel(self, site):
