@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+from lab.loopback import accepts_connections
 from lab.processes import TIED_TO_US, Daemon, wait_for
 
 if TYPE_CHECKING:
@@ -64,13 +65,15 @@ class Plugin:
         return provider(f"unix://{self.socket}")
 
     def start(self) -> None:
-        """Start it, and wait until it has its socket; its key is the same each time."""
+        """Start it, and wait until it listens; its key is the same each time."""
         key = self.directory / "key"
         if not key.exists():
             key.write_bytes(AESGCM.generate_key(256))
         self._daemon.start([*TIED_TO_US, sys.executable, "-m", "lab.kms", str(self.socket), str(key)])
-        log = self._daemon.log
-        wait_for("the KMS plugin", self.socket.exists, timeout_s=START_S, pause_s=0.02, remedy=f"see {log}")
+        remedy = f"see {self._daemon.log}"
+        wait_for(
+            "the KMS plugin", lambda: accepts_connections(self.socket), timeout_s=START_S, pause_s=0.02, remedy=remedy
+        )
 
     def stop(self) -> None:
         """End it."""

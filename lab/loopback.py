@@ -1,4 +1,4 @@
-"""Loopback ports for local servers."""
+"""Loopback ports and sockets for local servers."""
 
 from __future__ import annotations
 
@@ -10,6 +10,8 @@ from lab.errors import LabError
 from lab.processes import wait_for
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from lab.processes import Daemon
 
 ADDRESS = "127.0.0.1"
@@ -27,6 +29,12 @@ def free_port() -> int:
                 continue
             return port
     raise LabError("no port is free on loopback", remedy="stop some of the listening processes: `ss -ltnp`")
+
+
+def accepts_connections(path: Path) -> bool:
+    """Whether a server listens on a Unix socket. The file appears earlier, at `bind`."""
+    with socket.socket(socket.AF_UNIX) as probe:
+        return probe.connect_ex(str(path)) == 0
 
 
 def until_listens(what: str, daemon: Daemon, port: int, *, timeout_s: float) -> None:

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 import paramiko
 import pytest
 
+from lab.loopback import accepts_connections
 from lab.processes import TIED_TO_US, wait_for
 from orchestrator.errors import HostAuthFailed, HostConnectionLost, HostKeyChanged, HostKeyUnknown, HostUnreachable
 from orchestrator.transport.config import SshConfig
@@ -156,7 +157,7 @@ def agent(directory, *keys):
     path = directory / "agent"
     with subprocess.Popen([*TIED_TO_US, "ssh-agent", "-D", "-a", path], stdout=subprocess.DEVNULL) as process:
         try:
-            wait_for("the agent", path.exists, timeout_s=10, pause_s=0.01, remedy="")
+            wait_for("the agent", lambda: accepts_connections(path), timeout_s=10, pause_s=0.01, remedy="")
             env = {**os.environ, "SSH_AUTH_SOCK": str(path)}
             subprocess.run(["ssh-add", "-q", *keys], env=env, check=True, stdin=subprocess.DEVNULL)
             yield path
