@@ -156,10 +156,11 @@ def nodes_for_plan(options: UpgradeOptions, facts: UpgradeFacts) -> list[Upgrade
     return nodes
 
 
-def read_for_checks(app: Connection, options: UpgradeOptions, facts: UpgradeFacts, plan: Plan) -> UpgradeFacts:
-    """Read everything else that the preflight checks need."""
+def ask_new_kubeadm(app: Connection, options: UpgradeOptions, facts: UpgradeFacts, plan: Plan) -> UpgradeFacts:
+    """Run the new kubeadm's checks on the hosts, and read everything else that the preflight checks need."""
     reader = app.reader
     control_planes = {host.node: host for host in facts.control_plane_hosts}
+    checks = _run_kubeadm_checks(reader, facts) if facts.hops else {}
     image_imports = [step for step in plan.steps_of(StageFiles.Params) if step.params.images]
     archives = [archive for step in image_imports for archive in step.params.images]
     restarted_nodes = restarted_api_nodes(plan)
@@ -170,8 +171,12 @@ def read_for_checks(app: Connection, options: UpgradeOptions, facts: UpgradeFact
         keeps_edits=options.keeps_edits,
         renews_certificates=options.renews_certificates,
         skips_etcd=options.trial_phase is TrialPhase.BEGIN,
+        kubeadm_checks={name: (result.errors, result.problem) for name, result in checks.items()},
+        needed_images={name: result.images for name, result in checks.items() if result.images},
         imported_images=frozenset(name for archive in archives for name in archive.names),
         nodes_importing_images=frozenset(step.node for step in image_imports),
+        unlisted_images={name: result.images_problem for name, result in checks.items() if result.images_problem},
+        pinned_etcd={name: result.pinned_etcd for name, result in checks.items() if result.pinned_etcd},
         misplaced_data=data_dir_mismatches(reader, control_planes, facts.configuration),
         kubelet_config=reader.component_configuration("kubelet") if facts.hops else "",
         proxy_config=reader.component_configuration("kube-proxy") if facts.hops else "",
@@ -186,24 +191,11 @@ def read_for_checks(app: Connection, options: UpgradeOptions, facts: UpgradeFact
     )
 
 
-def run_kubeadm_checks(reader: ClusterReader, facts: UpgradeFacts) -> Mapping[str, offers.KubeadmChecks]:
-    """Have each host download the new kubeadm, and run its checks. This is the slowest query."""
-
+def _run_kubeadm_checks(reader: ClusterReader, facts: UpgradeFacts) -> Mapping[str, offers.KubeadmChecks]:
     def run(node: str) -> offers.KubeadmChecks:
         first_version = facts.hops[0].to
         return offers.run_kubeadm_checks(
             reader, facts.hosts[node], facts.available_packages, facts.files, first_version
         )
 
-    return run_all([host.node for host in facts.hosts_to_upgrade if facts.hops], run)
-
-
-def with_kubeadm_checks(facts: UpgradeFacts, checks: Mapping[str, offers.KubeadmChecks]) -> UpgradeFacts:
-    """Add the results of `run_kubeadm_checks`."""
-    return replace(
-        facts,
-        kubeadm_checks={name: (result.errors, result.problem) for name, result in checks.items()},
-        needed_images={name: result.images for name, result in checks.items() if result.images},
-        unlisted_images={name: result.images_problem for name, result in checks.items() if result.images_problem},
-        pinned_etcd={name: result.pinned_etcd for name, result in checks.items() if result.pinned_etcd},
-    )
+    return run_all([host.node for host in facts.hosts_to_upgrade], run)

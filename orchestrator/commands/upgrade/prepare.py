@@ -7,7 +7,6 @@ be a service. In a trial, the control plane runs the new version but emulates th
 from __future__ import annotations
 
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 from orchestrator.cluster.connection import Connection
@@ -53,21 +52,18 @@ def prepare(
     facts = survey.choose_strategy(app, options, facts)
     if facts.uses_kubeadm:
         facts = kubeadm_versions.choose_versions(app, options, facts, say, confirm_key)
-        with ThreadPoolExecutor(1) as pool:
-            kubeadm_checks = pool.submit(kubeadm_survey.run_kubeadm_checks, app.reader, facts)
-            facts, plan = _plan_and_survey(app, options, kubeadm_survey.read_node_work(app, options, facts, say))
-            facts = kubeadm_survey.read_for_checks(app, options, facts, plan)
-        facts = kubeadm_survey.with_kubeadm_checks(facts, kubeadm_checks.result())
+        facts = kubeadm_survey.read_node_work(app, options, facts, say)
     else:
-        facts, plan = _plan_and_survey(app, options, service_versions.choose_versions(app.reader, options, facts, say))
+        facts = service_versions.choose_versions(app.reader, options, facts, say)
+
+    plan = _build_plan(options, facts)
+
+    facts = survey.read_api_and_workloads(app, facts, plan)
+    if facts.uses_kubeadm:
+        facts = kubeadm_survey.ask_new_kubeadm(app, options, facts, plan)
     if facts.checks_services:
         facts = survey.ask_new_binaries(app, facts, plan, say)
     return PreparedUpgrade(options, facts, plan, _run_checks(options, facts, plan))
-
-
-def _plan_and_survey(app: Connection, options: UpgradeOptions, facts: UpgradeFacts) -> tuple[UpgradeFacts, Plan]:
-    plan = _build_plan(options, facts)
-    return survey.read_api_and_workloads(app, facts, plan), plan
 
 
 def _build_plan(options: UpgradeOptions, facts: UpgradeFacts) -> Plan:
