@@ -54,6 +54,14 @@ class TestOwnKernel(Exercises):
         assert node_info(site)["kernelVersion"] != old_kernel
         assert (cordoned(site), site.real.ready(site.plane)) == ([], "True")
 
+    def test_a_reboot_restarts_only_that_node(self, site):
+        before = boot_ids(site)
+
+        site.command("reboot", site.plane, "--yes")
+
+        assert [node for node, boot_id in boot_ids(site).items() if boot_id != before[node]] == [site.plane]
+        assert (cordoned(site), site.real.ready(site.plane)) == ([], "True")
+
     def test_certificates_are_renewed(self, site):
         certifying.renew_and_check(site)
 
