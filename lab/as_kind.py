@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from lab import cache, cluster, docker, images, state
-from lab.cluster import Request
 from lab.errors import LabError
+from lab.request import Request
 from lab.state import Shape
 
 if TYPE_CHECKING:

@@ -16,6 +16,7 @@ from lab.bench import cli as bench
 from lab.demo import cli as demo
 from lab.errors import LabError
 from lab.processes import run
+from lab.request import Request
 from lab.state import Shape
 from lab.suites import cli as suites
 
@@ -131,7 +132,7 @@ def _up(args: argparse.Namespace) -> int:
     _leave_at_once_when_interrupted()
     shape, packages = Shape.parse(args.shape), args.packages or ("none" if args.from_scratch or args.like else "apt")
     form = (args.from_scratch or "", args.etcd_hosts, args.like or "", args.ordinary, args.own_kernel)
-    request = cluster.Request(args.name, shape, args.version, tuple(args.offer), args.image, packages, *form)
+    request = Request(args.name, shape, args.version, tuple(args.offer), args.image, packages, *form)
     made = cluster.up(request)
     progress.say(f"{made.name} is up: {made.shape} nodes, Kubernetes {made.version or made.image}")
     print(f"kubectl --kubeconfig {made.kubeconfig} --context {made.context} get nodes")
@@ -140,7 +141,7 @@ def _up(args: argparse.Namespace) -> int:
 
 def _prepare(args: argparse.Namespace) -> int:
     _leave_at_once_when_interrupted()
-    cluster.build(cluster.Request(DEFAULT_NAME, Shape.parse("1+2"), args.version, tuple(args.offer), "", args.packages))
+    cluster.build(Request(DEFAULT_NAME, Shape.parse("1+2"), args.version, tuple(args.offer), "", args.packages))
     return 0
 
 

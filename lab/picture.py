@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from lab import cluster, terminal
 from lab.errors import LabError
+from lab.request import Request
 from lab.state import Shape
 from lab.upgrades import application
 from lab.upgrades.access import Access
@@ -61,7 +62,7 @@ def record_drain(nodes: Access, kubeconfig: Path) -> list[str]:
 def main() -> None:
     """Start a cluster, write the picture, and remove the cluster."""
     try:
-        nodes = cluster.up(cluster.Request(_CLUSTER, Shape(1, 1), _VERSION, (_VERSION,), packages="none"))
+        nodes = cluster.up(Request(_CLUSTER, Shape(1, 1), _VERSION, (_VERSION,), packages="none"))
         PICTURE.write_text(svg(record_drain(Access(nodes), nodes.kubeconfig)), encoding="utf-8")
     finally:
         cluster.down(_CLUSTER)

@@ -38,7 +38,7 @@ def routes(cluster: Cluster, node: Node, ranges: Mapping[str, str]) -> str:
     lines += [f"iptables -w -C {rule} 2>/dev/null || iptables -w -A {rule}" for rule in refused]
     others = [] if cluster.ordinary else [name for name in sorted(ranges) if name != node.name]  # Flannel adds its own
     lines += [f"ip route replace {ranges[name]} via {address[name]}" for name in others]
-    if cluster.dual_stack:
+    if cluster.own_kernel:
         lines += _ipv6(node)
     return "\n".join(lines) + "\n"
 

@@ -108,11 +108,6 @@ class Cluster:
         return not self.scratch and not self.own_kernel and self.like in ("", "kind")
 
     @property
-    def dual_stack(self) -> bool:
-        """Whether nodes, pods and Services also have IPv6 addresses."""
-        return self.own_kernel
-
-    @property
     def by_kubeadm(self) -> bool:
         """Whether kubeadm makes the control plane."""
         return self.scratch in ("", "mixed")

@@ -20,6 +20,7 @@ from lab.bench.upgrades import environ
 from lab.errors import LabError
 from lab.processes import TIED_TO_US
 from lab.progress import say
+from lab.request import Request
 from lab.state import Shape
 from lab.upgrades import application
 from lab.upgrades.access import Access
@@ -121,7 +122,7 @@ def _bench(args: argparse.Namespace) -> int:
     drains = _load(args.json)
     cases = [case for case in CASES if case.name in args.cases]
     there = state.load(args.name)
-    access = Access(there or cluster.up(cluster.Request(args.name, Shape(1, 2), versions.DEFAULT, versions.USUAL)))
+    access = Access(there or cluster.up(Request(args.name, Shape(1, 2), versions.DEFAULT, versions.USUAL)))
     try:
         with tempfile.TemporaryDirectory(prefix="bench-") as home:
             tools = [args.only] if args.only else TOOLS

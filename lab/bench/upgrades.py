@@ -20,6 +20,7 @@ from lab.bench import upgrade_report
 from lab.bench.upgrade_result import Upgraded
 from lab.errors import LabError
 from lab.processes import TIED_TO_US, wait_for
+from lab.request import Request
 from lab.state import Shape
 from lab.upgrades import application
 from lab.upgrades.access import Access
@@ -133,7 +134,7 @@ def new_cluster(name: str, shape: Shape, *, ordinary: bool = False) -> Iterator[
     if state.load(name):
         cluster.down(name)  # of a run that was killed
     try:
-        yield Access(cluster.up(cluster.Request(name, shape, FROM, versions.USUAL, ordinary=ordinary)))
+        yield Access(cluster.up(Request(name, shape, FROM, versions.USUAL, ordinary=ordinary)))
     finally:
         cluster.down(name)
 

@@ -15,6 +15,7 @@ from lab.api import cli as api
 from lab.api import kubelets, tier
 from lab.demo import consent, published
 from lab.errors import LabError
+from lab.request import Request
 from lab.state import Shape
 
 if TYPE_CHECKING:
@@ -165,7 +166,7 @@ def _docker(image: str, to: str, *, yes: bool) -> Place:
 def _lab(*, yes: bool) -> Place:
     consent.for_lab(yes=yes)
     progress.say("the demo runs on real nodes: Debian, kubelets and containerd, in containers on this machine")
-    made = cluster.up(cluster.Request(NAME, Shape(1, 2), versions.DEFAULT, (), packages="none"))
+    made = cluster.up(Request(NAME, Shape(1, 2), versions.DEFAULT, (), packages="none"))
     kubectl = (str(programs.kubectl(made.version)), "--context", made.context)
     runs_on = cluster.daemon()
     socket = f"unix://{runs_on.socket}" if runs_on.socket else ""

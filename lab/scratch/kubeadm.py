@@ -102,7 +102,7 @@ def _settings(cluster: Cluster, setup: Setup, endpoint: str) -> list[dict[str, A
 
 
 def _registration(cluster: Cluster, node: Node) -> dict[str, Any]:
-    addresses = [node.address, network.ipv6_address(node.address)] if cluster.dual_stack else [node.address]
+    addresses = [node.address, network.ipv6_address(node.address)] if cluster.own_kernel else [node.address]
     flags = [{"name": "node-ip", "value": ",".join(addresses)}]
     return {"nodeRegistration": {"criSocket": CRI_SOCKET, "kubeletExtraArgs": flags}}
 

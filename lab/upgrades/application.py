@@ -62,6 +62,7 @@ def objects(
     hook: bool = True,
     millicores: int = 100,
     policy: str = "policy/v1",
+    slow_nodes: bool = False,
 ) -> list[dict[str, Any]]:
     """Return the application's Deployment, PDB and Service.
 
@@ -77,18 +78,20 @@ def objects(
         hook: Keep serving after termination starts. Without the hook, pods exit immediately, like most applications.
         millicores: Each pod's share of CPU time.
         policy: The API version of the PDB.
+        slow_nodes: Give the readiness probe more time, because an emulated node often answers late.
     """
     labels = {"app": name}
     metadata = {"name": name, "labels": _LABELS}
     httpd = f"/bin/busybox httpd -f -p {PORT} -h /www"
     # The first process of a container ignores SIGTERM unless it has a handler: this shell has one.
     run = f"exec {httpd}" if hook else f"trap 'kill $!' TERM; {httpd} & wait $!"
+    timing = {"periodSeconds": 5, "timeoutSeconds": 10} if slow_nodes else {"periodSeconds": 1}
     container = {
         "name": NAME,
         "image": images.TEST_IMAGE,
         "command": ["/bin/sh", "-c", f"echo {CONTENT} > /www/index.html; {run}"],
         "resources": {"requests": {"cpu": f"{millicores}m"}},
-        "readinessProbe": {"httpGet": {"port": PORT, "path": "/"}, "periodSeconds": 1},
+        "readinessProbe": {"httpGet": {"port": PORT, "path": "/"}, **timing},
     }
     if hook:
         container["lifecycle"] = {"preStop": {"exec": {"command": ["/bin/busybox", "sleep", str(_DRAINS_S)]}}}
@@ -138,13 +141,16 @@ def deploy(
         each
         for name in names
         for each in objects(
-            replicas, needed, name=name, anywhere=anywhere, hook=hook, millicores=millicores, policy=policy_api(access)
+            replicas,
+            needed,
+            name=name,
+            anywhere=anywhere,
+            hook=hook,
+            millicores=millicores,
+            policy=policy_api(access),
+            slow_nodes=access.cluster.own_kernel,
         )
     ]
-    for each in everything:
-        if each["kind"] == "Deployment" and access.cluster.own_kernel:  # an emulated node often answers late
-            [container] = each["spec"]["template"]["spec"]["containers"]
-            container["readinessProbe"] |= {"periodSeconds": 5, "timeoutSeconds": 10}
     together = {"apiVersion": "v1", "kind": "List", "items": everything}
     access.kubectl("-n", namespace, "apply", "-f", "-", stdin=json.dumps(together))
     _roll_out(access, namespace, replicas)

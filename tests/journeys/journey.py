@@ -15,9 +15,9 @@ from dataclasses import dataclass, field
 import msgspec
 
 from lab import cache, cluster, keepalived, programs, ssh, state
-from lab.cluster import Request
 from lab.errors import LabError
 from lab.processes import attempt
+from lab.request import Request
 from lab.state import Shape
 from lab.suites.catalog import JOURNEY_CLUSTER
 from lab.upgrades import application

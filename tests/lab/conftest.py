@@ -7,7 +7,7 @@ from itertools import groupby
 import pytest
 
 from lab import cluster, state, versions
-from lab.cluster import Request
+from lab.request import Request
 from lab.state import Shape
 from tests.api.command import Command
 from tests.lab.real import NAME, VERSION, Place, Real

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from lab import cluster, ssh, state, versions
-from lab.cluster import Request
+from lab.request import Request
 from lab.state import Shape
 from orchestrator.cluster.recognition import ASK_IDENTITY
 from tests.api.command import Command

@@ -3,7 +3,7 @@
 import pytest
 
 from lab import cluster, docker, state
-from lab.cluster import Request
+from lab.request import Request
 from lab.state import Shape
 from tests.lab.real import Real, lab, until
 

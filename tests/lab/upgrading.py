@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 from lab import cluster, progress, ssh, state
-from lab.cluster import Request
+from lab.request import Request
 from lab.state import Shape
 from lab.upgrades.access import Access
 from tests.api.command import Command

@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from lab import readdress
-from lab.cluster import Request
 from lab.errors import LabError
 from lab.like import imitations
+from lab.request import Request
 from lab.state import Shape
 
 

@@ -4,8 +4,8 @@ import subprocess
 
 import pytest
 
-from lab.cluster import Request
 from lab.errors import LabError
+from lab.request import Request
 from lab.scratch import host
 from lab.state import Shape
 

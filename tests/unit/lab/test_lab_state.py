@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from lab import network, state
-from lab.cluster import Request
 from lab.errors import LabError
+from lab.request import Request
 from lab.state import Cluster, Shape
 
 TRIES = 5000
