@@ -155,7 +155,7 @@ class Exercises:
         wait_until_the_application_serves(site)
 
     def test_4_upgrade_without_downtime(self, site):
-        left_by_the_restore = {node: site.host(node)["left"] for node in site.nodes}
+        before = {node: site.host(node) for node in site.nodes}
         consent = ("--accept", "Untested") if versions.before(VERSION, 24) else ()
 
         with client_of(site, site.app) as client, BudgetWatch(site.access) as watch:
@@ -169,8 +169,8 @@ class Exercises:
         assert site.kubelets() == dict.fromkeys(site.nodes, (f"v{NEW}", False))
         assert {site.running()[name] for name in COMPONENTS} == {f"v{NEW}"}
         for node in site.nodes:
-            files = ["kubernetes.list", f"kubernetes.list.v{debs.minor(VERSION)}.bak"]
-            assert site.host(node) == as_wanted(NEW) | {"file": files, "left": left_by_the_restore[node]}
+            files = [*before[node]["file"], f"kubernetes.list.v{debs.minor(VERSION)}.bak"]
+            assert site.host(node) == as_wanted(NEW) | {"file": files, "left": before[node]["left"]}
         assert "pre-upgrade" in [each["reason"] for each in site.command.json("etcd", "list")["snapshots"]]
 
     def test_6_restore_with_the_api_server_up(self, site):
