@@ -154,12 +154,24 @@ report_version_change() {
   esac || remedy="if that is not intended, restore $running at $3"
   printf '%s is %s, but would be %s\t%s\n' "$(echo "$1" | sed 's/^kubelet$/the &/')" "$running" "$installed" "$remedy"
 }
+# Source: Flannel 0.28, `main.go`: it exits without br_netfilter, and does not load it. Docker, k3s and RKE2 do.
+# Linux, `kernel/module/sysfs.c`: only loadable modules have `initstate`. A container has the modules of its machine.
+flannel_loses_its_module() {
+  [ -e /run/flannel/subnet.env ] && [ -e /sys/module/br_netfilter/initstate ] && [ -z "$rancher" ] &&
+    ! systemd-detect-virt -cq && ! systemctl is-active -q docker &&
+    ! grep -R -q -s '^[^#;]*br[_-]netfilter' /etc/modules /etc/modules-load.d /usr/lib/modules-load.d \
+      /etc/sysconfig/modules /etc/rc.local /etc/systemd/system /proc/cmdline
+}
 until_boot() {
   echo "$units" | while read -r program _ _ process path; do report_version_change "$program" "$process" "$path"; done
   forward=$(/usr/lib/systemd/systemd-sysctl --cat-config | sed -n 's#^-*net[./]ipv4[./]ip_forward *= *##p' | tail -n 1)
   # Source: k3s, `pkg/agent/syssetup`: k3s and RKE2 turn it on themselves.
   if [ "$(cat /proc/sys/net/ipv4/ip_forward)" = 1 ] && [ "$forward" = 0 ] && [ -z "$rancher" ]; then
     printf 'net.ipv4.ip_forward is 1, but would be 0\techo net.ipv4.ip_forward=1 > /etc/sysctl.d/zz-kubernetes.conf\n'
+  fi
+  if flannel_loses_its_module; then
+    printf 'Flannel needs the kernel module br_netfilter, which would not be loaded\t%s\n' \
+      'echo br_netfilter > /etc/modules-load.d/br_netfilter.conf'
   fi
   if [ "$(getenforce)" = Permissive ] && grep -q '^SELINUX=enforcing' /etc/selinux/config; then
     printf 'SELinux is permissive, but would be enforcing\tsed -i s/^SELINUX=.*/SELINUX=permissive/ /etc/selinux/config\n'

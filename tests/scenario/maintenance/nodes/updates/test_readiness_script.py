@@ -105,3 +105,36 @@ def test_timer_only_counts_if_it_installs_updates(tmp_path, interval, applies, t
     found = automatic_updates({"n1": host.ask("n1", READINESS)})
 
     assert [finding.remedy.partition("--now ")[2] for finding in found] == timers
+
+
+@pytest.fixture
+def flannel_host(host):
+    """Somebody has loaded br_netfilter by hand, as in flannel-io/flannel#2166."""
+    host.write("/run/flannel/subnet.env")
+    host.write("/sys/module/br_netfilter/initstate", "live\n")
+    host.write("/etc/modules", "# br_netfilter\n")
+    host.path("/etc/modules-load.d").mkdir()
+    host.program("systemctl", "exit 3")
+    return host
+
+
+def test_the_fix_for_flannels_module_ends_the_warning(flannel_host):
+    problem, fix = answer(flannel_host).text("temporary").split("\t")
+
+    flannel_host.do(fix)
+
+    assert "br_netfilter" in problem
+    assert answer(flannel_host).text("temporary") == ""
+
+
+@pytest.mark.parametrize("absent", ["/run/flannel/subnet.env", "/sys/module/br_netfilter/initstate"])
+def test_no_warning_without_flannel_or_with_a_built_in_module(flannel_host, absent):
+    flannel_host.path(absent).unlink()
+
+    assert answer(flannel_host).text("temporary") == ""
+
+
+def test_no_warning_if_docker_loads_the_module(flannel_host):
+    flannel_host.program("systemctl", '[ "$*" = "is-active -q docker" ]')
+
+    assert answer(flannel_host).text("temporary") == ""
