@@ -31,9 +31,9 @@ UNIT
 systemctl enable kubelet lab-network
 ssh-keygen -A
 
-# An initrd with all drivers takes minutes to make under emulation.
+# An initrd with all drivers takes minutes to make under emulation. The lab deletes busybox from its nodes.
 mkdir -p /etc/initramfs-tools/conf.d /usr/share/initramfs-tools/modules.d
-printf '%s\n' MODULES=list RESUME=none FSTYPE=ext4 COMPRESSLEVEL=1 > /etc/initramfs-tools/conf.d/lab
+printf '%s\n' MODULES=list BUSYBOX=n RESUME=none FSTYPE=ext4 COMPRESSLEVEL=1 > /etc/initramfs-tools/conf.d/lab
 printf '%s\n' virtio_pci virtio_blk > /usr/share/initramfs-tools/modules.d/lab
 dpkg --force-unsafe-io --force-confold --install /debs/*.deb
 apt-mark auto 'linux-image-[0-9]*'
