@@ -92,19 +92,42 @@ def test_connections_are_closed_during_kubeadm_only_if_enabled(host, word, close
     assert any("established ( sport = :7443 )" in line for line in host.calls("ss")) is closes
 
 
-@pytest.mark.parametrize(("rc", "pauses"), [(0, 4), (5, 0)])
-def test_kubelet_restart_waits_only_until_the_new_api_server_is_up(host, rc, pauses):
+def upgrade_kubelet(host, *, in_fourth_pause, rc=0):
+    """Run the script with a kubelet whose restart exits with `rc`. Return the script's exit code."""
     host.write(f"{MANIFESTS}/kube-apiserver.yaml")
     host.listen(6443)
-    host.program("systemctl", f'echo $PPID > /script; [ "$1" != restart ] || exit {rc}')
-    # The API server is replaced during the script's fourth pause. Its background job pauses, too.
+    host.program("systemctl", f'[ "$1" != restart ] || {{ echo $PPID > /script; exit {rc}; }}')
+    # The script's background job pauses, too.
     host.program(
         "sleep",
         f"""[ $PPID = "$(cat /script)" ] || exec {real("sleep")} 0.05
         echo pause >> /calls
-        [ $(grep -c ^pause /calls) != 4 ] || mv /proc/4* /proc/5000000""",
+        [ $(grep -c ^pause /calls) != 4 ] || {in_fourth_pause}""",
     )
+    return host.run(INSTALL_KUBELET, "kubelet", "/etc/apt/a.list", "kubelet=1.37.2-*").returncode
 
-    done = host.run(INSTALL_KUBELET, "kubelet", "/etc/apt/a.list", "kubelet=1.37.2-*")
 
-    assert (done.returncode, len(host.calls("pause"))) == (rc, pauses)
+@pytest.mark.parametrize(("rc", "pauses"), [(0, 4), (5, 0)])
+def test_kubelet_restart_waits_only_until_the_new_api_server_is_up(host, rc, pauses):
+    code = upgrade_kubelet(host, in_fourth_pause="mv /proc/4* /proc/5000000", rc=rc)
+
+    assert (code, len(host.calls("pause"))) == (rc, pauses)
+
+
+@pytest.mark.parametrize(
+    ("change", "restarts"),
+    [
+        ("true", 1),
+        ("mv /proc/{server} /proc/5000000 && mv /proc/{etcd} /proc/5000001", 1),
+        ("rm -r /proc/{server}", 1),
+        ("rm -r /proc/{server} /proc/{etcd}", 2),
+        ("mv /proc/{server} /proc/5000000 && rm -r /proc/{etcd}", 2),
+    ],
+    ids=["pods stay", "new pods run", "old etcd still runs", "both new pods crashed", "new etcd crashed"],
+)
+def test_kubelet_is_restarted_again_only_if_a_replaced_pod_waits_for_its_backoff(host, change, restarts):
+    etcd = host.start_static_pod("etcd")
+
+    assert upgrade_kubelet(host, in_fourth_pause=change.format(server=etcd - 1, etcd=etcd)) == 0
+
+    assert host.calls("systemctl").count("systemctl restart kubelet") == restarts
