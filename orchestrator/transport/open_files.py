@@ -12,7 +12,7 @@ _RESERVED = 192
 
 
 def connection_limit() -> int:
-    """Raise the soft limit of open files as far as allowed, and return how many connections it has room for."""
+    """Raise the soft limit of open files as far as allowed, and return how many are left for connections."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft == resource.RLIM_INFINITY:
         return _WANTED

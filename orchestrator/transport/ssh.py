@@ -40,6 +40,8 @@ UNACKNOWLEDGED_S = 30.0
 #: How long ProxyCommand may run after its connection is closed.
 PROXY_EXIT_S = 1.0
 _WINDOW_BYTES = 1 << 22
+#: Its socket, the file for its stderr, and the pipe of `ChildProcess`.
+_PROXY_COMMAND_FILES = 3
 _CHANNEL_RETRY_S = 0.25
 
 #: Only algorithms that OpenSSH still has, the fastest ones first.
@@ -62,14 +64,14 @@ logging.getLogger("paramiko").propagate = False
 class ConnectionPool:
     """Makes connections. All hosts behind a jump host share one connection to it. Thread-safe.
 
-    `limit` returns how many hosts may stay connected.
+    `limit` returns how many open files the connections may use.
     """
 
     def __init__(
         self, keyring: Keyring, clock: Clock | None = None, limit: Callable[[], int] = connection_limit
     ) -> None:
         self._limit = limit
-        self._connected: dict[SshTransport, None] = {}  # in the order in which they connected
+        self._connected: dict[SshTransport, int] = {}  # -> its open files, in the order in which they connected
         self._backoff = ConnectBackoff(clock or SystemClock())
         self._keyring = keyring
         self._jump_connections: dict[Route, paramiko.Transport] = {}
@@ -101,17 +103,18 @@ class ConnectionPool:
         transport.set_keepalive(KEEPALIVE_S)
         return transport
 
-    def make_room_for(self, host: SshTransport) -> None:
+    def make_room_for(self, host: SshTransport, route: Route) -> None:
         """Close the oldest idle connections, if there would be too many. Their hosts reconnect when needed."""
+        files = _PROXY_COMMAND_FILES if route[-1].proxy_command else 1
         with self._mutex:
             self._connected.pop(host, None)
-            limit = self._limit()
+            excess = sum(self._connected.values()) + files - self._limit()
             for other in list(self._connected):
-                if len(self._connected) < limit:
+                if excess <= 0:
                     break
                 if other.close_if_idle():
-                    del self._connected[other]
-            self._connected[host] = None
+                    excess -= self._connected.pop(other)
+            self._connected[host] = files
 
     def keys(self, route: Route) -> tuple[HostKey, ...]:
         """Return all keys of the last host of a route, without a login. Each type needs a connection of its own."""
@@ -343,7 +346,7 @@ class SshTransport:
             except BROKEN:
                 self._transport.close()
 
-        self._connections.make_room_for(self)
+        self._connections.make_room_for(self, self._route)
         transport = self._connections.connect(self._route)
         self._transport = transport
         try:

@@ -40,6 +40,7 @@ class SshSession(paramiko.ServiceRequestingTransport):  # type: ignore[misc]
 
     def ensure_session(self) -> None:
         """Prepare an attempt to log in. paramiko's own version ignores a lost connection, and has no timeout."""
+        self.auth_handler = _LoginAttempt(self)  # first, because a banner may arrive at any time
         if self.is_active() and not self._may_authenticate.is_set():
             request = paramiko.Message()
             request.add_byte(cMSG_SERVICE_REQUEST)
@@ -51,7 +52,6 @@ class SshSession(paramiko.ServiceRequestingTransport):  # type: ignore[misc]
                 raise paramiko.AuthenticationException("Authentication timeout.")
         if not self.is_active():
             raise self.get_exception() or paramiko.SSHException("the connection was closed")
-        self.auth_handler = _LoginAttempt(self)
 
     def _parse_service_accept(self, _message: paramiko.Message) -> None:
         self._may_authenticate.set()

@@ -356,7 +356,9 @@ def test_forbidden_forwarding_differs_from_an_unreachable_target(tmp_path, serve
     assert not caught.value.retryable
 
 
-def test_proxy_command_can_make_the_connection(tmp_path, server, key):
+@pytest.fixture
+def behind_proxy_command(tmp_path, server, key):
+    """The SSH configuration of a host that is reached through a command."""
     (tmp_path / "known_hosts").write_text(server.known)
     relay = tmp_path / "relay.py"
     relay.write_text(
@@ -368,10 +370,25 @@ def test_proxy_command_can_make_the_connection(tmp_path, server, key):
         "threading.Thread(target=up, daemon=True).start()\n"
         "while d := s.recv(65536): os.write(1, d)\n"
     )
-    host = over_ssh(configured(tmp_path, "node-1", server.port, ProxyCommand=f"python3 {relay} %h %p"))
+    return configured(tmp_path, "node-1", server.port, ProxyCommand=f"python3 {relay} %h %p")
+
+
+def test_proxy_command_can_make_the_connection(behind_proxy_command):
+    host = over_ssh(behind_proxy_command)
 
     assert hello(host) == "hello"
     host.close()
+
+
+def test_all_files_of_a_proxy_command_count_towards_the_limit(behind_proxy_command):
+    pool = ConnectionPool(Keyring(Secrets()), limit=lambda: 5)
+    transports = [SshTransport(SshConfig(behind_proxy_command, None).route("node-1", ""), pool) for _ in range(2)]
+
+    for transport in transports:
+        machine(transport).run(["true"], timeout_s=LONG_S, sudo=False)
+
+    assert [transport.connected for transport in transports] == [False, True]
+    transports[1].close()
 
 
 def test_failing_proxy_command_is_quoted(tmp_path, server, key):
