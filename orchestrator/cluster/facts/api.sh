@@ -5,7 +5,7 @@
 . ./cluster/facts/pod_logs.sh
 set -u
 if only_etcd; then heading none; exit 0; fi
-deadline=$(($(date +%s) + $1))
+began=$(date +%s)
 while :; do
   output=$(api get --raw /readyz) || {
     heading broken readyz; echo "$output" | tail -n 1 | body
@@ -16,7 +16,6 @@ while :; do
     exit 0
   }
   output=$(api get --raw '/api/v1/namespaces?limit=1') || { heading broken read; echo "$output" | tail -n 1 | body; exit 0; }
-  [ "$(date +%s)" -lt "$deadline" ] || break
-  sleep 0.5
+  keep_checking "$1" || break
 done
 heading version; api get --raw /version | body

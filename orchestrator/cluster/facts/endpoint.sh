@@ -7,9 +7,8 @@ set -u
 endpoint=$(kubeconfig_value "$api_config" server)
 if [ "$endpoint" = "$api_url" ] || only_etcd; then exit 0; fi
 read_it() { cluster_api --request-timeout=10s get --raw '/api/v1/namespaces?limit=1' 2>&1; }
-deadline=$(($(date +%s) + $1))
+began=$(date +%s)
 while :; do
   output=$(read_it) || { heading broken "$endpoint"; echo "$output" | tail -n 1 | body; exit 0; }
-  [ "$(date +%s)" -lt "$deadline" ] || break
-  sleep 0.5
+  keep_checking "$1" || break
 done

@@ -31,10 +31,10 @@ CLOCK = define("clock", script(__file__, "clock.sh"), 30.0)
 REBOOT = define("reboot", script(__file__, "reboot.sh"), 60.0)
 
 #: Whether the host's own API server is ready and serves authorized reads. Takes the seconds to keep checking.
-API = define("api", script(__file__, "api.sh"), 60.0)
+API = define("api", script(__file__, "api.sh"), 120.0)
 #: The same for the cluster's endpoint, unless that is the host's own API server.
 #: Source: kubeadm's admin.conf has the controlPlaneEndpoint if there is one, usually a load balancer.
-ENDPOINT = define("endpoint", script(__file__, "endpoint.sh"), 60.0)
+ENDPOINT = define("endpoint", script(__file__, "endpoint.sh"), 120.0)
 #: The argument of `API` and `ENDPOINT` for a single request: keep checking for zero seconds.
 CHECK_ONCE = "0"
 #: Three lists of static pod hashes: the kubelet's desired pods, the API's mirror pods, and the running processes.

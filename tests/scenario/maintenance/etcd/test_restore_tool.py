@@ -207,3 +207,18 @@ def test_failing_readyz_checks_are_named(host, newline):
     problem, _ = parse_api(host.run(API.script, "0").stdout)
 
     assert problem == "not ready (failing: etcd, etcd-readiness)"
+
+
+@pytest.mark.parametrize(("duration_s", "rounds"), [("0", 1), ("5", 3)])
+def test_one_stalled_request_does_not_prove_that_the_api_server_is_stable(host, duration_s, rounds):
+    host.write(
+        "/etc/kubernetes/manifests/kube-apiserver.yaml", manifest("kube-apiserver", "--advertise-address=127.0.0.1")
+    )
+    host.write("/etc/kubernetes/admin.conf", "")
+    host.program("kubectl")
+    host.program("sleep")
+    host.program("date", "echo $((9 * $(grep -c /readyz /calls)))")  # each round takes 9 s
+
+    host.do(API.script, duration_s)
+
+    assert sum("/readyz" in call for call in host.calls("kubectl")) == rounds
