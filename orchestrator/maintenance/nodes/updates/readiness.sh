@@ -154,13 +154,14 @@ report_version_change() {
   esac || remedy="if that is not intended, restore $running at $3"
   printf '%s is %s, but would be %s\t%s\n' "$(echo "$1" | sed 's/^kubelet$/the &/')" "$running" "$installed" "$remedy"
 }
-# Source: Flannel 0.28, `main.go`: it exits without br_netfilter, and does not load it. Docker, k3s and RKE2 do.
+# Source: Flannel 0.28, `main.go`: it exits without br_netfilter, and does not load it. k3s and RKE2 do, but
+# Docker only before 27.3 (moby/moby#48948).
 # Linux, `kernel/module/sysfs.c`: only loadable modules have `initstate`. A container has the modules of its machine.
 flannel_loses_its_module() {
   [ -e /run/flannel/subnet.env ] && [ -e /sys/module/br_netfilter/initstate ] && [ -z "$rancher" ] &&
-    ! systemd-detect-virt -cq && ! systemctl is-active -q docker &&
-    ! grep -R -q -s '^[^#;]*br[_-]netfilter' /etc/modules /etc/modules-load.d /usr/lib/modules-load.d \
-      /etc/sysconfig/modules /etc/rc.local /etc/systemd/system /proc/cmdline
+    ! systemd-detect-virt -cq &&
+    ! grep -R -q -s '^[^#;]*br[_-]netfilter' /etc/modules /etc/modules-load.d /lib/modules-load.d \
+      /usr/local/lib/modules-load.d /etc/initramfs-tools/modules /etc/sysconfig/modules /etc/rc.local /etc/systemd/system /proc/cmdline
 }
 until_boot() {
   echo "$units" | while read -r program _ _ process path; do report_version_change "$program" "$process" "$path"; done
@@ -170,7 +171,7 @@ until_boot() {
     printf 'net.ipv4.ip_forward is 1, but would be 0\techo net.ipv4.ip_forward=1 > /etc/sysctl.d/zz-kubernetes.conf\n'
   fi
   if flannel_loses_its_module; then
-    printf 'Flannel needs the kernel module br_netfilter, which would not be loaded\t%s\n' \
+    printf 'Flannel needs the kernel module br_netfilter, which may not be loaded\t%s\n' \
       'echo br_netfilter > /etc/modules-load.d/br_netfilter.conf'
   fi
   if [ "$(getenforce)" = Permissive ] && grep -q '^SELINUX=enforcing' /etc/selinux/config; then

@@ -114,7 +114,6 @@ def flannel_host(host):
     host.write("/sys/module/br_netfilter/initstate", "live\n")
     host.write("/etc/modules", "# br_netfilter\n")
     host.path("/etc/modules-load.d").mkdir()
-    host.program("systemctl", "exit 3")
     return host
 
 
@@ -130,11 +129,5 @@ def test_the_fix_for_flannels_module_ends_the_warning(flannel_host):
 @pytest.mark.parametrize("absent", ["/run/flannel/subnet.env", "/sys/module/br_netfilter/initstate"])
 def test_no_warning_without_flannel_or_with_a_built_in_module(flannel_host, absent):
     flannel_host.path(absent).unlink()
-
-    assert answer(flannel_host).text("temporary") == ""
-
-
-def test_no_warning_if_docker_loads_the_module(flannel_host):
-    flannel_host.program("systemctl", '[ "$*" = "is-active -q docker" ]')
 
     assert answer(flannel_host).text("temporary") == ""
