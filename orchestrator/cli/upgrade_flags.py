@@ -118,7 +118,7 @@ CloseConnections = Annotated[
     bool,
     typer.Option(
         "--close-connections/--no-close-connections", rich_help_panel=ADVANCED,
-        help="Close connections to an API server or etcd that is shutting down, so that clients reconnect sooner.",
+        help="Shorten API downtime: close connections to a stopping API server or etcd, and clear a kubelet's backoff.",
     ),
 ]  # fmt: skip
 KubeadmTimeout = Annotated[

@@ -22,3 +22,8 @@ crash_logs() {
     log_section "$component" "$(recent_logs "$component" 1)"
   done
 }
+# `backs_off NAME` is true if the kubelet has recently delayed the start of that container. Source: kubelet, `doBackOff`.
+backs_off() {
+  journalctl --quiet --unit=kubelet --since=-30s --output=cat 2> /dev/null |
+    grep -q "back-off .* restarting failed container=$1 "
+}

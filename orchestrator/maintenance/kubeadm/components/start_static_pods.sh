@@ -18,10 +18,6 @@ done
 ! static_among "$@" || start_kubelet
 # An old snapshot may lack the ClusterRoleBinding that lets the API server reach kubelets: `kubelet_access` creates it.
 case " $* " in *" kube-controller-manager "*) kubelet_access ;; esac
-backs_off() {
-  journalctl --quiet --unit=kubelet --since=-30s --output=cat 2> /dev/null |
-    grep -q "back-off .* restarting failed container=$1 "
-}
 # There are four polls a second: wait for three minutes, and look for a back-off every ten seconds.
 polls=0 max_polls=720 restarted_kubelet=no
 for name in "$@"; do

@@ -8,11 +8,13 @@ import pytest
 from orchestrator.commands.upgrade.steps import RUN_KUBEADM
 from tests.fakes import scripts
 from tests.fakes.apt_scripts import INSTALL_KUBELET, host_with_fake_apt
-from tests.fakes.shellhost import real
+from tests.fakes.shellhost import PID_MAX, real
 from tests.fakes.static_pods import static_pod
 
 #: How long `kubeadm` waits here for the rounds that are wanted, and where none may come.
 LONG_S, SHORT_S = 30, 0.5
+#: The process IDs of the first two static pods.
+SERVER, ETCD = PID_MAX + 1, PID_MAX + 2
 MANIFESTS = "/etc/kubernetes/manifests"
 
 
@@ -64,7 +66,7 @@ def test_controller_manager_is_stopped_only_if_it_has_lost_its_api_server(host, 
     manager = host.start_static_pod("kube-controller-manager")
     host.listen(*ports)
     if reconnected:
-        host.write("/etc/kubernetes/controller-manager.conf", "    server: https://198.18.0.2:8443\n")
+        host.write("/etc/kubernetes/controller-manager.conf", "    server: 'https://198.18.0.2:8443/'\n")
         connection = f'0 0 198.18.0.2:40000 198.18.0.2:8443 users:(("kube-controller",pid={manager},fd=7))'
         host.program("ss", f"""case $* in *"dport = :8443"*) echo '{connection}' ;; esac""")
 
@@ -95,14 +97,14 @@ def test_connections_are_closed_during_kubeadm_only_if_enabled(host, word, close
 def upgrade_kubelet(host, *, in_fourth_pause, rc=0):
     """Run the script with a kubelet whose restart exits with `rc`. Return the script's exit code."""
     host.write(f"{MANIFESTS}/kube-apiserver.yaml")
-    host.listen(6443)
+    host.listen(6443, process=SERVER)
     host.program("systemctl", f'[ "$1" != restart ] || {{ echo $PPID > /script; exit {rc}; }}')
     # The script's background job pauses, too.
     host.program(
         "sleep",
         f"""[ $PPID = "$(cat /script)" ] || exec {real("sleep")} 0.05
         echo pause >> /calls
-        [ $(grep -c ^pause /calls) != 4 ] || {in_fourth_pause}""",
+        [ $(grep -c ^pause /calls) != 4 ] || {{ {in_fourth_pause}; }}""",
     )
     return host.run(INSTALL_KUBELET, "kubelet", "/etc/apt/a.list", "kubelet=1.37.2-*").returncode
 
@@ -115,19 +117,22 @@ def test_kubelet_restart_waits_only_until_the_new_api_server_is_up(host, rc, pau
 
 
 @pytest.mark.parametrize(
-    ("change", "restarts"),
+    ("change", "backs_off", "restarts"),
     [
-        ("true", 1),
-        ("mv /proc/{server} /proc/5000000 && mv /proc/{etcd} /proc/5000001", 1),
-        ("rm -r /proc/{server}", 1),
-        ("rm -r /proc/{server} /proc/{etcd}", 2),
-        ("mv /proc/{server} /proc/5000000 && rm -r /proc/{etcd}", 2),
+        ("true", "etcd", 1),
+        (f"mv /proc/{SERVER} /proc/5000000 && mv /proc/{ETCD} /proc/5000001", "etcd", 1),
+        (f"rm -r /proc/{SERVER}", "kube-apiserver", 1),
+        (f"rm -r /proc/{SERVER} /proc/{ETCD}", "coredns", 1),
+        (f"rm -r /proc/{SERVER} /proc/{ETCD}", "kube-apiserver", 2),
+        (f"mv /proc/{SERVER} /proc/5000000 && rm -r /proc/{ETCD}", "etcd", 2),
     ],
-    ids=["pods stay", "new pods run", "old etcd still runs", "both new pods crashed", "new etcd crashed"],
+    ids=["pods stay", "new pods run", "old etcd still runs", "new pods are starting", "both crashed", "etcd crashed"],
 )
-def test_kubelet_is_restarted_again_only_if_a_replaced_pod_waits_for_its_backoff(host, change, restarts):
-    etcd = host.start_static_pod("etcd")
+@pytest.mark.slow
+def test_kubelet_is_restarted_again_only_if_a_new_pod_waits_for_its_backoff(host, change, backs_off, restarts):
+    host.start_static_pod("etcd")
+    host.program("journalctl", f"echo 'back-off 10s restarting failed container={backs_off} pod=x'")
 
-    assert upgrade_kubelet(host, in_fourth_pause=change.format(server=etcd - 1, etcd=etcd)) == 0
+    assert upgrade_kubelet(host, in_fourth_pause=change) == 0
 
     assert host.calls("systemctl").count("systemctl restart kubelet") == restarts
