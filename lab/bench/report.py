@@ -266,3 +266,9 @@ def table(head: Sequence[str], body: Sequence[Sequence[str]]) -> str:
         return ""
     lines = [head, ["---"] * len(head), *body]
     return "\n".join(f"| {' | '.join(cells)} |" for cells in lines)
+
+
+def ratio_and_goal(ratio: float, limit: float | None) -> tuple[str, str]:
+    """Return the cells for a ratio, and for whether it is within its limit."""
+    verdict = "" if limit is None else f"<= {limit:g}: {'reached' if ratio <= limit else '**missed**'}"
+    return f"**{ratio:.2f}**", verdict

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from lab import host, progress
-from lab.bench.report import PAGE, put, table
+from lab.bench.report import PAGE, put, ratio_and_goal, table
 from lab.bench.restore_observer import EDITED, INTERVAL_S, first_stop, observed_services
 from lab.bench.restore_textbook import Textbook
 from lab.bench.upgrades import MANUAL, OURS, TOOLS, environ, heard, new_cluster
@@ -33,9 +33,8 @@ if TYPE_CHECKING:
     _Run = Callable[[], None]
 
 NAME = "bench-restore"
-SHAPES = ("1+2", "3+1")
-#: The target time from the first stop until Services work, as a fraction of the manual procedure's.
-TARGET = 0.5
+#: Shape -> the target time from the first stop until Services work, as a fraction of the manual procedure's.
+TARGETS = {"1+2": 0.3, "3+1": 0.5}
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +63,7 @@ class Restored:
 def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add `restore` to the command line of the benchmarks."""
     restore = commands.add_parser("restore", help="etcd restores vs. the manual procedure, on identical clusters")
-    restore.add_argument("--shapes", nargs="+", default=SHAPES, metavar="SHAPE", help="default: 1+2 3+1")
+    restore.add_argument("--shapes", nargs="+", default=list(TARGETS), metavar="SHAPE", help="default: 1+2 3+1")
     restore.add_argument("--name", default=NAME, help=f"cluster name; recreated for each run (default: {NAME})")
     restore.add_argument("--json", type=Path, metavar="FILE", help="add the results to this file")
     restore.add_argument("--write", action="store_true", help="write the table to docs/reference/measurements.md")
@@ -169,14 +168,12 @@ def text(runs: Sequence[Restored]) -> str:
         theirs, ours = pair.get(MANUAL), pair.get(OURS)
         if not (theirs and ours):
             continue
-        is_reached = ours.services_s <= TARGET * theirs.services_s
-        verdict = f"<= {TARGET:g}: {'reached' if is_reached else '**missed**'}"
-        for what, theirs_s, ours_s, goal in (
-            ("first stop until Services work, s", theirs.services_s, ours.services_s, verdict),
-            ("the same, if the pods kept running, s", theirs.proxy_s, ours.proxy_s, ""),
-            ("API downtime, s", theirs.downtime_s, ours.downtime_s, ""),
-            ("total time, s", theirs.took_s, ours.took_s, ""),
+        for what, theirs_s, ours_s, target in (
+            ("first stop until Services work, s", theirs.services_s, ours.services_s, TARGETS.get(shape)),
+            ("the same, if the pods kept running, s", theirs.proxy_s, ours.proxy_s, None),
+            ("API downtime, s", theirs.downtime_s, ours.downtime_s, None),
+            ("total time, s", theirs.took_s, ours.took_s, None),
         ):
-            rows.append([shape, what, f"{theirs_s:.1f}", f"{ours_s:.1f}", f"**{ours_s / theirs_s:.2f}**", goal])
+            rows.append([shape, what, f"{theirs_s:.1f}", f"{ours_s:.1f}", *ratio_and_goal(ours_s / theirs_s, target)])
         rows.append([shape, "requests that failed", str(theirs.failed), str(ours.failed), "", ""])
     return table(("nodes", "what", "manual", "orchestrator", "ratio", "goal"), rows)

@@ -6,7 +6,7 @@ from functools import partial
 from statistics import median
 from typing import TYPE_CHECKING
 
-from lab.bench.report import PAGE, put, table
+from lab.bench.report import PAGE, put, ratio_and_goal, table
 from lab.errors import LabError
 
 if TYPE_CHECKING:
@@ -122,9 +122,7 @@ def _seconds(
     cells = [f"{of(run):.1f}" if run else "" for run in (theirs, ours)]
     if not (theirs and ours and of(theirs)):
         return [nodes, what, *cells, "", f"<= {limit:g}" if limit else ""]
-    ratio = of(ours) / of(theirs)
-    verdict = "" if limit is None else f"<= {limit:g}: {'reached' if ratio <= limit else '**missed**'}"
-    return [nodes, what, *cells, f"**{ratio:.2f}**", verdict]
+    return [nodes, what, *cells, *ratio_and_goal(of(ours) / of(theirs), limit)]
 
 
 def steps(runs: Sequence[Upgraded]) -> str:
