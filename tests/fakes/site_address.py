@@ -30,13 +30,15 @@ class AddressOnHost(HostPart):
         checks_api: keepalived has a `track_script`.
         balances: HAProxy listens on the port of the address.
         takes_over: Its manager takes the address when another host releases it.
+        preempts: Its keepalived takes the address back when it starts.
+        stale: It has connections on the address, which it has lost.
         released_while_serving: For each handover, whether the host's API server was still up.
     """
 
     def __init__(self, machine):
         super().__init__(machine)
         self.manager, self.timer, self.checks_api = "", None, True
-        self.runs = self.enabled = self.holds = self.balances = False
+        self.runs = self.enabled = self.holds = self.balances = self.preempts = self.stale = False
         self.released_while_serving = []
         self.interface, self.takes_over = "eth0", True
 
@@ -47,6 +49,7 @@ class AddressOnHost(HostPart):
         return {
             steps.HAND_OVER: self.hand_over,
             steps.START_KEEPALIVED: self.start_keepalived,
+            steps.CLOSE_STALE_CONNECTIONS: self.close_stale_connections,
             steps.DISABLE_KEEPALIVED: self.disable_keepalived,
         }
 
@@ -56,6 +59,7 @@ class AddressOnHost(HostPart):
             section("endpoint", self.site.endpoint, "api.example.org", text=VIRTUAL_IP),
             section("addresses", text="\n".join(f"2: eth0    inet {address}/24 scope global" for address in own)),
             section("links", text=f"1: lo: <LOOPBACK,UP>\n2: {self.interface}: <BROADCAST,UP>"),
+            section("connected", text=f"[::ffff:{VIRTUAL_IP}]" if self.holds or self.stale else ""),
         ]
         if self.manager == KUBE_VIP:
             parts.append(section("kube-vip", text=f"address={VIRTUAL_IP}"))
@@ -84,6 +88,17 @@ class AddressOnHost(HostPart):
 
     def start_keepalived(self, **_):
         self.runs, self.timer = True, None
+        if self.preempts:
+            self.take_address()
+
+    def take_address(self):
+        for other in (machine.virtual_ip for machine in self.site.planes()):
+            if other.holds and other is not self:
+                other.holds, other.stale = False, True
+        self.holds = True
+
+    def close_stale_connections(self, **_):
+        self.stale = False
 
     def disable_keepalived(self, **_):
         self.runs, self.enabled, self.timer = False, False, None

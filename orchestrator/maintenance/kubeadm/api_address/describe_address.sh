@@ -16,6 +16,7 @@ for url in "$(kubeconfig_value /etc/kubernetes/admin.conf server)" "$@"; do
 done
 ask addresses ip -o address show
 ask links ip -o link show
+heading connected; ss -H -t -n state established 2> /dev/null | awk '{ print $3 }' | sed 's/:[0-9]*$//' | sort -u | body
 # kube-vip gets its address from a variable or a flag. `programs` prints the PIDs of a binary.
 for process in $(programs kube-vip); do
   heading kube-vip

@@ -22,6 +22,7 @@ from orchestrator.shell import script
 #:
 #:     endpoint URL HOSTNAME   the addresses that the hostname resolves to
 #:     addresses, links        the output of `ip -o address show` and `ip -o link show`
+#:     connected               the local addresses of TCP connections, as `ss` prints them
 #:     kube-vip                the address settings of a kube-vip process
 #:     balancer                the `ADDRESS:PORT` of each socket on which a load balancer's process listens
 #:     unit, enabled           the output of `systemctl is-active` and `is-enabled` for keepalived
@@ -67,6 +68,7 @@ class HostAddresses:
     priority: VrrpPriority | None  # None unless the priority alone decides whether keepalived takes the address
     interfaces: frozenset[str]  # with their alternative names; empty if they are unknown
     balanced: frozenset[str] = frozenset()  # the endpoints on whose port a load balancer of this host listens
+    connected: frozenset[str] = frozenset()  # the local addresses of its TCP connections
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,6 +110,8 @@ def parse_addresses(node: str, answer: str) -> HostAddresses:
         priority=_priority(tokens),
         interfaces=frozenset(_INTERFACE_NAME.findall(parts.text("links"))),
         balanced=_balanced_endpoints(parts, port_by_address),
+        # An IPv6 socket shows an IPv4 connection as `[::ffff:10.0.0.5]`.
+        connected=_parse_ips(text.strip("[]").removeprefix("::ffff:") for text in parts.text("connected").split()),
     )
 
 

@@ -7,14 +7,14 @@
 # Parameters: manager address port pause_s
 . ./at_exit.sh
 . ./maintenance/kubeadm/api_address/keepalived.sh
+. ./maintenance/kubeadm/api_address/virtual_ip.sh
 . ./maintenance/kubeadm/components/stop.sh
 set -u
 manager=$1 address=$2 port=$3 pause_s=$4
-holds_address() { ip -o address show | grep -q -F " $address/"; }
 connects() { timeout 1 bash -c ': < "/dev/tcp/$1/$2"' bash "$address" "$port" 2> /dev/null; }
 has_moved() {
   for _ in $(seq 15); do
-    if ! holds_address && connects; then return 0; fi
+    if ! holds_address "$address" && connects; then return 0; fi
     sleep 0.5
   done
   false
@@ -35,7 +35,6 @@ else
   # `programs` prints the PIDs of a binary.
   terminate process "$(programs kube-vip)"
   # It may win the next election, too. The step then repeats this, and the kubelet delays a second restart by 10 s.
-  has_moved || holds_address || { echo "no other host took over $address" >&2; exit 6; }
+  has_moved || holds_address "$address" || { echo "no other host took over $address" >&2; exit 6; }
 fi
-# This host's own clients had the address as their source, and would wait for a timeout.
-holds_address || close_sockets "( src [$address] )"
+close_stale_connections "$address"

@@ -48,7 +48,8 @@ def take_back(build: PlanBuilder, node: str, address: ApiAddress | None) -> list
         return []
     if node in address.balancing_nodes and not build.latest(node, HandOverAddress.Params):
         return []
-    return [build.step(node, StartKeepalived.Params(), TIMEOUT_S)]
+    params = StartKeepalived.Params(virtual_ip=address.address, successors=address.successors(node))
+    return [build.step(node, params, TIMEOUT_S)]
 
 
 def paused_nodes(plan: Plan, history: History) -> list[str]:

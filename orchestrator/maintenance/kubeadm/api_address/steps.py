@@ -23,6 +23,7 @@ from orchestrator.shell import invocation, script
 
 HAND_OVER = script(__file__, "hand_over.sh")
 START_KEEPALIVED = script(__file__, "start_keepalived.sh")
+CLOSE_STALE_CONNECTIONS = script(__file__, "close_stale_connections.sh")
 DISABLE_KEEPALIVED = script(__file__, "disable_keepalived.sh")
 #: After this time, the host's timer starts keepalived again, even if the node's maintenance is not finished.
 PAUSE_S = 900
@@ -105,17 +106,21 @@ class HandOverAddress(Converge):
 
 
 class StartKeepalived(Converge):
-    """Start keepalived again after a handover."""
+    """Start keepalived again after a handover. If it takes the address back, let the API's clients reconnect."""
 
     name = "address.start_keepalived"
     label = "start keepalived"
 
     class Params(StepParams, frozen=True):
-        """No parameters: keepalived ran on the step's node when the plan was made."""
+        """keepalived ran on the step's node when the plan was made."""
+
+        virtual_ip: str = ""  # empty in an undo, which drains no node afterwards
+        successors: tuple[str, ...] = ()  # the other nodes that can hold the address
 
     class Facts(StepFacts, frozen=True, kw_only=True):
         stopped: bool = False  # also true if it is running, but the timer has not been canceled yet
         unreachable: bool = False
+        stale: list[str] = []  # the successors that have lost the address, but still have connections on it
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         try:
@@ -124,22 +129,41 @@ class StartKeepalived(Converge):
             if not step.params.is_undo:
                 raise
             return self.Facts(unreachable=True)  # an undo must work for a host that did not come back
-        return self.Facts(stopped=host.keepalived_paused or not host.keepalived_runs)
+        stopped = host.keepalived_paused or not host.keepalived_runs
+        return self.Facts(stopped=stopped, stale=_with_stale_connections(reader, step.params))
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if facts.unreachable:
             return Done("the host is unreachable; its timer or its next boot starts keepalived")
-        return Needed("start keepalived again") if facts.stopped else Done("keepalived is running")
+        if facts.stopped:
+            return Needed("start keepalived again")
+        if facts.stale and step.id not in history:  # as after a reboot; only once, because not every kernel can do it
+            return Needed(f"close the stale connections to {step.params.virtual_ip} on {names(facts.stale)}")
+        return Done("keepalived is running")
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
+        address = step.params.virtual_ip
         run.guard()
-        start_keepalived(writer, step.node)
+        start_keepalived(writer, step.node, awaited_address=address)
+        drop_cached_facts(writer, *step.params.successors)
+        for node in _with_stale_connections(writer, step.params):
+            run.guard()
+            argv = invocation(CLOSE_STALE_CONNECTIONS, address=address)
+            run_command(writer, node, argv, timeout_s=_COMMAND_S, remedy="resume the run")
 
 
-def start_keepalived(writer: ClusterWriter, node: str) -> None:
-    """Start keepalived, and cancel the timer that would have done so."""
+def _with_stale_connections(reader: ClusterReader, params: StartKeepalived.Params) -> list[str]:
+    """Return the previous holders of the address. A kube-proxy there is cut off, and would miss the next drain."""
+    address = params.virtual_ip
+    hosts = read_reachable(reader, params.successors)
+    return [node for node, host in hosts.items() if address in host.connected and address not in host.assigned]
+
+
+def start_keepalived(writer: ClusterWriter, node: str, *, awaited_address: str = "") -> None:
+    """Start keepalived, and cancel the timer that would have done so. Wait briefly for it to take that address."""
     remedy = f"check `journalctl -u keepalived` on {node}, then try again"
-    run_command(writer, node, invocation(START_KEEPALIVED), timeout_s=_COMMAND_S, remedy=remedy)
+    argv = invocation(START_KEEPALIVED, address=awaited_address)
+    run_command(writer, node, argv, timeout_s=_COMMAND_S, remedy=remedy)
 
 
 class DisableKeepalived(Converge):

@@ -157,3 +157,25 @@ def test_load_balancer_counts_if_it_serves_the_address_outside_a_pod(host, socke
     address = find_api_address({"cp-1": read_addresses(host, "cp-1")})
 
     assert address.balancing_nodes == (("cp-1",) if balances else ())
+
+
+def test_local_addresses_of_connections_are_read(host):
+    lines = [f"0 0 [::ffff:{VIP}]:6443 [::ffff:198.18.0.14]:40000", "0 0 [2001:2::1]:22 [2001:2::2]:40000"]
+    host.write("/connections", "\n".join([*lines, "0 0 198.18.0.11:2380 198.18.0.12:40000"]))
+    host.program("ss", "cat /connections")
+
+    assert read_addresses(host, "cp-1").connected == {VIP, "2001:2::1", "198.18.0.11"}
+
+
+@pytest.mark.parametrize(("address", "pauses"), [(VIP, 0), ("198.18.0.101", 16), ("", 0)])
+def test_keepalived_gets_a_limited_time_to_take_the_address_back(host, address, pauses):
+    done = host.invoke("maintenance/kubeadm/api_address/start_keepalived.sh", address=address)
+
+    assert (done.returncode, len(host.calls("sleep"))) == (0, pauses)
+
+
+@pytest.mark.parametrize(("address", "closes"), [(VIP, False), ("198.18.0.101", True)])
+def test_connections_are_only_closed_on_an_address_that_the_host_has_lost(host, address, closes):
+    host.invoke("maintenance/kubeadm/api_address/close_stale_connections.sh", address=address)
+
+    assert bool(host.calls("ss")) is closes

@@ -122,3 +122,26 @@ def test_address_that_a_former_leader_still_has_is_announced_as_downtime(site, r
     site.machines["cp-2"].virtual_ip.holds = True
 
     assert f"API downtime: requests to {VIRTUAL_IP} may fail" in run("reboot cp-1 --yes").err
+
+
+@pytest.mark.parametrize("command", ["reboot cp-1", "certificates renew"])
+def test_connections_to_the_previous_holder_are_closed_when_the_address_returns(site, run, command):
+    use_virtual_ip(site, "keepalived")
+    site.machines["cp-1"].virtual_ip.preempts = True
+
+    run(f"{command} --yes")
+
+    assert holders(site) == ["cp-1"]
+    assert not any(machine.virtual_ip.stale for machine in site.planes())
+
+
+def test_connections_are_also_closed_if_keepalived_has_started_by_itself(site, run):
+    use_virtual_ip(site, "keepalived")
+    site.machines["cp-1"].virtual_ip.preempts = True
+    run.kill("reboot cp-1 --yes", after="hand_over")
+    site.machines["cp-1"].virtual_ip.start_keepalived()
+    assert site.machines["cp-2"].virtual_ip.stale
+
+    run("resume last --yes")
+
+    assert not site.machines["cp-2"].virtual_ip.stale
