@@ -16,6 +16,6 @@ while :; do
     exit 0
   }
   output=$(api get --raw '/api/v1/namespaces?limit=1') || { heading broken read; echo "$output" | tail -n 1 | body; exit 0; }
-  keep_checking "$1" || break
+  keep_checking "$1" "$began" || break
 done
 heading version; api get --raw /version | body

@@ -10,5 +10,5 @@ read_it() { cluster_api --request-timeout=10s get --raw '/api/v1/namespaces?limi
 began=$(date +%s)
 while :; do
   output=$(read_it) || { heading broken "$endpoint"; echo "$output" | tail -n 1 | body; exit 0; }
-  keep_checking "$1" || break
+  keep_checking "$1" "$began" || break
 done
