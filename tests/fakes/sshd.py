@@ -7,7 +7,7 @@ import subprocess
 import threading
 
 import paramiko
-from paramiko.common import MSG_SERVICE_REQUEST
+from paramiko.common import MSG_SERVICE_REQUEST, MSG_UNIMPLEMENTED, cMSG_USERAUTH_BANNER
 
 
 class FakeSshd:
@@ -21,7 +21,7 @@ class FakeSshd:
     Attributes:
         subsystems: Name -> the program that serves it.
         refuses: Commands are not run.
-        after_service_request: What it does when a login begins: `accept` or `disconnect`.
+        after_service_request: What it does when a login begins: `accept`, `banner` (sends one first) or `disconnect`.
         silent: Requests for a subsystem are not answered.
         ended: It has stopped listening.
         code: What a login needs in addition to a key, when it is set. Source: sshd_config(5), AuthenticationMethods.
@@ -87,15 +87,24 @@ class FakeSshd:
 
 
 class _StrictTransport(paramiko.Transport):
-    """Disconnects after a second service request. Source: golang.org/x/crypto/ssh, `serverAuthenticate`."""
+    """Disconnects after a second service request, or if the client does not understand a message.
+
+    Source: golang.org/x/crypto/ssh, `serverAuthenticate`.
+    """
 
     def __init__(self, connection):
         super().__init__(connection)
         self._handler_table[MSG_SERVICE_REQUEST] = self._request_service
+        self._handler_table[MSG_UNIMPLEMENTED] = lambda _: self.close()
 
     def _request_service(self, message):
         if self.after_service_request == "disconnect":
             raise EOFError
+        if self.after_service_request == "banner":
+            banner = paramiko.Message()
+            banner.add_byte(cMSG_USERAUTH_BANNER)
+            banner.add("Authorized use only", "en")
+            self._send_message(banner)
         self.after_service_request = "disconnect"
         self.auth_handler._parse_service_request(message)
 

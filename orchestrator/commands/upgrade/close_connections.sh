@@ -1,5 +1,6 @@
 # Close connections to servers that are shutting down on this node, so that their clients reconnect. See
 # docs/dev/decisions/0008.
+. ./cluster/facts/kubeconfig.sh
 . ./cluster/facts/manifest_values.sh
 . ./cluster/facts/processes.sh
 . ./cluster/facts/sockets.sh
@@ -21,7 +22,7 @@ etcd_is_stopping() { written=$(stat -c %Y "$etcd_manifest" 2> /dev/null) && [ "$
 # new process starts counting from zero. One that has reconnected, through a load balancer on any port, stays.
 # Source: Kubernetes 1.34, `nodelifecycle`, `tryUpdateNodeHealth`; client-go, `tools/cache/reflector.go`.
 stop_disconnected_controller_manager() {
-  to=$(sed -n 's/^ *server: .*:\([0-9][0-9]*\)[^]:]*$/\1/p' /etc/kubernetes/controller-manager.conf 2> /dev/null)
+  to=$(kubeconfig_value /etc/kubernetes/controller-manager.conf server | sed -n 's/.*:\([0-9][0-9]*\)[^]:]*$/\1/p')
   for process in $(pids_of kube-controller-manager); do
     ss -H -t -n -p state established "( dport = :${to:-443} )" | grep -q "pid=$process," || kill "$process" 2> /dev/null
   done

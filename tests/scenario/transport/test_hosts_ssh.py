@@ -61,6 +61,12 @@ def hello(host):
     return host.run(["echo", "hello"], timeout_s=LONG_S).text
 
 
+def test_a_banner_before_the_first_key_does_not_break_the_login(config, server):
+    server.after_service_request = "banner"
+
+    assert hello(over_ssh(config)) == "hello"
+
+
 def test_nothing_is_sent_to_a_host_whose_key_is_unknown(config, server, tmp_path):
     (tmp_path / "known_hosts").write_text("")
 

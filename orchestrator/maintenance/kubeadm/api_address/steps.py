@@ -129,8 +129,9 @@ class StartKeepalived(Converge):
             if not step.params.is_undo:
                 raise
             return self.Facts(unreachable=True)  # an undo must work for a host that did not come back
-        stopped = host.keepalived_paused or not host.keepalived_runs
-        return self.Facts(stopped=stopped, stale=_with_stale_connections(reader, step.params))
+        if host.keepalived_paused or not host.keepalived_runs:
+            return self.Facts(stopped=True)
+        return self.Facts(stale=_with_stale_connections(reader, step.params))
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         if facts.unreachable:

@@ -67,6 +67,7 @@ def test_controller_manager_is_stopped_only_if_it_has_lost_its_api_server(host, 
     host.listen(*ports)
     if reconnected:
         host.write("/etc/kubernetes/controller-manager.conf", "    server: 'https://198.18.0.2:8443/'\n")
+        host.program("kubectl", "exit 1")
         connection = f'0 0 198.18.0.2:40000 198.18.0.2:8443 users:(("kube-controller",pid={manager},fd=7))'
         host.program("ss", f"""case $* in *"dport = :8443"*) echo '{connection}' ;; esac""")
 

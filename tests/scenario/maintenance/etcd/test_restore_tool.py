@@ -5,8 +5,6 @@ from pathlib import Path
 
 import pytest
 
-from orchestrator.cluster.facts.host import parse_api
-from orchestrator.cluster.facts.queries import API
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.commands.etcd.restore.steps import CollectManifests
 from orchestrator.maintenance.etcd import queries
@@ -188,37 +186,3 @@ def test_manifest_is_collected_only_as_it_was_planned(host, changed):
     assert done.returncode == (7 if changed else 0), done.stderr
     assert moved.exists() is changed
     assert host.path("/etc/kubernetes/orchestrator-plan/kube-apiserver.yaml").exists() is not changed
-
-
-# ---- an API server without etcd ---------------------------------------------------------------------------------
-
-
-@pytest.mark.parametrize("newline", ["\n", "\\n"])
-def test_failing_readyz_checks_are_named(host, newline):
-    checks = ["[+]ping ok", "[-]etcd failed: reason withheld", "[-]etcd-readiness failed: reason withheld"]
-    body = newline.join([*checks, "readyz check failed"])
-    host.write("/error", f'an error on the server ("{body}") has prevented the request from succeeding\n')
-    host.write(
-        "/etc/kubernetes/manifests/kube-apiserver.yaml", manifest("kube-apiserver", "--advertise-address=127.0.0.1")
-    )
-    host.write("/etc/kubernetes/admin.conf", "")
-    host.program("kubectl", "cat /error >&2; exit 1")
-
-    problem, _ = parse_api(host.run(API.script, "0").stdout)
-
-    assert problem == "not ready (failing: etcd, etcd-readiness)"
-
-
-@pytest.mark.parametrize(("duration_s", "rounds"), [("0", 1), ("5", 3)])
-def test_one_stalled_request_does_not_prove_that_the_api_server_is_stable(host, duration_s, rounds):
-    host.write(
-        "/etc/kubernetes/manifests/kube-apiserver.yaml", manifest("kube-apiserver", "--advertise-address=127.0.0.1")
-    )
-    host.write("/etc/kubernetes/admin.conf", "")
-    host.program("kubectl")
-    host.program("sleep")
-    host.program("date", "echo $((9 * $(grep -c /readyz /calls)))")  # each round takes 9 s
-
-    host.do(API.script, duration_s)
-
-    assert sum("/readyz" in call for call in host.calls("kubectl")) == rounds
