@@ -167,7 +167,8 @@ class FakeMachine:
         ahead_s: How far ahead its clock is.
         lists: Minor -> versions that apt knows from its last update.
         asks_itself: Its kubelet only uses the API server on the same host.
-        faults: Faults that last until they are cleared: `apt` is `refuses`, `lock`, `disk` or `hangs`, `kubeadm` is
+        faults: Faults that last until they are cleared: `registry` is `down` (on a worker),
+            `apt` is `refuses`, `lock`, `disk` or `hangs`, `kubeadm` is
             `refuses`, `fails` or `hangs`, `snapshot` is `refuses`, `damaged`, `truncated` or `empty`, `collect` is
             `refuses` or the path of what it does not give, `etcd` is `cut short`, `learner`, `unhealthy`, `differs` or
             `mute` (it reports no members and no hash); `hash` is the revision reported with a hash, None where it
@@ -615,6 +616,8 @@ class FakeMachine:
             return self._refused(errand, f"E: Can't find version {version}")
         if images not in ("yes", "no"):
             raise AssertionError(f"images: {images}")
+        if images == "no" and self.faults.get("registry"):
+            errand.say(f"cannot pull registry.k8s.io/kube-proxy:{version}", error=True)
         self.fetched.add(version)
         return 0
 

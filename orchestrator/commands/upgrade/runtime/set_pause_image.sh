@@ -3,14 +3,13 @@
 # Parameters: image
 . ./maintenance/kubeadm/packages/containerd.sh
 set -u
-image=$1 socket=unix:///run/containerd/containerd.sock flags=/var/lib/kubelet/kubeadm-flags.env
+image=$1 flags=/var/lib/kubelet/kubeadm-flags.env
 mkdir -p "${containerd_config%/*}" && file=$(readlink -f "$containerd_config") || exit
 new=$file.orchestrator-new original=$file.before-pause-image
 has_image() { ctr --namespace k8s.io images ls -q | grep -q -x -F "$image"; }
-# Unlike ctr, crictl uses containerd's mirrors and credentials.
 pull() {
   if command -v crictl > /dev/null; then
-    timeout 120 crictl --runtime-endpoint "$socket" --image-endpoint "$socket" pull "$image"
+    cri_pull "$image" 120
   else
     timeout 120 ctr --namespace k8s.io images pull "$image" > /dev/null
   fi

@@ -74,7 +74,7 @@ class ProbeAddons(RunOnce):
         rollout = _read_rollout(writer, [node for node in nodes if verifier.probes.requires(SERVICE, node.name)])
         pending = sorted(rollout.pending_nodes)
         if pending and waits_for_rollout:
-            return [Regression("", f"waiting for the new kube-proxy on {names(pending, _MAX_NODES)}")]
+            return [Regression("", f"the new kube-proxy is not Ready yet on {names(pending, _MAX_NODES)}")]
 
         upgraded = [node for node in nodes if node.name not in rollout.pending_nodes]
         stalled = [pod for pod in rollout.starting if not upgraded or self.clock.wall() - pod.created > _POD_START_S]

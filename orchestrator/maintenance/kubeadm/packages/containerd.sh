@@ -13,6 +13,9 @@ first_setting() { grep -E "^ *$1 = ['\"][^'\"]" | sed -E "s/^[^'\"]*.([^'\"]*).*
 containerd_setting() { containerd_dump | first_setting "$1"; }
 # `cri_works` is true if the running containerd has loaded its CRI plugin. containerd also runs if that has failed.
 cri_works() { ctr plugins ls 2> /dev/null | grep -q 'grpc\.v1 *cri .*ok'; }
+# `cri_pull IMAGE [SECONDS]` needs crictl. Unlike `ctr images pull`, it uses containerd's mirrors and credentials.
+socket=unix:///run/containerd/containerd.sock
+cri_pull() { timeout "${2:-0}" crictl --runtime-endpoint "$socket" --image-endpoint "$socket" pull "$1" < /dev/null; }
 # `restart_containerd` fails unless the CRI plugin works afterwards. Containers keep running.
 # Source: containerd's `containerd.service`: `KillMode=process`.
 restart_containerd() (

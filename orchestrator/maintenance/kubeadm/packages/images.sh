@@ -1,4 +1,4 @@
-# The images of a control plane node. The functions take KUBEADM and VERSION, and write into `$dir`.
+# The images of a node. The functions for a control plane node take KUBEADM and VERSION, and write into `$dir`.
 # The caller sets `$dir` with `make_temp_dir`.
 . ./cluster/facts/documents.sh
 . ./cluster/facts/temp_dir.sh
@@ -37,16 +37,15 @@ find_missing_images() {
   if [ -n "${3:-}" ]; then grep -F -e "$3" "$dir/missing" > "$dir/selected"; mv "$dir/selected" "$dir/missing"; fi
   without_unused_pause < "$dir/missing" > "$dir/needed"
 }
-# Pull the missing images through the CRI, because `ctr images pull` ignores the registry mirrors and credentials.
+# Pull the missing images.
 pull_images() {
   find_missing_images "$@" || return
   [ -s "$dir/needed" ] || return 0
-  socket=unix:///run/containerd/containerd.sock
   if command -v crictl > /dev/null; then
     while read -r image; do
       # Like kubeadm, try again after an error.
       for _ in 1 2 3; do
-        if crictl --runtime-endpoint "$socket" --image-endpoint "$socket" pull "$image" < /dev/null; then continue 2; fi
+        if cri_pull "$image"; then continue 2; fi
       done
       if grep -qxF -e "$image" "$dir/needed"; then echo "cannot pull $image" >&2; return 1; fi
     done < "$dir/missing"
@@ -59,4 +58,14 @@ pull_images() {
   } >> "$dir/configuration.yaml"
   "$1" config images pull --config "$dir/configuration.yaml" && return
   find_missing_images "$@" && [ ! -s "$dir/needed" ]
+}
+# `pull_kube_proxy VERSION` pulls that version of the kube-proxy that a worker runs. Its DaemonSet replaces the pods one
+# by one, and each node would be without kube-proxy during its download. A failure is only reported, because the pod
+# may have a pull secret.
+pull_kube_proxy() {
+  command -v crictl > /dev/null || return 0
+  image=$(ctr --namespace k8s.io containers ls 2> /dev/null | grep -o '[^ ]*/kube-proxy:v' | sed 1q)
+  [ -n "$image" ] || return 0
+  image=${image%:v}:$1
+  ctr --namespace k8s.io images ls -q | grep -qxF -e "$image" || cri_pull "$image" 120 || echo "cannot pull $image" >&2
 }

@@ -6,6 +6,7 @@ keeps each job's result, so a resumed run can read it.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
@@ -162,13 +163,13 @@ class PackagesParams(StepParams, frozen=True):
 
 
 class PrefetchPackages(Converge):
-    """Download packages, and the control plane images, while the node is in service."""
+    """Download packages and images while the node is in service."""
 
     name = "packages.prefetch"
     label = "download packages and images"
 
     class Params(PackagesParams, frozen=True):
-        """`images`: also pull the control plane images."""
+        """`images`: pull the control plane's images, and not only kube-proxy's."""
 
         images: bool
         move_step_id: str = ""  # the node's `MoveRepository`, if the plan has one
@@ -199,7 +200,11 @@ class PrefetchPackages(Converge):
             prefetch, minor=minor(version), version=str(version), images=images, packages=_with_versions(step)
         )
         remedy = f"check that {step.node} can reach its package repository and registry"
-        check_result(writer.host(step.node), run_job(writer, step, argv, run), remedy=remedy)
+        done = run_job(writer, step, argv, run)
+        check_result(writer.host(step.node), done, remedy=remedy)
+        if failure := re.search(r"^cannot pull \S+", done.stderr.decode(errors="replace"), re.MULTILINE):
+            why = f"{failure[0]}; unless its pod has a pull secret, the new kube-proxy will not start there"
+            run.emit("step.warning", level="warning", why=why)
 
 
 class MoveRepository(Converge):

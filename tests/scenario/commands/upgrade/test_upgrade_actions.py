@@ -102,6 +102,15 @@ def test_prefetch_downloads_without_installing(world, node, what):
     assert list(machine.files) == [LIST]
 
 
+def test_worker_that_cannot_pull_kube_proxy_gets_a_warning(world):
+    stage = Stage(world, "packages.prefetch", "node-1")
+    world.machine("node-1").faults["registry"] = "down"
+
+    assert stage.apply() == Done(ANY)
+
+    assert stage.events == [("step.warning", {"level": "warning", "why": Mentions("kube-proxy:v1.37.2")})]
+
+
 def test_installed_packages_are_not_downloaded(world):
     installed(world, "node-1", TO)
     assert Stage(world, "packages.prefetch", "node-1").decide() == Done(Mentions("v1.37.2"))

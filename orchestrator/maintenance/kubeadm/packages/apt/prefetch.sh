@@ -1,7 +1,7 @@
 # $1 minor version, $2 version, $3 fetch a control plane's images: yes or no, $4 … packages with versions
 # Download packages to where apt looks for them, and images to the container runtime. Nothing is installed: kubeadm of the
-# new version is unpacked into a temporary directory, to list its images. Workers need no images: the DaemonSet of
-# kube-proxy pulls its own. Dependencies are downloaded if the repository has newer ones.
+# new version is unpacked into a temporary directory, to list its images. Workers only need kube-proxy's.
+# Dependencies are downloaded if the repository has newer ones.
 # `$dir` is a temporary directory. `sandboxed` runs the package manager with temporary lists for the requested minor
 # version.
 # Parameters: minor version images packages...
@@ -24,7 +24,7 @@ fetched=$(uris "$@") || fetched=$(uris "$@" $(newest_dependencies))
 needed=$(echo "$fetched" | sed -n "s/^'[^']*' \([^_ ]*\)_\([^_ ]*\)_[^_ ]*\.deb .*/\1=\2/p" |
   grep -E '^(cri-tools|kubernetes-cni)=')
 sandboxed apt-get download "$@" $needed || exit
-[ "$images" = yes ] || exit 0
+if [ "$images" = no ]; then pull_kube_proxy "$version"; exit; fi
 for deb in kubeadm_"$(echo "${version#v}" | tr - '~')"-*.deb; do :; done  # the latest of several revisions
 dpkg-deb -x "$deb" "$dir/new" || exit
 pull_images "$dir/new/usr/bin/kubeadm" "$version"

@@ -13,7 +13,7 @@ umask 022; set -f
 despite_others -y -q --setopt=reposdir="$dir/all" --setopt=keepcache=1 --refresh \
   install --downloadonly $(rpm_names "$@") > "$dir/output" 2>&1 || { without_credentials < "$dir/output" >&2; exit 1; }
 set +f
-[ "$images" = yes ] || exit 0
+if [ "$images" = no ]; then pull_kube_proxy "$version"; exit; fi
 file=$(find "$(dnf_cache)/" -name "kubeadm-$(echo "${version#v}" | tr - '~')-*.rpm" | sort -V | tail -n 1)
 # dnf downloads no kubeadm if that version is already installed.
 if [ -z "$file" ]; then pull_images kubeadm "$version"; exit; fi

@@ -156,3 +156,27 @@ def test_pause_image_of_a_version_2_file_is_found(tmp_path, version, verb):
     answer = host.ask("n1", PAUSE_IMAGE, f"containerd://{version}")
 
     assert sections(answer).text("image") == "registry.example.org/pause:3.9"
+
+
+OLD_PROXY, NEW_PROXY = (f"mirror.test:5000/k8s/kube-proxy:{version}" for version in ("v1.33.4", "v1.34.3"))
+
+
+@pytest.mark.parametrize(
+    ("runs", "has", "registry", "pulls", "error"),
+    [
+        (OLD_PROXY, [], [NEW_PROXY], [NEW_PROXY], ""),
+        (OLD_PROXY, [NEW_PROXY], [], [], ""),
+        (OLD_PROXY, [], [], [NEW_PROXY], f"cannot pull {NEW_PROXY}\n"),
+        ("quay.io/cilium/cilium:v1.18.0", [OLD_PROXY], [], [], ""),
+    ],
+    ids=["missing", "air gap", "no registry", "no kube-proxy"],
+)
+def test_worker_pulls_the_next_kube_proxy_if_it_runs_one(tmp_path, runs, has, registry, pulls, error):
+    host = make_host(tmp_path, has=has, registry=registry)
+    host.program(
+        "ctr", f'if [ "$3" = containers ]; then echo "1f2e  {runs}  io.containerd.runc.v2"; else cat /images; fi'
+    )
+
+    done = host.run(scripts.using("maintenance/kubeadm/packages/images.sh", "pull_kube_proxy v1.34.3"))
+
+    assert (done.returncode, host.read("/log").split(), done.stderr) == (0, pulls, error)
