@@ -617,7 +617,7 @@ class FakeMachine:
         if images not in ("yes", "no"):
             raise AssertionError(f"images: {images}")
         if images == "no" and self.faults.get("registry"):
-            errand.say(f"cannot pull registry.k8s.io/kube-proxy:{version}", error=True)
+            errand.say(f'ctr: failed to resolve reference "registry.k8s.io/kube-proxy:{version}": EOF', error=True)
         self.fetched.add(version)
         return 0
 

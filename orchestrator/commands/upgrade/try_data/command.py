@@ -22,10 +22,10 @@ from orchestrator.engine.plan import Plan
 from orchestrator.errors import HostError
 from orchestrator.maintenance.backups import recovery_set
 from orchestrator.maintenance.kubeadm.packages.files.facts import ImageArchive
+from orchestrator.maintenance.kubeadm.packages.pull_errors import pull_error
 from orchestrator.maintenance.kubeadm.packages.staging_steps import IMPORT_IMAGE, StageFiles
 from orchestrator.maintenance.kubeadm.packages.steps import PrefetchPackages
 from orchestrator.messages import suggest
-from orchestrator.messages.text import without_passwords
 from orchestrator.shell import invocation, script
 
 FIND_IMAGE = define("next image", script(__file__, "find_image.sh"), 60.0)
@@ -40,7 +40,6 @@ _FORWARDED_FLAGS = (
     "--etcd-prefix=",
     "--allow-privileged=",
 )
-_MAX_ERROR_LENGTH = 400
 _PULL_IMAGES = script(__file__, "pull_images.sh")
 
 
@@ -111,9 +110,8 @@ def _try_image(
             why = f"a dry run does not pull the image, but `{check}` does"
             return facts.not_tried(version, node, why)
         say(f"Pulling the {version} images on {node}")
-        pull_error = _pull_image(app, upgrade.plan, node, version, image)
-        if pull_error:
-            return facts.not_tried(version, node, f"could not pull the images: {pull_error}")
+        if why_not_pulled := _pull_image(app, upgrade.plan, node, version, image):
+            return facts.not_tried(version, node, why_not_pulled)
     encryption_config = recovery_set.encryption_config_path(manifest)
     kms_socket_script = recovery_set.kms_socket_script(manifest)
     flags = [flag for flag in next_server_flags(upgrade.facts, node) if flag.startswith(_FORWARDED_FLAGS)]
@@ -132,9 +130,7 @@ def _pull_image(app: Connection, plan: Plan, node: str, version: str, image: str
         result = host.run(invocation(_PULL_IMAGES, version=version), timeout_s=FETCH_S, repeatable=True)
     if not result.rc:
         return ""
-    # Source: kubeadm ends each error with a line about stack traces.
-    lines = [line for line in result.stderr.decode(errors="replace").splitlines() if "stack trace" not in line]
-    return without_passwords(lines[-1] if lines else f"exit code {result.rc}")[:_MAX_ERROR_LENGTH]
+    return pull_error(result.stderr) or f"cannot get {image}: {result.error_text}"
 
 
 def _archive_with(plan: Plan, node: str, image: str) -> ImageArchive | None:

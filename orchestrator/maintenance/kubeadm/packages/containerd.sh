@@ -13,6 +13,16 @@ first_setting() { grep -E "^ *$1 = ['\"][^'\"]" | sed -E "s/^[^'\"]*.([^'\"]*).*
 containerd_setting() { containerd_dump | first_setting "$1"; }
 # `cri_works` is true if the running containerd has loaded its CRI plugin. containerd also runs if that has failed.
 cri_works() { ctr plugins ls 2> /dev/null | grep -q 'grpc\.v1 *cri .*ok'; }
+# `ctr_images import|pull ARGUMENTS` unpacks images for the kubelet's containers.
+# Source: kind 0.33, `nodeutils.LoadImageArchive`: ctr does not know the snapshotter that those use.
+# Source: containerd 2.3, `plugins/transfer/plugin_defaults_linux.go`: the transfer service, which ctr 2 uses, unpacks
+# only for overlayfs. ctr 1.6 has neither that service nor `--local`.
+ctr_images() (
+  verb=$1; shift
+  snapshotter=$(containerd_setting snapshotter)
+  local=$(ctr images "$verb" --help 2> /dev/null | grep -o -w -e --local | sed 1q)
+  exec ctr --namespace k8s.io images "$verb" ${local:+"$local"} ${snapshotter:+"--snapshotter=$snapshotter"} "$@"
+)
 # `cri_pull IMAGE [SECONDS]` needs crictl. Unlike `ctr images pull`, it uses containerd's mirrors and credentials.
 socket=unix:///run/containerd/containerd.sock
 cri_pull() { timeout "${2:-0}" crictl --runtime-endpoint "$socket" --image-endpoint "$socket" pull "$1" < /dev/null; }

@@ -63,9 +63,21 @@ pull_images() {
 # by one, and each node would be without kube-proxy during its download. A failure is only reported, because the pod
 # may have a pull secret.
 pull_kube_proxy() {
-  command -v crictl > /dev/null || return 0
   image=$(ctr --namespace k8s.io containers ls 2> /dev/null | grep -o '[^ ]*/kube-proxy:v' | sed 1q)
   [ -n "$image" ] || return 0
   image=${image%:v}:$1
-  ctr --namespace k8s.io images ls -q | grep -qxF -e "$image" || cri_pull "$image" 120 || echo "cannot pull $image" >&2
+  if ctr --namespace k8s.io images ls -q | grep -qxF -e "$image"; then return 0; fi
+  if command -v crictl > /dev/null; then
+    cri_pull "$image" 120
+  elif ctr_pulls_like_containerd; then
+    hosts=$(containerd_setting config_path)
+    ctr_images pull ${hosts:+"--hosts-dir=${hosts%%:*}"} "$image" > /dev/null
+  fi
+  return 0
+}
+# ctr downloads by itself. It can read containerd's directory of registries, but not its inline settings or its proxy.
+ctr_pulls_like_containerd() {
+  environment=/proc/$(systemctl show containerd --property=MainPID --value)/environ
+  ! { containerd_dump; tr '\0' '\n' < "$environment"; } 2> /dev/null |
+    grep -qiE 'registry\.(mirrors|configs|auths)\.|^https_proxy=.'
 }

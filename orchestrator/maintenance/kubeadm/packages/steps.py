@@ -6,7 +6,6 @@ keeps each job's result, so a resumed run can read it.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
@@ -30,8 +29,9 @@ from orchestrator.engine.plan import (
     StepParams,
     recorded,
 )
-from orchestrator.errors import CommandTimedOut, CommandVanished, FactUnreadable
+from orchestrator.errors import CommandFailed, CommandTimedOut, CommandVanished, FactUnreadable
 from orchestrator.kube.versions import Version, minor, parse
+from orchestrator.maintenance.kubeadm.packages.pull_errors import pull_error
 from orchestrator.maintenance.kubeadm.packages.sources import FILES, SOURCES, BinarySource
 from orchestrator.shell import invocation
 
@@ -201,9 +201,12 @@ class PrefetchPackages(Converge):
         )
         remedy = f"check that {step.node} can reach its package repository and registry"
         done = run_job(writer, step, argv, run)
+        failed_pull = pull_error(done.stderr)
+        if failed_pull and done.rc:
+            raise CommandFailed(f"{step.node}: {failed_pull}", remedy=remedy, rc=done.rc)
         check_result(writer.host(step.node), done, remedy=remedy)
-        if failure := re.search(r"^cannot pull \S+", done.stderr.decode(errors="replace"), re.MULTILINE):
-            why = f"{failure[0]}; unless its pod has a pull secret, the new kube-proxy will not start there"
+        if failed_pull and not step.params.images:
+            why = f"{failed_pull}. Without a pull secret, the new kube-proxy will not start there"
             run.emit("step.warning", level="warning", why=why)
 
 

@@ -1,11 +1,14 @@
 """Pulling and importing images: the real scripts, with fakes for kubeadm, ctr, crictl and containerd."""
 
+import json
+
 import pytest
 
 from orchestrator.cluster.facts.sections import sections
 from orchestrator.commands.upgrade.steps import RUN_KUBEADM
 from orchestrator.commands.upgrade.try_data.command import FIND_IMAGE
 from orchestrator.maintenance.health.probe.facts import PAUSE_IMAGE
+from orchestrator.maintenance.kubeadm.packages.pull_errors import pull_error
 from orchestrator.maintenance.kubeadm.packages.sources import FILES
 from orchestrator.maintenance.kubeadm.packages.staging_steps import IMPORT_IMAGE
 from tests.fakes import scripts
@@ -161,22 +164,60 @@ def test_pause_image_of_a_version_2_file_is_found(tmp_path, version, verb):
 OLD_PROXY, NEW_PROXY = (f"mirror.test:5000/k8s/kube-proxy:{version}" for version in ("v1.33.4", "v1.34.3"))
 
 
-@pytest.mark.parametrize(
-    ("runs", "has", "registry", "pulls", "error"),
-    [
-        (OLD_PROXY, [], [NEW_PROXY], [NEW_PROXY], ""),
-        (OLD_PROXY, [NEW_PROXY], [], [], ""),
-        (OLD_PROXY, [], [], [NEW_PROXY], f"cannot pull {NEW_PROXY}\n"),
-        ("quay.io/cilium/cilium:v1.18.0", [OLD_PROXY], [], [], ""),
-    ],
-    ids=["missing", "air gap", "no registry", "no kube-proxy"],
-)
-def test_worker_pulls_the_next_kube_proxy_if_it_runs_one(tmp_path, runs, has, registry, pulls, error):
-    host = make_host(tmp_path, has=has, registry=registry)
+def pulls_of_worker(host, runs=OLD_PROXY):
+    host.program("systemctl", "echo 4000000")
     host.program(
-        "ctr", f'if [ "$3" = containers ]; then echo "1f2e  {runs}  io.containerd.runc.v2"; else cat /images; fi'
+        "ctr",
+        f"""case "$3 $4" in
+          "containers ls") echo "1f2e  {runs}  io.containerd.runc.v2" ;;
+          "images ls") cat /images ;;
+          "images pull") for image; do :; done; pull "$image" ;;
+        esac""",
     )
+    host.do(scripts.using("maintenance/kubeadm/packages/images.sh", "pull_kube_proxy v1.34.3"))
+    return host.read("/log").split()
 
-    done = host.run(scripts.using("maintenance/kubeadm/packages/images.sh", "pull_kube_proxy v1.34.3"))
 
-    assert (done.returncode, host.read("/log").split(), done.stderr) == (0, pulls, error)
+@pytest.mark.parametrize("crictl", [True, False])
+@pytest.mark.parametrize(
+    ("runs", "has", "pulls"),
+    [(OLD_PROXY, [], [NEW_PROXY]), (OLD_PROXY, [NEW_PROXY], []), ("quay.io/cilium/cilium:v1.18.0", [OLD_PROXY], [])],
+    ids=["no registry", "air gap", "no kube-proxy"],
+)
+def test_worker_tries_to_pull_the_next_kube_proxy_if_it_runs_one(tmp_path, crictl, runs, has, pulls):
+    host = make_host(tmp_path, has=has, crictl=crictl)
+    host.write("/proc/4000000/environ", "HTTPS_PROXY=\0A=b\0")  # as on kind
+
+    assert pulls_of_worker(host, runs) == pulls
+
+
+@pytest.mark.parametrize(
+    ("file", "text"),
+    [
+        ("/dump", '[plugins."io.containerd.grpc.v1.cri".registry.mirrors."registry.k8s.io"]'),
+        ("/proc/4000000/environ", "A=b\0HTTPS_PROXY=http://198.18.0.9:3128\0"),
+    ],
+)
+def test_ctr_does_not_bypass_a_mirror_or_a_proxy(tmp_path, file, text):
+    host = make_host(tmp_path, crictl=False)
+    host.write(file, text)
+
+    assert pulls_of_worker(host) == []
+
+
+REFUSED = 'Head "http://198.18.0.1:5000/v2/": dial tcp 198.18.0.1:5000: connect: connection refused'
+UNRESOLVED = f'failed to resolve reference "{SERVER}": failed to do request: {REFUSED}'
+UNPULLED = f'failed to pull and unpack image "{SERVER}": {UNRESOLVED}'
+
+
+@pytest.mark.parametrize(
+    "stderr",
+    [
+        f"ctr: {UNRESOLVED}\n",
+        f'error: failed to pull image "{SERVER}": {UNPULLED}\nTo see the stack trace of this error execute with --v=5',
+        f"level=fatal msg={json.dumps(f'pulling image: {UNPULLED}')}\ncannot pull {SERVER}\n",
+    ],
+    ids=["ctr", "kubeadm", "crictl"],
+)
+def test_failed_pull_is_described_by_its_image_and_its_cause(stderr):
+    assert pull_error(stderr.encode()) == f"cannot pull {SERVER}: {REFUSED}"
