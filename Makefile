@@ -118,7 +118,8 @@ screens: $(READY) ## regenerate the snapshots of all screens; then review the di
 picture: $(READY) ## record a drain on real nodes as the picture in the README; needs root on Debian
 	$(BIN)/python -m lab.picture
 
-docs: $(READY) ## regenerate the references of commands, checks and output, the JSON Schema and the support tables
+docs: $(READY) ## regenerate the help, the references of commands, checks and output, the JSON Schema and the support tables
+	@$(BIN)/python -m lab.command_index
 	@$(BIN)/python -m lab.checks_page
 	@$(BIN)/python -m lab.commands_page
 	@$(BIN)/python -m lab.output_page

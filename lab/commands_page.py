@@ -1,16 +1,15 @@
-"""Write docs/reference/commands.md from the declarations of the commands: `make docs`."""
+"""Write docs/reference/commands.md from the index of the commands: `make docs`."""
 
 from __future__ import annotations
 
 import textwrap
 from collections import Counter
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-import typer
-
-from orchestrator.cli.help_layout import ARGUMENTS, parameter_sections
-from orchestrator.cli.main import typer_app
+from orchestrator.cli import command_index
+from orchestrator.cli.help_layout import parameter_sections
+from orchestrator.cli.help_pages import HEADINGS, declarations_in
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -22,8 +21,6 @@ WIDTH = 80
 _INDENT = 24
 #: An option that so many commands have is described once.
 _COMMON = 10
-#: The parts of a command's usage line other than its arguments.
-_IMPLIED = ("[OPTIONS]", "COMMAND [ARGS]...")
 _HEAD = """\
 # Commands
 
@@ -38,45 +35,39 @@ Each command lists which of these it accepts.
 
 def page() -> str:
     """Return the page."""
-    root = typer.main.get_command(typer_app)
-    commands = list(_commands(root, typer.Context(root, info_name="orchestrator", help_option_names=["-h", "--help"])))
-    counted = Counter(option for context in commands for option in _options(context))
-    common = {option: None for context in commands for option in _options(context) if counted[option] >= _COMMON}
-    return "\n".join([_HEAD, _rows(common), *(_section(context, common) for context in commands)])
+    commands = {name: found for name in _names() if (found := command_index.find(name))}
+    options = [option for command in commands.values() for option in _options(command)]
+    counted = Counter(options)
+    common = {option: None for option in options if counted[option] >= _COMMON}
+    return "\n".join([_HEAD, _rows(common), *(_section(name, command, common) for name, command in commands.items())])
 
 
-def _commands(group: Any, context: typer.Context) -> Iterator[typer.Context]:
-    """Return the context of each command below a group. A group counts if it does something alone."""
-    for name in group.list_commands(context):
-        command = group.commands[name]
-        own = typer.Context(command, info_name=name, parent=context)
-        below = getattr(command, "commands", None)
-        if not below or command.invoke_without_command:
-            yield own
-        if below:
-            yield from _commands(command, own)
+def _names() -> Iterator[str]:
+    """Yield the commands and groups in the order of the help."""
+    for name in (name for names in HEADINGS.values() for name in names):
+        yield name
+        yield from (command.name for command in declarations_in(name) if not command.hidden)
 
 
-def _section(context: typer.Context, common: Iterable[tuple[str, str]]) -> str:
+def _section(name: str, command: command_index.CommandHelp, common: Iterable[tuple[str, str]]) -> str:
     """Return what the page says about a command."""
-    command, options = context.command, _options(context)
-    pieces = (piece for piece in command.collect_usage_pieces(context) if piece not in _IMPLIED)
-    usage = " ".join([context.command_path, *pieces])
-    arguments = parameter_sections(command, context)[ARGUMENTS]
-    title = context.command_path.partition(" ")[2]
-    parts = [f"## {title}\n", _folded(str(command.help).partition("\n")[0]), f"    {usage}\n"]
+    options = _options(command)
+    usage = f"orchestrator {name} {command.usage}".replace(" [OPTIONS]", "").removesuffix(" [COMMAND]")
+    arguments = parameter_sections(command)[command_index.ARGUMENTS]
+    parts = [f"## {name}\n", _folded(command.description.partition("\n")[0]), f"    {usage}\n"]
     if rows := [*arguments, *(option for option in options if option not in common)]:
         parts.append(_rows(rows))
-    if names := [f"`{_long(name)}`" for name, _ in options if (name, _) in common]:
+    if names := [f"`{_long(label)}`" for label, text in options if (label, text) in common]:
         parts.append(_folded(f"Common options: {', '.join(names)}"))
     return "\n".join(parts)
 
 
-def _options(context: typer.Context) -> list[tuple[str, str]]:
-    """Return the name and the meaning of each option, as `--help` shows them."""
-    sections = parameter_sections(context.command, context)
-    del sections[ARGUMENTS]
-    return [(name, text) for rows in sections.values() for name, text in rows if "--help" not in name]
+def _options(command: command_index.CommandHelp) -> list[tuple[str, str]]:
+    """Return the name and the meaning of each option, as `--help` shows them, plus its environment variable."""
+    sections = parameter_sections(command)
+    del sections[command_index.ARGUMENTS]
+    variables = {each.label: f" [env var: {each.variable}]" for each in command.parameters if each.variable}
+    return [(label, text + variables.get(label, "")) for rows in sections.values() for label, text in rows]
 
 
 def _long(name: str) -> str:

@@ -32,6 +32,16 @@ class Command(NamedTuple):
     #: its modules. A module has the checks that it declares or imports by name.
     checks: tuple[str, ...] = ()
 
+    @property
+    def group(self) -> str:
+        """The command's group, such as `etcd`; "" at the top level."""
+        return self.name.rpartition(" ")[0]
+
+    @property
+    def last_word(self) -> str:
+        """The command's name within its group."""
+        return self.name.rpartition(" ")[2]
+
 
 #: The `Command.checks` of every command that drains nodes.
 DRAIN_CHECKS = ("maintenance.drain.forecast.findings",)

@@ -34,7 +34,7 @@ from orchestrator.engine.lease import Lease, LeaseRecord, LeaseStore, in_thread
 from orchestrator.engine.plan import Blocked, Decision, Done, Lane, Plan, display_title
 from orchestrator.engine.runner import Preview, execute, preview, with_typed_params
 from orchestrator.engine.stopping import stopping
-from orchestrator.errors import ApiUnreachable, Interrupted, LeaseLost, OrchestratorError, Refused
+from orchestrator.errors import Abandoned, ApiUnreachable, Interrupted, LeaseLost, OrchestratorError, Refused
 from orchestrator.features import Assumes, load, run_kind
 from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.protocols import EvictionAnswer
@@ -199,6 +199,9 @@ class App(Connection):
             raise Refused(f"run {stored.run} cannot be resumed: it was undone", remedy="start a new run")
         if stored.ended:
             return RunOutcome(DONE, stored.plan, stored.run, previews=())
+        if stored.abandoned:
+            undo = suggest.orchestrator("undo", stored.run, "--abandon")
+            raise Abandoned(f"run {stored.run} was abandoned", remedy=f"start a new run, or clean up: {undo}")
         self.settings = replace(self.settings, owner=stored.meta.get("owner") or self.settings.owner)
         self.use_cluster_of_run(stored)
         runs.require_idle(stored.run)

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     import argparse
     from collections.abc import Sequence
 
-STARTUP, SWEEP, SSH = "startup", "sweep", "ssh"
+SWEEP, SSH = "sweep", "ssh"
 SIZES = (50, 250, 500)
 #: Pods on the node -> how often each tool drains it: kubectl needs a second for five of them.
 REPEAT = {50: 3, 250: 2, 500: 1}
@@ -46,7 +46,7 @@ SWEPT = ("free", "tenth")
 def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     """Add `bench` to the lab's command line."""
     bench = commands.add_parser("bench", help="benchmark drains against kubectl (docs/reference/measurements.md)")
-    parts = (*drains.SCENARIOS, SWEEP, STARTUP, SSH)
+    parts = (*drains.SCENARIOS, SWEEP, SSH)
     bench.add_argument("--quick", action="store_true", help="one run each with 50 pods, without the slow scenarios")
     bench.add_argument("--sizes", nargs="+", type=int, metavar="PODS", help="default: 50 250 500")
     bench.add_argument(
@@ -60,6 +60,7 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     bench.set_defaults(run=_bench)
     others = bench.add_subparsers(metavar="BENCHMARK", help="run a different benchmark")
     default_drains.add(others)
+    startup.add(others)
     moves.add(others)
     workloads.add(others)
     upgrades.add(others)
@@ -76,24 +77,16 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
 
 def _bench(args: argparse.Namespace) -> int:
     host.check_machine()
-    parts = args.only or (("free", "tenth", STARTUP) if args.quick else (*drains.SCENARIOS, SWEEP, STARTUP, SSH))
+    parts = args.only or (("free", "tenth") if args.quick else (*drains.SCENARIOS, SWEEP, SSH))
     sizes = args.sizes or (SIZES[:1] if args.quick else SIZES)
     figures = Figures.load(args.json) if args.json else Figures()
     with tempfile.TemporaryDirectory(prefix="bench-") as directory:
-        if STARTUP in parts:
-            figures = _kept(figures.with_startup(_startup(Path(directory))), args.json)
-        if set(parts) - {STARTUP, SSH}:
+        if set(parts) - {SSH}:
             figures = _drains(args, Path(directory), parts, sizes, figures)
         if SSH in parts:
             _ssh(args, Path(directory))
     print(report.text(figures))
     return 0
-
-
-def _startup(directory: Path) -> dict[str, float]:
-    place = directory / "startup"
-    place.mkdir()
-    return startup.measure(place)
 
 
 def _ssh(args: argparse.Namespace, directory: Path) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections import Counter
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from statistics import median
@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any
 
 from lab.bench.drains import KUBECTL, NOBODY, OURS, SCENARIOS, Row
 from lab.bench.measure import percentile
-from lab.bench.startup import TYPER
 from lab.errors import LabError
 
 if TYPE_CHECKING:
@@ -29,7 +28,6 @@ WALL: Mapping[str, Mapping[int, float]] = {
 }
 REQUESTS = 0.55
 MEMORY = 1.3
-STARTUP = 1.3
 _VERDICT = re.compile(r": (reached|\*\*missed\*\*)")
 
 
@@ -39,11 +37,9 @@ class Figures:
 
     Attributes:
         rows: Runs.
-        startup: What was run -> seconds.
     """
 
     rows: tuple[Row, ...] = ()
-    startup: Mapping[str, float] = field(default_factory=dict)
 
     @classmethod
     def load(cls, path: Path) -> Figures:
@@ -51,21 +47,17 @@ class Figures:
         if not path.exists():
             return cls()
         kept = json.loads(path.read_text())
-        return cls(tuple(Row.from_json(each) for each in kept["rows"]), kept["startup"])
+        return cls(tuple(Row.from_json(each) for each in kept["rows"]))
 
     def as_json(self) -> dict[str, Any]:
         """To be kept in a file."""
-        return {"rows": [row.as_json() for row in self.rows], "startup": dict(self.startup)}
+        return {"rows": [row.as_json() for row in self.rows]}
 
     def with_rows(self, rows: Iterable[Row]) -> Figures:
         """With these in place of earlier ones of the same measurement."""
         new = tuple(rows)
         measured = {_measurement(row) for row in new}
         return replace(self, rows=(*(row for row in self.rows if _measurement(row) not in measured), *new))
-
-    def with_startup(self, startup: Mapping[str, float]) -> Figures:
-        """With these in place of earlier ones."""
-        return replace(self, startup=startup)
 
     def runs(self, scenario: str, pods: int, tool: str, parallel: int = 0) -> tuple[Run, ...]:
         """Those of one kind."""
@@ -135,7 +127,6 @@ def _tables(figures: Figures) -> dict[str, str]:
         "requests": requests(figures),
         "others": others(figures),
         "sweep": sweep(figures),
-        "startup": startup(figures),
     }
     return {name: content for name, content in tables.items() if content}
 
@@ -179,8 +170,6 @@ def targets(figures: Figures) -> str:
         ratios = [figures.ratio(scenario, pods, of) for scenario, pods in figures.compared()]
         if ratios:
             body.append(_target(f"{what}, the highest of all rows", most, max(ratios)))
-    ours = {what: s for what, s in figures.startup.items() if what.startswith("`--help` of `orchestrator")}
-    body += [_target(f"start, {what}", STARTUP, s / figures.startup[TYPER]) for what, s in ours.items()]
     return table(("ratio of", "goal", "measured", ""), body)
 
 
@@ -232,12 +221,6 @@ def sweep(figures: Figures) -> str:
         ("on the node", "pods", "`--parallel`", "wall s", "requests", "refused (429)", "other client: p50 / p99 ms"),
         body,
     )
-
-
-def startup(figures: Figures) -> str:
-    """Start times, and as a part of a Typer application's."""
-    body = [[what, f"{s * 1000:.0f}", f"**{s / figures.startup[TYPER]:.2f}**"] for what, s in figures.startup.items()]
-    return table(("what", "ms", "ratio"), body)
 
 
 def _wall(run: Run) -> float:

@@ -1,94 +1,104 @@
-"""Startup time of a command that needs no cluster, compared with a single-command Typer application."""
+"""`python -m lab bench startup`: the CPU time of short commands, compared with kubectl's."""
 
 from __future__ import annotations
 
 import os
+import resource
 import subprocess
 import sys
-import time
+import tempfile
 from pathlib import Path
 from statistics import median
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
+from lab import host, versions
+from lab.api import objects, tier
+from lab.api.client import Client
+from lab.bench.drains import DRAINED
+from lab.bench.report import PAGE, put, ratio_and_goal, table
 from lab.errors import LabError
 
 if TYPE_CHECKING:
+    import argparse
     from collections.abc import Mapping, Sequence
 
-PROGRAM = Path(sys.executable).parent / "orchestrator"
+PROGRAM = str(Path(sys.executable).parent / "orchestrator")
 ROUNDS = 15
-
-#: The measure: what Typer's own introduction begins with.
-TYPER = "`--help` of a Typer app of one command"
-_TYPER_APP = '''"""Typer's first example."""
-
-import typer
+#: What every command with a cluster has to import. typer imports pydantic to read the first option.
+_LIBRARIES = "import kubernetes, msgspec, pydantic, tenacity, typer; pydantic.TypeAdapter(int)"
 
 
-def main(name: str) -> None:
-    """Say hello."""
-    typer.echo(f"Hello {name}")
+class Case(NamedTuple):
+    """One of our command lines, and kubectl's arguments for the same job."""
+
+    ours: Sequence[str]
+    kubectl: Sequence[str]
+    goal: float | None = None
+    variables: Mapping[str, str] | None = None
+    is_first_completion: bool = False  # the cache is deleted first
 
 
-typer.run(main)
-'''
-#: The same without rich, which this project's own command leaves out, too.
-PLAIN_TYPER = "the same without rich"
-_PLAIN_TYPER_APP = '''"""Typer's first example, without rich."""
-
-import typer
-
-app = typer.Typer(rich_markup_mode=None, pretty_exceptions_enable=False)
+def _completion(*words: str) -> dict[str, str]:
+    line = " ".join(["orchestrator", *words])
+    return {"_ORCHESTRATOR_COMPLETE": "complete_bash", "COMP_WORDS": line, "COMP_CWORD": str(len(words))}
 
 
-@app.command()
-def main(name: str) -> None:
-    """Say hello."""
-    typer.echo(f"Hello {name}")
+_NODE = ("drain", DRAINED[:2])
+_STATUS = ("get", "nodes,pods,pdb", "--all-namespaces")
+CASES = {
+    "`--help`": Case([PROGRAM, "--help"], ["--help"], 3),
+    "`drain --help`": Case([PROGRAM, "drain", "--help"], ["drain", "--help"], 3),
+    "TAB for a flag": Case([PROGRAM], ["__complete", "drain", "--gr"], 3, _completion("drain", "--gr")),
+    "TAB for a node": Case([PROGRAM], ["__complete", *_NODE], None, _completion(*_NODE), is_first_completion=True),
+    "TAB for a node, from the cache": Case([PROGRAM], ["__complete", *_NODE], 3, _completion(*_NODE)),
+    "`status`": Case([PROGRAM, "status"], _STATUS, 4),
+    "`cordon`": Case([PROGRAM, "cordon", DRAINED], ["cordon", DRAINED], 4),
+    "only importing the libraries, against `cordon`": Case([sys.executable, "-c", _LIBRARIES], ["cordon", DRAINED]),
+}
 
 
-app()
-'''
+def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
+    """Add `startup` to the command line of the benchmarks."""
+    parser = commands.add_parser("startup", help="CPU time of help, completion, status and cordon vs. kubectl")
+    parser.add_argument("--write", action="store_true", help="write the table to docs/reference/measurements.md")
+    parser.set_defaults(run=_bench)
 
 
-def measure(directory: Path, *, rounds: int = ROUNDS) -> dict[str, float]:
-    """Return what was run -> seconds, the median of `rounds` in turn after one that does not count.
-
-    Args:
-        directory: An empty one, for the applications to compare with.
-        rounds: How often each is run.
-    """
-    cases = _cases(directory)
-    taken: dict[str, list[float]] = {name: [] for name in cases}
-    for number in range(rounds + 1):
-        for name, (argv, extra) in cases.items():
-            took_s = _timed(argv, {"PATH": os.environ["PATH"], "HOME": str(directory), **extra})
-            if number:
-                taken[name].append(took_s)
-    return {name: median(seconds) for name, seconds in taken.items()}
-
-
-def _cases(directory: Path) -> dict[str, tuple[Sequence[str], Mapping[str, str]]]:
-    first, plain = directory / "first.py", directory / "plain.py"
-    first.write_text(_TYPER_APP)
-    plain.write_text(_PLAIN_TYPER_APP)
-    program = str(PROGRAM)
-    word = {"_ORCHESTRATOR_COMPLETE": "complete_bash", "COMP_WORDS": "orchestrator dra", "COMP_CWORD": "1"}
-    option = {"_ORCHESTRATOR_COMPLETE": "complete_bash", "COMP_WORDS": "orchestrator drain --gr", "COMP_CWORD": "2"}
-    return {
-        TYPER: ((sys.executable, str(first), "--help"), {}),
-        PLAIN_TYPER: ((sys.executable, str(plain), "--help"), {}),
-        "`--help` of `orchestrator`": ((program, "--help"), {}),
-        "`--help` of `orchestrator drain`": ((program, "drain", "--help"), {}),
-        "completion of a command (`dra`)": ((program,), word),
-        "completion of a flag (`drain --gr`)": ((program,), option),
-    }
+def _bench(args: argparse.Namespace) -> int:
+    host.check_machine()
+    with (
+        tempfile.TemporaryDirectory(prefix="bench-") as directory,
+        tier.running(Path(directory, "api"), version=versions.API_TIER) as plane,
+        Client(plane, "load") as load,
+    ):
+        objects.ensure_nodes(load, [DRAINED])
+        environment = {"PATH": os.environ["PATH"], "HOME": directory, "KUBECONFIG": str(plane.kubeconfig)}
+        rows = [[what, *_compare(case, str(plane.kubectl), environment)] for what, case in CASES.items()]
+    text = table(("CPU time of", "kubectl, ms", "orchestrator, ms", "ratio", "goal"), rows)
+    print(text)
+    if args.write:
+        PAGE.write_text(put(PAGE.read_text(), "startup", text, page=PAGE))
+    return 0
 
 
-def _timed(argv: Sequence[str], environ: Mapping[str, str]) -> float:
-    began = time.monotonic()
-    done = subprocess.run(argv, env=dict(environ), stdin=subprocess.DEVNULL, capture_output=True, check=False)
-    took_s = time.monotonic() - began
-    if done.returncode or not done.stdout:
-        raise LabError(f"`{' '.join(argv)}` printed nothing", remedy="run it by hand")
-    return took_s
+def _compare(case: Case, kubectl: str, environment: Mapping[str, str]) -> list[str]:
+    """Run both tools in turn, and return the cells with their medians. The first round only fills the caches."""
+
+    def cpu_s(argv: Sequence[str]) -> float:
+        _cpu_s([kubectl, "uncordon", DRAINED], environment)
+        if case.is_first_completion:
+            Path(environment["HOME"], ".cache/orchestrator/completion-nodes.json").unlink(missing_ok=True)
+        return _cpu_s(argv, {**environment, **(case.variables or {})})
+
+    rounds = [(cpu_s([kubectl, *case.kubectl]), cpu_s(case.ours)) for _ in range(1 + ROUNDS)]
+    theirs_s, ours_s = map(median, zip(*rounds[1:], strict=True))
+    return [f"{theirs_s * 1000:.0f}", f"{ours_s * 1000:.0f}", *ratio_and_goal(ours_s / theirs_s, case.goal)]
+
+
+def _cpu_s(argv: Sequence[str], environment: Mapping[str, str]) -> float:
+    before = resource.getrusage(resource.RUSAGE_CHILDREN)
+    done = subprocess.run(argv, env=dict(environment), stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    after = resource.getrusage(resource.RUSAGE_CHILDREN)
+    if done.returncode or (argv[0] == PROGRAM and not done.stdout.strip()):
+        raise LabError(f"`{' '.join(argv)}` failed, or printed nothing", remedy="run it by hand")
+    return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime

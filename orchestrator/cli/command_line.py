@@ -27,13 +27,15 @@ if TYPE_CHECKING:
     from orchestrator.kube.kubeconfig import Choice
     from orchestrator.operations import App
 
+#: Options that apply only to the requests of this process's own connection.
+REQUEST_OPTIONS = ("--as", "--as-group", "--as-uid", "--request-timeout")
+_KUBECTL_OPTIONS = ("--kubeconfig", "--context", *REQUEST_OPTIONS)
 #: Options that lead to the cluster, its hosts and backups. They are added to each command that has them.
-CONNECTION_OPTIONS = ("--kubeconfig", "--context", "--ssh", "--config", "--inventory", "--owner", "--from")
+CONNECTION_OPTIONS = (*_KUBECTL_OPTIONS, "--ssh", "--config", "--inventory", "--owner", "--from")
 #: Options that only affect what a command prints.
 DISPLAY_OPTIONS = frozenset({"--output", "--verbose", "--quiet", "--log-format"})
 #: Options that select nodes. They are dropped if a suggestion lists its own nodes.
 _SELECTION_OPTIONS = frozenset({"--selector", "--allow-empty", "--all", "--skip-node"})
-_KUBECTL_OPTIONS = ("--kubeconfig", "--context")
 
 #: Errors of an unreadable kubeconfig or home directory. They must not hide the error that is being reported.
 _UNREADABLE = (OrchestratorError, OSError, RuntimeError)

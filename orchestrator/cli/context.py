@@ -18,6 +18,9 @@ from orchestrator.cluster.connection import ConnectionSettings, DryRun
 from orchestrator.engine.events import NullSink, Sink
 from orchestrator.engine.json_lines import JsonLines
 from orchestrator.engine.plan import Plan
+from orchestrator.errors import BadUsage
+from orchestrator.kube.durations import duration
+from orchestrator.kube.kubeconfig import RequestOptions
 from orchestrator.operations import App
 from orchestrator.output.console import Lines, notice
 
@@ -65,9 +68,20 @@ def _connection_settings(common: Common, **overrides: Any) -> ConnectionSettings
         "service_hosts": _list_setting("ORCHESTRATOR_SERVICE_HOSTS"),
         "service_units": _list_setting("ORCHESTRATOR_SERVICE_UNITS"),
         "backup_recipients": _list_setting("ORCHESTRATOR_BACKUP_RECIPIENTS"),
+        "requests": _request_options(common),
+        "cordon_reason": common.cordon_reason,
     }
     kubeconfig = str(common.kubeconfig) if common.kubeconfig else None
     return ConnectionSettings(kubeconfig, common.context, **(values | overrides))
+
+
+def _request_options(common: Common) -> RequestOptions:
+    if not common.as_user and (common.as_groups or common.as_uid):
+        raise BadUsage("--as-group and --as-uid need a user to impersonate", remedy="add --as USER")
+    timeout = common.request_timeout or "0"
+    # Source: client-go `clientcmd.ParseTimeout`: a number without a unit means seconds.
+    timeout_s = duration(f"{timeout}s" if timeout.isdecimal() else timeout, "--request-timeout")
+    return RequestOptions(common.as_user, tuple(common.as_groups or ()), common.as_uid, timeout_s)
 
 
 def _notice_writer(progress: Sink, log_format: LogFormat) -> Callable[[str], None]:

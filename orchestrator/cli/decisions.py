@@ -12,14 +12,15 @@ from typing import Annotated
 import typer
 from msgspec.structs import replace
 
+from orchestrator.cli.completion import complete_runs
 from orchestrator.cli.context import create_app
 from orchestrator.cli.fleet import FleetFlags
-from orchestrator.cli.options import Common, complete_runs
+from orchestrator.cli.options import Common
 from orchestrator.cli.output import show
 from orchestrator.cli.rollout_decisions import decide_for_rollout, find_rollout_key
 from orchestrator.cli.run_selection import resolve_last
 from orchestrator.engine import journal, runs
-from orchestrator.errors import BadUsage, Refused
+from orchestrator.errors import BadUsage, Locked, Refused
 from orchestrator.features import Holding, run_kind
 from orchestrator.kube.records import Records
 from orchestrator.maintenance.automation.fleet.marks import is_open, marks_in
@@ -33,6 +34,7 @@ from orchestrator.maintenance.runs.holds.model import (
     superseding,
     with_decision,
 )
+from orchestrator.maintenance.runs.undo import would_undo
 from orchestrator.messages import suggest
 from orchestrator.operations import App
 
@@ -66,7 +68,7 @@ def decide(state: HoldState, target: str, reason: str, fleet_flags: FleetFlags, 
     if target:
         run = _select_run_and_cluster(app, target, state)
         lines = _decide_for_run(app, decision, run)
-    else:  # `hold` or `continue`, because `abandon` needs a target
+    else:  # `hold` or `unhold`, because `abandon` needs a target
         run = _active_run(app)
         lines = _store_cluster_decision(app, replace(decision, run=run))
     _show_result(common, run, state, lines)
@@ -186,7 +188,7 @@ def _describe_hold(cluster: str, decision: OperatorDecision, records: Records) -
         lines.append(f"Run {decision.run} {effect}.")
     rollouts = _open_rollout_keys(records)
     lines += [f"To hold the rollout in other clusters too: {suggest.orchestrator('hold', key)}" for key in rollouts]
-    lines.append(f"To lift the hold: {decision.continue_command}")
+    lines.append(f"To lift the hold: {decision.unhold_command}")
     return lines
 
 
@@ -194,14 +196,19 @@ def _describe_lifted_hold(cluster: str, records: Records) -> list[str]:
     earlier = decision_for(records, CLUSTER)
     if earlier and earlier.blocks_work:
         lines = [f"Maintenance of {cluster} may continue."]
-        if earlier.run and not _abandonment_of(records, earlier.run):
+        if earlier.run and not _abandonment_of(records, earlier.run) and not _is_known_to_be_over(earlier.run):
             resume = suggest.orchestrator("resume", earlier.run)
             lines.append(f"If its run has paused, resume it where it ran: {resume}")
     else:
         lines = [f"Maintenance of {cluster} is not on hold."]
     rollout_holds = [blocking_decision(records, key) for key in _open_rollout_keys(records)]
-    lines += [f"A rollout is still on hold. To lift that: {hold.continue_command}" for hold in rollout_holds if hold]
+    lines += [f"A rollout is still on hold. To lift that: {hold.unhold_command}" for hold in rollout_holds if hold]
     return lines
+
+
+def _is_known_to_be_over(run: str) -> bool:
+    """Return whether this machine has the journal of a run that has finished, or was undone."""
+    return any(each.id == run and not each.open for each in runs.listing())
 
 
 def _abandon_run(app: App, decision: OperatorDecision) -> list[str]:
@@ -209,10 +216,26 @@ def _abandon_run(app: App, decision: OperatorDecision) -> list[str]:
     if not _has_safe_point(decision.subject):
         raise Refused(f"run {decision.subject} has no safe point to stop at", remedy=f"once it has stopped: {undo}")
     records = app.records.update(partial(with_decision, decision))
-    lines = [
+    lines = _close_stopped_run(app) or [
         f"Run {decision.subject} is abandoned, and starts no further node.",
-        f"To close it and uncordon its nodes, where it ran: {undo}",
+        f"Once it has stopped, uncordon its nodes where it ran: {undo}",
     ]
     if held := blocking_decision(records, CLUSTER):
-        lines.append(f"The cluster is still on hold. To lift that: {held.continue_command}")
+        lines.append(f"The cluster is still on hold. To lift that: {held.unhold_command}")
+    return lines
+
+
+def _close_stopped_run(app: App) -> list[str]:
+    """Record in a stopped run's journal that it is abandoned, and return the lines to show; none for other runs."""
+    if app.origin is None:  # its journal is on another machine
+        return []
+    run = _enclosing_playbook_run(app.origin) or app.origin.run
+    try:
+        with runs.open_journal(run, app.clock.wall) as stopped:
+            stopped.abandon()
+    except Locked:
+        return []
+    lines = [f"Run {run} is abandoned, and cannot be resumed. Nothing was undone."]
+    if would_undo(run):
+        lines.append(f"To uncordon its nodes and clean up: {suggest.orchestrator('undo', run, '--abandon')}")
     return lines

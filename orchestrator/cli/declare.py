@@ -11,10 +11,13 @@ from pathlib import Path
 from typing import Annotated, Any, get_type_hints
 
 import typer
+from typer.core import TyperCommand
 
 from orchestrator.cli import command_line
+from orchestrator.cli.command_index import COMMON
+from orchestrator.cli.commands import HelpFromIndex
+from orchestrator.cli.completion import set_parameters
 from orchestrator.cli.exit_codes import exit_codes
-from orchestrator.cli.help_layout import COMMON, HelpExtras, LaidOutCommand
 from orchestrator.cli.options import Common
 from orchestrator.cli.output import holding_output, release_output
 from orchestrator.local.paths import user_directory
@@ -35,13 +38,26 @@ class _OptionGroup:
         return self.dataclass_type(**{name: values[name] for name in self.field_names})
 
 
+@dataclass(frozen=True, slots=True)
+class Declaration:
+    """What `@command` knows about a command, for the index from which its help is shown."""
+
+    examples: Sequence[str]
+    usual: Sequence[str]
+    exit_codes: Mapping[int, str]
+    parameters: Mapping[str, inspect.Parameter]
+
+
 def command(
     *examples: str,
+    usual: Sequence[str] = (),
     output: bool = True,
     ssh: bool = False,
     makes_changes: bool = False,
     window: bool = False,
     detach: bool = False,
+    cordons: bool = False,
+    own_requests: bool = True,
     reads_settings: bool = True,
     exits: Mapping[int, str | None] | None = None,
 ) -> Callable[[Callable[..., None]], typer.Typer]:
@@ -49,14 +65,16 @@ def command(
 
     A parameter whose type is a dataclass stands for one option for each field. Parameters and fields with the same name
     share one option. `common: Common` holds the options that all commands have, plus `--ssh` and `--window` on request;
-    with `makes_changes`, also `--owner`, `--dry-run` and `--yes`. Commands with `--window` take long, so they also have
-    `--detach`. With `reads_settings`, the settings file supplies defaults.
+    with `makes_changes`, also `--owner`, `--dry-run`, `--yes` and `--detach`; with `cordons`, also `--reason`. Without
+    `own_requests`, other processes or connections send its requests, so it has no `--as` and `--request-timeout`. With
+    `reads_settings`, the settings file supplies defaults.
 
     With `--quiet`, a command's output is held, and only shown if it fails or asks. A command that has to print some
     things even on success declares its own `quiet` parameter, and decides for itself.
 
     `exits` adds to the exit codes that follow from these flags; None removes one. An option's `rich_help_panel` is its
-    heading in the help, and its long names after the first are hidden aliases.
+    heading in the help, and its long names after the first are hidden aliases. `-h` lists the `usual` options first; by
+    default, those in the examples. Help and completion only change with `make docs` (see `command_index.py`).
     """
     has_option = {
         "output": output,
@@ -65,13 +83,16 @@ def command(
         "dry_run": makes_changes,
         "yes": makes_changes,
         "window": window,
-        "detach": window or detach,
+        "detach": makes_changes or detach,
+        "cordon_reason": cordons,
+        **dict.fromkeys(("as_user", "as_groups", "as_uid", "request_timeout"), own_requests),
     }
 
     def declare(function: Callable[..., None]) -> typer.Typer:
         signature = inspect.signature(function, eval_str=True)
         parameters, groups = _flatten_parameters(signature, has_option)
-        settings_options = _SETTINGS_OPTIONS if reads_settings else ()
+        if reads_settings:
+            parameters |= {option.name: option for option in _SETTINGS_OPTIONS}
         handles_quiet = _declares_quiet(signature)
 
         def wrapper(**values: Any) -> None:
@@ -86,12 +107,12 @@ def command(
 
         wrapper.__name__ = function.__name__
         wrapper.__doc__ = function.__doc__
-        _set_parameters(wrapper, [*parameters.values(), *settings_options])
+        set_parameters(wrapper, list(parameters.values()))
         app = typer.Typer(add_completion=False, rich_markup_mode=None, pretty_exceptions_enable=False)
-        codes = exit_codes(cluster="kubeconfig" in parameters, ssh=ssh, changes=makes_changes, overrides=exits or {})
+        codes = exit_codes(parameters, changes=makes_changes, overrides=exits or {})
 
-        class DeclaredCommand(LaidOutCommand):
-            extras = HelpExtras(examples, codes)
+        class DeclaredCommand(HelpFromIndex, TyperCommand):
+            declaration = Declaration(examples, usual, codes, parameters)
             has_own_quiet = handles_quiet
 
         # Click looks up a subcommand's default map by its name, so `help` would inherit the group's `help: False`.
@@ -141,16 +162,6 @@ def _flatten_parameters(
         for option in options:
             parameters.setdefault(option.name, option)
     return parameters, groups
-
-
-def _set_parameters(function: Callable[..., None], parameters: list[inspect.Parameter]) -> None:
-    """Make a function that accepts `**values` look as if it were written with these parameters.
-
-    Typer may read either the signature or the type hints, so both come from the same list. `functools.wraps` would
-    expose the hints of the wrapped function, in which a dataclass can have the same name as an option.
-    """
-    function.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]  # see PEP 362
-    function.__annotations__ = {parameter.name: parameter.annotation for parameter in parameters}
 
 
 def settings_path() -> Path:

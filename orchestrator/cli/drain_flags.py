@@ -9,6 +9,7 @@ from typing import Annotated, Any
 import typer
 
 from orchestrator.accepting import FLAG, accepted_subjects
+from orchestrator.cli.completion import complete_workloads
 from orchestrator.cli.context import split_commas
 from orchestrator.cli.drain_settings import parse_risk
 from orchestrator.cli.options import Accept
@@ -30,9 +31,6 @@ DRAIN = "Drain"
 #: Without a PDB, 16 concurrent evictions take half the time of 4. 64 save only another fifth, and slow down other
 #: clients. With a PDB, its controller sets the pace. Source: measured, `python -m lab bench --only sweep`.
 DEFAULT_PARALLEL = 16
-Reason = Annotated[
-    str, typer.Option("--reason", metavar="TEXT", help="Why the node is cordoned. It is recorded on the node.")
-]
 
 
 def drain_option(*names: str, **settings: Any) -> Any:
@@ -46,7 +44,7 @@ Force = Annotated[
         "--force/--no-force",
         envvar="ORCHESTRATOR_FORCE_DRAIN",
         show_default=False,
-        help="Also evict pods that have no controller. They are deleted permanently.",
+        help="Also evict pods that have no controller, which deletes them permanently.",
     ),
 ]
 EmptyDir = Annotated[
@@ -96,6 +94,7 @@ MoveFirstOf = Annotated[
     list[str] | None,
     drain_option(
         "--move-first-of", metavar="NAMESPACE/NAME=WHEN", envvar="ORCHESTRATOR_MOVE_FIRST_OF",
+        autocompletion=complete_workloads,
         help="Override --move-first for one Deployment. Can be repeated.",
     ),
 ]  # fmt: skip
@@ -117,6 +116,7 @@ Interrupt = Annotated[
     list[str] | None,
     drain_option(
         "--interrupt", metavar="NAMESPACE/NAME", envvar="ORCHESTRATOR_INTERRUPT",
+        autocompletion=complete_workloads,
         help="Accept downtime of this workload: delete its pods last, despite its PDB, and wait until it is back. "
         "Can be repeated.",
     ),
@@ -135,6 +135,9 @@ EvictionRequests = Annotated[
         help="auto: use the alpha EvictionRequest API if the cluster has it. off: always use the Eviction API.",
     ),
 ]  # fmt: skip
+ImpliedIgnoreDaemonSets = Annotated[
+    bool, drain_option("--ignore-daemonsets", hidden=True, help="Has no effect: DaemonSet pods always stay.")
+]
 Despite = Annotated[
     list[str] | None,
     drain_option(
@@ -165,6 +168,7 @@ class DrainFlags:
     eviction_requests: EvictionRequests = RequestMode.OFF
     accept: Accept = None
     despite: Despite = None
+    ignore_daemonsets: ImpliedIgnoreDaemonSets = False
 
 
 def drain_params(flags: DrainFlags) -> DrainParams:

@@ -19,8 +19,9 @@ import msgspec
 import typer
 
 from orchestrator.cli import command_line
+from orchestrator.cli.completion import complete_contexts
 from orchestrator.cli.context import split_commas
-from orchestrator.cli.options import Common, complete_contexts
+from orchestrator.cli.options import Common
 from orchestrator.cli.output import show
 from orchestrator.cli.parsed_command import ParsedCommand
 from orchestrator.engine.parallel import TaskFailed, Workers
@@ -71,6 +72,7 @@ class FleetFlags:
 
     def clusters(self, common: Common) -> list[FleetCluster]:
         """Return the selected clusters."""
+        refuse_conflicting_options(*command_line.REQUEST_OPTIONS)
         if self.fleet:
             refuse_conflicting_options("--contexts")
             return list(load_fleet(self.fleet, common).clusters.values())

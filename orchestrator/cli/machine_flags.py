@@ -12,6 +12,7 @@ from typing import Annotated
 
 import typer
 
+from orchestrator.cli.completion import one_of
 from orchestrator.cluster.user_commands import command_argv, used_variables
 from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
@@ -47,6 +48,7 @@ Strategy = Annotated[
     str,
     typer.Option(
         "--strategy", metavar="NAME", rich_help_panel=STRATEGY,
+        autocompletion=one_of("rolling", "all-at-once", "replace", "auto"),
         help="How to handle workers: rolling, all-at-once (ignores PDBs), replace or auto.",
     ),
 ]  # fmt: skip

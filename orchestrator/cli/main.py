@@ -14,9 +14,10 @@ import typer
 from typer.main import get_command
 
 from orchestrator import __version__
-from orchestrator.cli import command_line
+from orchestrator.cli import command_line, help_pages, kubectl_syntax
 from orchestrator.cli.commands import Group
-from orchestrator.cli.output import OutputClosed, OutputFailed, flush_streams, prepare_streams, write_stderr
+from orchestrator.cli.output import OutputClosed, OutputFailed, flush_streams, prepare_streams, write, write_stderr
+from orchestrator.cli.usage_errors import as_bad_usage
 from orchestrator.errors import (
     Abandoned,
     ApiUnreachable,
@@ -37,7 +38,7 @@ typer_app = typer.Typer(
     help="Drain, upgrade, back up and restore Kubernetes clusters.",
     rich_markup_mode=None,
     pretty_exceptions_enable=False,
-    context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110},
+    context_settings={"help_option_names": ["-h", "--help"]},
 )
 #: Ctrl-C while no run was in progress.
 INTERRUPTED = 130
@@ -130,15 +131,22 @@ def _run(typed_args: list[str], make_app: Callable[..., App] | None) -> tuple[in
     """Run a command line. Return the exit code and the error, "" without one."""
     program = "kubectl orchestrator" if os.path.basename(sys.argv[0]) == "kubectl-orchestrator" else "orchestrator"  # noqa: PTH119
     tree = _command_tree()
-    typed_args = command_line.with_trailing_command(tree, typed_args)
+    if help_page := _requested_help(program, typed_args):
+        command_line.process.use(None)
+        return _write_help(help_page), ""
+    typed_args = command_line.with_trailing_command(tree, kubectl_syntax.normalized(tree, typed_args))
+    command_line.process.use(command_line.CommandLine(program, tree, tuple(typed_args), make_app=make_app))
+    return _run_command(tree, program, typed_args)
+
+
+def _run_command(tree: Any, program: str, typed_args: Sequence[str]) -> tuple[int, str]:
     # Click needs a value for `--dry-run`. Hints and journals keep the flag as it was typed.
     expanded_args = [_expand_dry_run(a) for a in typed_args]
-    command_line.process.use(command_line.CommandLine(program, tree, tuple(typed_args), make_app=make_app))
     try:
         code: int = tree(args=expanded_args, prog_name=program, standalone_mode=False) or 0
     except typer.TyperException as err:
         _, path = command_line.find_command(tree, expanded_args)
-        mistake = _as_bad_usage(err, " ".join([program, *path]))
+        mistake = as_bad_usage(err, " ".join([program, *path]))
         write_stderr(explain(mistake))
         return BadUsage.exit_code, str(mistake)
     except OrchestratorError as err:
@@ -161,6 +169,21 @@ def _run(typed_args: list[str], make_app: Callable[..., App] | None) -> tuple[in
     return code, "stopped" if code == INTERRUPTED else ""
 
 
+def _requested_help(program: str, args: Sequence[str]) -> str:
+    """Return the help if the words are only a command and `-h` or `--help`; else "". Click would import the command."""
+    if not args or args[-1] not in (help_pages.SHORT, help_pages.FULL):
+        return ""
+    return help_pages.page(program, args[:-1], short=args[-1] == help_pages.SHORT)
+
+
+def _write_help(page: str) -> int:
+    try:
+        write(page)
+    except (OutputClosed, OutputFailed):
+        return BROKEN_PIPE
+    return 0
+
+
 def _write_failed(message: str, hint: str) -> tuple[int, str]:
     write_stderr(f"error: {message}\nhint: {hint}\n")
     return WRITE_FAILED, message
@@ -181,15 +204,6 @@ def _add_outage_cause(err: OrchestratorError) -> None:
             explain_outage(line.app, line.typed, err)
 
 
-def _as_bad_usage(err: typer.TyperException, name: str) -> BadUsage:
-    """Convert an error of typer. `name` is the command, for errors that do not include it."""
-    context = getattr(err, "ctx", None)
-    command = context.command_path if context else name
-    message = err.format_message().rstrip(".")
-    message = message.replace(": Value error, ", ": ", 1)  # pydantic, which typer uses, writes this
-    return BadUsage(message[:1].lower() + message[1:], remedy=f"for usage: {command} --help")
-
-
 def usage_mistake(args: Sequence[str]) -> str:
     """Return why a command line would be refused, or "". Nothing is run."""
     command, path = command_line.find_command(_command_tree(), args)
@@ -197,7 +211,7 @@ def usage_mistake(args: Sequence[str]) -> str:
         # A command caches the help option of its first context, so pass the root's names, or it loses -h.
         command.make_context(path[-1], list(args[len(path) :]), help_option_names=["-h", "--help"])
     except typer.TyperException as err:
-        return str(_as_bad_usage(err, " ".join(path)))
+        return str(as_bad_usage(err, " ".join(path)))
     except BadUsage as err:
         return str(err)
     return ""

@@ -10,7 +10,15 @@ from typing import Annotated, Any
 
 import typer
 
-from orchestrator.cli.help_layout import COMMON
+from orchestrator.cli.command_index import COMMON
+from orchestrator.cli.completion import (
+    complete_checks,
+    complete_contexts,
+    complete_namespaces,
+    complete_nodes,
+    complete_runs,
+    one_of,
+)
 
 #: The heading of the options that select nodes.
 NODES = "Node selection"
@@ -49,35 +57,6 @@ class DryRunChoice(StrEnum):
     NONE = "none"
     CLIENT = "client"
     SERVER = "server"
-
-
-def complete_nodes(ctx: typer.Context, incomplete: str) -> list[str]:
-    """List node names, for shell completion."""
-    from orchestrator.cli import completion  # noqa: PLC0415
-
-    return completion.nodes(ctx.params.get("kubeconfig"), ctx.params.get("context"), incomplete)
-
-
-def complete_checks(ctx: typer.Context, incomplete: str) -> list[str]:
-    """List the values of `--accept`, for shell completion."""
-    from orchestrator.cli import completion  # noqa: PLC0415
-
-    command = ctx.command_path.removeprefix(ctx.find_root().command_path).strip()
-    return completion.checks(command, incomplete)
-
-
-def complete_contexts(ctx: typer.Context, incomplete: str) -> list[str]:
-    """List context names, for shell completion."""
-    from orchestrator.cli import completion  # noqa: PLC0415
-
-    return completion.contexts(ctx.params.get("kubeconfig"), incomplete)
-
-
-def complete_runs(incomplete: str) -> list[str]:
-    """List run IDs, for shell completion."""
-    from orchestrator.cli import completion  # noqa: PLC0415
-
-    return completion.run_ids(incomplete)
 
 
 def check_window(hours: str) -> str:
@@ -170,7 +149,10 @@ RunId = Annotated[
     typer.Argument(metavar="RUN", help="A run ID, a prefix of one, or `last`.", autocompletion=complete_runs),
 ]
 Snapshot = Annotated[
-    str, typer.Argument(metavar="SNAPSHOT", help="A snapshot name, a prefix, `last`, FILE or NODE:/FILE.")
+    str,
+    typer.Argument(
+        metavar="SNAPSHOT", autocompletion=one_of("last"), help="A snapshot name, a prefix, `last`, FILE or NODE:/FILE."
+    ),
 ]
 From = Annotated[
     list[str] | None,
@@ -228,7 +210,13 @@ Keep = Annotated[
 ]  # fmt: skip
 Namespaces = Annotated[
     list[str] | None,
-    typer.Option("--namespace", "-n", metavar="NAMESPACE", help="Only this namespace. Can be repeated."),
+    typer.Option(
+        "--namespace", "-n", metavar="NAMESPACE", autocompletion=complete_namespaces,
+        help="Only this namespace. Can be repeated.",
+    ),
+]  # fmt: skip
+IgnoredNamespace = Annotated[
+    str, typer.Option("--namespace", "-n", hidden=True, help="Has no effect, as in kubectl: nodes have no namespace.")
 ]
 Kinds = Annotated[
     list[str] | None,
@@ -246,6 +234,15 @@ MetricsFile = Annotated[
     ),
 ]  # fmt: skip
 Detach = Annotated[bool, _common("--detach", help="Once the run has started, continue it in the background.")]
+AsUser = Annotated[str, _common("--as", metavar="USER", help="Impersonate this user in API requests.")]
+AsGroups = Annotated[list[str] | None, _common("--as-group", hidden=True, help="With --as: a group of that user.")]
+AsUid = Annotated[str, _common("--as-uid", hidden=True, help="With --as: the UID of that user.")]
+RequestTimeout = Annotated[
+    str, _common("--request-timeout", metavar="DURATION", help="Time limit for each attempt of an API request.")
+]
+Reason = Annotated[
+    str, typer.Option("--reason", metavar="TEXT", help="Why the node is cordoned. It is recorded on the node.")
+]
 Quiet = Annotated[bool, _common("--quiet", "-q", help="Print nothing on success.")]
 
 
@@ -265,6 +262,11 @@ class Common:
     log_format: LogFormatOption = LogFormat.TEXT
     kubeconfig: Kubeconfig = None
     context: Context = None
+    as_user: AsUser = ""
+    as_groups: AsGroups = None
+    as_uid: AsUid = ""
+    request_timeout: RequestTimeout = ""
+    cordon_reason: Reason = ""
 
     @property
     def wide(self) -> bool:

@@ -87,7 +87,7 @@ def _looks_like_option(arg: str) -> bool:
 
 def parse_arguments(command: Any, args: Sequence[str]) -> list[Argument] | None:
     """Parse what follows the name of a Click command. Return None if an option is unknown or lacks its value."""
-    options = _options_by_name(command)
+    options = options_by_name(command)
     arguments: list[Argument] = []
     remaining = list(args)
     while remaining:
@@ -114,7 +114,8 @@ def parse_arguments(command: Any, args: Sequence[str]) -> list[Argument] | None:
     return arguments
 
 
-def _options_by_name(command: Any) -> dict[str, Any]:
+def options_by_name(command: Any) -> dict[str, Any]:
+    """Return the options of a Click command, under each of their names."""
     options = {}
     for param in command.params:
         for name in (*param.opts, *param.secondary_opts):

@@ -14,6 +14,7 @@ from orchestrator.cli.options import Output
 from orchestrator.cli.output import say, show, write_stderr
 from orchestrator.cli.result_lines import default_result_text, dry_run_found_work, undo_result_text
 from orchestrator.cli.server_dry_run import check_server_dry_run
+from orchestrator.cli.workload_names import check_workload_names
 from orchestrator.cluster.connection import DryRun
 from orchestrator.engine import runs
 from orchestrator.engine.actions import action_type
@@ -22,6 +23,8 @@ from orchestrator.engine.plan import Plan, display_title
 from orchestrator.engine.runner import Preview
 from orchestrator.errors import OrchestratorError
 from orchestrator.features import load, run_kind
+from orchestrator.maintenance.drain.cordon_steps import with_reason
+from orchestrator.maintenance.drain.rules.params import DrainParams
 from orchestrator.maintenance.runs.undo import aligned, next_commands
 from orchestrator.messages import suggest
 from orchestrator.messages.text import elapsed, names, paragraphs
@@ -63,6 +66,10 @@ def run_plan(
         if not _hides_plan(app) and not _logs_json(app):
             show_hooks(plan)
 
+    if drain := next(plan.steps_of(DrainParams), None):
+        check_workload_names(app, drain.params)
+    if app.settings.cordon_reason:
+        plan = with_reason(plan, app.settings.cordon_reason)
     return app.perform(
         with_health_checks(app, plan),
         on_preview=show_preview,

@@ -197,7 +197,7 @@ def _describe_rollout_decision(
     if decision.blocks_work and may_have_other_clusters:
         lines.append(f"Only {names(updated)} was told. To also stop runs in progress elsewhere, add --fleet FILE.")
     if decision.state is HoldState.HELD:
-        lines.append(f"To lift the hold: {decision.continue_command}")
+        lines.append(f"To lift the hold: {decision.unhold_command}")
     return lines
 
 

@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from orchestrator.cli.completion import one_of
 from orchestrator.cli.hook_flags import HookFlags
 from orchestrator.cli.machine_flags import Files, Strategy
 from orchestrator.cli.options import NODES, Accept
@@ -47,6 +48,7 @@ WorkersWhen = Annotated[
     str,
     typer.Option(
         "--workers", metavar="WHEN", rich_help_panel=STRATEGY,
+        autocompletion=one_of("each-hop", "last"),
         help="each-hop: upgrade workers at every minor version. last: only when the version skew policy requires it; "
         "this is the default for clusters older than 1.31.",
     ),
@@ -76,6 +78,7 @@ PauseAfter = Annotated[
     str,
     typer.Option(
         "--pause-after", metavar="STAGE", rich_help_panel=STRATEGY,
+        autocompletion=one_of("first-control-plane", "control-planes", "first-worker"),
         help="Pause after first-control-plane, control-planes or first-worker. Continue with `resume`.",
     ),
 ]  # fmt: skip
@@ -83,6 +86,7 @@ OsPackages = Annotated[
     str,
     typer.Option(
         "--os-packages", metavar="PACKAGES", rich_help_panel=OS,
+        autocompletion=one_of("all", "security"),
         help="Also update OS packages while each node is drained: all, security, or a comma-separated list.",
     ),
 ]  # fmt: skip

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
@@ -20,7 +20,7 @@ from orchestrator.engine.lease import LeaseRecord, locked
 from orchestrator.engine.plan import Plan, Step, StepParams
 from orchestrator.errors import ApiError, ApiUnreachable, BadUsage
 from orchestrator.features import run_kind
-from orchestrator.kube.kubeconfig import selection_hint
+from orchestrator.kube.kubeconfig import RequestOptions, selection_hint
 from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.model import Node
 from orchestrator.output.console import notice
@@ -75,6 +75,8 @@ class ConnectionSettings:
     service_units: tuple[str, ...] = ()  # units of components, as `[HOST/]COMPONENT=UNIT`
     backup_recipients: tuple[str, ...] = ()  # public keys, or `@FILE`, for the snapshots that are taken before changes
     check_variables: tuple[tuple[str, str], ...] = ()  # environment variables for a playbook's health checks
+    requests: RequestOptions = field(default_factory=RequestOptions)
+    cordon_reason: str = ""  # the user's reason for the cordons of a command that has one of its own
 
 
 def default_owner() -> str:
@@ -112,7 +114,9 @@ class Connection:
         """The session with the API server."""
         from orchestrator.kube.session import connect  # noqa: PLC0415  slow to import
 
-        return connect(self.settings.kubeconfig, self.settings.context, self.clock)
+        session = connect(self.settings.kubeconfig, self.settings.context, self.clock)
+        session.request_options = self.settings.requests
+        return session
 
     @property
     def connected(self) -> bool:
@@ -292,6 +296,8 @@ class Connection:
 
     def use_cluster_of_run(self, run: Contents) -> None:
         """Connect to the cluster and the hosts of a run, the same way as the run."""
+        if self.settings.requests.as_user and run.plan.kind in ("play", runs.ROLLOUT_KIND):
+            raise BadUsage("--as would not apply to the commands of a playbook", remedy="set `as` in the kubeconfig")
         self._adopt_settings(run)
         steps = [step.with_typed_params(StepParams) for step in run.plan.steps()]
         without_api = any(step.params.without_api for step in steps)

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.events import Event, Sink
-from orchestrator.engine.json_lines import JsonLines
+from orchestrator.engine.json_lines import json_line
 
 FILE = "events.jsonl"
 #: Events are dropped once the file has this size. `availability.*` events, which say when a workload goes down and
@@ -39,8 +39,7 @@ class EventLog:
     """
 
     def __init__(self, directory: Path, sink: Sink, clock: Clock) -> None:
-        self._lines = JsonLines(_BoundedFile(directory / FILE, MAX_BYTES), clock.wall)
-        self._availability_lines = JsonLines(_BoundedFile(directory / FILE, 2 * MAX_BYTES), clock.wall)
+        self._path = directory / FILE
         self._sink = sink
         self._clock = clock
         self._mutex = threading.Lock()
@@ -51,48 +50,34 @@ class EventLog:
         self._sink.emit(event)
         if event.level == "debug":
             return
-        lines = self._availability_lines if event.name.startswith("availability.") else self._lines
+        max_bytes = 2 * MAX_BYTES if event.name.startswith("availability.") else MAX_BYTES
         with self._mutex:
             now = self._clock.wall()
-            if is_wait(event.name):
-                self._save_unless_repeated(event, lines, now)
-            else:
-                lines.emit(event)
+            if not is_wait(event.name) or self._is_new_wait(event, now):
+                with contextlib.suppress(OSError, ValueError):
+                    _append(self._path, json_line(event, now), max_bytes)
 
-    def _save_unless_repeated(self, event: Event, lines: JsonLines, now: float) -> None:
-        """Save what a step is waiting for, unless the same was saved within `REPEAT_S`."""
+    def _is_new_wait(self, event: Event, now: float) -> bool:
+        """Remember what a step is waiting for, and return whether to save it: not if it was within `REPEAT_S`."""
         key = (event.name, event.fields.get("step"))
         reasons = [(wait["subject"], wait.get("causes")) for wait in parse_waits(event.name, event.fields)]
         last = self._last_saved.get(key)
         if last is not None and last.is_repeated_by(reasons, now):
-            return
+            return False
         self._last_saved[key] = _SavedWait(now, reasons)
-        lines.emit(event)
+        return True
 
 
-class _BoundedFile:
-    """A file for this user only. Lines that would make the file larger than `max_bytes` are left out."""
-
-    def __init__(self, path: Path, max_bytes: int) -> None:
-        self._path = path
-        self._max_bytes = max_bytes
-
-    def write(self, line: str) -> None:
-        """Append a line whole or not at all."""
-        data = line.encode()
-        fd = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        try:
-            size = os.fstat(fd).st_size
-            if size + len(data) > self._max_bytes:
-                return
-            written = os.write(fd, data)
-            if written < len(data):
-                os.ftruncate(fd, size)
-        finally:
-            os.close(fd)
-
-    def flush(self) -> None:
-        """Do nothing: there is no buffer."""
+def _append(path: Path, line: str, max_bytes: int) -> None:
+    """Append a whole line to a file for this user only, unless that would make it larger than `max_bytes`."""
+    data = line.encode()
+    fd = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    try:
+        size = os.fstat(fd).st_size
+        if size + len(data) <= max_bytes and os.write(fd, data) < len(data):
+            os.ftruncate(fd, size)
+    finally:
+        os.close(fd)
 
 
 def is_wait(name: str) -> bool:

@@ -68,6 +68,7 @@ STATES = {
 #: After this long without progress, a run is old: the cluster has been in use, and its confirmation no longer counts.
 OLD_AFTER_S = 3600.0
 _SUPERSEDED = "superseded"
+_ABANDONED = "abandoned"
 
 Record = dict[str, Any]
 
@@ -89,6 +90,7 @@ class Contents:
     active_at: float = 0.0  # when the run last made progress, stopped or ended
     paused: bool = False  # it stopped on purpose: at a pause, a hold or the end of a maintenance window
     superseded: str = ""  # what has overtaken the run, as last seen; "" if nothing is known
+    abandoned: bool = False  # the operator has called it off with `abandon`, after it had stopped
 
     def is_old(self, now: float) -> bool:
         """Return whether the run was left long ago. If the clock has jumped back, its age is unknown."""
@@ -169,6 +171,7 @@ def _parse(records: list[Record]) -> Contents:
             raise ValueError(f'unknown record "{kind}"')
     plan = Plan.from_json(head["plan"])
     history.pop(_SUPERSEDED, None)
+    abandoned = history.pop(_ABANDONED, None) is not None
     latest = next(record for record in reversed(records) if record["kind"] != "noted")
     return Contents(
         run=head["run"],
@@ -182,6 +185,7 @@ def _parse(records: list[Record]) -> Contents:
         active_at=float(latest["at"]),
         paused=latest.get("exit_code") == Paused.exit_code and latest["kind"] == "stopped",
         superseded=_why_superseded(records),
+        abandoned=abandoned,
     )
 
 
@@ -350,6 +354,10 @@ class Journal:
     def supersede(self, why: str) -> None:
         """Record that the cluster or a later run has overtaken this one. Earlier releases ignore the note."""
         self.mark("noted", name=_SUPERSEDED, value={"why": why})
+
+    def abandon(self) -> None:
+        """Record that the run must not be resumed. Earlier releases ignore the note."""
+        self.mark("noted", name=_ABANDONED, value={})
 
     def finished(self, step: str, outcome: str, **details: str) -> None:
         """Record that a step reached its goal; `outcome` is `changed` or `skipped`.

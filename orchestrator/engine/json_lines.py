@@ -3,36 +3,37 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import time
 from collections.abc import Callable, MutableMapping
 from datetime import UTC, datetime
-from typing import Any, Protocol, TextIO, cast
+from typing import Any, TextIO
 
 from orchestrator.engine.events import Event
 
 
-class LineStream(Protocol):
-    """What structlog needs from a text file. Each line comes in one call of `write`."""
+def json_line(event: Event, wall: float) -> str:
+    """Return the line that `JsonLines` writes. Every run saves these, and structlog takes long to import."""
+    fields = {**event.fields, "event": event.name, "level": event.level, "at": _timestamp(wall)}
+    return json.dumps(fields, sort_keys=True, default=str) + "\n"
 
-    def write(self, line: str, /) -> object:
-        """Write a line."""
 
-    def flush(self) -> None:
-        """Write what is buffered."""
+def _timestamp(wall: float) -> str:
+    return datetime.fromtimestamp(wall, UTC).isoformat().replace("+00:00", "Z")
 
 
 class JsonLines:
     """A sink of JSON lines: `event`, `level`, `at` (RFC 3339, UTC) and the event's own fields."""
 
-    def __init__(self, stream: LineStream, wall: Callable[[], float] = time.time) -> None:
-        import structlog  # noqa: PLC0415  slow to import, and not needed for help or by commands that only read
+    def __init__(self, stream: TextIO, wall: Callable[[], float] = time.time) -> None:
+        import structlog  # noqa: PLC0415  slow to import, and only needed for --log-format json
 
         def add_time(_logger: object, _level: str, fields: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
-            fields["at"] = datetime.fromtimestamp(wall(), UTC).isoformat().replace("+00:00", "Z")
+            fields["at"] = _timestamp(wall())
             return fields
 
         self._log = structlog.wrap_logger(
-            structlog.WriteLogger(cast("TextIO", stream)),
+            structlog.WriteLogger(stream),
             processors=[
                 structlog.processors.add_log_level,
                 add_time,  # structlog's TimeStamper takes no clock

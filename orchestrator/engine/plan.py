@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from typing import Any, ClassVar, Generic, TypeVar, cast
@@ -242,12 +242,15 @@ class Plan:
                     f'step {step.id}: unknown action "{step.action}"',
                     remedy="use the version of orchestrator that started the run",
                 )
+        return self.with_steps(lambda step: step.with_typed_params(kinds[step.action]))
 
-        def typed_lane(lane: Lane) -> Lane:
-            return Lane(lane.node, tuple(step.with_typed_params(kinds[step.action]) for step in lane.steps))
+    def with_steps(self, changed: Callable[[Step[Any]], Step[Any]]) -> Plan:
+        """Return the plan with `changed(step)` in place of each step."""
 
-        waves = tuple(Wave(tuple(map(typed_lane, wave.lanes))) for wave in self.waves)
-        return replace(self, waves=waves)
+        def changed_lane(lane: Lane) -> Lane:
+            return Lane(lane.node, tuple(map(changed, lane.steps)))
+
+        return replace(self, waves=tuple(Wave(tuple(map(changed_lane, wave.lanes))) for wave in self.waves))
 
     def nodes(self) -> tuple[str, ...]:
         """Return the names of the nodes, in the order of the plan."""

@@ -75,6 +75,7 @@ class RunSummary:
     cluster: str = ""  # the cluster's name in that rollout
     active_at: float = 0.0  # when it last made progress, stopped or ended
     superseded: str = ""  # what has overtaken it; "" if nothing is known
+    abandoned: bool = False  # it cannot be resumed, but `undo` may still have something to revert
     scheduled: bool = False  # it is an `etcd backup --scheduled`: the next one cleans up after it
 
     @property
@@ -180,6 +181,7 @@ def _summary(path: Path) -> RunSummary | None:
         cluster=cluster,
         active_at=contents.active_at,
         superseded=contents.superseded,
+        abandoned=contents.abandoned,
         scheduled=contents.plan.kind == "backup" and "--scheduled" in contents.meta.get("command", ()),
     )
 

@@ -38,6 +38,16 @@ class Choice:
     namespace: str = ""  # the default namespace; "" if the context sets none
 
 
+@dataclass(frozen=True, slots=True)
+class RequestOptions:
+    """kubectl's `--as`, `--as-group`, `--as-uid` and `--request-timeout`."""
+
+    as_user: str = ""  # replaces the impersonation of the kubeconfig
+    as_groups: tuple[str, ...] = ()
+    as_uid: str = ""
+    timeout_s: float = 0.0  # 0: each kind of request has its own limit
+
+
 def files(kubeconfig: str | None) -> tuple[Path, ...]:
     """Return the paths of the kubeconfig files by precedence, whether or not they exist."""
     # Source: kubectl uses the first of: `--kubeconfig` (one file), `$KUBECONFIG` (a list of files), `~/.kube/config`.

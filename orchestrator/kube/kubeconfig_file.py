@@ -17,6 +17,15 @@ import yaml
 from orchestrator.errors import BadUsage
 from orchestrator.formats.decoding import convert
 
+#: Enough for thousands of clusters with embedded certificates.
+MAX_BYTES = 64 << 20
+#: How many values aliases may add to a file. Nested aliases grow exponentially.
+MAX_ALIASED_VALUES = 200_000
+
+
+class _TooManyAliases(Exception):
+    """The aliases of a file expand beyond the limit."""
+
 
 class _Kebab(msgspec.Struct, rename="kebab"):
     """Base of the types whose fields have the names of kubectl's flags."""
@@ -106,7 +115,7 @@ class KubeconfigFile(_Kebab):
 def read(path: Path) -> KubeconfigFile | None:
     """Read a file; None if it does not exist."""
     try:
-        content = path.read_bytes() if path.is_file() else _read_pipe(path)
+        content = _read_limited(path) if path.is_file() else _read_pipe(path)
     except FileNotFoundError:
         return None
     except OSError as err:
@@ -126,6 +135,8 @@ def _parse(path: Path, directory: Path, content: bytes) -> KubeconfigFile:
         raise _unreadable(path, f"invalid YAML in line {line}: {problem}") from err
     except (yaml.YAMLError, RecursionError) as err:
         raise _unreadable(path, "not UTF-8 or UTF-16 text") from err
+    except _TooManyAliases as err:
+        raise _unreadable(path, f"its YAML aliases expand to more than {MAX_ALIASED_VALUES} values") from err
     except msgspec.ValidationError as err:
         raise _unreadable(path, f"not a kubeconfig: {err}") from err
     if file.kind != "Config":
@@ -144,7 +155,15 @@ def _parse(path: Path, directory: Path, content: bytes) -> KubeconfigFile:
 @functools.cache
 def _read_pipe(path: Path) -> bytes:
     """Read a pipe, such as `--kubeconfig <(sops -d prod.yaml)`, only once, and cache the content."""
-    return path.read_bytes()
+    return _read_limited(path)
+
+
+def _read_limited(path: Path) -> bytes:
+    with path.open("rb") as file:
+        content = file.read(MAX_BYTES + 1)
+    if len(content) > MAX_BYTES:
+        raise _unreadable(path, f"it is larger than {MAX_BYTES >> 20} MiB")
+    return content
 
 
 def _load_yaml(raw: bytes) -> Any:
@@ -158,9 +177,30 @@ def _load_yaml(raw: bytes) -> Any:
     loader_class = type("Loader", (base,), {"yaml_implicit_resolvers": kept_resolvers})
     loader = loader_class(raw)
     try:
-        return loader.get_data()
+        document = loader.get_node() if loader.check_node() else None
+        if document is None:
+            return None
+        _limit_aliases(document)
+        return loader.construct_document(document)
     finally:
         loader.dispose()
+
+
+def _limit_aliases(document: yaml.Node) -> None:
+    """Raise _TooManyAliases before anything is copied. An alias is the same node as its anchor."""
+    seen: set[int] = set()
+    repeated = 0
+    pending = [document]
+    while pending:
+        node = pending.pop()
+        repeated += id(node) in seen
+        seen.add(id(node))
+        if repeated > MAX_ALIASED_VALUES:
+            raise _TooManyAliases
+        if isinstance(node, yaml.MappingNode):
+            pending += (each for pair in node.value for each in pair)
+        elif isinstance(node, yaml.SequenceNode):
+            pending += node.value
 
 
 def _normalize(value: Any) -> Any:

@@ -44,7 +44,7 @@ LEASE = (
     *rules(*LEASE_KIND, "create", namespace=KUBE_SYSTEM),
     *rules(*LEASE_KIND, "get update", namespace=KUBE_SYSTEM, name=RECORDS_NAME, optional=True),
 )
-#: For `hold`, `continue` and `abandon`: to read the run lock, and to store the user's decision in the records.
+#: For `hold`, `unhold` and `abandon`: to read the run lock, and to store the user's decision in the records.
 HOLD_COMMANDS = (
     *rules(*LEASE_KIND, "get", namespace=KUBE_SYSTEM, name=RUN_LOCK_NAME),
     *rules(*LEASE_KIND, "get update", namespace=KUBE_SYSTEM, name=RECORDS_NAME),

@@ -30,6 +30,7 @@ from orchestrator.kube import beta_apis, expiry, failures, kubeconfig, proxies, 
 from orchestrator.kube.connection_errors import CLOSED_BY_SERVER, root_cause
 from orchestrator.kube.context_validation import validate_context
 from orchestrator.kube.identity import Identities, UserIdentity
+from orchestrator.kube.kubeconfig_file import User
 from orchestrator.kube.wire import read_status
 
 T = TypeVar("T")
@@ -124,6 +125,7 @@ class Session:
         self.server = cluster.server.rstrip("/")
         self.proxy = cluster.proxy_url or proxies.of_environment(self.server, os.environ)
         self.choice = choice
+        self.request_options = kubeconfig.RequestOptions()
         self.offline_error: OrchestratorError | None = None  # set by `unconnected`; every request then raises it
         self._first_contact = _FirstContact(clock or SystemClock())
         self._lock = threading.Lock()
@@ -200,6 +202,7 @@ class Session:
         certificate.
         """
         headers = {"Accept": accept} | ({} if body is None else {"Content-Type": content_type})
+        timeout_s = self.request_options.timeout_s or timeout_s
         answer, beta = self._request_with_fallback(method, path, query, headers, body, timeout_s=timeout_s)
         response = Response(answer.status, answer.headers, beta.convert(answer.read()) if beta else answer.read())
         from_load_balancer = response.status in _GATEWAY_ERRORS and read_status(response.body) is None
@@ -324,6 +327,8 @@ class Session:
         # Source: client-go `transport/round_trippers.go`: one header for each group and each extra value.
         defaults = {"User-Agent": "orchestrator", "Accept": "application/json"}
         user = self.identities.user
+        if (flags := self.request_options).as_user:
+            user = User(as_user=flags.as_user, as_uid=flags.as_uid, as_groups=list(flags.as_groups))
         result = urllib3.HTTPHeaderDict({**defaults, **headers})
         if identity.authorization:
             result["Authorization"] = identity.authorization

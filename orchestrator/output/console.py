@@ -125,6 +125,7 @@ LINES: Mapping[str, str | Callable[[Mapping[str, Any]], str]] = {
     "drain.group": lambda f: f"{f['node']}: next: {count(f['pods'], 'pod')} with {f['selector']}",
     "forecast.application": lambda f: f"{f['application']}: {f.get('verdict_text', f['verdict'])}: {f['why']}",
     "forecast.note": "{why}",
+    "flag.unmatched": "warning: {why}",
     "drain.stopped": "{node}: {why}",
     "drain.reduced": "{node}: {why}",
     "drain.starting": _drain_starting,

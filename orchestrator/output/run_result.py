@@ -81,7 +81,7 @@ class RunResult(Document):
     #: (for `node lost`) or `returned` (for `node found`). After `undo`, it is `as it was found`, `ended` for a
     #: `resources restore`, or `not released` if the run's changes stay and nothing was undone. After `resume` and
     #: `node run`, it is `finished`. If a dry run found something to do, it is `needed`.
-    #: With `--detach`, it is `detached`. `hold`, `continue` and `abandon` have the command `hold`, and the outcomes
+    #: With `--detach`, it is `detached`. `hold`, `unhold` and `abandon` have the command `hold`, and the outcomes
     #: `held`, `continued` and `abandoned`.
     #: `cluster` has `stopped` and `started`, `certificates` has `renewed` and `switched to the new authorities`.
     outcome: str

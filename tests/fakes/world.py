@@ -2,6 +2,7 @@
 
 import msgspec
 
+from orchestrator.commands.cordon import plan as cordon_plan
 from orchestrator.engine import journal, runner
 from orchestrator.engine.actions import Actions, Tools
 from orchestrator.engine.journal import Journal
@@ -139,4 +140,4 @@ def drain(*nodes, owner="ann@laptop", timeout_s=600.0, **flags):
 
 
 def cordon(*nodes, owner="ann@laptop"):
-    return planners.cordon(nodes, owner=owner, reason="kernel")
+    return cordon_plan.cordon(nodes, owner=owner, reason="kernel")

@@ -43,7 +43,7 @@ def resume_an_old_restore_during_a_hold(journey):
     journey.remember(screen, "To delete the old data:")
     report = journey.read("orchestrator resume last")["restore"]
     journey.run(f"orchestrator drain {journey.site.workers[0]} --ignore-daemonsets", codes=(4,))
-    journey.run("orchestrator continue")
+    journey.run("orchestrator unhold")
 
     assert "--yes" in unattended.unwrapped
     assert "Data loss" in screen.text

@@ -10,7 +10,6 @@ from lab.bench import audit, backup, measure, os_upgrades, report, restores, ssh
 from lab.bench.drains import KUBECTL, NOBODY, OURS, SCENARIOS, Row
 from lab.bench.measure import Run
 from lab.bench.report import Figures
-from lab.bench.startup import PLAIN_TYPER, TYPER
 
 
 def event(verb, *, resource="", subresource="", uri="", status=200, agent="kubectl/v1.37.2 (linux/amd64)", stage=""):
@@ -103,7 +102,7 @@ def test_each_target_is_reported_as_reached_or_missed_and_the_worst_row_counts()
     good, bad = {"wall_s": 1.0}, {"wall_s": 5.0, "requests": {"list pods": 60}}
     figures = Figures(
         (row(KUBECTL), row(OURS, **good), row(KUBECTL, scenario="tenth"), row(OURS, scenario="tenth", **bad))
-    ).with_startup({TYPER: 0.2, PLAIN_TYPER: 0.1, "`--help` of `orchestrator`": 0.23})
+    )
 
     reported = {
         cells[1]: cells[3:5] for line in report.targets(figures).splitlines()[2:] if (cells := line.split(" | "))
@@ -147,7 +146,7 @@ def test_new_runs_replace_those_of_the_same_measurement_only():
 
 
 def test_figures_are_read_back_as_they_were_saved(tmp_path):
-    figures = Figures((row(KUBECTL), row(OURS, parallel=16)), {TYPER: 0.17})
+    figures = Figures((row(KUBECTL), row(OURS, parallel=16)))
     path = tmp_path / "figures.json"
 
     assert Figures.load(path) == Figures()

@@ -10,6 +10,7 @@ from orchestrator.kube.permissions import manifests
 
 #: The permissions of `undo` are stored under its old name.
 TEXT = (CHECKOUT / "docs/reference/rbac.md").read_text().replace("`undo`", "`release`")
+TEXT = TEXT.replace("`unhold`", "`continue`")
 
 
 def rows(head):

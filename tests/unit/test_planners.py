@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from orchestrator.commands.cordon import plan as cordon_plan
 from orchestrator.engine.plan import Plan
 from orchestrator.maintenance.drain import plan as nodes
 from orchestrator.maintenance.drain.rules.params import DrainParams
@@ -38,7 +39,7 @@ def found(*, unschedulable):
 
 
 PLANS = {
-    "cordon": nodes.cordon(["n1", "n2"], **OWNER),
+    "cordon": cordon_plan.cordon(["n1", "n2"], **OWNER),
     "uncordon": nodes.uncordon(["n1"], owner="ann@pc", force_owner=False),
     "drain-one-node": drain("n1"),
     "drain-two-nodes-without-a-timeout": drain("n2", "n1", timeout_s=None),
@@ -115,4 +116,4 @@ def test_an_undo_withdraws_eviction_requests_before_it_ends_moves():
 
 @pytest.mark.parametrize(("names", "title"), [(["n1"], "cordon n1"), (["n1", "n2"], "cordon 2 nodes")])
 def test_a_title_names_one_node_and_counts_several(names, title):
-    assert nodes.cordon(names, **OWNER).title == title
+    assert cordon_plan.cordon(names, **OWNER).title == title

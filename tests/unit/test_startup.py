@@ -21,7 +21,7 @@ HEAVY = {
     "pyrage", "backports", "obstore", "fsspec", "botocore",
 }  # fmt: skip
 #: A cordon asks no host and stores nothing.
-OF_HOSTS_AND_BACKUPS = {"paramiko", "pyrage", "obstore"}
+OF_HOSTS_AND_BACKUPS = {"paramiko", "pyrage", "obstore", "structlog", "rich"}
 
 
 def run(words, home, **environ):
@@ -34,9 +34,9 @@ def run(words, home, **environ):
     return done.stdout, {name.partition(".")[0] for name in loaded}
 
 
-@pytest.mark.parametrize("words", [["--help"], ["--version"], ["etcd", "--help"]], ids=" ".join)
-def test_lists_of_commands_import_no_command(words, tmp_path):
-    said, loaded = run(words, tmp_path)
+@pytest.mark.parametrize("words", ["--help", "--version", "etcd --help", "drain -h", "upgrade apply --help"])
+def test_help_imports_no_command(words, tmp_path):
+    said, loaded = run(words.split(), tmp_path)
 
     assert said
     assert loaded & HEAVY == set()
@@ -49,6 +49,45 @@ def test_completion_of_a_command_imports_no_command(tmp_path):
 
     assert said.split() == ["drain"]
     assert loaded & HEAVY == set()
+
+
+def complete(typed, home, **environ):
+    line = {"COMP_WORDS": f"orchestrator {typed}", "COMP_CWORD": str(len(typed.split(" ")))}
+    said, loaded = run([], home, _ORCHESTRATOR_COMPLETE="complete_bash", **line, **environ)
+    return said.split(), loaded
+
+
+@pytest.mark.parametrize(
+    ("typed", "offered"),
+    [
+        ("drain n1 --move-first a", ["auto", "always"]),
+        ("--context prod upgrade apply --strategy ro", ["rolling"]),
+        ("uncordon --accept F", ["ForeignCordon"]),
+        ("doctor --for unh", ["unhold"]),
+        ("etcd --context prod restore --dry", ["--dry-run"]),
+    ],
+)
+def test_values_of_flags_are_completed_without_importing_the_command(typed, offered, tmp_path):
+    said, loaded = complete(typed, tmp_path)
+
+    assert said == offered
+    assert loaded & HEAVY <= {"pydantic"}
+
+
+def test_nodes_are_completed_from_a_cache_until_no_name_matches_or_the_kubeconfig_changes(tmp_path):
+    with Api(nodes=[wire.node("n1")]) as api:
+        kubeconfig = api.kubeconfig(tmp_path)
+
+        def asks_cluster(typed, offered):
+            said, loaded = complete(typed, tmp_path, KUBECONFIG=str(kubeconfig))
+            assert said == offered
+            return "kubernetes" in loaded
+
+        assert asks_cluster("drain n", ["n1"])
+        assert not asks_cluster("cordon node/n", ["node/n1"])
+        assert asks_cluster("drain other", [])
+        os.utime(kubeconfig, (1, 1))
+        assert asks_cluster("drain n", ["n1"])
 
 
 def test_only_s3_destinations_import_botocore(tmp_path):

@@ -12,11 +12,14 @@ from orchestrator.errors import BadUsage
 from orchestrator.maintenance.runs.holds.model import HoldState
 
 
-@command("orchestrator abandon rollout --reason broken-cni", "orchestrator abandon last", exits=EXITS)
+@command(
+    "orchestrator abandon rollout --reason broken-cni", "orchestrator abandon last", own_requests=False, exits=EXITS
+)
 def abandon(run: Target, *, reason: Reason = "", owner: Owner = "", fleet_flags: FleetFlags, common: Common) -> None:
     """Call off a run or a rollout permanently.
 
-    It finishes its current nodes, and neither a timer nor `resume` starts another one. Nothing is undone.
+    A run in progress finishes its current nodes first. Neither a timer nor `resume` continues it. Nothing is undone: to
+    also uncordon its nodes, use `undo RUN --abandon`.
     """
     if not run:
         raise BadUsage("RUN is empty", remedy="pass the run or the rollout to abandon")

@@ -9,19 +9,14 @@ from typing import Annotated
 import typer
 
 from orchestrator.cli import perform
+from orchestrator.cli.completion import complete_checks, complete_nodes, one_of
 from orchestrator.cli.context import create_app, split_commas
 from orchestrator.cli.declare import command
+from orchestrator.cli.exit_codes import PAUSED_BY_HOLD
 from orchestrator.cli.fleet import FleetFlags, refuse_conflicting_options
 from orchestrator.cli.metrics_file import MetricsFile, check_output_file
 from orchestrator.cli.node_selection import NodeSelection, known_nodes
-from orchestrator.cli.options import (
-    HOSTS_UNREACHABLE,
-    NODES,
-    READ_ONLY_RETRY_TIMEOUT_S,
-    Common,
-    complete_checks,
-    complete_nodes,
-)
+from orchestrator.cli.options import HOSTS_UNREACHABLE, NODES, READ_ONLY_RETRY_TIMEOUT_S, Common
 from orchestrator.cli.output import OutputFailed, say, show, warn
 from orchestrator.cli.result_lines import ResultDetails, dry_run_found_work
 from orchestrator.cluster.connection import DryRun
@@ -172,6 +167,7 @@ def _warn_about_gaps(survey: hosts.Survey) -> None:
     "orchestrator certificates renew --via root@cp-1",
     ssh=True,
     makes_changes=True,
+    exits={4: PAUSED_BY_HOLD},
 )
 def renew(
     accept: Annotated[
@@ -264,12 +260,13 @@ def resume_renewal(app: App, run: str, resume_run: Callable[[str], RunOutcome]) 
     "orchestrator certificates replace-ca --only etcd",
     ssh=True,
     makes_changes=True,
+    exits={4: PAUSED_BY_HOLD},
 )
 def replace_ca(
     only: Annotated[
         list[str] | None,
         typer.Option(
-            "--only", metavar="CA",
+            "--only", metavar="CA", autocompletion=one_of("cluster", "etcd", "front-proxy", "service-accounts"),
             help="Replace only these: cluster, etcd, front-proxy or service-accounts. Can be repeated.",
         ),
     ] = None,

@@ -7,9 +7,10 @@ from typing import Annotated
 import typer
 
 from orchestrator.cli import perform
+from orchestrator.cli.completion import complete_nodes
 from orchestrator.cli.context import create_app, split_commas
 from orchestrator.cli.declare import command
-from orchestrator.cli.options import NODES, Common, DryRunChoice, Recipient, complete_nodes
+from orchestrator.cli.options import NODES, Common, DryRunChoice, Recipient
 from orchestrator.cli.output import say, warn, write_stderr
 from orchestrator.cli.result_lines import ResultDetails
 from orchestrator.commands.cluster import order, output

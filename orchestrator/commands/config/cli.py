@@ -9,7 +9,7 @@ from typing import Annotated, Any, NamedTuple
 
 import typer
 
-from orchestrator.cli import settings_file
+from orchestrator.cli import command_index, settings_file
 from orchestrator.cli.declare import command, settings_path, settings_path_from_environment
 from orchestrator.cli.output import write
 from orchestrator.errors import BadUsage, Refused
@@ -106,7 +106,7 @@ def _variable_rows(file_values: Mapping[str, Any], path: Path) -> Iterator[_Sett
         elif variable in file_values:
             yield _SettingRow(setting, str(path), _on_one_line(file_values[variable]))
         else:
-            yield _SettingRow(setting, "default", "")
+            yield _SettingRow(setting, "default", " or ".join(command_index.defaults_of(variable)) or "(none)")
 
 
 def _rolling_rows(file_values: Mapping[str, Any], path: Path) -> Iterator[_SettingRow]:

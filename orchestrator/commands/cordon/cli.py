@@ -5,10 +5,9 @@ from __future__ import annotations
 from orchestrator.cli import perform
 from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
-from orchestrator.cli.drain_flags import Reason
 from orchestrator.cli.node_selection import NodeSelection
-from orchestrator.cli.options import Common
-from orchestrator.maintenance.drain import plan as planners
+from orchestrator.cli.options import Common, IgnoredNamespace, Reason
+from orchestrator.commands.cordon import plan as planners
 
 
 @command(
@@ -19,6 +18,7 @@ from orchestrator.maintenance.drain import plan as planners
 def cordon(
     selection: NodeSelection,
     reason: Reason = "",
+    _namespace: IgnoredNamespace = "",
     *,
     common: Common,
 ) -> None:

@@ -20,7 +20,7 @@ MAX_CLOCK_SKEW_S = 5.0
 #: Certificates that expire sooner should be renewed now.
 EXPIRY_WARNING_S = 30 * 86400.0
 #: Command -> the older name that its permissions keep in JSON and in role names.
-PERMISSION_ALIASES = {"undo": "release"}
+PERMISSION_ALIASES = {"undo": "release", "unhold": "continue"}
 PERMISSIONS_PREFIX = "permissions: "
 #: A permission -> when a command needs it: `ALWAYS`, `OPTIONAL`, or with a flag such as `--disable-eviction`.
 MissingPermissions = Mapping[str, str]

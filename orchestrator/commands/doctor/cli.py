@@ -12,17 +12,27 @@ from orchestrator.cli.options import Common, Output
 from orchestrator.cli.output import show, write
 from orchestrator.commands.doctor import command as examination
 from orchestrator.commands.doctor import output
-from orchestrator.commands.doctor.checks import worst
+from orchestrator.commands.doctor.checks import current_name, worst
+from orchestrator.features import permissions
 from orchestrator.maintenance.preflight import Severity
 from orchestrator.output.manifests import all_as_json, all_as_yaml
 
 #: The exit code if a check failed.
 FAILED = 20
 
+
+def complete_commands() -> list[str]:
+    """List the commands that need permissions."""
+    return [current_name(command) for command in permissions()]
+
+
 For = Annotated[
     list[str] | None,
-    typer.Option("--for", metavar="COMMAND", help="Check permissions only for this command. Can be repeated."),
-]
+    typer.Option(
+        "--for", metavar="COMMAND", autocompletion=complete_commands,
+        help="Check permissions only for this command. Can be repeated.",
+    ),
+]  # fmt: skip
 Roles = Annotated[bool, typer.Option("--roles", help="Print the RBAC roles for these commands, and check nothing.")]
 
 

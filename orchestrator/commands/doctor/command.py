@@ -90,7 +90,7 @@ def _findings(app: Connection, commands: Sequence[str]) -> Iterator[Finding]:
     except OrchestratorError as err:
         yield _failure("kubeconfig", err)
         return
-    yield from _check_kubeconfig(choice)
+    yield from _check_kubeconfig(choice, app.settings.requests.as_user)
     try:
         info = app.server_info()
         info.server()
@@ -133,7 +133,8 @@ def _check_state() -> Iterator[Finding]:
 
 
 def _check_unfinished_runs() -> Finding:
-    unfinished = [run for run in runs.listing() if run.state in UNFINISHED and not (run.scheduled and run.superseded)]
+    unfinished = [run for run in runs.listing() if run.state in UNFINISHED and not run.abandoned]
+    unfinished = [run for run in unfinished if not (run.scheduled and run.superseded)]
     if not unfinished:
         return checks.passed("unfinished runs", "none")
     first = unfinished[0]
@@ -147,15 +148,15 @@ def _check_unfinished_runs() -> Finding:
     return checks.warning("unfinished runs", names([f"{run.id} ({run.state})" for run in unfinished]), remedy)
 
 
-def _check_kubeconfig(choice: Choice) -> Iterator[Finding]:
+def _check_kubeconfig(choice: Choice, as_user: str) -> Iterator[Finding]:
     for path in choice.files:
         if os.access(path, os.R_OK):
             yield checks.file_mode("kubeconfig", str(path), stat.S_IMODE(path.stat().st_mode), directory=False)
         else:
             yield checks.failed("kubeconfig", f"{path} cannot be read", f"chown or chmod {path}")
     description = f"{choice.context}: cluster {choice.cluster}, user {choice.user}" if choice.context else "in-cluster"
-    if choice.user_entry and choice.user_entry.as_user:
-        description += f", impersonating {choice.user_entry.as_user}"
+    if as_user := as_user or (choice.user_entry.as_user if choice.user_entry else ""):
+        description += f", impersonating {as_user}"
     yield checks.passed("context", description)
 
 

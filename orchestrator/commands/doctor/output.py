@@ -27,7 +27,7 @@ def doctor(findings: Sequence[Finding], *, verbose: bool = False) -> str:
         lines += wrap_to_terminal(prefix + row.text, len(prefix))
         for hint in row.remedy.splitlines():
             lines += wrap_to_terminal(f"{' ' * _LEVEL_WIDTH}hint: {hint}", _LEVEL_WIDTH + 2)
-    lines += ["", _summary(findings), f"To check access to the nodes: {suggest.orchestrator('hosts check')}"]
+    lines += ["", _summary(rows), f"To check access to the nodes: {suggest.orchestrator('hosts check')}"]
     return "\n".join(lines)
 
 

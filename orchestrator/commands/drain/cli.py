@@ -23,7 +23,6 @@ from orchestrator.cli.drain_flags import (
     MaxUnavailable,
     MoveFirstOf,
     MoveFirstOption,
-    Reason,
     ReplacementTimeout,
     WaitForJobs,
     drain_option,
@@ -32,7 +31,7 @@ from orchestrator.cli.drain_flags import (
 from orchestrator.cli.hook_flags import HOOKS, HookFlags, HookTimeout, read_hooks
 from orchestrator.cli.metrics_file import MetricsFile
 from orchestrator.cli.node_selection import NodeSelection
-from orchestrator.cli.options import Accept, Common, Quiet
+from orchestrator.cli.options import Accept, Common, IgnoredNamespace, Quiet, Reason
 from orchestrator.cli.output import discard, say
 from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
@@ -56,7 +55,7 @@ Timeout = Annotated[
     str,
     typer.Option(
         "--timeout", "--drain-timeout", metavar="DURATION", envvar="ORCHESTRATOR_DRAIN_TIMEOUT",
-        help="Time limit for each node, such as 5m; 0 means no limit. --drain-timeout is a synonym.",
+        help="Time limit for each node, such as 5m. 0 means no limit. --drain-timeout is a synonym.",
     ),
 ]  # fmt: skip
 PodSelector = Annotated[
@@ -104,10 +103,11 @@ After = Annotated[
     "orchestrator drain node-1 --ignore-daemonsets --dry-run",
     "orchestrator drain node-1 --ignore-daemonsets --timeout 10m",
     "orchestrator drain -l zone=a --ignore-daemonsets --max-unavailable 2",
-    "orchestrator drain node-1 --ignore-daemonsets --wait-for-jobs 2h",
+    usual=("--ignore-daemonsets", "--delete-emptydir-data", "--force", "--timeout", "--dry-run", "--selector"),
     makes_changes=True,
     window=True,
     exits={
+        11: "A hook failed",
         20: "A pod or workload blocks the drain, or an eviction was denied",
         30: "Timed out, or a replacement pod failed; the run can be resumed",
     },
@@ -140,6 +140,7 @@ def drain(
     hook_timeout: HookTimeout = "10m",
     metrics_file: MetricsFile = None,
     quiet: Quiet = False,
+    _namespace: IgnoredNamespace = "",
     *,
     common: Common,
 ) -> None:

@@ -17,6 +17,7 @@ from orchestrator.cli.drain_flags import (
     EmptyDir,
     EvictionRequests,
     Force,
+    ImpliedIgnoreDaemonSets,
     Interrupt,
     MaxUnavailable,
     MoveFirstOf,
@@ -28,6 +29,7 @@ from orchestrator.cli.drain_flags import (
 from orchestrator.cli.node_selection import NodeSelection, known_nodes
 from orchestrator.cli.options import READ_ONLY_RETRY_TIMEOUT_S, Accept, Common
 from orchestrator.cli.output import say, show
+from orchestrator.cli.workload_names import check_workload_names
 from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.forecast import next_command
 from orchestrator.errors import BadUsage, Refused
@@ -106,6 +108,7 @@ def forecast(
     replacement_timeout: ReplacementTimeout = "5m",
     accept: Accept = None,
     despite: Despite = None,
+    ignore_daemonsets: ImpliedIgnoreDaemonSets = False,
     *,
     common: Common,
 ) -> None:
@@ -132,9 +135,10 @@ def forecast(
         replacement_timeout=replacement_timeout,
         accept=accept,
         despite=despite,
+        ignore_daemonsets=ignore_daemonsets,
     )
     params = drain_params(flags)
-    source = _source(files, common)
+    source = _source(files, common, params)
     nodes = read_nodes(source)
     names = _selected(selection, nodes)
     result = _simulate(source, event, names, nodes, wave_size, params)
@@ -221,9 +225,11 @@ def _selected(selection: NodeSelection, nodes: Sequence[Node]) -> tuple[str, ...
     raise typer.Exit
 
 
-def _source(files: list[Path] | None, common: Common) -> FactSource:
+def _source(files: list[Path] | None, common: Common, params: DrainParams) -> FactSource:
     if not files:
-        return create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S, dry_run=DryRun.CLIENT).reader
+        app = create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S, dry_run=DryRun.CLIENT)
+        check_workload_names(app, params)
+        return app.reader
     from orchestrator.commands.forecast.saved import read_files  # noqa: PLC0415  slow to import
 
     return read_files(files)

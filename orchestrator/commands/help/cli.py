@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 import typer
 
-from orchestrator.cli.command_line import find_command
+from orchestrator.cli import help_pages
 from orchestrator.cli.declare import command
 from orchestrator.cli.help_layout import format_two_columns
 from orchestrator.cli.output import write
@@ -53,15 +53,10 @@ def show_help(
         write(_contents())
     elif page := manual.find_page(query):
         _show(page)
-    elif _is_command(root.command, words):
-        root.command.main([*words, "--help"], prog_name=root.info_name, standalone_mode=False)
+    elif command_help := help_pages.page(root.command_path, words, short=False):
+        write(command_help)
     else:
         write(_search_results(query, root.command))
-
-
-def _is_command(root: Any, words: list[str]) -> bool:
-    _, path = find_command(root, words)
-    return path == tuple(words)
 
 
 def _width() -> int:

@@ -11,9 +11,9 @@ from orchestrator.cli.options import Common, Owner
 from orchestrator.maintenance.runs.holds.model import HoldState
 
 
-@command("orchestrator hold --reason incident-412", "orchestrator hold rollout", exits=EXITS)
+@command("orchestrator hold --reason incident-412", "orchestrator hold rollout", own_requests=False, exits=EXITS)
 def hold(run: Target = "", *, reason: Reason = "", owner: Owner = "", several: FleetFlags, common: Common) -> None:
-    """Hold the maintenance of a cluster, or a rollout, until somebody runs `continue`.
+    """Hold the maintenance of a cluster, or a rollout, until somebody runs `unhold`.
 
     The run in progress finishes its current nodes and pauses, even if it runs on another machine or as a Job. New
     drains, upgrades and reboots exit with code 4, whoever starts them. Backups, restores and undo still work.

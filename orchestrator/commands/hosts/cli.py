@@ -7,10 +7,11 @@ from typing import Annotated
 
 import typer
 
+from orchestrator.cli.completion import complete_checks
 from orchestrator.cli.context import ask_secret, create_app, has_terminal
 from orchestrator.cli.declare import command
 from orchestrator.cli.node_selection import NodeSelection
-from orchestrator.cli.options import HOSTS_UNREACHABLE, Common, complete_checks
+from orchestrator.cli.options import HOSTS_UNREACHABLE, Common
 from orchestrator.cli.output import release_output, say, show
 from orchestrator.commands.hosts import output as report
 from orchestrator.engine.host import HostKeyStatus

@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from orchestrator.cli.completion import one_of
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import DrainFlags
 from orchestrator.cli.hook_flags import HookFlags
@@ -26,6 +27,7 @@ Packages = Annotated[
     str,
     typer.Option(
         "--packages", metavar="WHICH", rich_help_panel=_UPDATES,
+        autocompletion=one_of("all", "security"),
         help="The updates to install: all, security, or comma-separated package names.",
     ),
 ]  # fmt: skip
@@ -59,7 +61,7 @@ class UpdateFlags:
     "orchestrator os-upgrade --all --dry-run",
     "orchestrator os-upgrade --all --packages security",
     "orchestrator os-upgrade -l role=web --canary 1 --soak 10m",
-    ssh=True, makes_changes=True, window=True,
+    ssh=True, makes_changes=True, window=True, cordons=True,
 )  # fmt: skip
 def os_upgrade(
     *,

@@ -16,12 +16,13 @@ import typer
 
 from orchestrator.cli import command_line, perform, playbooks, run_metrics
 from orchestrator.cli.command_line import options_of, root_command
+from orchestrator.cli.completion import complete_checks, complete_contexts
 from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command, has_own_quiet
 from orchestrator.cli.fleet import PANEL, FleetFile
 from orchestrator.cli.lock_wait import when_unlocked
 from orchestrator.cli.metrics_file import MetricsFile
-from orchestrator.cli.options import Common, DryRunChoice, Quiet, complete_checks, complete_contexts
+from orchestrator.cli.options import Common, DryRunChoice, Quiet
 from orchestrator.cli.output import write
 from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.play.after_failure import handle_failure
@@ -105,6 +106,7 @@ class RolloutFlags:
     "orchestrator play rolling-upgrade -e version=1.37 --fleet fleet.yaml",
     makes_changes=True,
     window=True,
+    own_requests=False,
     exits={4: "Paused by the maintenance window, or a rollout has to wait", 11: "A step failed"},
 )
 def play(

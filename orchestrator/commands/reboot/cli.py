@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from orchestrator.cli.completion import one_of
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import DrainFlags
 from orchestrator.cli.hook_flags import HookFlags
@@ -20,6 +21,7 @@ RebootStrategy = Annotated[
     str,
     typer.Option(
         "--strategy", metavar="NAME", rich_help_panel=STRATEGY_PANEL,
+        autocompletion=one_of("rolling", "all-at-once", "auto"),
         help="How to reboot workers: rolling, all-at-once (ignores PDBs) or auto.",
     ),
 ]  # fmt: skip
@@ -31,7 +33,7 @@ REBOOT_STRATEGIES = ("rolling", "all-at-once", "auto")
     "orchestrator reboot node-1 node-2",
     "orchestrator reboot --all --if-required",
     "orchestrator reboot --all --skip-node cp-1 --max-unavailable 2",
-    ssh=True, makes_changes=True, window=True,
+    ssh=True, makes_changes=True, window=True, cordons=True,
 )  # fmt: skip
 def reboot(
     *,

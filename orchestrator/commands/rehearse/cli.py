@@ -55,6 +55,7 @@ def complete_what(incomplete: str) -> list[str]:
     "orchestrator rehearse upgrade --to 1.37 -- --max-unavailable=2",
     "orchestrator rehearse maintenance -e version=1.37",
     "orchestrator rehearse --save prod.json",
+    own_requests=False,
     exits={
         0: "The rehearsal passed",
         11: "The copy could not be created",

@@ -6,10 +6,11 @@ from typing import Annotated, Any
 
 import typer
 
+from orchestrator.cli.completion import complete_checks
 from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.exit_codes import MEANINGS
-from orchestrator.cli.options import Common, Quiet, RunId, Yes, complete_checks
+from orchestrator.cli.options import Common, Quiet, RunId, Yes
 from orchestrator.cli.output import discard, say, show
 from orchestrator.cli.perform import verification_result
 from orchestrator.cli.run_selection import resolve_last

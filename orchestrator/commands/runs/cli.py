@@ -8,8 +8,9 @@ from typing import Annotated
 
 import typer
 
+from orchestrator.cli.completion import complete_runs
 from orchestrator.cli.declare import command
-from orchestrator.cli.options import Common, Output, OutputOption, RunId, Verbose, complete_runs
+from orchestrator.cli.options import Common, Output, OutputOption, RunId, Verbose
 from orchestrator.cli.output import show, write
 from orchestrator.cli.run_selection import local_time, resolve_last
 from orchestrator.commands.runs import text
@@ -61,6 +62,8 @@ def runs(context: typer.Context, output: OutputOption = Output.TABLE) -> None:
 
 
 def _state(run: engine_runs.RunSummary) -> str:
+    if run.abandoned and run.state in ("stopped", "failed"):
+        return "abandoned"
     if run.open and run.superseded:
         return "superseded"
     state = formatting.state(run.state, run.id)

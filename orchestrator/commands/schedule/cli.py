@@ -73,6 +73,7 @@ Variables = Annotated[
     f"orchestrator schedule install nightly-etcd-backup --at '{EXAMPLE}'",
     "orchestrator schedule install ./export.yaml --at '17 */6 * * *'",
     "orchestrator schedule install ./night.yaml --at 'sat,sun 22:30' --dry-run",
+    own_requests=False,
     exits={3: "--dry-run printed the files", 11: "systemctl or crontab failed", 20: "Refused by a safety check"},
 )
 def install(
@@ -150,6 +151,7 @@ def _install_job(job: Job, scheduler: Scheduler, others: Sequence[Scheduler], dr
 @command(
     f"orchestrator schedule manifest night.yaml --at '{EXAMPLE}' --image IMAGE",
     "orchestrator schedule manifest etcd.yaml --at hourly --image IMAGE --secret s3",
+    own_requests=False,
     exits={12: "The kubeconfig cannot be read", 20: "The playbook could evict its own pod, or is for another cluster"},
 )
 def manifest(

@@ -39,7 +39,7 @@ def open_rollouts(records: Records) -> list[RolloutShape]:
 def labeled_lines(records: Records) -> Iterator[tuple[str, str]]:
     """Yield a label and a text for each hold and rollout."""
     if hold := blocking_decision(records, CLUSTER):
-        yield "maintenance", f"{hold}. To lift the hold: `{hold.continue_command}`"
+        yield "maintenance", f"{hold}. To lift the hold: `{hold.unhold_command}`"
     for rollout in open_rollouts(records):
         rollout_hold = blocking_decision(records, rollout.name)
         description = str(rollout_hold) if rollout_hold else _describe_rollout_state(rollout)

@@ -222,7 +222,7 @@ class HoldShape(Shape):
 class RolloutShape(Shape):
     """A rollout that includes this cluster, as of its last call."""
 
-    name: str  # For `hold`, `continue` and `abandon`.
+    name: str  # For `hold`, `unhold` and `abandon`.
     rollout_state: str  # The `state` of `RolloutResult`, or `running`.
     state: str  # The state of this cluster in the rollout.
     why: str  # Why this cluster failed, or what it waits for. May be empty.

@@ -25,7 +25,7 @@ def stopped_since(app: Connection) -> dict[str, float]:
     stopped = {}
     for run in journals:
         same_kind = (other for other in journals if other.plan.kind == run.plan.kind)
-        if summaries[run.run].open and not run.superseded and not why_repeated(run, same_kind):
+        if summaries[run.run].open and not (run.superseded or run.abandoned) and not why_repeated(run, same_kind):
             stopped[run.run] = run.active_at
     return stopped
 

@@ -10,7 +10,7 @@ from orchestrator.cli import perform
 from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.node_selection import NodeSelection
-from orchestrator.cli.options import Accept, Common
+from orchestrator.cli.options import Accept, Common, IgnoredNamespace
 from orchestrator.errors import ApiForbidden
 from orchestrator.maintenance.declared_checks import parse_accept
 from orchestrator.maintenance.drain import plan as planners
@@ -33,6 +33,7 @@ def uncordon(
     selection: NodeSelection,
     accept: Accept = None,
     force_owner: ForceOwner = False,
+    _namespace: IgnoredNamespace = "",
     *,
     common: Common,
 ) -> None:

@@ -21,6 +21,7 @@ from orchestrator.cli.options import Common, Output, Quiet
 from orchestrator.cli.output import discard, say, show
 from orchestrator.cli.result_lines import ResultDetails
 from orchestrator.cli.upgrade_flags import Detour, FinishFlags, OnTrial, TryData, UpgradeFlags
+from orchestrator.cli.workload_names import check_workload_names
 from orchestrator.cluster.connection import DryRun
 from orchestrator.commands.upgrade import itinerary
 from orchestrator.commands.upgrade import output as upgrade_output
@@ -45,7 +46,7 @@ from orchestrator.operations import App, RunOutcome
 
 #: The exit code of `upgrade plan` if findings block the upgrade.
 REFUSED = 20
-_EXITS = {4: "Paused by --pause-after or --window; the run can be resumed"}
+_EXITS = {4: "Paused by --pause-after, `hold` or --window; the run can be resumed"}
 
 
 @command(
@@ -70,7 +71,7 @@ def plan(
     """Run the preflight checks, and show what an upgrade would do.
 
     This changes nothing, except that --try-data pulls the new images to one control plane node. It accepts the options
-    of `upgrade apply`, and plans for all nodes unless you select some.
+    of `upgrade apply` that shape the plan, and plans for all nodes unless you select some.
 
     On a cluster that another tool upgrades, such as EKS or k3s, it runs the checks that only need the API. It does the
     same if the hosts are unreachable.
@@ -92,6 +93,7 @@ def plan(
             checked = check_through_api(app, options)
             show(common.output, checked.document(), checked.text(verbose=common.verbose))
         raise
+    check_workload_names(app, options.drain_params)
     if try_data:
         prepared = _try_new_versions(app, prepared, say, pull_images=True)
     past_durations = _past_durations()
@@ -143,10 +145,11 @@ def _apply_command(prepared: PreparedUpgrade) -> suggest.Suggestion:
     "orchestrator upgrade apply --to 1.37",
     "orchestrator upgrade apply --to 1.37 --max-unavailable 2 --skip-node gpu-1",
     "orchestrator upgrade apply --to 1.37 cp-1 cp-2 cp-3",
-    "orchestrator upgrade apply --trial",
+    usual=("--to", "--max-unavailable", "--skip-node", "--dry-run", "--yes", "--accept", "--files"),
     ssh=True,
     makes_changes=True,
     window=True,
+    cordons=True,
     exits=_EXITS,
 )
 def apply(
@@ -185,6 +188,7 @@ def apply(
     ssh=True,
     makes_changes=True,
     window=True,
+    cordons=True,
     exits=_EXITS,
 )
 def finish(

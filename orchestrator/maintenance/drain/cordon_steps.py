@@ -6,6 +6,7 @@ the cordon of another.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -18,6 +19,7 @@ from orchestrator.engine.plan import (
     Done,
     History,
     Needed,
+    Plan,
     RepeatedRuns,
     Step,
     StepFacts,
@@ -33,6 +35,8 @@ if TYPE_CHECKING:
     from orchestrator.engine.actions import StepContext
     from orchestrator.kube.protocols import KubeReader, KubeWriter
 
+#: The timeout for changing one object: the server needs milliseconds, the rest is for retries.
+PATCH_TIMEOUT_S = 60.0
 FOREIGN_CORDON = Check("ForeignCordon", Severity.ERROR, "`uncordon` would remove a cordon that somebody else set")
 _SCHEDULABLE = "mark the node schedulable again"
 _STAYS_CORDONED = "stays cordoned, as it was before this run"
@@ -224,3 +228,14 @@ def uncordoned_meanwhile(step: Step[Any], history: History, *, schedulable: bool
     if schedulable and cordon_step_id in history:
         return Blocked(f"{step.node} is no longer cordoned", "resume the run to cordon and drain the node again")
     return None
+
+
+def with_reason(plan: Plan, reason: str) -> Plan:
+    """Return the plan with the user's reason on its cordons, as in `CVE-2027-1 (reboot)`."""
+
+    def changed(step: Step[Any]) -> Step[Any]:
+        if not isinstance(step.params, Cordon.Params):
+            return step
+        return replace(step, params=msgspec.structs.replace(step.params, reason=f"{reason} ({step.params.reason})"))
+
+    return plan.with_steps(changed)

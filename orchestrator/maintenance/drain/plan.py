@@ -1,4 +1,4 @@
-"""Plans for cordon, uncordon and drain, and for undoing them.
+"""Plans for uncordon and drain, and for undoing cordons and drains.
 
 To *move* a pod is to detach it from its ReplicaSet, so that its replacement starts before the eviction.
 """
@@ -13,6 +13,7 @@ import msgspec
 from orchestrator.engine.plan import History, Plan, PlanBuilder, Step, StepParams, recorded
 from orchestrator.maintenance.drain.balancer_steps import LeaveBalancers, RejoinBalancers
 from orchestrator.maintenance.drain.cordon_steps import (
+    PATCH_TIMEOUT_S,
     Cordon,
     Uncordon,
     UndoCordon,
@@ -28,20 +29,10 @@ from orchestrator.maintenance.drain.steps import Drain
 from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
 from orchestrator.maintenance.kubeadm.api_address import plan as api_address_handover
 
-#: The timeout for changing one object: the server needs milliseconds, the rest is for retries.
-PATCH_TIMEOUT_S = 60.0
 #: For the pods of one node.
 END_MOVES_TIMEOUT_S = 300.0
 #: A database may have to replay its log.
 INTERRUPTED_TIMEOUT_S = 1800.0
-
-
-def cordon(nodes: Iterable[str], *, owner: str, reason: str) -> Plan:
-    """Cordon all nodes together."""
-    names = tuple(nodes)
-    build = PlanBuilder()
-    _add_cordon_wave(build, names, Cordon.Params(owner=owner, reason=reason))
-    return build.plan("cordon", _title("cordon", names))
 
 
 def uncordon(

@@ -19,6 +19,7 @@ import yaml
 from lab import output_page
 from orchestrator.cli.main import main
 from orchestrator.cluster.connection import ConnectionSettings
+from orchestrator.commands.cordon import plan as cordon_plan
 from orchestrator.engine import runs
 from orchestrator.engine.events import NullSink
 from orchestrator.engine.journal import Journal, read
@@ -27,7 +28,6 @@ from orchestrator.errors import Interrupted, Locked, Refused
 from orchestrator.features import permissions
 from orchestrator.kube.model import Node
 from orchestrator.kube.permissions import RUN_LOCK_NAME
-from orchestrator.maintenance.drain import plan as planners
 from orchestrator.operations import App
 from tests.fakes import steps, wire
 from tests.fakes.api import AUTOSCALER, FORECAST, LEASES, Api
@@ -522,7 +522,7 @@ def test_a_request_to_stop_that_comes_with_the_last_step_exits_with_130_too(clus
     app = App(ConnectionSettings(str(api.kubeconfig(tmp_path))), Impatient(), say=heard.append)
 
     with pytest.raises(Interrupted) as caught:
-        app.perform(planners.cordon(("n1",), owner="ann", reason=""), on_preview=lambda _: None)
+        app.perform(cordon_plan.cordon(("n1",), owner="ann", reason=""), on_preview=lambda _: None)
 
     assert (caught.value.exit_code, caught.value.run) == (130, runs.last().id)
     assert runs.last().state == "finished"
@@ -674,7 +674,7 @@ def test_a_run_notes_where_hosts_are_and_a_resume_without_an_api_server_finds_th
         pass
 
     later.use_cluster_of_run(read(tmp_path / "r"))
-    plan = planners.cordon(["n1"], owner="ann", reason="")
+    plan = cordon_plan.cordon(["n1"], owner="ann", reason="")
     cordon = app.perform(plan, on_preview=lambda _: None, metadata={runs.METRICS: "/srv/etcd.prom"})
 
     assert later.machines.locations() == {"n1": ("198.18.0.11", "kind://docker/k/n1")}
@@ -819,7 +819,7 @@ def test_the_user_sees_the_plan_first_however_quiet_the_command_is(cluster):
 def test_an_answer_that_is_not_yes_starts_nothing(cluster, capsys):
     api = cluster(nodes=two_nodes())
     app = App(ConnectionSettings(), NullSink(), confirm=lambda plan: False)
-    plan = planners.cordon(["n1", "n2"], owner="jo", reason="")
+    plan = cordon_plan.cordon(["n1", "n2"], owner="jo", reason="")
 
     with pytest.raises(Refused, match="confirmed"):
         app.perform(plan, on_preview=lambda previews: None)
@@ -830,7 +830,7 @@ def test_an_answer_that_is_not_yes_starts_nothing(cluster, capsys):
 def test_another_name_than_the_clusters_is_answered_with_the_name_to_type(cluster):
     api = cluster(nodes=two_nodes())
     app = App(ConnectionSettings(), NullSink(), confirm=lambda plan: False)
-    step = next(planners.cordon(["n1"], owner="jo", reason="").steps())
+    step = next(cordon_plan.cordon(["n1"], owner="jo", reason="").steps())
     named = replace(step, params=msgspec.structs.replace(step.params, cluster_name="prod"))
     plan = Plan("cordon", "restore", (Wave((Lane("n1", (named,)),)),))
 
@@ -1183,3 +1183,24 @@ def test_undo_is_resumed_after_its_original_run_was_pruned(run, cluster):
 
     assert resumed.code == 0, resumed.err
     assert not api.nodes["n1"]["spec"]
+
+
+@pytest.mark.slow
+def test_request_timeout_limits_each_attempt(run, cluster):
+    api = cluster(nodes=two_nodes())
+    api.on("GET", "/api/v1/nodes/n2", Silence(), ok(wire.node("n2")))
+
+    result = run("cordon", "n1", "n2", "--dry-run", "--request-timeout=1")
+
+    assert result.code == 3
+    assert "within 1s" in result.err
+
+
+@pytest.mark.parametrize("endless", [False, True])
+def test_kubeconfig_past_a_limit_is_refused(run, tmp_path, endless):
+    levels = [f"a{n}: &a{n} [{', '.join([f'*a{n - 1}'] * 9)}]" for n in range(1, 10)]
+    (tmp_path / "aliases").write_text("\n".join(["a0: &a0 [1]", *levels]))
+
+    result = run("status", "--kubeconfig", "/dev/zero" if endless else str(tmp_path / "aliases"))
+
+    fails(result, 2, "larger than 64 MiB" if endless else "aliases expand", "another kubeconfig")

@@ -7,6 +7,7 @@ import pytest
 
 from orchestrator.cluster import node_lock
 from orchestrator.cluster.connection import ConnectionSettings
+from orchestrator.commands.cordon import plan as cordon_plan
 from orchestrator.commands.etcd.rebuild import plan as rebuild
 from orchestrator.commands.etcd.rebuild.steps import RestoreMemberData, UploadFiles
 from orchestrator.commands.etcd.restore import plan as restore
@@ -18,7 +19,6 @@ from orchestrator.engine.plan import Plan
 from orchestrator.errors import ApiForbidden, Locked, Refused
 from orchestrator.kube.lease import KubeLeases
 from orchestrator.maintenance.backups import plan as backup
-from orchestrator.maintenance.drain import plan as nodes
 from orchestrator.maintenance.kubeadm.components.static_pod_steps import ControlPlane
 from orchestrator.operations import App
 from tests.fakes.api import Api
@@ -207,7 +207,7 @@ def test_failed_renewal_is_not_reported_during_planned_downtime():
         (restore.cleanup("run-1", RESTORE), True),
         (REBUILD, False),  # there is no API
         (Plan("disarm", "", ()), False),  # it takes no writes
-        (nodes.cordon(["n1"], owner="ann", reason=""), False),  # its lock is that lease
+        (cordon_plan.cordon(["n1"], owner="ann", reason=""), False),  # its lock is that lease
         (backup.backup(backup.BackupRequest("backup-1", "cp-2", ("/srv",))), False),
         (
             backup.backup(backup.BackupRequest("backup-1", "cp-2", ("/srv",), lock_node="cp-1")),

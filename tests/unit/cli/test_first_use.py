@@ -8,6 +8,7 @@ import sys
 
 import pytest
 
+from lab import command_index
 from lab.installation import CHECKOUT
 from orchestrator import __version__
 from orchestrator.cli.settings_file import VARIABLE_BY_KEY, read_settings
@@ -36,6 +37,55 @@ def test_help_fits_in_80_columns_and_nothing_is_cut(cli, words):
     assert words in [(), *GROUPS] or (examples and "\nExit codes:\n" in out)
     assert all("orchestrator" in line for line in examples)
     assert "list[" not in out  # a type of Python
+
+
+@pytest.mark.parametrize("words", [(), *(tuple(command.name.split()) for command in COMMANDS)], ids=" ".join)
+def test_short_help_fits_on_one_screen(cli, words):
+    code, out, _ = cli(*words, "-h")
+
+    assert code == 0
+    assert len(out.splitlines()) <= 23
+    assert max(map(len, out.splitlines())) <= WIDTH
+
+
+def test_help_is_the_same_after_other_arguments(cli):
+    assert cli("drain", "n1", "--force", "-h") == cli("drain", "-h")
+    assert cli("--context", "prod", "etcd", "backup", "--help") == cli("etcd", "backup", "--help")
+
+
+def test_the_index_for_help_and_completion_is_current():
+    assert command_index.FILE.read_text(encoding="utf-8") == command_index.text(), "run `make docs`"
+
+
+@pytest.mark.parametrize("words", ["", "drain", "upgrade apply"])
+def test_short_help_screen(words, screen):
+    assert on_terminal(*words.split(), "-h").text == screen
+
+
+@pytest.mark.parametrize(
+    ("words", "error", "hint"),
+    [
+        ("drain n1 --grace-period 30s", "'--grace-period': must be a whole number", "--help"),
+        ("etcd restore --deda", "no such option: --deda", "--detach?"),
+        ("reboot --timeout 5m", "no such option: --timeout", "-timeout?"),
+        ("drain n1 --token=hunter2", "no such option: --token", "kubeconfig"),
+        ("node list", "no such command", '"status"'),
+    ],
+)
+def test_usage_errors_name_only_what_exists(cli, words, error, hint):
+    code, _, err = cli(*words.split())
+
+    assert code == 2
+    assert error in err.splitlines()[0]
+    assert hint in err.splitlines()[1]
+    assert not re.search("--dead|ORCHESTRATOR_|hunter2", err)
+
+
+@pytest.mark.parametrize(
+    "name", ["drain", "reboot", "os-upgrade", "upgrade apply", "node run", "node remove", "certificates renew"]
+)
+def test_commands_with_a_hold_list_its_exit_code(cli, name):
+    assert {"4", "11"} <= set(re.findall(r"^  (\d+) ", cli(*name.split(), "--help")[1], re.MULTILINE))
 
 
 def test_summaries_are_short():
@@ -182,7 +232,9 @@ def test_effective_settings_are_shown_without_passwords(cli, tmp_path, monkeypat
     assert rows["owner"] == ["$ORCHESTRATOR_OWNER", "team"]
     assert rows["on-end"] == [str(path), "a", "|", "b"]
     assert rows["backup.to"] == [str(path), "sftp://me:***@store/etcd", "/srv"]
-    assert rows["backup.keep"] == ["default"]
+    assert rows["backup.keep"] == ["default", "(none)"]
+    assert rows["replacement-timeout"] == ["default", "5m"]
+    assert rows["force-drain"] == ["default", "false"]
 
 
 # ---- colours --------------------------------------------------------------------------------------------------

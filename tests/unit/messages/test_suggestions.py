@@ -9,8 +9,8 @@ import pytest
 from typer.main import get_command
 
 import orchestrator
+from lab.command_index import current_names
 from orchestrator.cli.command_line import find_command
-from orchestrator.cli.help_layout import old_spellings
 from orchestrator.cli.main import typer_app
 from orchestrator.commands.help.manual import pages
 from orchestrator.features import features
@@ -89,7 +89,7 @@ def test_each_suggested_command_exists_and_uses_current_names():
     for place, words in calls:
         command, path = find_command(ROOT, words)
         options = [p for p in command.params if p.param_type_name == "option" and not p.hidden]
-        current = {name for p in options for name in (*p.opts, *p.secondary_opts) if name not in old_spellings(p)}
+        current = {name for p in options for name in (*current_names(p.opts), *current_names(p.secondary_opts))}
         own = words[: words.index("--")] if "--" in words else words
         flags = {word.partition("=")[0] for word in own if re.match("--?[a-z]", word)} - {"--help"}
         unknown_topic = path == ("help",) and not set(words[1:2]) <= {*pages(), "TOPIC"}

@@ -335,6 +335,7 @@ def prune(
         DryRunChoice,
         typer.Option("--dry-run", metavar="[=server]", show_default=False, help="Only show what would be deleted."),
     ] = DryRunChoice.NONE,
+    _yes: Annotated[bool, typer.Option("--yes", "-y", hidden=True, help="Has no effect: prune never asks.")] = False,
     *,
     common: Common,
 ) -> None:  # fmt: skip

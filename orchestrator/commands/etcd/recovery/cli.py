@@ -12,6 +12,7 @@ from typing import Annotated
 import typer
 
 from orchestrator.cli import perform
+from orchestrator.cli.completion import complete_checks
 from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.options import (
@@ -24,7 +25,6 @@ from orchestrator.cli.options import (
     Output,
     RunId,
     Snapshot,
-    complete_checks,
 )
 from orchestrator.cli.output import discard, say, warn
 from orchestrator.cli.result_lines import ResultDetails

@@ -8,10 +8,12 @@ from typing import Annotated
 import typer
 
 from orchestrator.cli import perform
+from orchestrator.cli.completion import complete_checks, one_of
 from orchestrator.cli.context import create_app, split_commas
 from orchestrator.cli.declare import command
+from orchestrator.cli.exit_codes import PAUSED_BY_HOLD
 from orchestrator.cli.machine_flags import Files
-from orchestrator.cli.options import Common, complete_checks
+from orchestrator.cli.options import Common
 from orchestrator.cli.output import say, warn
 from orchestrator.cli.result_lines import ResultDetails
 from orchestrator.cli.roll_settings import roll_settings
@@ -28,13 +30,22 @@ from orchestrator.output.text import count
     "orchestrator node add admin@10.0.0.14 --role control-plane --dry-run",
     ssh=True,
     makes_changes=True,
+    exits={4: PAUSED_BY_HOLD},
 )
 def add(
     hosts: Annotated[
         list[str] | None,
         typer.Argument(metavar="HOST", help="Fresh hosts, written as for ssh: a name, or [user@]address."),
     ] = None,
-    role: Annotated[str, typer.Option("--role", metavar="ROLE", help="worker or control-plane. Required.")] = "",
+    role: Annotated[
+        str,
+        typer.Option(
+            "--role",
+            metavar="ROLE",
+            autocompletion=one_of("worker", "control-plane"),
+            help="worker or control-plane. Required.",
+        ),
+    ] = "",
     label: Annotated[
         list[str] | None,
         typer.Option("--label", metavar="KEY=VALUE", help="A label for the new nodes. Can be repeated."),

@@ -7,10 +7,11 @@ from typing import Annotated
 import typer
 
 from orchestrator.cli import perform
+from orchestrator.cli.completion import complete_nodes
 from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.node_selection import NodeSelection
-from orchestrator.cli.options import Common, complete_nodes
+from orchestrator.cli.options import Common
 from orchestrator.cli.output import warn
 from orchestrator.commands.node.lost import command as losses
 from orchestrator.commands.node.lost import plan as planner

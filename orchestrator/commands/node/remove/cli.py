@@ -10,12 +10,14 @@ import typer
 
 from orchestrator.accepting import accept_flag
 from orchestrator.cli import perform
+from orchestrator.cli.completion import complete_checks
 from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import DrainFlags, drain_params
+from orchestrator.cli.exit_codes import PAUSED_BY_HOLD
 from orchestrator.cli.hook_flags import HookFlags, read_hooks
 from orchestrator.cli.node_selection import NodeSelection
-from orchestrator.cli.options import Common, complete_checks
+from orchestrator.cli.options import Common
 from orchestrator.cli.output import say, warn
 from orchestrator.cli.result_lines import ResultDetails
 from orchestrator.cli.roll_settings import roll_settings
@@ -39,6 +41,8 @@ from orchestrator.output.text import count
     "orchestrator node remove cp-3 --accept NodeUnreachable",
     ssh=True,
     makes_changes=True,
+    cordons=True,
+    exits={4: PAUSED_BY_HOLD},
 )
 def remove(
     selection: NodeSelection,

@@ -56,7 +56,7 @@ KubeletVersion = Annotated[
     "orchestrator node run --all -- ./install-containerd-2.sh",
     "orchestrator node run node-1 node-2 --reboot always -- fwupdmgr update -y",
     "orchestrator node run --all --canary 1 --soak 10m --file runc -- ./swap.sh",
-    ssh=True, makes_changes=True, window=True,
+    ssh=True, makes_changes=True, window=True, cordons=True,
 )  # fmt: skip
 def run(
     *,

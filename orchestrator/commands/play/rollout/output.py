@@ -152,7 +152,7 @@ def _held_or_abandoned(status: RolloutStatus) -> RolloutVerdict | None:
         return None
     if hold.state is HoldState.HELD:
         return RolloutVerdict(
-            "held", Paused.exit_code, f"the rollout was {hold}", f"to lift the hold: {hold.continue_command.plain()}"
+            "held", Paused.exit_code, f"the rollout was {hold}", f"to lift the hold: {hold.unhold_command.plain()}"
         )
     hint = f"remove its timer; to start over, {_AGAIN} with --rollout NAME"
     return RolloutVerdict("abandoned", Refused.exit_code, f"the rollout was {hold}", hint)
@@ -210,7 +210,7 @@ def _waiting(rollout: FleetRollout, status: RolloutStatus) -> RolloutVerdict:
         hint = f"to approve it, {_AGAIN} with --approve {shlex.quote(stage)}"
         return RolloutVerdict("approval", Paused.exit_code, f"stage {stage} needs approval", hint)
     if held := sorted(status.held_clusters):
-        commands = (suggest.orchestrator("continue", *rollout.clusters[name].entry.flags).plain() for name in held)
+        commands = (suggest.orchestrator("unhold", *rollout.clusters[name].entry.flags).plain() for name in held)
         hint = "\n".join(f"to lift the hold: {command}" for command in commands)
         return RolloutVerdict("waiting", Paused.exit_code, f"maintenance of {names(held)} is on hold", hint)
     return RolloutVerdict("waiting", Paused.exit_code, "the rest has to wait", f"{_AGAIN} later, or from a timer")

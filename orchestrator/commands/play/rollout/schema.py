@@ -27,7 +27,7 @@ class RolloutResult(Document):
     run: str | None  # The ID of the rollout's own run. Null in a dry run.
     outcome: str  # `finished`, `waiting`, `unhealthy`, `failed`, `stopped`, or `needed` in a dry run.
     clusters: list[RolloutRow]  # In the order of the stages.
-    name: str = ""  # The rollout's name in `status`, for `hold`, `continue` and `abandon`.
+    name: str = ""  # The rollout's name in `status`, for `hold`, `unhold` and `abandon`.
     #: More exact than `outcome`: `waiting` may be `approval` or `held`, `unhealthy` may be `unproven`, and `failed` may
     #: be `abandoned`.
     state: str = ""

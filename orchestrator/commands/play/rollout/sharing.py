@@ -101,7 +101,7 @@ class SharedRecords:
         return self._entries_by_cluster.get(name, {})
 
     def hold(self) -> OperatorDecision | None:
-        """Return the latest `hold`, `continue` or `abandon` of the rollout."""
+        """Return the latest `hold`, `unhold` or `abandon` of the rollout."""
         key = self._rollout.key
         all_entries = list(self._entries_by_cluster.values())  # a copy, because other threads add clusters
         return latest([local_hold(key), *(decision_for(entries, key) for entries in all_entries)])

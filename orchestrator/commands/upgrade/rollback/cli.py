@@ -8,11 +8,12 @@ import typer
 
 from orchestrator.cli import perform
 from orchestrator.cli.command_line import typed_arguments
+from orchestrator.cli.completion import complete_nodes
 from orchestrator.cli.context import create_app
 from orchestrator.cli.declare import command
 from orchestrator.cli.drain_flags import DrainFlags, drain_params
 from orchestrator.cli.hook_flags import HookFlags, read_hooks
-from orchestrator.cli.options import Accept, Common, complete_nodes
+from orchestrator.cli.options import Accept, Common
 from orchestrator.cli.output import say
 from orchestrator.cli.roll_settings import roll_settings
 from orchestrator.cli.upgrade_flags import Detour
@@ -31,6 +32,7 @@ from orchestrator.maintenance.declared_checks import parse_accept
     "orchestrator upgrade rollback cp-1 --old-settings",
     ssh=True,
     makes_changes=True,
+    cordons=True,
 )
 def rollback(
     node: Annotated[

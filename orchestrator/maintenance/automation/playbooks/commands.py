@@ -19,7 +19,7 @@ from orchestrator.messages.text import names
 #: Commands that cannot be steps.
 NOT_STEPS = frozenset(
     {"play", "rehearse", "schedule", "resume", "undo", "release", "help", "completion", "config", "version"}
-    | {"hold", "continue", "abandon"}
+    | {"hold", "unhold", "continue", "abandon"}
 )
 #: Options that apply to the whole playbook.
 PLAYBOOK_OPTIONS = frozenset(
@@ -39,7 +39,8 @@ PLAYBOOK_OPTIONS = frozenset(
 )
 #: Keys that mean the argument, although the command also has an option of that name.
 _ARGUMENT_WINS = frozenset(
-    {("certificates renew", "node"), *((f"upgrade {name}", "nodes") for name in ("plan", "apply", "finish"))}
+    {("certificates renew", "node"), ("resources diff", "as")}
+    | {(f"upgrade {name}", "nodes") for name in ("plan", "apply", "finish")}
 )
 #: Keys of arguments that have been renamed. Those of `resources diff` were A and B, each with a generated plural.
 _OLD_ARGUMENTS = {"resources diff": ("a", "as", "b", "bs"), "hosts trust": ("names",)}

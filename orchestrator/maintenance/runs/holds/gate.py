@@ -73,7 +73,7 @@ class HoldGate:
             return
         if decision.state is HoldState.HELD:
             what = "maintenance of this cluster" if decision.subject == CLUSTER else f"rollout {decision.subject}"
-            raise Paused(f"{what} was {decision!s}", remedy=f"to lift the hold: {decision.continue_command}")
+            raise Paused(f"{what} was {decision!s}", remedy=f"to lift the hold: {decision.unhold_command}")
         undo = suggest.orchestrator("undo", self._run, "--abandon")
         remedy = f"to close the run and uncordon its nodes: {undo}" if self._run else "start a new run"
         raise Abandoned(f"{decision.subject} was {decision!s}", remedy=remedy)

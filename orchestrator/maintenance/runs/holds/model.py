@@ -1,4 +1,4 @@
-"""A person's decision to pause, continue or give up maintenance, made with `hold`, `continue` or `abandon`.
+"""A person's decision to pause, continue or give up maintenance, made with `hold`, `unhold` or `abandon`.
 
 Decisions are stored in the cluster, so that a run on any machine sees them. `Records` are the annotations of a Lease in
 kube-system, and `hold.SUBJECT` contains the latest decision about a subject, as JSON.
@@ -48,11 +48,11 @@ class OperatorDecision(msgspec.Struct, frozen=True):
         return self.state is not HoldState.CONTINUED
 
     @property
-    def continue_command(self) -> suggest.Suggestion:
+    def unhold_command(self) -> suggest.Suggestion:
         """The command that lifts the hold."""
         if self.subject == CLUSTER:
-            return suggest.orchestrator("continue")
-        return suggest.orchestrator("continue", self.subject)
+            return suggest.orchestrator("unhold")
+        return suggest.orchestrator("unhold", self.subject)
 
     def __str__(self) -> str:
         text = f"{self.state} by {self.by} on {datetime.fromtimestamp(self.at, UTC):%Y-%m-%d %H:%M} UTC"

@@ -1,4 +1,4 @@
-"""`hold`, `continue` and `abandon` for ordinary runs, on the simulated cluster."""
+"""`hold`, `unhold` and `abandon` for ordinary runs, on the simulated cluster."""
 
 import json
 from functools import partial
@@ -209,3 +209,28 @@ def test_error_of_an_abandoned_run_does_not_suggest_resuming(cluster):
 
     assert "--abandon" in error
     assert "To continue" not in error
+
+
+def test_abandoned_run_is_listed_as_such_and_can_still_be_cleaned_up(cluster):
+    cluster.kill(REBOOT, after="cordon node-1")
+
+    assert "--abandon" in cluster.run("abandon last").out
+
+    assert "abandoned" in cluster.run("runs list").out
+    assert cluster.site.cordons()["node-1"]
+    cluster.run("undo last --abandon --yes")
+    assert not any(cluster.site.cordons().values())
+
+
+def test_unhold_does_not_suggest_resuming_a_run_that_was_undone(cluster):
+    cluster.kill(REBOOT, after="cordon node-1")
+    cluster.run("hold last")
+    cluster.run("undo last --abandon --yes")
+
+    assert "resume" not in cluster.run("unhold").out
+
+
+def test_reason_is_recorded_on_the_cordons_of_a_reboot(cluster):
+    cluster.kill(f"{REBOOT} --reason CVE-1 --ignore-daemonsets", after="cordon node-1")
+
+    assert "CVE-1 (reboot)" in " ".join(cluster.run("status").out.split())

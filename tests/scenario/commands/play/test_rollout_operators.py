@@ -61,7 +61,7 @@ def test_stopped_run_in_a_held_cluster_waits_instead_of_failing(fleet):
     fleet.call(*STAGES)
     fleet.decide("staging", HoldState.HELD, CLUSTER)
 
-    assert (fleet.call(), "continue --context=staging" in fleet.said) == (4, True)
+    assert (fleet.call(), "unhold --context=staging" in fleet.said) == (4, True)
 
 
 def test_abandoned_rollout_only_starts_over_under_a_new_name(fleet):

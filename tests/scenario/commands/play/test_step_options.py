@@ -80,7 +80,7 @@ def test_invalid_setting_is_rejected(desk, text):
 
 @pytest.mark.parametrize("name", ["drain", "reboot", "os-upgrade", "node run", "node remove", "upgrade apply"])
 def test_every_drain_option_is_a_setting(name):
-    names = {field.name for field in fields(DrainFlags)} - {"accept"}
+    names = {field.name for field in fields(DrainFlags)} - {"accept", "ignore_daemonsets"}
 
     assert len(names) == len(DRAIN_VARIABLES)
     assert set(DRAIN_VARIABLES.values()) <= {option.envvar for option in command(name).params}

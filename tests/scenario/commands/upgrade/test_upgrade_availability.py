@@ -3,11 +3,11 @@
 import pytest
 
 from orchestrator.cluster.connection import ConnectionSettings
+from orchestrator.commands.cordon import plan as cordon_plan
 from orchestrator.engine import runs
 from orchestrator.engine.events import NullSink
 from orchestrator.engine.plan import Plan
 from orchestrator.kube.replicas import PATHS
-from orchestrator.maintenance.drain import plan as planners
 from orchestrator.maintenance.runs.reports import report
 from orchestrator.operations import App
 from tests.fakes import wire
@@ -39,7 +39,7 @@ def deployment(ready):
 def perform(api, directory, kind):
     """Carries out a run of this kind, and gives its report."""
     app = App(ConnectionSettings(str(api.kubeconfig(directory))), NullSink())
-    cordon = planners.cordon(("n1",), owner="ann", reason="")
+    cordon = cordon_plan.cordon(("n1",), owner="ann", reason="")
     app.perform(Plan(kind, f"{kind} n1", cordon.waves), on_preview=lambda _: None)
     return report.load(runs.last().id)
 

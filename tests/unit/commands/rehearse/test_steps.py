@@ -114,7 +114,7 @@ def commands(command=ROOT, path=()):
 #: Before you add a command, check whether it can reach a real host or backup, and handle that in rehearse/steps.py.
 REVIEWED = {
     *("status", "unmanaged", "doctor", "forecast", "cordon", "uncordon", "drain", "os-upgrade", "reboot", "runs show"),
-    "runs follow",
+    *("runs follow", "runs list"),
     *("node add", "node remove", "node run", "node lost", "node found", "cluster stop", "cluster start"),
     *("upgrade plan", "upgrade apply", "upgrade finish", "upgrade rollback", "hosts check", "hosts trust"),
     *("certificates renew", "certificates replace-ca", "etcd backup", "etcd list", "etcd verify", "etcd diff"),

@@ -10,8 +10,8 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from orchestrator.engine.plan import History, Plan, PlanBuilder, Step
-from orchestrator.maintenance.drain.cordon_steps import Cordon, was_unschedulable
-from orchestrator.maintenance.drain.plan import PATCH_TIMEOUT_S, end_drains, wait_for_interrupted_pods
+from orchestrator.maintenance.drain.cordon_steps import PATCH_TIMEOUT_S, Cordon, was_unschedulable
+from orchestrator.maintenance.drain.plan import end_drains, wait_for_interrupted_pods
 from orchestrator.maintenance.drain.rules.params import DrainParams
 from orchestrator.maintenance.hook_steps import NO_HOOKS, NodeHooks
 from orchestrator.maintenance.kubeadm.api_address import plan as handover

@@ -14,7 +14,7 @@ POD, OURS = f"--kubeconfig {KUBECONFIG}", "--context staging"
 @pytest.mark.parametrize(
     ("logged", "shown"),
     [
-        (f"hint: orchestrator continue {POD}", f"hint: orchestrator continue {OURS}"),
+        (f"hint: orchestrator unhold {POD}", f"hint: orchestrator unhold {OURS}"),
         (f"`orchestrator status {POD} --context admin@k8s.io`.", f"`orchestrator status {OURS}`."),
         (f"kubectl {POD} --context 'a b' get pdb", f"kubectl {OURS} get pdb"),
         (f"To continue: orchestrator resume play-1 {POD} --ssh", "To continue: call the rollout again"),

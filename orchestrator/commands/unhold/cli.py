@@ -1,4 +1,4 @@
-"""`continue`."""
+"""`unhold`."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from orchestrator.cli.options import Common, Owner
 from orchestrator.maintenance.runs.holds.model import HoldState
 
 
-@command("orchestrator continue", "orchestrator continue rollout", exits=EXITS)
-def lift(run: Target = "", *, owner: Owner = "", several: FleetFlags, common: Common) -> None:
+@command("orchestrator unhold", "orchestrator unhold rollout", own_requests=False, exits=EXITS)
+def unhold(run: Target = "", *, owner: Owner = "", several: FleetFlags, common: Common) -> None:
     """Lift the hold on a cluster or a rollout.
 
     This starts nothing. A rollout continues with its next call, and a paused run with `resume`.
