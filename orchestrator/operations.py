@@ -31,7 +31,7 @@ from orchestrator.engine.event_log import EventLog
 from orchestrator.engine.events import Event, Sink
 from orchestrator.engine.journal import Contents, Journal, read
 from orchestrator.engine.lease import Lease, LeaseRecord, LeaseStore, in_thread
-from orchestrator.engine.plan import Blocked, Decision, Done, Lane, Plan, display_title
+from orchestrator.engine.plan import Blocked, Decision, Done, Lane, Plan, Step, display_title
 from orchestrator.engine.runner import Preview, execute, preview, with_typed_params
 from orchestrator.engine.stopping import stopping
 from orchestrator.errors import Abandoned, ApiUnreachable, Interrupted, LeaseLost, OrchestratorError, Refused
@@ -47,6 +47,7 @@ from orchestrator.maintenance.lock_location import (
     lock_node,
     without_api,
 )
+from orchestrator.maintenance.rolling.durations import durations, expected_s, last_duration
 from orchestrator.maintenance.runs.holds.gate import HoldGate, announce_undo
 from orchestrator.maintenance.runs.stored import assumptions, later_runs, old_runs, validity
 from orchestrator.maintenance.runs.stored.leftovers import clean_up_after_other_runs
@@ -426,6 +427,7 @@ class App(Connection):
                 after_lock=partial(self._after_lock, plan, journal.run, sink, check),
                 before_end=partial(self._before_end, plan, journal),
                 cluster=self.cluster_label,
+                expected_s=self._expected_durations(plan),
                 start_thread=self._start_thread,
             )
         if stop.soft:  # a request to stop, such as Ctrl-C, came too late
@@ -436,6 +438,12 @@ class App(Connection):
             interruption.run = journal.run
             raise interruption
 
+    def _expected_durations(self, plan: Plan) -> Callable[[Step[Any]], float]:
+        """Return a function that says how long a step should take. Reading earlier runs would slow down a cordon."""
+        is_quick = all(self.actions[step.action].quick for step in plan.steps())
+        took = {} if is_quick else durations(runs.plans_with_durations(plan.kind))
+        return lambda step: expected_s(step, plan, took)
+
     def _after_lock(self, plan: Plan, run: str, sink: Sink, check: Callable[[], object] | None) -> None:
         if check:
             check()
@@ -443,11 +451,9 @@ class App(Connection):
             clean_up_after_other_runs(self.writer, sink, own_runs=(run, plan.undone_run))
 
     def _record_availability(self, plan: Plan, sink: Sink) -> contextlib.AbstractContextManager[object]:
-        """Record which workloads drop below their replica count while nodes are taken out of service.
-
-        A plain drain skips this, so it stays fast and needs no permission to read workloads.
-        """
-        if not run_kind(plan.kind).takes_nodes_out_of_service or any(step.params.without_api for step in plan.steps()):
+        """Record which workloads drop below their replica count while nodes are drained."""
+        drains = plan.kind == "drain" or run_kind(plan.kind).takes_nodes_out_of_service
+        if not drains or any(step.params.without_api for step in plan.steps()):
             return contextlib.nullcontext()
         from orchestrator.maintenance.runs.reports.recorder import AvailabilityRecorder  # noqa: PLC0415
 
@@ -512,7 +518,6 @@ class App(Connection):
         if not self.settings.window:
             return lambda _: ""
         from orchestrator.engine import window  # noqa: PLC0415  slow to import, and few runs have a window
-        from orchestrator.maintenance.rolling.durations import durations, last_duration  # noqa: PLC0415
 
         hours = window.parse(self.settings.window)
         past_durations = durations(runs.plans_with_durations(plan.kind))

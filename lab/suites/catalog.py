@@ -130,7 +130,10 @@ SUITES = (
     ),
     _on_api("api-differential", "drain_differential"),
     _on_api("api-forecast", "forecast forecast_scheduler scale"),
-    _on_api("api-access", "credentials kubectl_logins kubectl_parity rbac certificate_queries wait_for addons"),
+    _on_api(
+        "api-access",
+        "credentials kubectl_logins kubectl_parity kubectl_scripts rbac certificate_queries wait_for addons",
+    ),
     _on_api("api-upgrade-changes", "upgrade_changes"),
     _on_api("api-kubeadm-versions", "kubeadm_versions"),
     _on_api("api-playbooks", "play fleet fleet_stages rehearse rancher_commands released_programs"),

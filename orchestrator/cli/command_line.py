@@ -41,6 +41,8 @@ _SELECTION_OPTIONS = frozenset({"--selector", "--allow-empty", "--all", "--skip-
 _UNREADABLE = (OrchestratorError, OSError, RuntimeError)
 #: For the dry run of a playbook step: which step it is, such as `step2`.
 STEP_POSITION_VARIABLE = "ORCHESTRATOR_STEP_PLACE"
+#: Set for such a dry run if earlier steps will change the cluster first.
+AFTER_CHANGES_VARIABLE = "ORCHESTRATOR_STEP_AFTER_CHANGES"
 #: A command with this option takes its value also as the words after `--`.
 COMMAND_OPTION = "--command"
 

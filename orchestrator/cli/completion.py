@@ -41,8 +41,11 @@ def stand_in(name: str) -> Any:
 
     set_parameters(function, parameters)
     app = typer.Typer(add_completion=False, rich_markup_mode=None)
-    app.command(context_settings={"default_map": {}, "ignore_unknown_options": True})(function)
-    return get_command(app)
+    app.command(context_settings={"default_map": {"help": False}, "ignore_unknown_options": True})(function)
+    click_command: Any = get_command(app)
+    for parameter in click_command.params:  # validating values would import pydantic, and double the time
+        parameter.process_value = lambda _context, value: value
+    return click_command
 
 
 def set_parameters(function: Callable[..., None], parameters: list[inspect.Parameter]) -> None:

@@ -13,7 +13,7 @@ from typing import Any
 
 from orchestrator.cli import command_line
 from orchestrator.cli.options import Common, LogFormat
-from orchestrator.cli.output import is_holding_output, release_output, say
+from orchestrator.cli.output import is_holding_output, prompt, say
 from orchestrator.cluster.connection import ConnectionSettings, DryRun
 from orchestrator.engine.events import NullSink, Sink
 from orchestrator.engine.json_lines import JsonLines
@@ -104,9 +104,9 @@ def has_terminal() -> bool:
     return sys.stdin.isatty() and sys.stderr.isatty()
 
 
-def ask_secret(prompt: str) -> str:
+def ask_secret(question: str) -> str:
     """Ask for a password or a passphrase on the terminal, without echo."""
-    return getpass(f"{prompt}: ")
+    return getpass(f"{question}: ")
 
 
 def progress_sink(log_format: LogFormat, *, live: bool = True, verbose: bool = False) -> Sink:
@@ -145,10 +145,7 @@ def ask(question: str, expected: str = "") -> bool:
 
     Any other answer is recorded in `CommandLine.declined`, so that the exit is not reported as a failure.
     """
-    release_output()  # what the question is about
-    sys.stderr.write(question)
-    sys.stderr.flush()
-    answer = sys.stdin.readline().strip()
+    answer = prompt(question)
     agreed = answer == expected if expected else answer.lower() in ("y", "yes")
     if line := command_line.process.line:
         line.declined = not agreed

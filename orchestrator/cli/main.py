@@ -25,6 +25,7 @@ from orchestrator.errors import (
     Interrupted,
     OrchestratorError,
     Paused,
+    Refused,
     describe_error,
 )
 from orchestrator.messages import suggest
@@ -234,11 +235,24 @@ def explain(err: OrchestratorError) -> str:
 
     lines = [f"{_error_label(err)}{err}"]
     lines += [f"  {describe_failure_location(note)}" for note in getattr(err, "__notes__", ())]
+    if _was_refused_before_any_change(err):
+        lines.append("The cluster was not changed.")
     lines += [f"hint: {line}" for line in _hint_lines(err)]
     next_steps = _resume_and_undo_lines(err, already_shown=lines)
     retry = command_line.retry_command(err)
     retry_hint = [f"hint: {retry}"] if retry else []
     return "\n".join([*lines, *retry_hint, *next_steps, ""])
+
+
+def _was_refused_before_any_change(err: OrchestratorError) -> bool:
+    """Return whether a command that makes changes was refused before it began a run, and does not say so itself."""
+    line = command_line.process.line
+    if not isinstance(err, Refused | Paused) or not line or not line.app or not line.typed:
+        return False
+    makes_changes = {"--dry-run", "--detach"} <= line.typed.supported_options
+    is_dry_run = line.app.settings.dry_run != "none"
+    is_stated = "nothing was" in f"{err} {err.remedy}".lower()
+    return makes_changes and not (is_dry_run or is_stated or line.app.started_journal or line.reports_own_result)
 
 
 def _error_label(err: OrchestratorError) -> str:
@@ -248,17 +262,17 @@ def _error_label(err: OrchestratorError) -> str:
 
 
 def _resume_and_undo_lines(err: OrchestratorError, already_shown: Sequence[str]) -> list[str]:
-    """Return the lines that resume and undo the failed run, without the commands that a hint already offers."""
+    """Return the state of the failed run, and the commands that resume and undo it, unless a hint offers them."""
     from orchestrator.engine import runs  # noqa: PLC0415  not for help
 
     playbook_run, _ = runs.playbook_step()  # a playbook resumes and undoes its commands itself
     has_resumable_run = bool(err.run) and not isinstance(err, Abandoned)
     if playbook_run or not has_resumable_run:
         return []
-    from orchestrator.maintenance.runs import undo  # noqa: PLC0415  only after a run
+    from orchestrator.maintenance.runs import state_lines, undo  # noqa: PLC0415  only after a run
 
-    commands = undo.next_commands(err.run)
-    return undo.aligned((label, command) for label, command in commands if not _is_offered(command, already_shown))
+    commands = [each for each in undo.next_commands(err.run) if not _is_offered(each[1], already_shown)]
+    return undo.aligned([*state_lines.describe_state(err.run), *commands])
 
 
 def _is_offered(command: str, lines: Sequence[str]) -> bool:

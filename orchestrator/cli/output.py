@@ -5,20 +5,21 @@ from __future__ import annotations
 import contextlib
 import io
 import os
-import re
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from orchestrator.output import API_VERSION
-from orchestrator.output.text import in_colour, terminal_width, wrap_long_lines
+from orchestrator.output.colours import WARNING, Highlights, for_stream
+from orchestrator.output.text import terminal_width
 
 if TYPE_CHECKING:
     from orchestrator.cli.options import Output
     from orchestrator.output.schema import Shape
 
 _STDERR = 2
+_ERROR_LABEL: Highlights = {"^error:": "red"}
 
 
 class OutputClosed(Exception):
@@ -111,22 +112,27 @@ def say(text: str) -> None:
     write_stderr(f"{text}\n")
 
 
-def write_stderr(text: str) -> None:
+def write_stderr(text: str, highlights: Highlights = _ERROR_LABEL) -> None:
     """Write text to stderr, wrapped for a terminal. A closed stderr is not an error."""
-    _write_or_hold(_write_stderr_now, text)
+    _write_or_hold(_write_stderr_now, for_stream(text, sys.stderr, highlights))
 
 
 def _write_stderr_now(text: str) -> None:
     with contextlib.suppress(OSError, ValueError):
-        shown = wrap_long_lines(text, terminal_width(sys.stderr))
-        sys.stderr.write(
-            re.sub(r"^error:", lambda label: in_colour(label[0], "red", sys.stderr), shown, flags=re.MULTILINE)
-        )
+        sys.stderr.write(text)
 
 
 def warn(text: str) -> None:
     """Write a warning to stderr."""
-    write_stderr(f"{in_colour(text, 'yellow', sys.stderr)}\n")
+    write_stderr(f"{text}\n", WARNING)
+
+
+def prompt(question: str) -> str:
+    """Ask on the terminal, after all that `--quiet` has held back. Return the answer."""
+    release_output()
+    sys.stderr.write(for_stream(question, sys.stderr, wrap=False))
+    sys.stderr.flush()
+    return sys.stdin.readline().strip()
 
 
 def discard(text: str) -> None:
@@ -134,12 +140,19 @@ def discard(text: str) -> None:
     del text
 
 
-def show(output: Output, document: Shape | dict[str, Any], table: str, *, verbatim: bool = False) -> None:
+def show(
+    output: Output,
+    document: Shape | dict[str, Any],
+    table: str,
+    *,
+    verbatim: bool = False,
+    highlights: Highlights | None = None,
+) -> None:
     """Write the result to stdout: `table` for people, or else the document. A `verbatim` text is never wrapped."""
     if output.for_people:
         if table and not table.endswith("\n"):
             table += "\n"
-        _write_or_hold(write, table if verbatim or output == "wide" else wrap_long_lines(table, terminal_width()))
+        _write_or_hold(_write_now, for_stream(table, sys.stdout, highlights, wrap=not verbatim and output != "wide"))
         return
     import json  # noqa: PLC0415  help texts need none of these
 
@@ -154,7 +167,14 @@ def show(output: Output, document: Shape | dict[str, Any], table: str, *, verbat
 
 
 def write(text: str) -> None:
-    """Write text to stdout. Raise OutputClosed if stdout is closed, and OutputFailed if the disk is full."""
+    """Write text to stdout; to a pipe or a file, byte for byte.
+
+    Raise OutputClosed if stdout is closed, and OutputFailed if the disk is full.
+    """
+    _write_now(for_stream(text, sys.stdout, wrap=False) if terminal_width() else text)
+
+
+def _write_now(text: str) -> None:
     try:
         sys.stdout.write(text)
         sys.stdout.flush()

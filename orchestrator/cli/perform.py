@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NoReturn
 
 import typer
 
-from orchestrator.cli.command_line import root_command
+from orchestrator.cli.command_line import AFTER_CHANGES_VARIABLE, root_command
 from orchestrator.cli.context import has_terminal
 from orchestrator.cli.hook_summary import show_hooks
 from orchestrator.cli.options import Output
@@ -19,7 +20,7 @@ from orchestrator.cluster.connection import DryRun
 from orchestrator.engine import runs
 from orchestrator.engine.actions import action_type
 from orchestrator.engine.json_lines import JsonLines
-from orchestrator.engine.plan import Plan, display_title
+from orchestrator.engine.plan import Done, Plan, display_title
 from orchestrator.engine.runner import Preview
 from orchestrator.errors import OrchestratorError
 from orchestrator.features import load, run_kind
@@ -62,6 +63,9 @@ def run_plan(
     """
 
     def show_preview(previews: tuple[Preview, ...]) -> None:
+        if os.environ.get(AFTER_CHANGES_VARIABLE) and all(isinstance(each.decision, Done) for each in previews):
+            say("  its work depends on the steps before it; right now, it would change nothing")
+            raise typer.Exit
         _show_steps(app, previews, summarized=bool(summary))
         if not _hides_plan(app) and not _logs_json(app):
             show_hooks(plan)

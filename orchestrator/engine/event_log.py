@@ -21,7 +21,10 @@ FILE = "events.jsonl"
 MAX_BYTES = 2 << 20
 #: What a step waits for is saved when it changes, and otherwise after this time.
 REPEAT_S = 60.0
-_NUMBER = re.compile(r"\d+")
+#: The first release with events did not mark these as `passing`.
+_PASSING_IN_OLD_RUNS = ("its turn", "the server's answer")
+#: A number or a duration, but not the digits in a name such as `node-1`.
+_NUMBER = re.compile(r"(?<![\w-])\d[\d.hms]*")
 
 
 class _SavedWait(NamedTuple):
@@ -91,24 +94,34 @@ def parse_waits(name: str, fields: Mapping[str, Any]) -> list[dict[str, Any]]:
     Each item has these keys:
 
         why            the reason, in words
-        subject        identifies the wait while the numbers in `why` change
+        kind           for drains, a `WaitKind`, or "" if an earlier release saved the event; otherwise `condition`
+        subject        identifies the cause, while the numbers and details in `why` change
         budget         the PDB that blocks evictions, or ""
         pods, count    the pods that wait to be evicted, and their number
         for_s          how long they have waited
         causes         only for drains, and optional: what Kubernetes reports, each as {of: OBJECT, says: MESSAGE}
     """
     if name == "drain.progress":
-        return [_drain_wait(group) for group in fields["waiting"]]
+        return [_drain_wait(group) for group in fields["waiting"] if not _is_passing(group)]
     why = fields["why"]
-    subject = _NUMBER.sub("#", why)  # "2 of 3 ready" -> "# of # ready"
-    return [{"why": why, "subject": subject, "budget": "", "pods": [], "count": 0, "for_s": 0}]
+    return [{"why": why, "kind": "condition", "subject": gist(why), "budget": "", "pods": [], "count": 0, "for_s": 0}]
+
+
+def _is_passing(group: Mapping[str, Any]) -> bool:
+    return bool(group.get("passing")) or group["why"] in _PASSING_IN_OLD_RUNS
 
 
 def _drain_wait(group: Mapping[str, Any]) -> dict[str, Any]:
-    """Complete a drain's report about a group of waiting pods, which has every key except `subject`."""
+    """Complete a drain's report about a group of waiting pods."""
     causes = [f"{cause['of']}: {cause['says']}" for cause in group.get("causes", ())]
-    why_with_causes = "; ".join([group["why"], *causes])
-    return {**group, "why": why_with_causes, "subject": group["budget"] or group["why"]}
+    kind = group.get("kind", "")
+    subject = group["budget"] or group.get("workload") or (gist(group["why"]) if kind in ("", "retry") else kind)
+    return {**group, "why": "; ".join([group["why"], *causes]), "kind": kind, "subject": subject}
+
+
+def gist(why: str) -> str:
+    """Return `# of # ready` for `2 of 3 ready; details`."""
+    return _NUMBER.sub("#", why.partition("; ")[0])
 
 
 def read(directory: Path) -> tuple[dict[str, Any], ...]:

@@ -11,6 +11,7 @@ import json
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
+from functools import cached_property
 from typing import Any, ClassVar, Generic, TypeVar, cast
 
 import msgspec
@@ -202,7 +203,7 @@ def display_title(title: str) -> str:
     return f"undo {title.removeprefix('release ')}" if title.startswith("release ") else title
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Plan:
     """All steps of one run. `kind` is the command, such as `drain`; `title` is for people, such as `drain node-1`."""
 
@@ -221,7 +222,7 @@ class Plan:
         """The run that this plan undoes; "" if the plan is not an undo."""
         return next((params.undone_run for params in self._common_params() if params.undone_run), "")
 
-    @property
+    @cached_property  # it may read all steps, and estimates ask for it once for each step
     def control_planes(self) -> tuple[str, ...]:
         """The names of all control plane nodes, if a step recorded them."""
         return next((params.control_planes for params in self._common_params() if params.control_planes), ())

@@ -3,9 +3,22 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
+from typing import Any, NamedTuple
 
-from orchestrator.engine.plan import Plan
+from orchestrator.engine.plan import Plan, Step
+
+#: In a node's progress, even the quickest step counts as this many seconds.
+_MIN_STEP_S = 1.0
+
+
+class Estimate(NamedTuple):
+    """Where a step lies in time, if all steps take as long as expected."""
+
+    step_s: float = 0.0
+    rest_s: float = 0.0  # the rest of its lane, and all later waves
+    node_from: float = 0.0  # the share of its node's work that is done before it
+    node_to: float = 0.0  # and after it
 
 
 def count_steps(plan: Plan, done: Collection[str]) -> dict[str, dict[str, int]]:
@@ -73,3 +86,34 @@ def step_positions(plan: Plan) -> dict[str, dict[str, int]]:
             if out_of_service and step.node in node_numbers:
                 positions[step.id]["node_number"] = node_numbers[step.node]
     return positions
+
+
+def estimates(plan: Plan, expected_s: Callable[[Step[Any]], float]) -> dict[str, Estimate]:
+    """Return the estimate of each step, by its ID."""
+    seconds = {step.id: expected_s(step) for step in plan.steps()}
+    rest_s = {}
+    later_waves_s = 0.0
+    for wave in reversed(plan.waves):
+        wave_s = 0.0
+        for lane in wave.lanes:
+            lane_s = 0.0
+            for step in reversed(lane.steps):
+                rest_s[step.id] = lane_s + later_waves_s
+                lane_s += seconds[step.id]
+            wave_s = max(wave_s, lane_s)
+        later_waves_s += wave_s
+
+    node_s = dict.fromkeys(plan.nodes(), 0.0)
+    spans = {}
+    for step in plan.steps():
+        start_s = node_s[step.node]
+        node_s[step.node] += max(_MIN_STEP_S, seconds[step.id])
+        spans[step.id] = (start_s, node_s[step.node])
+    return {
+        step.id: Estimate(
+            round(seconds[step.id], 1),
+            round(rest_s[step.id], 1),
+            *(round(at_s / node_s[step.node], 3) for at_s in spans[step.id]),
+        )
+        for step in plan.steps()
+    }

@@ -55,7 +55,14 @@ from orchestrator.engine.plan import (
     Wave,
     display_title,
 )
-from orchestrator.engine.positions import count_steps, nodes_taken_out, progress_texts, step_positions
+from orchestrator.engine.positions import (
+    Estimate,
+    count_steps,
+    estimates,
+    nodes_taken_out,
+    progress_texts,
+    step_positions,
+)
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import (
     GoalNotReached,
@@ -166,6 +173,7 @@ def execute(  # noqa: PLR0913  the engine knows no cluster, so the caller passes
     after_lock: Callable[[], None] = lambda: None,
     before_end: Callable[[], None] = lambda: None,
     cluster: str = "",
+    expected_s: Callable[[Step[Any]], float] = lambda _: 0.0,
 ) -> None:
     """Carry out the steps of `plan` that the journal does not mark as finished.
 
@@ -184,6 +192,7 @@ def execute(  # noqa: PLR0913  the engine knows no cluster, so the caller passes
     - `after_lock` is called before the first step, with the lock held.
     - `before_end` is called after the last step. If the process is killed there, a resume calls it again.
     - `cluster` is the cluster's name on screen.
+    - `expected_s` returns how long a step should take, for the time left.
 
     The first failure is raised. Its notes list the step and the failures of other steps.
     """
@@ -202,6 +211,7 @@ def execute(  # noqa: PLR0913  the engine knows no cluster, so the caller passes
         why_obsolete=why_obsolete,
         would_undo=would_undo,
         positions=step_positions(plan),
+        estimates=estimates(plan, expected_s),
     )
     started_at = clock.now()
     has_begun = False
@@ -288,6 +298,7 @@ class _Run:
     why_obsolete: Callable[[Lane], str]
     would_undo: Callable[[str], bool]
     positions: Mapping[str, Mapping[str, int]]
+    estimates: Mapping[str, Estimate]
     lease: Lease = field(init=False)
     failures: list[_Failure] = field(default_factory=list)
 
@@ -513,7 +524,7 @@ class _Run:
         # Even if the step is Done: later steps and `undo` read its facts, such as whether a node was already cordoned.
         self.journal.started(step.id, msgspec.to_builtins(facts))
         if isinstance(decision, Needed):
-            self.emit_step(step, "step.started", why=decision.why)
+            self.emit_step(step, "step.started", why=decision.why, estimate=self.estimates[step.id]._asdict())
             self.stop.running[step.id] = step
             try:
                 decision = self._reach_goal(step, action, facts, started_at)

@@ -352,6 +352,14 @@ def _wait_for_playbook_commands(run: str) -> None:
             journal.wait_until_free(directory(command.id))
 
 
+def has_stopped_here(run: str) -> bool:
+    """Like `owner_process_dead`, but for screens: it neither waits nor touches the run's lock."""
+    path = next((path for path in _directories() if path.name == run), None)
+    with contextlib.suppress(BadUsage, FactUnreadable, OSError):
+        return path is not None and journal.read(path).meta.get(MACHINE) == machine() and journal.locked(path) is False
+    return False
+
+
 def owner_process_dead(run: str) -> bool:
     """Return whether a run was started on this machine by this user, and its processes have certainly exited.
 

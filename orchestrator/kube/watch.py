@@ -149,6 +149,7 @@ class Gap:
 
     why: str
     silent_s: float  # how long the server had been silent before that was noticed
+    api_down: bool = False  # the API server is unreachable
 
 
 Change = Listed[T] | Changed[T] | Gap
@@ -263,7 +264,9 @@ def _list_and_watch(
             if not resume_after_gap:
                 version = ""
             timed_out = isinstance(err.__cause__, ReadTimeoutError)
-            yield Gap(str(err), silent_s=WATCH_S + SILENCE_S if timed_out else 0.0)
+            yield Gap(
+                str(err), silent_s=WATCH_S + SILENCE_S if timed_out else 0.0, api_down=isinstance(err, ApiUnreachable)
+            )
             rejections = 0 if err.retryable else rejections + 1
             if rejections > MAX_REJECTIONS:
                 raise

@@ -111,6 +111,9 @@ class Owners:
 
     def identity(self, pod: Pod) -> ApplicationKey:
         """Return the application of `pod`."""
+        if pod.controller is None and pod.move_record:  # a drain has detached it from its ReplicaSet
+            deployment, _, _hash = pod.move_record.replica_set.rpartition("-")
+            return ApplicationKey(pod.namespace, "Deployment", deployment)
         if pod.controller is None:
             return ApplicationKey(pod.namespace, "Pod", pod.name)
         key = (pod.namespace, pod.controller.uid or pod.controller.name)

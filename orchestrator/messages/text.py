@@ -21,6 +21,8 @@ MAX_NAMES = 5
 
 #: Source: ECMA-48, 5.4, control sequences, such as colors.
 COLORS = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
+#: C0 and C1 controls, overrides of the writing direction, and what XML 1.0 (2.2, "Char") forbids besides those.
+_CONTROLS = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069\ud800-\udfff\ufffe\uffff]")
 _PASSWORD = re.compile(
     r"""(?!://[^/@:\s]*@[^/@:\s]*:\d+["',])"""  # not `://USER@HOST:PORT` in a list
     r"(://[^/:\s]*:)"  # `://USER:`, where the user may be an email address
@@ -155,6 +157,12 @@ def size(size_bytes: float) -> str:
     if size_bytes >= 1e9:
         return f"{size_bytes / 1e9:.1f} GB"
     return f"{size_bytes / 1e6:.0f} MB" if size_bytes >= 1e6 else f"{size_bytes / 1e3:.0f} kB"
+
+
+def printable_text(text: str) -> str:
+    """Return text without colors, and with U+FFFD in place of other control characters. Newlines and tabs stay."""
+    lines = COLORS.sub("", text).replace("\r\n", "\n").replace("\r", "\n")
+    return _CONTROLS.sub("\ufffd", lines)
 
 
 def printable_line(text: str) -> str:

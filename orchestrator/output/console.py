@@ -13,10 +13,11 @@ from orchestrator.engine.actions import action_type
 from orchestrator.engine.clock import Clock, SystemClock
 from orchestrator.engine.events import Event
 from orchestrator.engine.stopping import Stop
-from orchestrator.messages.text import elapsed, shorten
+from orchestrator.messages.text import elapsed, printable_text, shorten
+from orchestrator.output.colours import WARNING, for_stream
 from orchestrator.output.pace import Pace
 from orchestrator.output.progress import API_DOWN, RunProgress, position
-from orchestrator.output.text import count, in_colour, terminal_width, wrap_long_lines
+from orchestrator.output.text import count
 
 #: The note that the runner adds to an error, such as `wave 2, node-1, step 1/node-1/node.drain`.
 _STEP_NOTE = re.compile(r"^wave \d+, (?P<node>.+), step \d+/(?P=node)/(?P<action>[a-z]+\.[a-z_]+).*?(?=: |$)")
@@ -202,7 +203,7 @@ def stopping_text(stop: Stop) -> str:
 def notice(text: str) -> None:
     """Write a line to stderr unbuffered, because a signal can arrive in the middle of another line."""
     with contextlib.suppress(OSError):  # stderr is closed
-        os.write(2, f"\n{text}\n".encode())
+        os.write(2, f"\n{printable_text(text)}\n".encode())
 
 
 class Narrator:
@@ -228,6 +229,8 @@ class Narrator:
         shown = self._rate_limit.throttle(event)
         if shown is None or (shown.name in DETAILS and not self._verbose):
             return ""
+        if shown.name == "drain.starting" and self.progress.node_count and not self._verbose:
+            return ""  # a later step of this run waits for these pods
         line = f"{API_DOWN}; waiting for it to come back" if expected_outage else line_of(shown)
         if not line or line == self._last_line:
             return ""
@@ -262,6 +265,5 @@ class Lines:
     def write(self, line: str, *, warning: bool = False) -> None:
         """Write a line, wrapped on a terminal. A closed stream must not stop the run."""
         with contextlib.suppress(OSError, ValueError):
-            text = wrap_long_lines(line, terminal_width(self._stream))
-            self._stream.write(f"{in_colour(text, 'yellow', self._stream) if warning else text}\n")
+            self._stream.write(for_stream(f"{line}\n", self._stream, WARNING if warning else None))
             self._stream.flush()

@@ -6,13 +6,13 @@ import atexit
 import contextlib
 import os
 import threading
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, TextIO
+from typing import TYPE_CHECKING, TextIO
 
 from orchestrator.engine.clock import Clock, SystemClock
-from orchestrator.messages.text import elapsed, wrap
-from orchestrator.output.console import Lines, Narrator, notice, progress_line, step_label, waiting_lines
-from orchestrator.output.progress import API_DOWN, STEP_ENDS, RunProgress
+from orchestrator.output.colours import for_stream, wants_colour
+from orchestrator.output.console import Lines, Narrator, notice
+from orchestrator.output.progress import STEP_ENDS, RunProgress
+from orchestrator.output.progress_table import EMPTY, FILLED, HIGHLIGHTS, screen
 from orchestrator.output.text import terminal_width, wrap_long_lines
 
 if TYPE_CHECKING:
@@ -22,8 +22,6 @@ if TYPE_CHECKING:
     from orchestrator.engine.events import Event
 
 REFRESHES_PER_S = 4
-#: With more nodes than this, only nodes with a running step get a row.
-_MAX_NODES_FOR_FULL_TABLE = 12
 #: Events that update a row instead of printing a line.
 _ROW_EVENTS = frozenset({"step.started", "step.waiting", "drain.progress", "gate.waiting", "etcd.waiting"})
 _REDRAW_EVENTS = _ROW_EVENTS | STEP_ENDS | {"step.progress", "kubeadm.said"}
@@ -87,8 +85,8 @@ class LiveTable:
         if self._live is None:
             self._plain.write(line, warning=warning)
             return
-        text = wrap_long_lines(line, terminal_width(self._stream))
-        style = "yellow" if warning else None
+        style = "yellow" if warning and wants_colour(self._stream) else None
+        text = for_stream(line, self._stream)
         self._live.console.print(text, style=style, markup=False, highlight=False, soft_wrap=True)
 
     def _draw(self) -> None:
@@ -118,64 +116,8 @@ class LiveTable:
 
         width = terminal_width(self._stream) or 80
         lines = screen(self._narrator.progress, self._clock.now(), width)
-        return Text("\n".join([*wrap_long_lines(self._notice, width).splitlines(), *lines]))
-
-
-def screen(progress: RunProgress, now: float, width: int) -> list[str]:
-    """Return the lines of the table: the headline, then a row for each node."""
-    lines = []
-    if progress.title:
-        status = ", ".join(filter(None, [progress.stage(), elapsed(now - progress.since)]))
-        lines += wrap(f"{progress.activity()}: {status}", width, indent=2)
-    nodes = _nodes_with_rows(progress)
-    name_width = max(map(len, nodes), default=0)
-    position_width = max((len(step.position) for step in progress.running.values()), default=0)
-    for node in nodes:
-        name = node.ljust(name_width)
-        step = progress.running.get(node)
-        if step is None:
-            lines += wrap(f"{name}  {_idle_state(progress, node)}", width, indent=2)
-            continue
-        prefix = "".join(f"{cell}  " for cell in (name, step.position.ljust(position_width)) if cell)
-        text, *waits = _running_state(progress, node, now)
-        lines += wrap(prefix + text, width, indent=min(len(prefix), width // 2))
-        lines += wrap_long_lines("\n".join(waits), width).splitlines()
-    return lines
-
-
-def _nodes_with_rows(progress: RunProgress) -> list[str]:
-    if len(progress.steps) > _MAX_NODES_FOR_FULL_TABLE:
-        return list(progress.running)
-    unplanned_nodes = [node for node in progress.running if node not in progress.steps]
-    return [*progress.steps, *unplanned_nodes]
-
-
-def _idle_state(progress: RunProgress, node: str) -> str:
-    total = progress.steps[node]
-    left = progress.left[node]
-    if not left:
-        return "done"
-    return "waiting" if left == total else f"waiting ({total - left} of {total} steps done)"
-
-
-def _running_state(progress: RunProgress, node: str, now: float) -> list[str]:
-    """Return what the node's step is doing, then a line for each thing that a drain is waiting for."""
-    step = progress.running[node]
-    label = step.doing or step_label(step.action, step.id)
-    if progress.shows_outage(node, now):
-        return [label if API_DOWN in label else f"{label} ({API_DOWN})"]
-    if step.drain:
-        pods, *waits = drain_state(step.drain, now - step.drain_at)
-        return [f"{label}: {pods}", *waits]
-    return [f"{label}: {step.why} ({elapsed(now - step.since)})" if step.why else label]
-
-
-def drain_state(drain: Mapping[str, Any], age_s: float) -> list[str]:
-    """Describe a drain `age_s` after its latest event: the pod counts, then what it is waiting for."""
-    grace_s = drain["grace_left_s"]
-    aged = {
-        **drain,
-        "grace_left_s": None if grace_s is None else max(0, round(grace_s - age_s)),
-        "waiting": [{**wait, "for_s": round(wait["for_s"] + age_s)} for wait in drain["waiting"]],
-    }
-    return [progress_line(aged), *waiting_lines(aged)]
+        text = "\n".join([*wrap_long_lines(self._notice, width).splitlines(), *lines])
+        table = Text.from_ansi(for_stream(text, self._stream, HIGHLIGHTS, wrap=False))
+        if self._stream.encoding.lower() != "utf-8":
+            table.plain = table.plain.replace(FILLED, "#").replace(EMPTY, ".")
+        return table

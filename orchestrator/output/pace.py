@@ -15,8 +15,6 @@ MIN_GAP_S = 5.0
 MIN_GAP_SHARE = 0.2
 #: The time until an unchanged line is repeated. It doubles each time.
 FIRST_REPEAT_S = 60.0
-#: Things that a pod only waits a moment for, so they are not worth a line.
-TRANSIENT_REASONS = frozenset({"its turn", "the server's answer"})
 _STEP_CHANGES = frozenset({"step.started", "step.finished", "step.skipped", "step.failed"})
 _NUMBER = re.compile(r"\d+")
 #: Such as `41s` or `5m43s`. Durations change all the time, so they are ignored when lines are compared.
@@ -76,7 +74,7 @@ class Pace:
     def _throttle_drain(self, event: Event, key: _WaitKey) -> Event | None:
         pods_left = event.fields["left"]
         all_waits = event.fields["waiting"]
-        lasting_waits = [wait for wait in all_waits if not _is_transient(wait)]
+        lasting_waits = [wait for wait in all_waits if not wait.get("passing")]
         has_transient_waits = len(lasting_waits) < len(all_waits)
         last = self._last_lines.get(key)
         has_progressed = last is None or last.pods_left != pods_left
@@ -138,12 +136,6 @@ def _drain_fingerprint(pods_left: int, waits: Sequence[Mapping[str, Any]]) -> ob
     reasons = sorted(_drain_wait_reason(wait) for wait in waits)
     causes = sorted(_NUMBER.sub("", cause["says"]) for wait in waits for cause in wait.get("causes", ()))
     return (pods_left, *reasons, *causes)
-
-
-def _is_transient(wait: Mapping[str, Any]) -> bool:
-    if "passing" in wait:  # the drain says itself whether this wait will soon be over
-        return bool(wait["passing"])
-    return wait["why"] in TRANSIENT_REASONS
 
 
 def _drain_wait_reason(wait: Mapping[str, Any]) -> str:

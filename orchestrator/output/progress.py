@@ -6,12 +6,16 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from orchestrator.engine.event_log import gist
 from orchestrator.engine.events import Event
 from orchestrator.engine.plan import display_title
+from orchestrator.engine.positions import Estimate
 
 API_DOWN = "API down, as expected"
 #: The API counts as down for this long after a failed request. Retries are at most 5 s apart.
 OUTAGE_S = 8.0
+#: A step that takes this much longer than expected, and half as long again, makes the time left unknown.
+OVERDUE_S = 60.0
 #: For how many steps downtime is expected, once a step has announced that it restarts the API server.
 _THIS_STEP_AND_NEXT = 2
 
@@ -37,13 +41,49 @@ class RunningStep:
 
     action: str
     id: str
-    position: str  # such as `step 6/14`; "" if the node has only one step
     since: float
     node_number: int = 0  # its position among the nodes that the run takes out of service; 0 if it has none
     doing: str = ""  # shown instead of the step's label
+    needed: str = ""  # what the step is to do
     why: str = ""  # what the step is waiting for
+    why_since: float = 0.0
+    estimate: Estimate = field(default_factory=Estimate)
     drain: Mapping[str, Any] | None = None  # the fields of the latest `drain.progress`
     drain_at: float = 0.0  # when that event arrived
+    pods_left_at_first: int = 0  # in the first such event
+    #: PDB -> the most pods that have waited for it. A slow PDB sets the pace, however fast the other pods go.
+    pods_behind: Mapping[str, int] = field(default_factory=dict)
+    progressed_at: float = 0.0  # when the number of pods last changed
+
+    def with_drain(self, fields: Mapping[str, Any], now: float) -> RunningStep:
+        """Return the step after the event `drain.progress`."""
+        step = self
+        if self.drain is None or self.drain["total"] != fields["total"]:  # the first event, or a new group of pods
+            step = replace(self, pods_left_at_first=fields["left"], pods_behind={})
+        elif self.drain["left"] != fields["left"]:
+            step = replace(self, progressed_at=now)
+        pods_behind = dict(step.pods_behind)
+        for wait in fields["waiting"]:
+            if pdb := wait["budget"]:
+                pods_behind[pdb] = max(wait["count"], pods_behind.get(pdb, 0))
+        return replace(step, drain=fields, drain_at=now, pods_behind=pods_behind)
+
+    def share_done(self) -> float:
+        """Return how much of the step is done. Only a drain knows that."""
+        return 1 - self.drain["left"] / self.drain["total"] if self.drain and self.drain["total"] else 0.0
+
+    def time_left_s(self, now: float) -> float | None:
+        """Return how long the step should still take; None if it has long missed its estimate."""
+        expected_s = self.estimate.step_s
+        if self.drain and (gone := self.pods_left_at_first - self.drain["left"]) > 0:
+            expected_s = (self.progressed_at - self.since) * self.pods_left_at_first / gone
+        for wait in self.drain["waiting"] if self.drain else ():
+            if (released := self.pods_behind.get(wait["budget"], 0) - wait["count"]) > 0:
+                pdb_left_s = wait["count"] * wait["for_s"] / (released + 0.5)  # the current round is half over
+                expected_s = max(expected_s, self.drain_at - self.since + pdb_left_s)
+        left_s = expected_s - (now - self.since)
+        is_stalled = self.drain is not None and now - max(self.since, self.progressed_at) > OVERDUE_S
+        return None if is_stalled or -left_s > max(OVERDUE_S, expected_s / 2) else max(0.0, left_s)
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +96,10 @@ class RunProgress:
     steps: Mapping[str, int] = field(default_factory=dict)  # node -> the number of its steps
     left: Mapping[str, int] = field(default_factory=dict)  # node -> the number of its unfinished steps
     running: Mapping[str, RunningStep] = field(default_factory=dict)
+    shares: Mapping[str, float] = field(default_factory=dict)  # node -> how much of its work was done at its last step
+    failed: frozenset[str] = frozenset()  # the nodes on which a step has failed
+    latest_node: str = ""  # where a step has started last
+    rest_s: float = 0.0  # the estimate for what follows the step that has ended last
     node_count: int = 0  # the nodes that the run takes out of service
     node_number: int = 1  # which of them it has reached
     stops_api: bool = False  # API downtime is expected throughout the run
@@ -85,9 +129,10 @@ class RunProgress:
         fields = event.fields
         restarting = self.restarting_api
         if event.name in _WAITS:
-            step = replace(step, why=str(fields.get("why", "")))
+            why = str(fields.get("why", ""))
+            step = replace(step, why=why, why_since=step.why_since if gist(why) == gist(step.why) else now)
         elif event.name == "drain.progress":
-            step = replace(step, drain=fields, drain_at=now)
+            step = step.with_drain(fields, now)
         elif event.name in _ACTIVITIES:
             step = replace(step, doing=str(fields.get("doing", step.doing)), why="")
             if fields.get("api_down"):  # the API server may still be starting during the next step
@@ -98,25 +143,47 @@ class RunProgress:
         step = RunningStep(
             action=fields["action"],
             id=fields.get("step", ""),
-            position=position(fields),
+            needed=fields.get("why", ""),
+            estimate=Estimate(**fields.get("estimate", {})),
             since=now,
             node_number=fields.get("node_number", 0),
         )
         running = {**self.running, node: step}
         number = max(each.node_number for each in running.values()) or self.node_number
-        return replace(self, running=running, node_number=number)
+        return replace(self, running=running, node_number=number, latest_node=node)
 
     def _with_ended(self, node: str, *, failed: bool) -> RunProgress:
         left = dict(self.left)
         if left.get(node) and not failed:
             left[node] -= 1
         restarting = {name: steps - 1 if name == node else steps for name, steps in self.restarting_api.items()}
+        ended = self.running.get(node)
+        shares = {**self.shares, node: ended.estimate.node_to} if ended and not failed else self.shares
         return replace(
             self,
             left=left,
+            shares=shares,
+            failed=self.failed | {node} if failed else self.failed,
+            rest_s=ended.estimate.rest_s if ended else self.rest_s,
             running={name: step for name, step in self.running.items() if name != node},
             restarting_api={name: steps for name, steps in restarting.items() if steps},
         )
+
+    def share_done(self, node: str) -> float:
+        """Return how much of a node's work is done, from 0 to 1."""
+        if step := self.running.get(node):
+            return step.estimate.node_from + step.share_done() * (step.estimate.node_to - step.estimate.node_from)
+        return self.shares.get(node, 0.0) if self.left.get(node) else 1.0
+
+    def time_left_s(self, now: float) -> float | None:
+        """Return how long the run should still take; None if that is unknown."""
+        times = []
+        for step in self.running.values():
+            step_s = step.time_left_s(now)
+            if step_s is None:
+                return None
+            times.append(step_s + step.estimate.rest_s)
+        return max(times, default=self.rest_s)
 
     def is_expected_outage(self, event: Event) -> bool:
         """Return whether the event only reports that the API is down while the run itself restarts it."""

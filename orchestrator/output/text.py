@@ -25,22 +25,6 @@ _MAX_LABEL_WIDTH = 16
 _ROW_INDENT = "    "
 _MIN_LAST_COLUMN_WIDTH = 20
 
-#: Source: ECMA-48, 8.3.117, “select graphic rendition”.
-_COLOURS = {"red": 31, "yellow": 33}
-
-
-def in_colour(text: str, colour: str, stream: TextIO) -> str:
-    """Return text in red or yellow for a terminal, and as it is for a pipe or a file."""
-    # Source: no-color.org and force-color.org: NO_COLOR and FORCE_COLOR count if they are not empty. NO_COLOR wins.
-    try:
-        terminal = stream.isatty() and os.environ.get("TERM", "dumb") != "dumb"
-    except (AttributeError, ValueError):  # the stream is closed
-        terminal = False
-    wants_colour = terminal or bool(os.environ.get("FORCE_COLOR"))
-    if os.environ.get("NO_COLOR") or not wants_colour:
-        return text
-    return f"\x1b[{_COLOURS[colour]}m{text}\x1b[0m"
-
 
 def short_duration(seconds: float) -> str:
     """Format a time span in the largest unit that fits twice, such as `41s`, `12m`, `5h` or `3d`."""

@@ -21,6 +21,7 @@ from pathlib import Path
 
 from orchestrator.errors import BadUsage
 from orchestrator.local import child_process
+from orchestrator.messages.text import printable_text
 
 USER_FILE = Path("~/.ssh/config")
 SYSTEM_FILE = Path("/etc/ssh/ssh_config")
@@ -72,7 +73,7 @@ class SshSettings:
 
 def on_stderr(text: str) -> None:
     """Write a line to stderr."""
-    sys.stderr.write(f"{text}\n")
+    sys.stderr.write(f"{printable_text(text)}\n")
 
 
 @dataclass(eq=False, repr=False)

@@ -61,6 +61,7 @@ class Api(ApiServer):
         self.on("DELETE", "/api/v1/namespaces/*", self._remove)
         self.on("GET", "/apis/policy/v1/poddisruptionbudgets", lambda _: ok(wire.listed(*self.budgets)))
         self.on("WATCH", "/apis/policy/v1/poddisruptionbudgets", lambda _: Stream())
+        self.on("WATCH", "/apis/apps/v1/*", lambda _: Stream())
         for path in (*(f"/apis/{c}" for c in CONTROLLERS), *FORECAST):
             self.on("GET", path, ok(wire.listed()))
         self.on("GET", "/apis/apps/v1/namespaces/*", ok(wire.listed()))  # the controller of a pod, for its dry run

@@ -57,9 +57,15 @@ def commit(request, tmp_path, monkeypatch):
         yield request.param
 
 
+def blocking_pdbs(waits):
+    return sorted({wait["budget"] for wait in waits} - {""})
+
+
 def differences(released, today, path=""):
     """Yield each value of the released document that is missing or different. Sentences may be reworded."""
-    if isinstance(released, dict) and isinstance(today, dict):
+    if path.endswith(".waits"):  # releases repeated causes and overstated their times, but no PDB may get lost
+        yield from differences(blocking_pdbs(released), blocking_pdbs(today), f"{path}.budget")
+    elif isinstance(released, dict) and isinstance(today, dict):
         for key in released.keys() - VOLATILE:
             yield from differences(released[key], today.get(key, "missing"), f"{path}.{key}")
     elif isinstance(released, list) and isinstance(today, list) and len(released) == len(today):

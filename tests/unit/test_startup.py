@@ -71,7 +71,7 @@ def test_values_of_flags_are_completed_without_importing_the_command(typed, offe
     said, loaded = complete(typed, tmp_path)
 
     assert said == offered
-    assert loaded & HEAVY <= {"pydantic"}
+    assert loaded & HEAVY == set()
 
 
 def test_nodes_are_completed_from_a_cache_until_no_name_matches_or_the_kubeconfig_changes(tmp_path):

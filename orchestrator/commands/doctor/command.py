@@ -227,7 +227,7 @@ def _check_lock(app: Connection) -> Finding:
         return checks.passed("run lock", "not held")
     now = app.clock.wall()
     held = f"held by {record.holder} for run {record.run or 'unknown'}"
-    if now < record.renewed + record.duration_s:
+    if now < record.renewed + record.duration_s and not runs.has_stopped_here(record.run):
         text = f"{held}, acquired {elapsed(now - record.acquired)} ago"
         return checks.warning("run lock", text, "wait for that run to finish, or ask its owner")
     text = f"{held}, not renewed for {elapsed(now - record.renewed)}; the next run will take it over"

@@ -33,6 +33,7 @@ from orchestrator.cli.metrics_file import MetricsFile
 from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import Accept, Common, IgnoredNamespace, Quiet, Reason
 from orchestrator.cli.output import discard, say
+from orchestrator.cli.result_lines import ResultDetails
 from orchestrator.errors import BadUsage
 from orchestrator.kube.durations import duration
 from orchestrator.kube.selectors import parse_selector
@@ -42,7 +43,7 @@ from orchestrator.maintenance.drain.descheduler import has_descheduler
 from orchestrator.maintenance.drain.eviction_requests import RequestMode
 from orchestrator.maintenance.drain.rules.params import MoveFirst
 from orchestrator.maintenance.drain.rules.waves import parse_size, waves
-from orchestrator.operations import App
+from orchestrator.operations import App, RunOutcome
 
 _ADVANCED = "Advanced"
 #: How long a failed API request is retried, unless --timeout is shorter.
@@ -201,3 +202,9 @@ def _validate_pod_selector(pod_selector: str, move_first: MoveFirst) -> None:
     parse_selector("--pod-selector", pod_selector)
     if pod_selector and move_first is MoveFirst.ALWAYS:
         raise BadUsage("--move-first always cannot be used with --pod-selector", remedy="use only one of them")
+
+
+def resumed_result(app: App, outcome: RunOutcome, *, shown: bool) -> ResultDetails:
+    """Return the lines with which a drain ends, for a resume that has finished one."""
+    nodes = outcome.plan.nodes() if shown and app.started_journal else ()
+    return ResultDetails(json_fields={}, text="\n".join(f"node/{node} drained" for node in nodes))

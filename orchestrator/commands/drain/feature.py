@@ -10,5 +10,11 @@ FEATURE = Feature(
     # FINDING lists nodes, MOVES starts new pods before the eviction, and the forecast predicts what blocks a drain.
     permissions={"drain": need.with_forecast(*need.LIST_NODES, *need.DRAIN, *need.MOVES, *need.DESCHEDULER)},
     # WITH_CLUSTER: `orchestrator hold` on the cluster pauses a drain, even one that starts later.
-    runs={"drain": RunKind(holding=Holding.WITH_CLUSTER, precheck="maintenance.drain.forecast.command:precheck")},
+    runs={
+        "drain": RunKind(
+            holding=Holding.WITH_CLUSTER,
+            precheck="maintenance.drain.forecast.command:precheck",
+            result="commands.drain.cli:resumed_result",
+        )
+    },
 )

@@ -154,7 +154,7 @@ def forecast(
         suggested = None if files else next_command.command_for_event(event, names, wave_size)
         width = None if common.wide else terminal_width()
         text = output.text(result, event, show_pods=detailed, width=width, command=suggested)
-    show(common.output, output.document(result, event), text, verbatim=True)
+    show(common.output, output.document(result, event), text, verbatim=True, highlights=output.HIGHLIGHTS)
     if result.refused:
         raise typer.Exit(Refused.exit_code)
 

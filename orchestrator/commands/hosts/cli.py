@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from typing import Annotated
 
 import typer
@@ -12,7 +11,7 @@ from orchestrator.cli.context import ask_secret, create_app, has_terminal
 from orchestrator.cli.declare import command
 from orchestrator.cli.node_selection import NodeSelection
 from orchestrator.cli.options import HOSTS_UNREACHABLE, Common
-from orchestrator.cli.output import release_output, say, show
+from orchestrator.cli.output import prompt, say, show
 from orchestrator.commands.hosts import output as report
 from orchestrator.engine.host import HostKeyStatus
 from orchestrator.errors import Refused
@@ -166,10 +165,7 @@ def _confirm(description: str) -> None:
             remedy="verify the fingerprints above, then pass --yes",
             with_flags=("--yes",),
         )
-    release_output()  # with --quiet, the fingerprints have not been shown yet
-    sys.stderr.write(f"Do the fingerprints match? Trust {description}? [y/N] ")
-    sys.stderr.flush()
-    if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+    if prompt(f"Do the fingerprints match? Trust {description}? [y/N] ").lower() not in ("y", "yes"):
         raise Refused("not confirmed; nothing was changed", remedy="verify the fingerprints, then try again")
 
 

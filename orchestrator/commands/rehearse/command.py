@@ -40,7 +40,7 @@ from orchestrator.local.child_process import ChildProcess, own_command
 from orchestrator.local.paths import user_directory
 from orchestrator.maintenance.automation.playbooks.file import Task
 from orchestrator.maintenance.health.custom import settings as check_settings
-from orchestrator.maintenance.runs.reports.availability import availability, unwatched_s, with_moves_of
+from orchestrator.maintenance.runs.reports.availability import api_downtime, availability, unwatched_s, with_moves_of
 from orchestrator.maintenance.runs.reports.recorder import AvailabilityRecorder
 from orchestrator.maintenance.runs.reports.report import printable_run
 from orchestrator.maintenance.runs.reports.schema import RunDetails
@@ -204,10 +204,11 @@ class Rehearsal:
             took_s=round(ended - began, 3),
             interruptions=[],
             nodes=[],
-            availability=list(availability(events)),
+            availability=list(availability(events, began)),
             unwatched_s=unwatched_s(events),
             commands=[],
             runs=self._runs(),
+            api_downtime=api_downtime(events, began),
         )
         return printable_run(details)
 

@@ -54,7 +54,7 @@ def _node(run: RunDetails, node: RunNode, *, verbose: bool) -> Iterator[str]:
     rows = [
         (
             *formatting.step_times(run, step),
-            step.state,
+            formatting.step_state(step),
             formatting.step_name(step) + (f": {step.result}" if step.result else ""),
         )
         for step in node.steps
@@ -62,7 +62,7 @@ def _node(run: RunDetails, node: RunNode, *, verbose: bool) -> Iterator[str]:
     _header, *lines = columns(("TIME", "TOOK", "STATE", "STEP"), rows, wide=True)
     for step, line in zip(node.steps, lines, strict=True):
         yield f"  {line}"
-        waits = map(formatting.describe_wait, step.waits) if verbose else formatting.wait_summary(step.waits)
+        waits = formatting.describe_waits(step) if verbose else formatting.wait_summary(step)
         yield from (f"    {wait}" for wait in waits)
         if step.error not in run.error:  # the run's error is already shown at the top
             yield from (f"    {line}" for line in step.error.splitlines())

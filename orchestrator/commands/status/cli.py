@@ -114,7 +114,7 @@ def status(
     document = status_output.cluster_status(report)
     if probe:
         document, text = _with_probes(app, document, text)
-    show(common.output, document, text)
+    show(common.output, document, text, highlights=status_output.HIGHLIGHTS)
     _exit_on_problems(report, document, check=check or wait is not None)
 
 

@@ -122,7 +122,8 @@ def _lock_holder(app: Connection) -> LockHolder | None:
     if lease.run == own_playbook_run:  # this `status` is a step of the playbook that holds the lock
         return None
     run, title, owner, progress = map(printable_line, (lease.run, lease.title, lease.holder, lease.progress))
-    return LockHolder(run, title, owner, progress, active=lease.is_held(app.clock.wall()))
+    is_active = lease.is_held(app.clock.wall()) and not runs.has_stopped_here(lease.run)
+    return LockHolder(run, title, owner, progress, active=is_active)
 
 
 def _holds_and_rollouts(app: Connection) -> Records:

@@ -37,6 +37,11 @@ VERBOSE_ROWS = 40
 _LABEL_WIDTH = 14
 
 ALL_CLEAR = "Nothing needs attention."
+HIGHLIGHTS = {
+    r"\b(NotReady|FAILS|EXPIRED)\b|(?<=^etcd {10})failing": "red",
+    r"^(ATTENTION|UNFINISHED)$|(?<![\w-])cordoned\b|(?<=^etcd {10})(degraded|health unknown)": "yellow",
+    r"^Nothing needs attention\.|(?<=  )Ready(?=  )|(?<=^etcd {10})healthy": "green",
+}
 
 
 def status(result: StatusReport, *, verbose: bool = False, everything: bool = False, wide: bool = False) -> str:

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import PurePosixPath
 
 from orchestrator.cluster.facts.kubeadm import parse_fatal_checks, parse_progress
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.host import Completed
 from orchestrator.maintenance.kubeadm.components import static_pods
+
+#: What precedes the cause in `error: error execution phase addon/coredns: CAUSE`. The name of the phase stays.
+_BOILERPLATE = re.compile(r"^(error: )?(error execution )?")
 
 
 def is_health_job_timeout(done: Completed) -> bool:
@@ -25,7 +29,7 @@ def describe_failure(reader: ClusterReader, node: str, argv: list[str], done: Co
     errors = [line for line in lines if "[ERROR" in line or line.startswith("error:")] or lines[-1:]
     command = " ".join(argv[:3])  # `kubeadm upgrade apply` or `kubeadm upgrade node`
     if errors:
-        reason = " ".join(errors[-3:]).strip()[:600]
+        reason = _BOILERPLATE.sub("", " ".join(errors[-3:]).strip())[:600]
         state = describe_node_state(reader, node, f"{stdout}\n{stderr}")
     else:  # the rest of the output may be incomplete too, so it does not show what kubeadm changed
         reason = "its error message is missing; the host's disk may be full"
@@ -51,5 +55,5 @@ def _describe_changes(kubeadm_output: str) -> str:
     failed_after_etcd = "etcd.yaml" in file_names and len(file_names) > 1  # kubeadm replaces etcd first
     if progress.recovered and failed_after_etcd:
         restored += ", except etcd.yaml"
-    backups = ", ".join(sorted(set(backup_by_manifest.values())))
-    return f"kubeadm replaced {', '.join(file_names)} {restored}; backups: {backups}"
+    backups = ", ".join(sorted({str(PurePosixPath(path).parent) for path in backup_by_manifest.values()}))
+    return f"kubeadm replaced {', '.join(file_names)} {restored}; backups are in {backups}"

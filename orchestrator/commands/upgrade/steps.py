@@ -412,7 +412,7 @@ class UpgradeKubelet(Converge):
         problem = packages.package_problem(facts, tuple(step.params.packages), version, held_packages)
         if not problem and facts.running == str(version) and not facts.replaced:
             return Done(f"{version} is running")
-        work = facts.crash or f"kubelet {facts.running or 'not running'} to {version}"
+        work = facts.crash or describe_switch("kubelet", facts.running, version)
         return _check_kubelet_skew(facts, step, version, work) or _check_drained(facts, step, work) or Needed(work)
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
@@ -469,3 +469,8 @@ def install_and_restart(
         announce_api_downtime(step, run)
     run.guard()
     packages.install(writer, step, facts, run, install_script=command, remedy=remedy)
+
+
+def describe_switch(component: str, running: str, target: object) -> str:
+    """Describe a component's pending change of version. `running` is "" while it is down."""
+    return f"{component} {running} to {target}" if running else f"{component} {target} is not running yet"

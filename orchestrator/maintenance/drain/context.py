@@ -45,6 +45,8 @@ class DrainContext:
     run: StepContext
     workers: Workers  # the threads that send requests
     shared: SharedState
+    pods_gone_earlier: int = 0  # before the run was resumed
+    pods_for_later: int = 0  # in a later stage, group or phase
 
     def strategy(self, pod: Pod) -> EvictionStrategy:
         """Return how the pod leaves the node."""

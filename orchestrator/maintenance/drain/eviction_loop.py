@@ -21,7 +21,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from orchestrator.engine.parallel import TaskFailed
-from orchestrator.errors import OrchestratorError, describe_error
+from orchestrator.errors import Interrupted, OrchestratorError, describe_error
 from orchestrator.kube.model import Budget, Pod, PodChange
 from orchestrator.kube.protocols import Evicted, EvictionAnswer, Gone
 from orchestrator.maintenance.drain import deferral, events
@@ -71,6 +71,8 @@ class NodeDrain:
                 self._iterate()
             self._finish()
         except OrchestratorError as err:
+            if isinstance(err, Interrupted):
+                err.add_note(self._reporter.describe_pods_left())
             if not err.retryable:  # a retryable error means that the API is down, so a cleanup would fail too
                 with suppress(OrchestratorError):  # after a lost lease or a second Ctrl-C, nothing may be changed
                     self._clean_up()

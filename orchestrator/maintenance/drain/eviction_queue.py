@@ -42,8 +42,10 @@ from orchestrator.maintenance.drain.rules.moved_pods import deployment_of, is_se
 from orchestrator.maintenance.drain.waits import (
     WAITING_FOR,
     WAITING_FOR_MOVES,
+    WAITING_FOR_POD_LIST,
     WAITING_FOR_RESPONSE,
     WAITING_FOR_TURN,
+    WaitKind,
     waiting_for_new_pod,
 )
 
@@ -98,6 +100,7 @@ class _Item:
     allowance_keys: tuple[str, ...] = ()  # of all PDBs and workloads that cover the pod
     queue_key: QueueKey = ()  # the queue that it was last put into
     tries: int = 0
+    tried_at: float = 0.0  # when its latest eviction began
     why: str = ""
     remedy: str = ""
     overlapping_since: float | None = None  # since when it is refused because several PDBs cover it
@@ -129,11 +132,10 @@ class Waiting:
     why: str  # the text for messages
     budget: str  # `namespace/name` of the PDB that they wait for, or ""
     pods: tuple[str, ...]
-    since: float  # when the first pod began to wait
+    since: float  # when the first pod began to wait, possibly for something else
+    kind: WaitKind
     unready: tuple[Pod, ...] = ()  # unready replacements, if the pods do not wait for a PDB
     workload_key: str = ""  # of the workload without a PDB whose replacements they wait for, or ""
-    is_moving: bool = False  # they serve until their own replacements are ready
-    is_late: bool = False  # they are still terminating after their grace period
     remedy: str = ""  # what would unblock them, or ""
     until: float = math.inf  # when they are evicted even without a replacement
 
@@ -307,7 +309,7 @@ class EvictionQueue:
                 if not may_evict:
                     break
                 item = queue.popleft()
-                self._mark_evicting(item, queue_key)
+                self._mark_evicting(item, queue_key, now)
                 yield item.pod
 
     def _try_acquire(self, queue_key: QueueKey, now: float) -> bool:
@@ -533,8 +535,9 @@ class EvictionQueue:
             if isinstance(allowance, WorkloadAllowance):
                 self._unreplaced.append(allowance)
 
-    def _mark_evicting(self, item: _Item, queue_key: QueueKey) -> None:
+    def _mark_evicting(self, item: _Item, queue_key: QueueKey, now: float) -> None:
         self._set_state(item, State.EVICTING)
+        item.tried_at = now
         item.tries += 1
         item.budgets_at_eviction = self.budgets_covering(item.pod)
         self._reserve_pdb_disruption(item, queue_key)
@@ -619,20 +622,24 @@ class EvictionQueue:
 
 # ---- what pods wait for ----------------------------------------------------------------------------------------------
 
-#: What pods wait for in the states that belong to moves.
-_MOVE_REASONS = {
-    State.AWAITING_SURGE: f"{WAITING_FOR}maxSurge to allow another pod to leave its Services",
-    State.AWAITING_MOVES: WAITING_FOR_MOVES,
-    State.DISCONNECTED: f"{WAITING_FOR}in-flight requests to finish",
-}
-
 
 class _WaitCause(NamedTuple):
-    """What a pod waits for. Exactly one field is set."""
+    """What a pod waits for."""
 
-    is_moving: bool = False
-    allowance_key: str = ""  # of the allowance that is used up
-    message: str = ""  # anything else
+    kind: WaitKind
+    message: str = ""
+    allowance_key: str = ""  # of the allowance that is used up, which has the message
+
+
+#: What pods wait for in the states that belong to moves.
+_MOVE_CAUSES = {
+    State.MOVING: _WaitCause(WaitKind.MOVE),
+    State.AWAITING_SURGE: _WaitCause(
+        WaitKind.SURGE, f"{WAITING_FOR}maxSurge to allow another pod to leave its Services"
+    ),
+    State.AWAITING_MOVES: _WaitCause(WaitKind.TURN, WAITING_FOR_MOVES),
+    State.DISCONNECTED: _WaitCause(WaitKind.CONNECTIONS, f"{WAITING_FOR}in-flight requests to finish"),
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -657,30 +664,32 @@ class _WaitDescriber:
             self._describe_cause(cause),
             budget=key if key in self.budgets else "",
             pods=tuple(item.pod.key for item in items),
-            since=min(item.since for item in items),
+            since=min(item.tried_at if cause.kind is WaitKind.RESPONSE else item.since for item in items),
+            kind=cause.kind,
             remedy=next((item.remedy for item in items if item.remedy), ""),
         )
         if allowance := self.workloads.get(key):
             return replace(waiting, workload_key=key, unready=allowance.unready, until=allowance.wait_ends_at)
-        if cause.is_moving:
-            return replace(waiting, is_moving=True, unready=self.starting_replacements)
+        if cause.kind is WaitKind.MOVE:
+            return replace(waiting, unready=self.starting_replacements)
         return waiting
 
     def _wait_cause(self, item: _Item) -> _WaitCause:
-        if item.state is State.MOVING:
-            return _WaitCause(is_moving=True)
-        if item.state in _MOVE_REASONS:
-            return _WaitCause(message=_MOVE_REASONS[item.state])
+        if item.state in _MOVE_CAUSES:
+            return _MOVE_CAUSES[item.state]
         for key in item.required_allowances():
             allowance = self.budgets.get(key) or self.workloads[key]
             if item.state is State.QUEUED and not allowance.allows_eviction():
-                return _WaitCause(allowance_key=key)
+                kind = WaitKind.TURN if allowance.why == WAITING_FOR_POD_LIST else WaitKind.REPLACEMENT
+                return _WaitCause(WaitKind.PDB if key in self.budgets else kind, allowance_key=key)
         if item.why:
-            return _WaitCause(message=item.why)
-        return _WaitCause(message=WAITING_FOR_TURN if item.state is State.QUEUED else WAITING_FOR_RESPONSE)
+            return _WaitCause(WaitKind.RETRY, item.why)
+        if item.state is State.QUEUED:
+            return _WaitCause(WaitKind.TURN, WAITING_FOR_TURN)
+        return _WaitCause(WaitKind.RESPONSE, WAITING_FOR_RESPONSE)
 
     def _describe_cause(self, cause: _WaitCause) -> str:
-        if cause.is_moving:
+        if cause.kind is WaitKind.MOVE:
             deployments = {deployment_of(pod) for pod in self._pods_in(State.MOVING)}
             return waiting_for_new_pod(sorted(deployments), "the old one")
         if pdb := self.budgets.get(cause.allowance_key):

@@ -24,6 +24,7 @@ from orchestrator.maintenance.drain.rules.budgets import (
     why_closed,
 )
 from orchestrator.maintenance.drain.rules.placement import obstacles, why_no_node
+from orchestrator.maintenance.drain.waits import WaitKind
 from orchestrator.messages.text import MAX_NAMES, elapsed, names
 
 #: After this time without an eviction, the unready pods of a PDB are reported, and again at this interval.
@@ -35,10 +36,8 @@ LATE_S = 5.0
 
 def _explanation_key(waiting: Waiting) -> str:
     """Identify what a group of pods waits for; "" if there is nothing to investigate."""
-    if waiting.is_late:
-        return "late"
-    if waiting.is_moving:
-        return "moving"
+    if waiting.kind in (WaitKind.TERMINATION, WaitKind.MOVE):
+        return waiting.kind
     return waiting.budget or waiting.workload_key
 
 
@@ -85,7 +84,7 @@ class Explanations:
             budget="",
             pods=progress.terminating,
             since=clock.now() - late_s,
-            is_late=True,
+            kind=WaitKind.TERMINATION,
         )
         return replace(progress, waiting=(*progress.waiting, waits))
 
@@ -116,7 +115,7 @@ class Explanations:
     def _read_explanation(self, waiting: Waiting, budget: Budget | None) -> Explanation:
         reader = self._drain.writer
         waiting_pods = [self._pods[key] for key in waiting.pods]
-        if waiting.is_late:
+        if waiting.kind is WaitKind.TERMINATION:
             return Explanation(causes=find_warnings(reader, waiting_pods))
         if budget:
             return self._explain_unready(reader.pods_covered_by(budget), waiting_pods)
@@ -162,7 +161,7 @@ class Explanations:
     def lines(self, progress: Progress) -> list[str]:
         """Return what each of the pods that are left waits for, then what Kubernetes says about that."""
         lines = [f"  {names(waiting.pods)}: {self.why(waiting)}" for waiting in progress.waiting]
-        is_late = any(waiting.is_late for waiting in progress.waiting)
+        is_late = any(waiting.kind is WaitKind.TERMINATION for waiting in progress.waiting)
         if progress.terminating and not is_late:
             lines.append(f"  {names(progress.terminating)}: still terminating")
         lines += [f"  {denial.pod}: {denial.why}" for denial in progress.denied]

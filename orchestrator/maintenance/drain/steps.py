@@ -334,6 +334,9 @@ class Drain(Converge):
         strategies: Mapping[str, EvictionStrategy],
     ) -> None:
         """Evict `pods`, the backends of admission webhooks first. A failed move raises only after all phases."""
+        pods_left = len(classified.having(PodAction.EVICT))
+        has_groups = bool(step.params.evict_last or step.params.interrupt)  # progress then counts each by itself
+        pods_at_first = 0 if has_groups else len(run.first_facts(self.Facts()).pods_to_evict)
         for phase in webhooks_first(pods, strategies):
             with self.tools.make_workers(step.params.parallel) as workers:
                 drain = DrainContext(
@@ -346,8 +349,11 @@ class Drain(Converge):
                     run=run,
                     workers=workers,
                     shared=self._shared,
+                    pods_gone_earlier=max(0, pods_at_first - pods_left),
+                    pods_for_later=pods_left - len(phase),
                 )
                 NodeDrain(drain, classified).run()
+            pods_left -= len(phase)
         self._raise_if_pods_must_stay(writer, step.node, run, strategies)
 
     def _raise_if_pods_must_stay(

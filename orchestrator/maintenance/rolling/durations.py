@@ -70,23 +70,24 @@ def restarts_api(step: Step[Any]) -> bool:
     return step.action in ("kubeadm.upgrade", "kubeadm.rollback") and step.node in step.params.control_planes
 
 
+def expected_s(step: Step[Any], plan: Plan, took: Durations) -> float:
+    """Return how long a step should take: as long as in earlier runs, or else a typical time."""
+    if step.action == "cluster.soak":
+        return float(step.params.soak_s)
+    if (last_s := last_duration(step, plan, took)) is not None:
+        return last_s
+    if step.action == "kubeadm.upgrade" and restarts_api(step):
+        return _CONTROL_PLANE_UPGRADE_S
+    if step.action == "balancer.rejoin":
+        return 2 * float(step.params.delay_s)  # also counts the same delay when the node left
+    return _TYPICAL_S.get(step.action, 0.0)
+
+
 def estimated_duration(plan: Plan, took: Durations) -> str:
-    """Estimate the duration from earlier runs, or else from typical times."""
-
-    def step_s(step: Step[Any]) -> float:
-        if step.action == "cluster.soak":
-            return float(step.params.soak_s)
-        if (last_s := last_duration(step, plan, took)) is not None:
-            return last_s
-        if step.action == "kubeadm.upgrade" and restarts_api(step):
-            return _CONTROL_PLANE_UPGRADE_S
-        if step.action == "balancer.rejoin":
-            return 2 * float(step.params.delay_s)  # also counts the same delay when the node left
-        return _TYPICAL_S.get(step.action, 0.0)
-
+    """Estimate the duration of a plan."""
     total_s = 0.0
     for wave in plan.waves:
-        lane_durations = [sum(map(step_s, lane.steps)) for lane in wave.lanes]
+        lane_durations = [sum(expected_s(step, plan, took) for step in lane.steps) for lane in wave.lanes]
         total_s += max(lane_durations, default=0.0)  # the lanes of a wave run in parallel
     whole_minutes = max(1, round(total_s / 60))
     return f"about {elapsed(60 * whole_minutes)}"

@@ -25,6 +25,7 @@ _UNCORDON_PLANNER: FunctionName = RunKind().undo
 _BASELINE = "cluster.baseline"
 _TAKE_SNAPSHOT = "etcd.snapshot"
 _DISCARD_SNAPSHOT = "etcd.discard"
+_DELETE_NODE = "remove.node"
 #: The step with which a playbook undoes the run of its current command.
 _UNDO_CHILD_RUN = "playbook.release"
 
@@ -188,7 +189,11 @@ def next_commands(run_id: str) -> list[tuple[str, str]]:
     commands = [("To continue", suggest.orchestrator("resume", run_id))]
     kind = run_kind(runs.kind_of(run_id))
     if would_undo(run_id):
-        label = "To undo the cordons (the nodes keep their versions)" if kind.keeps_versions else "To undo"
+        label = "To undo"
+        if kind.keeps_versions:
+            label = (
+                "To undo the cordons (the nodes keep their versions)" if has_cordoned_nodes(run_id) else "To give up"
+            )
         commands.append((label, suggest.orchestrator("undo", run_id)))
     elif kind.takes_nodes_out_of_service and has_cordoned_nodes(run_id):
         commands.append(("To give up and only uncordon the nodes", suggest.orchestrator("undo", run_id, "--abandon")))
@@ -199,6 +204,14 @@ def has_cordoned_nodes(run_id: str) -> bool:
     """Return whether a run has left a node cordoned, according to its journal."""
     contents = journal.read(runs.directory(run_id))
     return any(_still_cordoned_by_node(contents).values())
+
+
+def cordoned_nodes(contents: Contents) -> list[str] | None:
+    """Return the nodes that a run has left cordoned; None if its plan cordons none."""
+    if not any(step.action == Cordon.name for step in contents.plan.steps()):
+        return None
+    deleted = {step.node for step in contents.plan.steps() if step.action == _DELETE_NODE and step.id in contents.done}
+    return [node for node, cordoned in _still_cordoned_by_node(contents).items() if cordoned and node not in deleted]
 
 
 def aligned(commands: Iterable[tuple[str, str]]) -> list[str]:

@@ -1204,3 +1204,15 @@ def test_kubeconfig_past_a_limit_is_refused(run, tmp_path, endless):
     result = run("status", "--kubeconfig", "/dev/zero" if endless else str(tmp_path / "aliases"))
 
     fails(result, 2, "larger than 64 MiB" if endless else "aliases expand", "another kubeconfig")
+
+
+def test_reason_of_a_cordon_cannot_control_a_colleagues_terminal(run, cluster, monkeypatch):
+    cluster(nodes=two_nodes())
+    run("cordon", "n1", "--owner", "jo\x1b[1m", "--reason", "disk \x1b[2J\x1b]0;TITLE\a")
+
+    for result in (run("status"), run("uncordon", "n1"), run("cordon", "n1", "-v")):
+        assert "disk" in result.out + result.err
+        assert (result.out + result.err).replace("\n", "").isprintable()
+
+    monkeypatch.setenv("FORCE_COLOR", "1")
+    assert set(re.findall(r"\x1b.{3}", run("status").out)) == {"\x1b[32", "\x1b[33", "\x1b[0m"}

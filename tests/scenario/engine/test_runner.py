@@ -14,6 +14,7 @@ from orchestrator.engine.actions import Wait
 from orchestrator.engine.journal import FILE, Journal, read
 from orchestrator.engine.lease import LeaseRecord
 from orchestrator.engine.plan import Blocked, Done, History, Needed
+from orchestrator.engine.positions import Estimate, estimates
 from orchestrator.engine.stopping import Stop
 from orchestrator.errors import (
     ApiForbidden,
@@ -151,7 +152,17 @@ def test_events_are_emitted_in_order(bench):
         "why": "not done",
         "step_number": 1,
         "step_count": 2,
+        "estimate": {"step_s": 0.0, "rest_s": 0.0, "node_from": 0.0, "node_to": 0.5},
     }
+
+
+def test_estimate_counts_the_rest_of_the_lane_and_the_slowest_lane_of_each_later_wave():
+    seconds = {"a/sweep": 10.0, "a/dust": 30.0, "b/sweep": 5.0, "b/polish": 20.0, "c/polish": 7.0}
+
+    found = estimates(plan(["a: sweep dust", "b: sweep"], ["b: polish", "c: polish"]), lambda step: seconds[step.id])
+
+    assert found["a/sweep"] == Estimate(step_s=10.0, rest_s=50.0, node_from=0.0, node_to=0.25)
+    assert found["b/polish"] == Estimate(step_s=20.0, rest_s=0.0, node_from=0.2, node_to=1.0)
 
 
 def test_events_say_where_a_step_is_and_which_node_is_out_of_service(bench):

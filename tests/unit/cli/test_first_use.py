@@ -13,7 +13,7 @@ from lab.installation import CHECKOUT
 from orchestrator import __version__
 from orchestrator.cli.settings_file import VARIABLE_BY_KEY, read_settings
 from orchestrator.features import features
-from orchestrator.output.text import in_colour
+from orchestrator.output.colours import for_stream
 from tests.fakes.terminal import Terminal, on_terminal
 
 WIDTH = 80
@@ -258,7 +258,15 @@ def test_colors_depend_on_the_terminal_and_the_users_choice(monkeypatch, stream,
     for name, value in variables.items():
         monkeypatch.setenv(name, value)
 
-    assert in_colour("no", "red", stream) == ("\x1b[31mno\x1b[0m" if coloured else "no")
+    assert for_stream("no", stream, {"no": "red"}) == ("\x1b[31mno\x1b[0m" if coloured else "no")
+
+
+@pytest.mark.parametrize("sequence", ["\x1b[2J", "\x1b]0;TITLE\a", "\x9b2J", "\r", "\b", "\u202e"])
+def test_control_characters_never_reach_a_stream(cli, sequence):
+    _, _, err = cli("drain", "n1", "--timeout", f"a{sequence}b")
+
+    assert "--timeout" in err
+    assert err.replace("\n", "").isprintable()
 
 
 def test_an_error_is_red(cli, monkeypatch):

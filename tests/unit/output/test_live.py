@@ -10,8 +10,9 @@ import sys
 import pytest
 
 from orchestrator.engine.events import Event
-from orchestrator.output import live as live_table
-from orchestrator.output.live import LiveTable, drain_state
+from orchestrator.engine.positions import Estimate
+from orchestrator.output import progress_table
+from orchestrator.output.live import LiveTable
 from orchestrator.output.progress import API_DOWN, OUTAGE_S, RunProgress
 from tests.fakes.terminal import COLUMNS
 from tests.fakes.time import FakeClock
@@ -32,19 +33,31 @@ def run_started(steps, title="upgrade to v1.34.3", **fields):
     return Event("run.started", {"run": "r", "title": title, "cluster": "prod", "steps": counts, **fields})
 
 
+def estimate(*values):
+    return Estimate(*values)._asdict()
+
+
 def lines_after(*events, at=0.0, now=None):
     """The table at `now`, after a run that started at 0 and events that happened at `at`."""
     progress = RunProgress()
     for each in events:
         progress = progress.after(each, 0.0 if each.name == "run.started" else at)
-    return live_table.screen(progress, at if now is None else now, COLUMNS)
+    return progress_table.screen(progress, at if now is None else now, COLUMNS)
 
 
 # ---- the lines ----------------------------------------------------------------------------------------------------
 
 KUBEADM = (
     run_started({"cp-1": (14, 9), "worker-1": (11, 9), "worker-2": (11, 11)}, node_count=3),
-    event("step.started", "cp-1", action="kubeadm.upgrade", step_number=6, step_count=14, node_number=1),
+    event(
+        "step.started",
+        "cp-1",
+        action="kubeadm.upgrade",
+        step_number=6,
+        step_count=14,
+        node_number=1,
+        estimate=estimate(135, 120, 0.2, 0.8),
+    ),
     event("step.progress", "cp-1", doing="replacing kube-apiserver", api_down=True),
 )
 
@@ -60,7 +73,9 @@ def test_upgrade_while_a_drain_waits(screen):
 
     lines = lines_after(
         run_started({"cp-1": (14, 0), "worker-1": (11, 7), "worker-2": (11, 9)}, node_count=3),
-        event("step.started", "worker-1", step_number=5, step_count=11, node_number=2),
+        event(
+            "step.started", "worker-1", step_number=5, step_count=11, node_number=2, estimate=estimate(30, 70, 0.3, 0.7)
+        ),
         event("drain.progress", "worker-1", **{**PROGRESS, "left": 1, "leaving": 0, "waiting": waiting}),
         at=462.0,
     )
@@ -117,13 +132,13 @@ def test_run_that_takes_no_node_out_of_service_counts_steps():
     )
 
     assert "1 of 3 steps" in headline
-    assert [row.split() for row in rows] == [["namespaces", "done"], ["workloads", "waiting"]]
+    assert [row.split() for row in rows] == [["namespaces", "━" * 12, "done"], ["workloads", "·" * 12, "waiting"]]
 
 
 def test_failed_step_does_not_count_as_done():
     lines = lines_after(run_started({"n1": (1, 1)}), event("step.started"), event("step.failed"))
 
-    assert lines[1].split() == ["n1", "waiting"]
+    assert lines[1].split() == ["n1", "·" * 12, "failed"]
 
 
 def test_with_many_nodes_only_the_running_ones_have_a_row():
@@ -135,19 +150,53 @@ def test_with_many_nodes_only_the_running_ones_have_a_row():
     assert [row.split()[0] for row in rows] == ["n7"]
 
 
-def test_row_shows_what_its_step_waits_for_and_for_how_long():
-    [row] = lines_after(event("step.started"), event("gate.waiting", why="no leader"), now=65.0)
+def test_row_shows_the_first_thing_that_its_step_waits_for_and_for_how_long():
+    _, wait = lines_after(event("step.started"), event("gate.waiting", why="no leader; no pod"), now=65.0)
 
-    assert row.endswith("no leader (1m5s)")
+    assert wait == "  Waiting: no leader (1m5s)"
 
 
 def test_grace_runs_down_and_waits_grow_between_events():
-    pods, wait = drain_state(PROGRESS, 5.0)
+    def after(now, **changes):
+        return lines_after(event("step.started"), event("drain.progress", **PROGRESS | changes), now=now)
 
-    assert "15s" in pods
-    assert "12s" in wait
-    assert "(0s" in drain_state(PROGRESS, 60.0)[0]
-    assert "grace" not in drain_state({**PROGRESS, "grace_left_s": None}, 5.0)[0]
+    assert "12s" in after(5.0)[1]
+    assert "grace" not in after(5.0)[0]
+    assert "15s of grace" in after(5.0, left=1)[0]
+    assert "(0s of grace" in after(60.0, left=1)[0]
+
+
+def test_drain_shows_one_wait_and_never_a_passing_one():
+    response = {**WAITING, "budget": "", "why": "waiting for the API server to respond", "for_s": 99, "passing": True}
+    waits = [response, {**WAITING, "budget": "shop/db", "for_s": 2}, WAITING]
+
+    _, wait = lines_after(event("step.started"), event("drain.progress", **PROGRESS | {"waiting": waits}))
+
+    assert wait == "  Waiting for PDB shop/web (2 pods, 7s)"
+
+
+def test_time_left_counts_down_and_is_not_claimed_once_a_step_is_overdue():
+    events = run_started({"n1": (2, 2)}), event("step.started", estimate=estimate(120, 60, 0, 0.5))
+
+    assert lines_after(*events, now=60.0)[0].endswith("about 2m left")
+    assert "left" not in lines_after(*events, now=400.0)[0]
+
+
+def test_time_left_of_a_drain_follows_its_slowest_pdb():
+    progress = RunProgress().after(event("step.started"), 0.0)
+    for now, left, behind_pdb in ((0.0, 36, 6), (15.0, 5, 5)):
+        waits = [{**WAITING, "count": behind_pdb, "for_s": now}]
+        progress = progress.after(
+            event("drain.progress", **PROGRESS | {"total": 36, "left": left, "waiting": waits}), now
+        )
+
+    assert progress.time_left_s(15.0) == 50.0
+
+
+def test_only_node_is_not_shown_as_waiting_between_its_steps():
+    lines = lines_after(run_started({"n1": (2, 2)}), event("step.started"), event("step.finished"))
+
+    assert lines[1].endswith("checking")
 
 
 # ---- on a terminal ------------------------------------------------------------------------------------------------
@@ -200,6 +249,18 @@ def test_notice_of_a_signal_stays_above_the_table(terminal, live):
 
     shown = terminal.text()
     assert shown.index("stopping soon") < shown.index("1 terminating")
+
+
+@pytest.mark.parametrize(("no_color", "has_colours"), [("", True), ("1", False)])
+def test_table_has_colours_unless_the_user_wants_none(terminal, live, monkeypatch, no_color, has_colours):
+    monkeypatch.setenv("NO_COLOR", no_color)
+
+    live.emit(event("step.started"))
+    live.emit(event("gate.waiting", why="title \x1b]0;x\a"))
+
+    shown = terminal.raw()
+    assert ("\x1b[33m" in shown) == has_colours
+    assert "\x1b]" not in shown
 
 
 def test_expected_downtime_prints_no_error(terminal, live):

@@ -23,6 +23,7 @@ from orchestrator.commands.upgrade.steps import (
     KubeletFacts,
     announce_api_downtime,
     describe_outdated,
+    describe_switch,
     install_and_restart,
     kubelet_state,
     mismatched_manifests,
@@ -338,7 +339,7 @@ class DowngradePackages(Converge):
         needs_restart = "kubelet" in step.params.packages and not kubelet_is_current
         if not problem and not needs_restart:
             return Done(f"{version} is installed")
-        return Needed(problem or f"kubelet {running_version or 'not running'} to {version}")
+        return Needed(problem or describe_switch("kubelet", running_version, version))
 
     def apply(self, writer: ClusterWriter, step: Step[Params], facts: KubeletFacts, run: StepContext) -> None:
         source = packages.source_of(facts)

@@ -15,6 +15,7 @@ from orchestrator.cluster.facts.services import API_SERVER, ETCD, SystemdService
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.cluster.services import read_service
 from orchestrator.commands.upgrade.services.facts import etcd_skew_problem, member_of
+from orchestrator.commands.upgrade.steps import describe_switch
 from orchestrator.engine.actions import Converge, StepContext
 from orchestrator.engine.host import Completed
 from orchestrator.engine.plan import (
@@ -134,7 +135,7 @@ class SwitchService(Converge):
         params = step.params
         if facts.switched:
             return Needed(facts.problem) if facts.problem else Done(f"{params.component} {params.version} is running")
-        work = f"{params.component} {facts.running or 'not running'} to {params.version}"
+        work = describe_switch(params.component, facts.running, params.version)
         if facts.job_state == "running":
             return Needed(f"{work} (already started)")
         return _check_version_skew(facts, step, work) or _check_drained(facts, step, work) or Needed(work)

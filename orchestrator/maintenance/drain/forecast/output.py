@@ -12,6 +12,7 @@ from orchestrator.maintenance.drain.forecast.facts import ApplicationForecast, N
 from orchestrator.maintenance.drain.forecast.hints import MAX_LISTED, accept_flags, remedies
 from orchestrator.maintenance.drain.forecast.table import explain_verdict, workload_table, wrap
 from orchestrator.maintenance.drain.forecast.timeline import node_loss_timeline
+from orchestrator.maintenance.drain.rules.filters import Reason
 from orchestrator.messages.suggest import Suggestion
 from orchestrator.messages.text import names, paragraphs
 from orchestrator.output.text import count
@@ -27,6 +28,11 @@ _EVENTS = {
 _LABELS_AFTER_COUNT = {"data loss": "with data loss", "downtime": "with downtime", "stays": "left in place"}
 #: With more workloads than this, those that are fine are only counted.
 _MAX_ROWS = 8
+HIGHLIGHTS = {
+    r"^ *(data loss|blocked)(?=:|  )|would be refused": "red",
+    r"^ *(unknown|delayed|downtime|degraded)(?=:|  )": "yellow",
+    r"^ *rescheduled(?=:|  )|would not be refused": "green",
+}
 
 
 def _is_fine(each: ApplicationForecast) -> bool:
@@ -104,7 +110,7 @@ def text(
         node_loss_timeline(forecast, width) if event == "lost" else [],
         _labeled_lines("hint", remedies(forecast.applications), width),
         _labeled_lines("note", forecast.notes, width),
-        _conclusion(forecast, noun, command) if forecast.applications and event != "lost" else [],
+        _conclusion(forecast, noun, command, width) if forecast.applications and event != "lost" else [],
     ]
     return paragraphs(*parts)
 
@@ -119,21 +125,37 @@ def _labeled_lines(label: str, messages: Sequence[str], width: int | None) -> li
     return [line for message in messages for line in wrap(f"{label}: {message}", indent=2, is_terminal=bool(width))]
 
 
-def _conclusion(forecast: NodeForecast, noun: str, command: Suggestion | None) -> list[str]:
+def _conclusion(forecast: NodeForecast, noun: str, command: Suggestion | None, width: int | None) -> list[str]:
     """Return whether the command would start, and which flags it needs."""
     if not forecast.refused:
         conclusion = f"The {noun} would not be refused."
         return [conclusion, f"Next: {command}"] if command else [conclusion]
     kubectl_flags = sorted({reason.flag for each in forecast.applications for reason in each.refusals})
     has_refusal_without_flag = "" in kubectl_flags
+    refusal_lines = [f"The {noun} would be refused:", *_refusal_causes(forecast, width)]
     if has_refusal_without_flag:
-        return [f"The {noun} would be refused, and no flag overrides that."]
+        return [*refusal_lines, "No flag overrides that."]
     flags = [*kubectl_flags, *accept_flags(_blocking_workloads(forecast))]
     if command:
         flag_words = " ".join(flags).split()  # `--accept NAME` is one flag, but two words
         accepting = replace(command, args=(*command.args, *flag_words))
-        return [f"The {noun} would be refused. To accept these risks, run:", f"  {accepting}"]
-    return [f"The {noun} would be refused. To accept these risks, it needs:", f"  {' '.join(flags)}"]
+        return [*refusal_lines, "To accept these risks, run:", f"  {accepting}"]
+    return [*refusal_lines, "To accept these risks, it needs:", f"  {' '.join(flags)}"]
+
+
+def _refusal_causes(forecast: NodeForecast, width: int | None) -> list[str]:
+    """Return a line for each reason to refuse, with its pods or workloads, and the flag that overrides it."""
+    pods_by_reason: dict[Reason, list[str]] = {}
+    for impact in (impact for each in forecast.applications for impact in each.impacts):
+        for reason in impact.refusals:
+            pods_by_reason.setdefault(reason, []).append(impact.name)
+    causes = [
+        f"{names(pods, 2)}: {reason.text}" + (f" ({reason.flag})" if reason.flag else "")
+        for reason, pods in pods_by_reason.items()
+    ]
+    if blocking := [each.name for each in _blocking_workloads(forecast)]:
+        causes.append(f"{names(blocking, 3)}: at risk, as shown above (--accept)")
+    return [line for cause in causes for line in wrap(f"  {cause}", indent=4, is_terminal=bool(width))]
 
 
 def document(forecast: NodeForecast, event: str) -> dict[str, Any]:

@@ -158,6 +158,4 @@ def _failed_rollback_hints(step: Step[Any], *, control_plane: bool) -> list[str]
 
 def _retry_hint(run: str) -> str:
     """Return how to start again. Only the user's own command has all of its flags, such as the selected nodes."""
-    options = "--no-certificate-renewal, --patches DIR, --kubeadm-timeout 1h, --accept NAME"
-    abandon = suggest.orchestrator("undo", run, "--abandon")
-    return f"to repeat your command with other options ({options}), first abandon this run: {abandon}"
+    return f"to start again with other flags, first close this run: {suggest.orchestrator('undo', run, '--abandon')}"

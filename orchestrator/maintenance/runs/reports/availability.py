@@ -15,22 +15,24 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
 
 from orchestrator.maintenance.runs.reports.moving_pods import MovingPods
-from orchestrator.maintenance.runs.reports.schema import RunShortage
+from orchestrator.maintenance.runs.reports.schema import RunOutage, RunPeriod, RunShortage
 
 _MOVES = ("availability.moving", "availability.moved")
+#: A watch that reconnects to another API server is back sooner than this.
+_MIN_OUTAGE_S = 2.0
 
 
-def availability(events: Iterable[Mapping[str, Any]]) -> tuple[RunShortage, ...]:
+def availability(events: Iterable[Mapping[str, Any]], started: float = 0.0) -> tuple[RunShortage, ...]:
     """Return what was below its replica count or its PDB, worst first.
 
     Gaps in the watch do not count: while the API server was down, and while the run was stopped.
     """
-    rows = [workload.row(kind, name) for (kind, name), workload in _replay(events).workloads.items()]
+    rows = [workload.row(kind, name, started) for (kind, name), workload in _replay(events).workloads.items()]
     return tuple(sorted(rows, key=_worst_first))
 
 
@@ -44,6 +46,35 @@ def unwatched_s(events: Iterable[Mapping[str, Any]]) -> float | None:
     """Return for how many seconds of a run not everything was watched; None if nothing ever was."""
     timeline = _replay(events)
     return round(timeline.unwatched_s, 3) if timeline.was_watched else None
+
+
+def api_downtime(events: Iterable[Mapping[str, Any]], started: float) -> list[RunOutage]:
+    """Return the periods from a watch that could not reach the API server until the next successful list."""
+    periods = []
+    down_since: float | None = None
+    last_at = 0.0
+    for event in events:
+        name = event["event"]
+        if down_since is None:
+            if name == "availability.unwatched" and event.get("api_down"):
+                down_since = _time_of(event)
+        elif name in ("availability.watched", "availability.ended", "availability.started"):
+            was_killed = name == "availability.started"  # nothing is known after that process's last event
+            periods.append((down_since, last_at if was_killed else _time_of(event)))
+            down_since = None
+        last_at = _time_of(event)
+    if down_since is not None:
+        periods.append((down_since, last_at))
+    return [
+        RunOutage(round(start - started, 3), round(end - start, 3))
+        for start, end in periods
+        if end - start >= _MIN_OUTAGE_S
+    ]
+
+
+def moved_workloads(events: Iterable[Mapping[str, Any]]) -> list[str]:
+    """Return the Deployments whose pods a drain has moved."""
+    return sorted({event["deployment"] for event in events if event["event"] == "availability.moving"})
 
 
 def with_moves_of(
@@ -80,6 +111,8 @@ class _DegradedWorkload:
     #: Which of the two is being timed; None after recovery, and during a gap in the watch.
     current_shortage: _Shortage | None = None
     timed_since: float = 0.0
+    counts: tuple[int, int] = (0, 0)  # the Ready and the desired pods since then
+    periods: list[tuple[float, float, int, int]] = field(default_factory=list)  # start, end, and the counts
 
     def record_shortage(self, counts: Mapping[str, Any], at: float) -> None:
         self.stop_timing(at)
@@ -97,11 +130,13 @@ class _DegradedWorkload:
             self.current_shortage.wanted = wanted
         self.is_degraded = True
         self.timed_since = at
+        self.counts = (ready, wanted)
         self.budget = counts["budget"] or self.budget
 
     def stop_timing(self, at: float) -> None:
         if self.current_shortage:
             self.current_shortage.below_s += max(0.0, at - self.timed_since)
+            self.periods.append((self.timed_since, at, *self.counts))
         self.current_shortage = None
 
     def recover(self, at: float) -> None:
@@ -109,7 +144,7 @@ class _DegradedWorkload:
         self.is_degraded = False
         self.ready_at_start = None
 
-    def row(self, kind: str, name: str) -> RunShortage:
+    def row(self, kind: str, name: str, started: float) -> RunShortage:
         shortage = self.new or self.preexisting or _Shortage(lowest=0, wanted=0)
         return RunShortage(
             kind=kind,
@@ -119,6 +154,11 @@ class _DegradedWorkload:
             below_s=round(shortage.below_s, 3),
             before=self.new is None,
             budget=self.budget,
+            periods=[
+                RunPeriod(round(start - started, 3), round(end - start, 3), ready, wanted)
+                for start, end, ready, wanted in self.periods
+                if end > start
+            ],
         )
 
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 
 from orchestrator.engine import runs
+from orchestrator.engine.actions import Wait, action_type
 from orchestrator.engine.host import format_command
 from orchestrator.kube.replicas import BUDGET
 from orchestrator.maintenance.runs.reports.run_state import process_id, rollout_state
@@ -18,13 +20,17 @@ from orchestrator.maintenance.runs.reports.schema import (
     RunStep,
     RunWait,
 )
+from orchestrator.maintenance.runs.state_lines import describe_state
 from orchestrator.maintenance.runs.undo import next_commands
-from orchestrator.messages.text import elapsed, names
+from orchestrator.messages.text import elapsed, shorten
 from orchestrator.output.console import step_label
 from orchestrator.output.text import count
 
-#: How many pods a line lists.
-_MAX_PODS = 3
+_MAX_INTERRUPTION_LENGTH = 90
+#: How many waits of a step the text lists without -v.
+_MAX_WAITS = 3
+#: Steps that check, but run only once.
+_CHECKS = ("cluster.soak", "cluster.note")
 #: How many workloads the text and Markdown reports list.
 MAX_SHORTAGES = 20
 #: How many characters of a command a line shows.
@@ -51,18 +57,23 @@ def time_of_day(run: RunDetails, after_s: float) -> str:
     return (datetime.fromisoformat(run.started) + timedelta(seconds=after_s)).strftime("%H:%M:%S")
 
 
+def start_time(run: RunDetails) -> str:
+    """Return when the run started."""
+    return run.started.replace("T", " ").replace("Z", " UTC")
+
+
 def facts(run: RunDetails) -> list[tuple[str, str]]:
     """Return the labels and values at the top of a report. Unknown values are left out."""
     by = " on ".join(part for part in (run.owner, run.machine) if part)
-    started = run.started.replace("T", " ").replace("Z", " UTC")
     rows = [
         ("run", run.id),
         ("state", state(run.state, run.id)),
         ("process ID", process_id(run.id, run.state)),
         ("exit code", "" if run.exit_code is None else str(run.exit_code)),
-        ("started", started),
+        ("started", start_time(run)),
         ("took", "" if run.took_s is None else format_duration(run.took_s)),
-        ("interrupted", "; ".join(map(_describe_interruption, run.interruptions))),
+        *(("interrupted", _describe_interruption(each)) for each in run.interruptions),
+        ("API down", f"about {format_duration(api_downtime_s(run))}" if run.api_downtime else ""),
         ("workloads", availability_summary(run)),
         ("by", by),
         ("cluster", f"{run.server} (context {run.context})" if run.context else run.server),
@@ -73,7 +84,40 @@ def facts(run: RunDetails) -> list[tuple[str, str]]:
 def _describe_interruption(interruption: RunInterruption) -> str:
     stopped = datetime.fromisoformat(interruption.at)
     resumed = datetime.fromisoformat(interruption.resumed)
-    return f"{stopped:%H:%M} to {resumed:%H:%M}, {interruption.why}"
+    why = re.sub(r"^run \S+ ", "", interruption.why).rstrip(":")  # the first line of an error
+    return f"{stopped:%H:%M:%S} to {resumed:%H:%M:%S}, {shorten(why, _MAX_INTERRUPTION_LENGTH)}"
+
+
+def seconds_into(run: RunDetails, time: str) -> float:
+    """Return the seconds from the start of the run until a time."""
+    return (datetime.fromisoformat(time) - datetime.fromisoformat(run.started)).total_seconds()
+
+
+def api_downtime_s(run: RunDetails) -> float:
+    """Return for how long the run could not reach the API server."""
+    return sum(outage.took_s for outage in run.api_downtime or ())
+
+
+def is_check(step: RunStep) -> bool:
+    """Return whether a step only checks something, or waits for it."""
+    kind = action_type(step.action)
+    return kind is not None and (issubclass(kind, Wait) or kind.Params.ONLY_VERIFIES or step.action in _CHECKS)
+
+
+def step_state(step: RunStep) -> str:
+    """Return the state for people. A check that had nothing to wait for is stored as `skipped`, but it has passed."""
+    has_passed = step.state in ("skipped", "finished") and step.start_s is not None and is_check(step)
+    return "passed" if has_passed else step.state
+
+
+def node_state(node: RunNode) -> str:
+    """Sum up a node's steps in a word or two."""
+    states = {step.state for step in node.steps}
+    if worst := next((state for state in ("failed", "stopped", "running") if state in states), ""):
+        return worst
+    if "pending" in states:
+        return "not started" if len(states) == 1 else "unfinished"
+    return next((version.after for version in node.versions if version.after), "done")
 
 
 def availability_summary(run: RunDetails) -> str:
@@ -129,6 +173,7 @@ def remedies(run: RunDetails) -> list[tuple[str, str]]:
     hints = run.remedy.splitlines()
     rows = [("hint", line) for line in hints if line.strip()]
     if run.id and run.state in _RESUMABLE_STATES:
+        rows += describe_state(run.id)
         rows += [(label, line) for label, line in next_commands(run.id) if line not in hints]
     return rows
 
@@ -146,7 +191,7 @@ def step_name(step: RunStep) -> str:
 def step_notes(run: RunDetails, step: RunStep) -> list[str]:
     """Return a step's result and waits, and its error unless the run's error already contains it."""
     notes = [step.result] if step.result else []
-    notes += map(describe_wait, step.waits)
+    notes += describe_waits(step)
     if step.error and step.error not in run.error:
         notes.append(step.error)
     return notes
@@ -165,11 +210,19 @@ def step_times(run: RunDetails, step: RunStep) -> tuple[str, str]:
     )
 
 
-def describe_wait(waited: RunWait) -> str:
+def describe_waits(step: RunStep) -> list[str]:
+    """Describe each wait of a step, the longest first. The details only matter if the step has not finished."""
+    longest_first = sorted(step.waits, key=lambda each: -each.took_s)
+    return [describe_wait(each, details=step.state != "finished") for each in longest_first]
+
+
+def describe_wait(waited: RunWait, *, details: bool) -> str:
     """Describe what a step waited for: `waited 2m3s for PDB shop/web to allow an eviction (shop/web-1)`."""
-    pods = names(waited.pods, _MAX_PODS, waited.count)
-    text = f"waited {format_duration(waited.took_s)}{_reason_suffix(waited.why)}"
-    return f"{text} ({pods})" if pods else text
+    why = waited.why if details else waited.why.partition("; ")[0]
+    text = f"waited {format_duration(waited.took_s)}{_reason_suffix(why)}"
+    if not waited.count:
+        return text
+    return f"{text} ({waited.pods[0] if waited.count == 1 else count(waited.count, 'pod')})"
 
 
 def _reason_suffix(why: str) -> str:
@@ -177,32 +230,11 @@ def _reason_suffix(why: str) -> str:
     return why.removeprefix("waiting") if why.startswith("waiting for ") else f": {why}"
 
 
-def wait_summary(waits: Sequence[RunWait]) -> list[str]:
-    """Sum up the waits of a step in at most two lines: the total, and the longest wait without its details."""
-    if not waits:
-        return []
-    longest = max(waits, key=lambda each: each.took_s)
-    why, _, _details = longest.why.partition(";")
-    line = f"{format_duration(longest.took_s)}{_reason_suffix(why)}"
-    if len(waits) == 1:
-        return [f"waited {line}"]
-    return [
-        f"waited {format_duration(_waited_s(waits))} in total ({len(waits)} waits; -v lists them)",
-        f"longest: {line}",
-    ]
-
-
-def _waited_s(waits: Sequence[RunWait]) -> float:
-    """Return for how long a step waited for anything. The waits of a drain overlap."""
-    total_s = 0.0
-    counted_until_s = 0.0
-    for each in sorted(waits, key=lambda each: each.start_s):
-        uncounted_from_s = max(each.start_s, counted_until_s)
-        wait_end_s = each.start_s + each.took_s
-        if wait_end_s > uncounted_from_s:
-            total_s += wait_end_s - uncounted_from_s
-            counted_until_s = wait_end_s
-    return total_s
+def wait_summary(step: RunStep) -> list[str]:
+    """Describe the longest waits of a step, and count the others."""
+    lines = describe_waits(step)
+    others = len(lines) - _MAX_WAITS
+    return [*lines[:_MAX_WAITS], f"and {count(others, 'shorter wait')}; -v lists them"] if others > 0 else lines
 
 
 def versions(node: RunNode) -> str:

@@ -89,7 +89,7 @@ def _case(run: RunDetails, node: str, step: RunStep) -> ET.Element:
     elif step.state in _SKIP_REASONS:
         ET.SubElement(case, "skipped", message=_SKIP_REASONS[step.state])
     if step.waits:
-        ET.SubElement(case, "system-out").text = "\n".join(map(formatting.describe_wait, step.waits))
+        ET.SubElement(case, "system-out").text = "\n".join(formatting.describe_waits(step))
     return case
 
 

@@ -80,7 +80,7 @@ def _steps(run: RunDetails) -> Iterator[Sequence[str]]:
             notes = formatting.step_notes(run, step)
             if index == 0:
                 notes = [version_changes, *notes]
-            cells = (formatting.step_name(step), step.state, *formatting.step_times(run, step))
+            cells = (formatting.step_name(step), formatting.step_state(step), *formatting.step_times(run, step))
             yield (node.name, *cells, "; ".join(note for note in notes if note))
 
 

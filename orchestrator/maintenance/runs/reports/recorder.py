@@ -100,8 +100,8 @@ class AvailabilityRecorder:
                     self._handle_list(kind, map(count, objects))
                 case Changed(obj, deleted):
                     self._update_shortage(kind, count(obj), deleted=deleted)
-                case Gap(why, silent_s):
-                    self._handle_gap(kind, why, silent_s)
+                case Gap():
+                    self._handle_gap(kind, change)
 
     def _handle_list(self, kind: str, listed: Iterable[Replicas]) -> None:
         self._kinds_in_gap.discard(kind)
@@ -117,10 +117,15 @@ class AvailabilityRecorder:
         ]
         self._sink.emit(Event("availability.watched", {"kind": kind, "below": below}))
 
-    def _handle_gap(self, kind: str, why: str, silent_s: float) -> None:
+    def _handle_gap(self, kind: str, gap: Gap) -> None:
         if kind not in self._kinds_in_gap:  # every failed retry yields another Gap
             self._kinds_in_gap.add(kind)
-            self._sink.emit(Event("availability.unwatched", {"kind": kind, "why": why, "silent_s": silent_s}))
+            self._sink.emit(
+                Event(
+                    "availability.unwatched",
+                    {"kind": kind, "why": gap.why, "silent_s": gap.silent_s, "api_down": gap.api_down},
+                )
+            )
 
     def _update_shortage(self, kind: str, replicas: Replicas, *, deleted: bool) -> None:
         """Emit an event if a shortage of Ready pods has begun, changed or ended."""

@@ -20,7 +20,7 @@ from orchestrator.engine.journal import Contents, Record
 from orchestrator.engine.plan import Step
 from orchestrator.formats.decoding import convert
 from orchestrator.maintenance.hook_steps import RunHook, hook_name
-from orchestrator.maintenance.runs.reports.availability import availability, unwatched_s
+from orchestrator.maintenance.runs.reports.availability import api_downtime, availability, moved_workloads, unwatched_s
 from orchestrator.maintenance.runs.reports.sanitize import printable
 from orchestrator.maintenance.runs.reports.schema import (
     RunCommand,
@@ -28,20 +28,16 @@ from orchestrator.maintenance.runs.reports.schema import (
     RunInterruption,
     RunNode,
     RunStep,
-    RunWait,
 )
 from orchestrator.maintenance.runs.reports.version_changes import component_versions, package_versions
+from orchestrator.maintenance.runs.reports.waits import collect_waits
 from orchestrator.messages.text import without_secrets
 from orchestrator.output.bodies import utc
 
 #: How much of a command's output a report keeps, from the end.
 OUTPUT_CHARACTERS = 4000
-#: Shorter waits are left out.
-MIN_WAIT_S = 1.0
 #: Kinds of records that end one attempt of a run. `ended` means success. An attempt begins with `plan` or `resumed`.
 _END_KINDS = ("ended", "failed", "stopped")
-#: If one of these events lists no blockers, the step no longer waits for anything.
-_EVENTS_THAT_END_WAITS = ("drain.progress", "step.finished", "step.failed")
 #: The steps that run `--create-machine` and `--destroy-machine`.
 _MACHINE_ACTIONS = ("replace.create", "replace.destroy")
 
@@ -119,10 +115,12 @@ def build(
         took_s=None if ended_at is None else round(ended_at - contents.started, 3),
         interruptions=list(_interruptions(records)),
         nodes=[steps.of_node(node) for node in contents.plan.nodes()],
-        availability=None if unwatched is None else list(availability(events)),
+        availability=None if unwatched is None else list(availability(events, contents.started)),
         unwatched_s=unwatched,
         commands=commands,
         runs=[],
+        api_downtime=None if unwatched is None else api_downtime(events, contents.started),
+        moved=[] if unwatched is None else moved_workloads(events),
     )
 
 
@@ -255,52 +253,6 @@ def _passed_checks(step: Step[Any]) -> str:
     """Return the user's health checks that a finished step has waited for; "" for other steps."""
     names = ", ".join(check["name"] for check in step.params.get("custom", ()))
     return f"passed: {names}" if names else ""
-
-
-def collect_waits(events: Iterable[Mapping[str, Any]], started: float) -> list[RunWait]:
-    """Return what a step waited for, from its events. A wait ends when the step no longer reports it.
-
-    If the process died during a wait, the wait ends when it was last reported.
-    """
-    tracker = _WaitTracker()
-    for event in events:
-        name = event["event"]
-        elapsed_s = _timestamp(event["at"]) - started
-        blockers = event_log.parse_waits(name, event) if event_log.is_wait(name) else []
-        lists_all_blockers = bool(blockers) or name in _EVENTS_THAT_END_WAITS
-        if name == "step.started":  # a resumed step does not continue the waits of its earlier attempt
-            tracker.ongoing.clear()
-        elif lists_all_blockers:
-            tracker.end_all_except({blocker["subject"] for blocker in blockers}, elapsed_s)
-        for blocker in blockers:
-            tracker.begin_or_extend(blocker, elapsed_s)
-    return [wait for wait in tracker.waits if wait.took_s >= MIN_WAIT_S]
-
-
-class _WaitTracker:
-    """Merges a step's repeated messages about what blocks it into waits."""
-
-    def __init__(self) -> None:
-        self.waits: list[RunWait] = []  # both ended and ongoing
-        self.ongoing: dict[str, RunWait] = {}  # by subject: the blocking PDB, or the reason without its numbers
-
-    def end_all_except(self, subjects: set[str], elapsed_s: float) -> None:
-        for subject in self.ongoing.keys() - subjects:
-            ended = self.ongoing.pop(subject)
-            ended.took_s = round(elapsed_s - ended.start_s, 3)
-
-    def begin_or_extend(self, blocker: Mapping[str, Any], elapsed_s: float) -> None:
-        wait = self.ongoing.get(blocker["subject"])
-        if wait is None:
-            start_s = round(max(0.0, elapsed_s - blocker["for_s"]), 3)
-            wait = RunWait(why="", budget=blocker["budget"], pods=[], count=0, start_s=start_s, took_s=0.0)
-            self.ongoing[blocker["subject"]] = wait
-            self.waits.append(wait)
-        wait.why = blocker["why"]
-        wait.took_s = round(elapsed_s - wait.start_s, 3)
-        if blocker["count"] >= wait.count:  # keep the most pods that waited at once
-            wait.pods = list(blocker["pods"])
-            wait.count = blocker["count"]
 
 
 def _with_output(command: RunCommand, directory: Path) -> RunCommand:

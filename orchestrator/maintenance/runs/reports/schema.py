@@ -30,8 +30,10 @@ class RunWait(Shape):
     budget: str  # The PDB that blocked the eviction. Empty for other reasons.
     pods: list[str]  # Some of the pods that waited.
     count: int  # The highest number of pods that waited.
-    start_s: float  # Seconds from the start of the run.
-    took_s: float  # How long the step waited, in seconds.
+    start_s: float  # Seconds from the start of the run until the step first waited for this.
+    took_s: float  # How long the step waited for this, in seconds. Separate periods are added up.
+    #: The `kind` of a drain's [wait](#waiting), or `condition` for other steps. Empty for drains of earlier releases.
+    kind: str = ""
 
 
 class RunStep(Shape):
@@ -76,6 +78,22 @@ class RunCommand(Shape):
     output: str  # The last 4,000 characters of the output. Empty if none was saved.
 
 
+class RunPeriod(Shape):
+    """A period in which a workload or PodDisruptionBudget had a certain number of Ready pods."""
+
+    start_s: float  # Seconds from the start of the run.
+    took_s: float  # How long it lasted, in seconds.
+    ready: int  # The number of Ready pods.
+    wanted: int  # The desired number.
+
+
+class RunOutage(Shape):
+    """A period in which the run could not reach the API server."""
+
+    start_s: float  # Seconds from the start of the run.
+    took_s: float  # Seconds until the run reached it again. Retries can add a few seconds.
+
+
 class RunShortage(Shape):
     """A workload or PodDisruptionBudget that had fewer Ready pods than desired."""
 
@@ -86,6 +104,7 @@ class RunShortage(Shape):
     below_s: float  # Seconds with fewer pods than that. Gaps in the watch do not count.
     before: bool  # Whether the number was already this low when the run began, and did not get lower.
     budget: str  # The name of the PDB that covers the workload. May be empty.
+    periods: list[RunPeriod] = []  # When it had too few Ready pods.
 
 
 class RunInterruption(Shape):
@@ -122,6 +141,8 @@ class RunDetails(Shape):
     unwatched_s: float | None
     commands: list[RunCommand]  # The commands on hosts, in their order.
     runs: list[RunDetails]  # For a playbook: the runs of its commands. For a rollout: the local runs of its clusters.
+    api_downtime: list[RunOutage] | None = None  # Outages of 2 s or more. Null if workloads were not watched.
+    moved: list[str] = []  # The Deployments whose new pods were started before the old ones were evicted.
 
 
 class RunReport(Document):

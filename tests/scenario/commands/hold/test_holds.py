@@ -234,3 +234,9 @@ def test_reason_is_recorded_on_the_cordons_of_a_reboot(cluster):
     cluster.kill(f"{REBOOT} --reason CVE-1 --ignore-daemonsets", after="cordon node-1")
 
     assert "CVE-1 (reboot)" in " ".join(cluster.run("status").out.split())
+
+
+def test_lock_of_a_killed_run_is_not_shown_as_a_run_in_progress(cluster):
+    cluster.kill(REBOOT, after="cordon node-1")
+
+    assert json.loads(cluster.run("status -o json").out)["run"]["active"] is False

@@ -149,7 +149,7 @@ def test_a_trial_whose_kubeadm_failed_is_ended_by_a_rollback(one):
 
     one.run(*ROLLBACK)
 
-    assert "repeat your command" in failed.value.remedy
+    assert "start again" in failed.value.remedy
     assert (early.code, "upgrade apply --trial" in early.err) == (20, True)
     assert (one.planes(), one.site.emulated("kube-apiserver")) == (AS_BEFORE, "")
 

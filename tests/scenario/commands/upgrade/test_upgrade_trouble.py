@@ -62,11 +62,12 @@ def test_failed_kubeadm_stops_the_run_and_reports_the_state(root):
     assert str(err) == Mentions("cp-1", "kubeadm upgrade apply", "exit code 1")
     assert "static Pod hash did not change" in str(err)
     assert str(err) == Mentions("kube-controller-manager.yaml", "except etcd.yaml")
-    assert "kubeadm-backup-manifests-2026-11-23/kube-apiserver.yaml" in str(err)
+    assert str(err).count("kubeadm-backup-manifests-2026-11-23") == 1
+    assert "error execution" not in str(err)
     assert str(err) == Mentions("etcd v3.7.0", "kube-apiserver v1.36.3")
     assert "resume" in err.remedy
     assert "orchestrator upgrade rollback cp-1" in err.remedy
-    assert err.remedy == Mentions("undo run-1 --abandon", "repeat your command")
+    assert err.remedy == Mentions("undo run-1 --abandon", "start again")
     assert set(world.order("cordon")) == set()
 
 

@@ -506,6 +506,8 @@ def test_what_a_pod_waits_for_is_explained_in_the_servers_words(world, cluster):
 
     (waiting,) = progress(world)[0]["waiting"]
     assert waiting == {
+        "kind": "retry",
+        "workload": "",
         "why": "500: etcd leader changed",
         "budget": "",
         "pods": ["default/web-1"],
@@ -513,6 +515,17 @@ def test_what_a_pod_waits_for_is_explained_in_the_servers_words(world, cluster):
         "for_s": 1,
         "causes": [],
     }
+
+
+def test_wait_is_dated_from_its_own_beginning_and_not_from_the_drains(world, cluster):
+    web(cluster, 1)
+    cluster.answers["default/web-1"] = [TryLater("first", retry_after_s=30.0), TryLater("second", retry_after_s=5.0)]
+
+    world.start(drain("node-1"))
+
+    second = [wait["for_s"] for event in progress(world) for wait in event["waiting"] if wait["why"] == "second"]
+    assert second
+    assert max(second) <= 6
 
 
 def test_a_pod_that_is_gone_already_when_it_is_asked_for_is_counted_as_gone(world, cluster):

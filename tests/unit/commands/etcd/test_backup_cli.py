@@ -300,7 +300,7 @@ def test_quiet_says_nothing_but_the_error(backup):
     found = backup("--quiet")
 
     assert found.out == ""
-    assert found.err == "error: no run starts here\nhint: look at the plan\n"
+    assert found.err == "error: no run starts here\nThe cluster was not changed.\nhint: look at the plan\n"
 
 
 def test_failed_backup_is_in_the_metrics_file(backup, unwell, tmp_path):

@@ -152,7 +152,7 @@ def test_dead_pod_network_is_reported_once_and_not_excused_by_other_policies(clu
     error = error_of(cluster, line)
 
     assert (error.count("on every node that was tried"), error.count("a new pod cannot")) == (1, 1)
-    cluster.run(f"resume last --accept {error.partition('--accept ')[2].partition(' To ')[0]}")
+    cluster.run(f"resume last --accept {error.partition('--accept ')[2].partition(' Left to do')[0]}")
 
 
 def test_one_node_is_not_blamed_for_what_fails_on_the_others_too(cluster, site):

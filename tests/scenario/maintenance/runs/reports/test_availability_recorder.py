@@ -191,4 +191,4 @@ def test_a_gap_reports_how_long_a_dead_connection_had_been_silent():
             raise ApiUnreachable("no answer", remedy="") from ReadTimeoutError(None, path, "")
 
     with watch.objects(DeadConnection(), DEPLOYMENTS, {}, NodeObject, lambda: ([], "100")) as changes:
-        assert [next(changes), next(changes)] == [watch.Listed(()), watch.Gap("no answer", 75.0)]
+        assert [next(changes), next(changes)] == [watch.Listed(()), watch.Gap("no answer", 75.0, api_down=True)]

@@ -84,7 +84,7 @@ def test_the_timeline_has_a_bar_for_each_step_that_started(failed):
     page = Page(html.render(report.load(failed)))
 
     assert [(bar["class"], bar["style"]) for bar in page.tags["i"]] == [
-        ("finished", "left:0.00%;width:0.40%"),
+        ("change", "left:0.00%;width:0.40%"),
         ("failed", "left:0.13%;width:99.87%"),
     ]
 
@@ -95,8 +95,8 @@ def test_a_run_that_started_no_step_has_no_timeline(begin):
     assert "i" not in page.tags
 
 
-def test_with_many_nodes_only_those_with_a_problem_are_expanded(begin):
-    nodes = [f"n{number}" for number in range(html.OPEN_NODES + 1)]
+def test_only_nodes_with_a_problem_are_expanded(begin):
+    nodes = [f"n{number}" for number in range(3)]
     lanes = tuple(Lane(node, (steps.step("node.cordon", node),)) for node in nodes)
     work = begin("cordon-1", Plan("cordon", "cordon", (Wave(lanes),)))
     work.step("0/n0/node.cordon", 1.0)
@@ -299,10 +299,41 @@ def test_time_spans_are_in_their_largest_units(seconds, shown):
     assert formatting.format_duration(seconds) == shown
 
 
-def test_of_many_pods_a_few_are_named():
-    waited = RunWait("no room", "", ["a", "b", "c"], count=9, start_s=0, took_s=60)
+def test_many_pods_are_only_counted():
+    waited = RunWait("no room; not Ready: a", "", ["a", "b", "c"], count=9, start_s=0, took_s=60)
 
-    assert formatting.describe_wait(waited).endswith("(a, b, c and 6 more)")
+    assert formatting.describe_wait(waited, details=False) == "waited 1m: no room (9 pods)"
+
+
+def test_timeline_has_api_downtime_and_the_ready_pods_of_each_affected_workload(begin, clock):
+    work = begin("upgrade-1")
+    work.journal.started("0/n1/node.cordon", {})
+    for after_s, event, fields in [
+        (0, "started", {"kinds": ["Deployment"]}),
+        (0, "watched", {"below": []}),
+        (10, "unwatched", {"why": "refused", "silent_s": 0.0, "api_down": True}),
+        (20, "watched", {"below": []}),
+        (0, "unwatched", {"why": "forbidden", "silent_s": 0.0, "api_down": False}),
+        (10, "watched", {"below": []}),
+        (0, "moving", {"pod": "shop/cache-1", "deployment": "shop/cache"}),
+        (10, "below", short(ready=1, wanted=2)),
+        (25, "below", short(ready=0, wanted=2)),
+        (25, "ended", {}),
+    ]:
+        clock.sleep(after_s)
+        work.emit(f"availability.{event}", kind="Deployment", **fields)
+    work.journal.finished("0/n1/node.cordon", "changed")
+
+    page = Page(html.render(report.load("upgrade-1")))
+
+    assert [(bar["class"], bar["style"]) for bar in page.tags["i"][1:]] == [
+        ("failed", "left:10.00%;width:20.00%"),
+        ("short", "left:50.00%;width:25.00%;height:50%"),
+        ("failed", "left:75.00%;width:25.00%;height:100%"),
+        *[("unknown", "left:10.00%;width:20.00%")] * 2,
+    ]
+    assert "Downtime: shop/web." in page.text
+    assert "shop/cacheall Ready" in page.text
 
 
 @pytest.mark.parametrize("form", [html, markdown])

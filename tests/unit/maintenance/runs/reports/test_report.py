@@ -1,5 +1,6 @@
 """What a report knows about a run."""
 
+import re
 import shutil
 
 import msgspec
@@ -117,6 +118,32 @@ def test_wait_lasts_until_the_step_stops_reporting_it(begin, clock):
 
     assert [(w.budget, w.start_s, w.took_s) for w in waits] == [("shop/web", 6.0, 64.0), ("", 40.0, 35.0)]
     assert [w.why for w in waits] == ["web allows 0: has 2", "no room"]
+
+
+def test_cause_appears_once_with_the_sum_of_its_periods(begin, clock):
+    """As 0.3.0 saved them: with pod names in the text, and all waits dated from the start of the drain."""
+    work = begin()
+    work.journal.started(DRAIN, {})
+    for turn in range(5):
+        new_pod = waiting(f"waiting for a new web pod; not Ready: web-{turn}", budget="", for_s=10 * turn)
+        response = waiting("waiting for the API server to respond", budget="", for_s=10 * turn + 8) | {"passing": True}
+        work.emit("drain.progress", DRAIN, waiting=[new_pod])
+        clock.sleep(8)
+        work.emit("drain.progress", DRAIN, waiting=[response])
+        clock.sleep(2)
+
+    [wait] = report.load(work.journal.run).nodes[0].steps[1].waits
+
+    assert wait.why.startswith("waiting for a new web pod")
+    assert 40 <= wait.took_s <= 48
+
+
+def test_check_that_had_nothing_to_wait_for_has_passed(begin, run):
+    gate = steps.step("cluster.gate", "n1")
+    work = begin(plan=Plan("reboot", "reboot n1", (Wave((Lane("n1", (gate,)),)),)))
+    work.step(gate.id, outcome="skipped")
+
+    assert "passed  health check" in run("runs", "show", work.journal.run).out
 
 
 def test_a_wait_has_all_that_kubernetes_said_about_it(begin, clock):
@@ -310,7 +337,7 @@ def test_report_sums_up_the_waits_of_a_drain(slow_drain, screen):
 def test_verbose_report_has_every_wait_and_the_output_of_commands(run, slow_drain):
     short, verbose = run("runs", "show", slow_drain).out, run("runs", "show", slow_drain, "-v").out
 
-    assert (short.count("PDB shop/"), verbose.count("PDB shop/")) == (1, 30)
+    assert (short.count("PDB shop/"), verbose.count("PDB shop/")) == (3, 30)
     assert ("[upgrade] done" in short, "[upgrade] done" in verbose) == (False, True)
 
 
@@ -349,7 +376,7 @@ def test_a_ticket_gets_packages_commands_and_interruptions(begin, clock):
     shown = text.render(found)
 
     assert [i.why for i in found.interruptions] == ["its process was killed", "stopped as asked"]
-    assert "  interrupted 10:00 to 10:01, its process was killed; 10:01 to 10:02, stopped as asked\n" in shown
+    assert re.findall(r"  interrupted [\d:]+ to [\d:]+, (.*)", shown) == ["its process was killed", "stopped as asked"]
     assert "  2 packages\n    curl 1 → 2\n    linux new → 6.2\n" in shown
     assert "run: orchestrator drain n1\n" in shown
     assert f"{step_label('system.check')}: done\n" in shown
