@@ -44,7 +44,7 @@ sed -e 's#^    volumeMounts:#&\n    - {mountPath: /no/such, name: missing}#' \
 mv /root/new.yaml "$m"
 i=0; while pidof kube-apiserver > /dev/null; do i=$((i + 1)); [ $i -lt 180 ]; sleep 1; done
 """
-# What docs/how-to/disaster-recovery.md says to do by hand, once the two files are opened.
+# What docs/how-to/manual-restore.md says to do by hand, once the two files are opened.
 BY_HAND = r"""
 tar -x -C / --exclude '*/kubelet.conf' < /root/set.tar
 mkdir /root/manifests && mv /etc/kubernetes/manifests/*.yaml /root/manifests/

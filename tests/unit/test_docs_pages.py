@@ -96,7 +96,7 @@ def test_on_end_examples_are_valid_settings_and_shell(tmp_path):
 
 # ---- the pages about etcd ---------------------------------------------------------------------------------------
 
-ETCD = PAGES["docs/how-to/backup.md"] + PAGES["docs/reference/backups.md"]
+ETCD = PAGES["docs/how-to/backup.md"] + PAGES["docs/reference/backup-storage.md"]
 ABOUT_ETCD = [text for page, text in PAGES.items() if page.startswith("docs/how-to/")]
 
 

@@ -14,6 +14,7 @@ from orchestrator.messages import suggest
 PARTS = {".": "Get started", "how-to": "How-to guides", "concepts": "Concepts", "reference": "Reference"}
 #: Topics of earlier releases -> the page that covers them now.
 OLD_TOPICS = {
+    "backups": "backup-storage",
     "errors": "troubleshooting",
     "etcd": "backup",
     "etcd-snapshots": "recover-objects",

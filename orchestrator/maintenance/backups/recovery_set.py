@@ -171,7 +171,7 @@ def parse_set(text_by_path: Mapping[str, str], paths_in_set: Collection[str]) ->
     if why := why_not_rebuildable(text_by_path):
         raise Refused(
             f"--onto creates only kubeadm's default layout, but the recovery set's node {why}",
-            remedy=f"rebuild manually from the files in the set: {suggest.orchestrator('help disaster-recovery')}",
+            remedy=f"rebuild manually from the files in the set: {suggest.orchestrator('help manual-restore')}",
         )
     etcd = manifests["etcd"]
     server = manifests["kube-apiserver"]

@@ -82,7 +82,7 @@ def find_blockers(app: Connection, situation: RestoreSituation, key_check: KeyCh
 
 
 def _manual_restore_hint() -> str:
-    return f"restore by hand with `etcdutl snapshot restore`: {suggest.orchestrator('help disaster-recovery')}"
+    return f"restore by hand with `etcdutl snapshot restore`: {suggest.orchestrator('help manual-restore')}"
 
 
 def _is_identified(host: EtcdHost) -> bool:

@@ -175,7 +175,7 @@ def require_binaries(parts: Mapping[str, list[Section]], where: str) -> None:
     if binary == "kubectl":
         remedy = f"install kubectl on {where}, or choose another node with --via HOST"
     if binary == "etcdutl":
-        remedy += f"\nto install the restore tool, see: {suggest.orchestrator('help disaster-recovery')}"
+        remedy += f"\nto install the restore tool, see: {suggest.orchestrator('help restore-tool')}"
     raise BadUsage(f"{binary} not found on {where}", remedy=remedy)
 
 
