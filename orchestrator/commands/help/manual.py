@@ -21,9 +21,10 @@ OLD_TOPICS = {
     "k3s-and-rke2": "support",
     "kubectl-differences": "zero-downtime",
     "performance": "measurements",
-    "strategies": "upgrade-variants",
+    "strategies": "upgrade-strategies",
     "upgrade-trial": "rollback",
     "upgrade-try-data": "testing-first",
+    "upgrade-variants": "upgrade",
 }
 #: These pages mention everything, so a search only lists them if no other page matches.
 _SEARCHED_LAST = frozenset({"commands", "measurements", "output"})

@@ -18,6 +18,6 @@ ETCD_QUORUM = Check(
 ETCD_VERSION = Check(
     "EtcdVersion",
     Severity.ERROR,
-    "[a stale member list](../how-to/upgrade.md) would break etcd 3.6, or cannot be ruled out",
+    "[a stale member list](upgrade-details.md) would break etcd 3.6, or cannot be ruled out",
 )
 TWO_ETCD_MEMBERS = Check("TwoEtcdMembers", Severity.ERROR, "etcd has only two members, so restarting one loses quorum")

@@ -36,7 +36,7 @@ from orchestrator.messages.text import size
 NO_FILES = Check(
     "NoFiles",
     Severity.FORBIDDEN,
-    "the [components are systemd services](../how-to/upgrade-variants.md), and `--files` is missing",
+    "the [components are systemd services](../how-to/systemd-services.md), and `--files` is missing",
 )
 PROGRAM_UNKNOWN = Check(
     "ProgramUnknown",
