@@ -219,7 +219,7 @@ def manifest(
     if not storage_class:
         say(f"The PVC needs a default StorageClass (`{suggest.kubectl('get storageclass')}`), or pass --storage-class.")
     if job.reaches_hosts:
-        say(f"Create the Secret {SSH_SECRET} for SSH access to the nodes: {suggest.orchestrator('help playbooks')}")
+        say(f"Create the Secret {SSH_SECRET} for SSH access to the nodes: {suggest.orchestrator('help schedules')}")
 
 
 @command("orchestrator schedule show", "orchestrator schedule show -o wide", reads_settings=False)
