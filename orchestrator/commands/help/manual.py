@@ -15,6 +15,8 @@ PARTS = {".": "Get started", "how-to": "How-to guides", "concepts": "Concepts", 
 #: Topics of earlier releases -> the page that covers them now.
 OLD_TOPICS = {
     "backups": "backup-storage",
+    "custom-checks": "health-checks",
+    "drain-apis": "drain-details",
     "errors": "troubleshooting",
     "etcd": "backup",
     "etcd-snapshots": "recover-objects",

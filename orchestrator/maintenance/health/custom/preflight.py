@@ -20,7 +20,7 @@ HEALTH_CHECK_UNAVAILABLE = Check(
     "HealthCheckUnavailable",
     Severity.ERROR,
     "one of your health checks cannot be run, or "
-    "[refers to something that does not exist](custom-checks.md#checks-that-could-never-pass-or-fail)",
+    "[refers to something that does not exist](../how-to/health-checks.md#checks-that-could-never-pass-or-fail)",
     also=(Severity.WARNING,),
 )
 FAILING = Check("HealthCheckFailing", Severity.WARNING, "one of your health checks already fails")

@@ -26,15 +26,14 @@ def test_builtin_checks_are_a_valid_settings_file():
     assert [check.name for check in settings.defaults().checks] == ["rook-ceph", "longhorn"]
 
 
-def test_guide_has_a_valid_example_and_the_reference_describes_every_key():
+def test_guide_has_a_valid_example_and_describes_every_key():
     docs = Path(__file__).parents[5] / "docs"
     guide = (docs / "how-to/health-checks.md").read_text()
-    reference = (docs / "reference/custom-checks.md").read_text()
 
     found, mistakes = read(guide.partition("```yaml\n")[2].partition("```")[0])
 
     assert (len(found.checks), found.timeout_s, mistakes) == (3, 7200, [])
-    assert [key for key in settings.file.KEYS if f"`{key}" not in reference] == []
+    assert [key for key in settings.file.KEYS if f"`{key}" not in guide] == []
 
 
 def test_check_knows_its_line_and_its_directory():
