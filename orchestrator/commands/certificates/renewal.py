@@ -160,7 +160,7 @@ def _check_clocks_and_cas(app: Connection, survey: Survey, source: HostCertifica
             CLUSTER,
             f"no control plane node has {key_path}: an external CA issues the certificates",
             "have that CA sign the requests from `kubeadm certs generate-csr`; "
-            f"see `{suggest.orchestrator('help certificates')}`",
+            f"see `{suggest.orchestrator('help certificate-details')}`",
         )
     if wrong_clocks:  # a CA may only seem invalid
         return

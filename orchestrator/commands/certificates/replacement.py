@@ -53,7 +53,7 @@ CANNOT_KEEP_OLD = Check(
 STALE_PODS = Check(
     "StalePods",
     Severity.ERROR,
-    "system workloads need the new CA, but [cannot be restarted safely](../how-to/certificates.md)",
+    "system workloads need the new CA, but [cannot be restarted safely](certificate-details.md)",
 )
 
 

@@ -22,6 +22,7 @@ OLD_TOPICS = {
     "etcd-snapshots": "recover-objects",
     "k3s-and-rke2": "support",
     "kubectl-differences": "zero-downtime",
+    "new-nodes": "nodes",
     "performance": "measurements",
     "strategies": "upgrade-strategies",
     "upgrade-trial": "rollback",

@@ -233,7 +233,7 @@ def _cluster_findings(reader: ClusterReader, cluster: ClusterToJoin, source_node
         yield NOT_JOINABLE.finding(
             preflight.CLUSTER,
             "a second control plane node needs a shared address, but kubeadm-config has no controlPlaneEndpoint",
-            f'follow "Shared address" in `{suggest.orchestrator("help nodes")}`',
+            f"follow `{suggest.orchestrator('help api-address')}`",
         )
 
 

@@ -64,7 +64,7 @@ def _api_servers_in_use(
                 control_plane.name,
                 f"{count(len(users), 'kubelet')} would lose the API, because /etc/kubernetes/kubelet.conf points to "
                 f"{control_plane.name} on {', '.join(users[:5])}",
-                remedy=f'follow "Shared address" in `{suggest.orchestrator("help nodes")}`',
+                remedy=f"follow `{suggest.orchestrator('help api-address')}`",
             )
 
 

@@ -269,8 +269,8 @@ def test_missing_shared_address_points_to_the_manual(world):
     with refused_by("NotJoinable") as refused:
         prepared(world, role=PLANE)
 
-    assert "orchestrator help nodes" in refused.text
-    assert "Shared address" in on_terminal("help", "nodes").text
+    assert "orchestrator help api-address" in refused.text
+    assert "controlPlaneEndpoint" in on_terminal("help", "api-address").text
 
 
 def test_existing_node_is_refused(world):
