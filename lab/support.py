@@ -1,6 +1,6 @@
 """What works on which cluster, according to the recorded results of the suites.
 
-`make docs` and every finished suite write the tables in README.md and docs/reference/support.md.
+`make docs` and every finished suite write the tables in README.md and docs/dev/test-results.md.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ if TYPE_CHECKING:
     from lab.suites.results import Result
 
 #: Relative to the checkout.
-README, REFERENCE = Path("README.md"), Path("docs/reference/support.md")
-PAGES = (README, REFERENCE)
+README, DETAILS = Path("README.md"), Path("docs/dev/test-results.md")
+PAGES = (README, DETAILS)
 BEGIN, END = "<!-- `make docs` writes this from tests/results.json -->", "<!-- end of the generated tables -->"
 _GENERATED = re.compile(f"{re.escape(BEGIN)}.*?{re.escape(END)}", re.DOTALL)
 
@@ -37,7 +37,7 @@ CLAIMS: Mapping[str, tuple[str, str, str, str]] = {
     "Kubespray (imitated)": ("imitations", "imitations", "imitations", "imitations"),
     "k3s, RKE2 (imitated)": (NO_TEST, "k3s-and-rke2", UNSUPPORTED, UNSUPPORTED),
 }
-#: The same for claims that only the reference lists.
+#: The same for claims that only the details list.
 OTHER_CLAIMS: Mapping[str, str] = {
     "the API of most supported Kubernetes versions": "api-versions",
     "etcd backup and restore on the newest Kubernetes version": "etcd-newest",
@@ -58,7 +58,7 @@ OTHER_CLAIMS: Mapping[str, str] = {
 class Refusal:
     """A command that exits with code 20 before it changes anything."""
 
-    reason: str  # for the reference
+    reason: str  # for the page of test results
     evidence: str  # the finding, object or command that the error mentions
 
 
@@ -107,7 +107,7 @@ def render(checkout: Path) -> dict[Path, str]:
     """Return the text of each page, with tables that match the results file."""
     recorded = results.load(checkout)
     pages = {}
-    for page, tables in ((README, _summary(recorded)), (REFERENCE, _details(recorded))):
+    for page, tables in ((README, _summary(recorded)), (DETAILS, _details(recorded))):
         text = (checkout / page).read_text(encoding="utf-8")
         block = _GENERATED.search(text)
         if block is None:

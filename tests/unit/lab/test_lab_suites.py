@@ -123,7 +123,7 @@ def test_results_with_a_merge_conflict_are_not_overwritten(tmp_path):
 
 
 def commit_support_pages(repository):
-    (repository / support.REFERENCE).parent.mkdir(parents=True)
+    (repository / support.DETAILS).parent.mkdir(parents=True)
     return commit(repository, dict.fromkeys(support.PAGES, f"# Title\n{support.BEGIN}\n{support.END}\n"))
 
 
@@ -134,7 +134,7 @@ def test_recording_a_result_updates_the_support_tables_without_changing_the_code
     record(repository, suite, result("failed", day=7, commit=tested))
 
     assert "| kubeadm with apt | failed |" in (repository / support.README).read_text()
-    assert f"| `{suite}` | failed | 2026-12-07 | {tested[:8]} |" in (repository / support.REFERENCE).read_text()
+    assert f"| `{suite}` | failed | 2026-12-07 | {tested[:8]} |" in (repository / support.DETAILS).read_text()
     assert not checkout.has_uncommitted_changes(repository)
     assert checkout.same_code(repository, tested, commit(repository, {}))
 
