@@ -26,6 +26,7 @@ _HEAD = """\
 
 Every command with its options. `orchestrator COMMAND --help` adds examples and
 exit codes. In a [playbook](../how-to/playbooks.md), the options are keys.
+[Settings](settings.md) lists all environment variables.
 
 ## Common options
 

@@ -74,6 +74,13 @@ def test_commands_in_examples_exist_with_their_flags(page):
             assert flags <= {*known, "--help"}, text
 
 
+def test_settings_page_lists_the_variable_of_every_flag():
+    commands = [*COMMANDS.values(), *(c for group in COMMANDS.values() for c in getattr(group, "commands", {}).values())]
+    variables = {parameter.envvar for command in commands for parameter in command.params if parameter.envvar}
+
+    assert variables <= set(re.findall(r"`([A-Z_]+)`", PAGES["docs/reference/settings.md"]))
+
+
 def test_the_lab_has_every_supported_version_but_1_22():
     supported = checkup.SUPPORTED
 
@@ -119,6 +126,7 @@ def test_documented_variables_match_the_flags():
 
     others = {"ORCHESTRATOR_ON_END", *DRAIN_VARIABLES.values()}  # not of `etcd`
     others |= {"ORCHESTRATOR_SERVICE_HOSTS", "ORCHESTRATOR_SERVICE_UNITS"}  # without flags
+    others |= {"ORCHESTRATOR_IGNORE_STATES", "ORCHESTRATOR_INVENTORY"}
     others |= {"ORCHESTRATOR_BEFORE_NODE", "ORCHESTRATOR_AFTER_NODE", "ORCHESTRATOR_HOOKS_ON_NODE"}
     assert {str(parameter.envvar) for parameter in options().values()} == named - others
 
