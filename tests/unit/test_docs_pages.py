@@ -75,7 +75,10 @@ def test_commands_in_examples_exist_with_their_flags(page):
 
 
 def test_settings_page_lists_the_variable_of_every_flag():
-    commands = [*COMMANDS.values(), *(c for group in COMMANDS.values() for c in getattr(group, "commands", {}).values())]
+    commands = [
+        *COMMANDS.values(),
+        *(c for group in COMMANDS.values() for c in getattr(group, "commands", {}).values()),
+    ]
     variables = {parameter.envvar for command in commands for parameter in command.params if parameter.envvar}
 
     assert variables <= set(re.findall(r"`([A-Z_]+)`", PAGES["docs/reference/settings.md"]))

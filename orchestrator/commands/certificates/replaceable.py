@@ -27,8 +27,7 @@ UNREPLACEABLE_CA = Check(
 NO_CROSS_SIGNING = Check(
     "NoCrossSigning",
     Severity.ERROR,
-    "the cluster CA has `pathlen:0`, so pods would [lose API access](certificate-details.md#limits) until they "
-    "restart",
+    "the cluster CA has `pathlen:0`, so pods would [lose API access](certificate-details.md#limits) until they restart",
 )
 #: The flags that have to point to kubeadm's files, for each CA that is replaced: CA, component, flag, allowed files.
 _FLAGS = (
