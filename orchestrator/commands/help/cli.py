@@ -16,10 +16,12 @@ from orchestrator.cli.output import write
 from orchestrator.commands.help import manual
 from orchestrator.errors import BadUsage
 from orchestrator.messages import suggest
+from orchestrator.messages.text import wrap
 from orchestrator.output.markdown import render_markdown
 from orchestrator.output.text import MAX_PARAGRAPH_WIDTH, terminal_width
 
 _WIDTH_IN_A_PIPE = 80
+_EXCERPT_INDENT = "    "
 
 
 def complete_topics(incomplete: str) -> list[str]:
@@ -73,13 +75,13 @@ def _show(page: manual.ManualPage) -> None:
 
 def _contents() -> str:
     lines = []
-    for part in manual.PARTS.values():
+    for part in dict.fromkeys(page.part for page in manual.pages().values()):
         lines += [f"{part}:", *_topic_rows(page for page in manual.pages().values() if page.part == part), ""]
     return "\n".join([*lines, f"To read or search: {suggest.orchestrator('help TOPIC')}", ""])
 
 
 def _search_results(query: str, root: Any) -> str:
-    """Return the pages and the subcommands that match. Raise BadUsage if there are none."""
+    """Return the pages, their lines and the subcommands that match. Raise BadUsage if there are none."""
     pages = manual.search(query)
     commands = [f"{group} {query}" for group in root.commands if query in _subcommands(root, group)]
     if not pages and not commands:
@@ -88,11 +90,18 @@ def _search_results(query: str, root: Any) -> str:
         )
     lines = []
     if pages:
-        lines += [f'Pages about "{query}":', *_topic_rows(pages), ""]
+        lines.append(f'Pages about "{query}":')
+    for page in pages:
+        lines += [*_topic_rows([page]), *_excerpts(page, query), ""]
     if commands:
         lines += ["Commands:", *(f"  {name}" for name in commands), ""]
     best = pages[0].topic if pages else commands[0]
     return "\n".join([*lines, f"To read one: {suggest.orchestrator(f'help {best}')}", ""])
+
+
+def _excerpts(page: manual.ManualPage, query: str) -> list[str]:
+    width = _width() - len(_EXCERPT_INDENT)
+    return [_EXCERPT_INDENT + row for line in page.matching_lines(query) for row in wrap(line, width, indent=2)]
 
 
 def _subcommands(root: Any, group: str) -> Iterable[str]:

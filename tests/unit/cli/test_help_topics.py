@@ -6,7 +6,7 @@ import tomllib
 import pytest
 
 from lab.installation import CHECKOUT
-from orchestrator.commands.help.manual import pages
+from orchestrator.commands.help.manual import INDEX, ManualPage, pages
 from orchestrator.output.markdown import render_markdown
 from tests.fakes.terminal import COLUMNS, on_terminal
 
@@ -14,6 +14,7 @@ RELEASED_TOPICS = """
     install commands errors security kubeconfig settings rbac output exit-codes kubectl-differences performance hosts
     certificates drain etcd etcd-snapshots etcd-members disaster-recovery forecast nodes node-down playbooks cluster
     rehearse ci resources runs status os-upgrade k3s-and-rke2 upgrade upgrade-trial upgrade-try-data strategies
+    backups custom-checks drain-apis new-nodes upgrade-variants
 """
 SAMPLE = """\
 # Drain a `node`
@@ -76,6 +77,33 @@ def test_search_finds_the_page(query, topic, cli):
     assert re.search(rf"^  {topic} ", out, re.MULTILINE)
 
 
+def test_search_for_a_check_shows_its_row_first(cli):
+    _heading, page, row, *_ = cli("help", "ForeignCordon")[1].splitlines()
+
+    assert page.split()[0] == "checks"
+    assert row.startswith("    `ForeignCordon` | E | `uncordon` would remove")
+
+
+def test_search_finds_a_flag(cli):
+    assert "accepts `--detach`" in cli("help", "--", "--detach")[1]
+
+
+def test_matching_lines_are_whole_sentences_without_markup():
+    markdown = (
+        "# Pods\n\nFirst. A **PDB** can\n[block](other.md#top) a drain. Last.\n\n## PDBs\n\n    kubectl get pdb\n"
+    )
+    page = ManualPage("pods", "Drain", markdown)
+
+    assert page.matching_lines("pdbs block") == ["A PDB can block a drain.", "kubectl get pdb"]
+
+
+@pytest.mark.parametrize("query", ["pdb", "etcd snapshot", "soak"])
+def test_search_results_fit_the_terminal(query):
+    too_wide = [line for line in on_terminal("help", *query.split()).text.splitlines() if len(line) > COLUMNS]
+
+    assert [line for line in too_wide if not re.search("`|orchestrator|kubectl", line)] == []
+
+
 def test_search_lists_subcommands_of_that_name(cli):
     assert "  etcd restore\n  resources restore\n" in cli("help", "restore")[1]
 
@@ -98,7 +126,19 @@ def test_the_pages_are_in_the_wheel():
     assert project["tool"]["hatch"]["build"]["targets"]["wheel"]["force-include"]["docs"] == "orchestrator/docs"
 
 
-def test_topics_are_unique_across_directories():
-    stems = [path.stem for path in (CHECKOUT / "docs").rglob("*.md") if "dev" not in path.relative_to(CHECKOUT).parts]
+def test_index_links_every_page_and_topics_are_unique():
+    """If not: add the page to docs/README.md, from which `help` takes its topics."""
+    docs = CHECKOUT / "docs"
+    paths = [path for path in docs.rglob("*.md") if "dev" not in path.relative_to(docs).parts and path != docs / INDEX]
 
-    assert sorted(stems) == sorted(pages())
+    assert sorted(path.stem for path in paths) == sorted(pages())
+
+
+def test_index_is_not_a_topic():
+    assert "readme" not in map(str.lower, pages())
+
+
+def test_topics_are_listed_in_life_cycle_order():
+    life_cycle = ["install", "tutorial", "backup", "drain", "upgrade", "rollback", "disaster-recovery", "commands"]
+
+    assert [topic for topic in pages() if topic in life_cycle] == life_cycle
