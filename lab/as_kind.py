@@ -1,4 +1,4 @@
-"""Do what `kind` does for a rehearsal, with the lab's nodes: `create cluster` and `delete cluster`.
+"""Do what `kind` does for a rehearsal and the tutorial, with the lab's nodes: `create cluster` and `delete cluster`.
 
 The nodes are those of `up --like kind`.
 """
@@ -6,11 +6,13 @@ The nodes are those of `up --like kind`.
 from __future__ import annotations
 
 import argparse
-import json
+import os
 import shutil
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
+
+import yaml
 
 from lab import cache, cluster, docker, images, state
 from lab.errors import LabError
@@ -55,11 +57,12 @@ def main(argv: Sequence[str]) -> int:
 
 
 def _create(args: argparse.Namespace) -> None:
-    roles = [node["role"] for node in json.loads(Path(args.config).read_text())["nodes"]]
+    config = sys.stdin.read() if args.config == "-" else Path(args.config).read_text()
+    roles = [node["role"] for node in yaml.safe_load(config)["nodes"]]
     shape = Shape(roles.count("control-plane"), roles.count("worker"))
     made = cluster.up(Request.imitating("kind", args.name, shape, args.image.rpartition(":v")[2]))
     _import_offered_images(made)
-    shutil.copy(made.kubeconfig, args.kubeconfig)
+    shutil.copy(made.kubeconfig, args.kubeconfig or os.environ["KUBECONFIG"])
 
 
 def _import_offered_images(made: Cluster) -> None:

@@ -170,6 +170,7 @@ SUITES = (
     _measuring("data-checks", "try_data_measure"),
     *(_released_runs(commit) for commit in RELEASES),
     _on_nodes("imitations", "imitations"),
+    _on_nodes("tutorial", "tutorial"),
     _on_nodes("demo", "demo"),
     _on_nodes("lab-clusters", "lifecycle machines killed_up from_scratch several"),
     _on_nodes("lab-nodes", "nodes node_hosts node_packages pod_network reboots ssh upgrade_watchers"),

@@ -1,4 +1,4 @@
-"""The tutorial and the main guides: their commands work, and their sample output is what a real cluster shows."""
+"""The main guides: their commands work, and their sample output is what a real cluster shows."""
 
 import json
 
@@ -16,7 +16,7 @@ from tests.lab.upgrading import NEW
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 SETUP = Setup(Shape(1, 1))
 GUIDES = ("backup", "certificates", "disaster-recovery", "drain", "os-upgrade", "upgrade")
-PAGES = ("tutorial.md", *(f"how-to/{guide}.md" for guide in GUIDES))
+PAGES = tuple(f"how-to/{guide}.md" for guide in GUIDES)
 WORKER = "journey-worker"
 DRAIN = f"orchestrator drain {WORKER} --ignore-daemonsets"
 SNAPSHOT = "journey-control-plane:/opt/snapshot-pre-boot.db"

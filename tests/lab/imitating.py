@@ -1,11 +1,12 @@
 """Clusters that imitate kind, minikube or Kubespray, and the command as their users run it."""
 
 from contextlib import contextmanager
+from pathlib import Path
 
-from lab import as_kind, cluster, docker
+from lab import as_kind, cluster, docker, programs, state
 from lab.like import kind
 from lab.state import Shape
-from tests.api.command import Command
+from tests.api.command import PROGRAM, Command
 from tests.lab.upgrading import OLD, own_cluster
 
 ONE_AND_ONE = Shape(1, 1)
@@ -27,16 +28,22 @@ def docker_host(daemon):
 
 
 @contextmanager
-def machine_with_kind(home):
-    """A command without a kubeconfig, on a machine that has `kind` and an imitation of `kindest/node` for `OLD`."""
+def machine_with_kind(home, *, name="rehearsal", versions=(OLD,)):
+    """A command without a kubeconfig, on a machine that has `kind`, kubectl and imitations of `kindest/node`.
+
+    The cluster `name` is removed at the end.
+    """
     home.mkdir(exist_ok=True)
     command, daemon = Command(home / "no-kubeconfig", home), docker.ensure()
-    command.extra |= {"PATH": f"{as_kind.program(home)}:{command.environ['PATH']}", **docker_host(daemon)}
-    published = f"docker.io/kindest/node:v{OLD}"
-    assert daemon.socket or not daemon.succeeds("image", "inspect", published), f"the test would replace {published}"
-    daemon.run("tag", daemon.load(kind.node_image(OLD)), published)
+    directories = [as_kind.program(home), Path(PROGRAM).parent, programs.control_plane(OLD), command.environ["PATH"]]
+    command.extra |= {"PATH": ":".join(map(str, directories)), **docker_host(daemon)}
+    published = {f"docker.io/kindest/node:v{version}": version for version in versions}
+    for image, version in published.items():
+        assert daemon.socket or not daemon.succeeds("image", "inspect", image), f"the test would replace {image}"
+        daemon.run("tag", daemon.load(kind.node_image(version)), image)
     try:
         yield command
     finally:
-        docker.ensure().run("rmi", published)
-        cluster.down("rehearsal")
+        docker.ensure().run("rmi", *published)
+        if state.load(name):
+            cluster.down(name)

@@ -25,7 +25,7 @@ REFUSED = "drain node-1"
 def documented_lines():
     lines = (line.strip() for page in PAGES for line in COMMAND.findall(page.read_text()))
     runnable = (line for line in lines if not any(word in line for word in NEEDS_MORE))
-    return sorted({re.sub(r"\b(NODE|lab-worker)\b", "node-1", line) for line in runnable})
+    return sorted({re.sub(r"\b(NODE|learn-worker)\b", "node-1", line) for line in runnable})
 
 
 @pytest.fixture(autouse=True)
