@@ -115,7 +115,7 @@ bench: $(READY) ## benchmark drains against kubectl (docs/reference/measurements
 screens: $(READY) ## regenerate the snapshots of all screens; then review the diff
 	$(BIN)/pytest -q tests/unit tests/scenario -m screen --snapshot-update
 
-picture: $(READY) ## record a drain on real nodes as the picture in the README; needs root on Debian
+picture: $(READY) ## upgrade real nodes, for the plan and the picture in the README; needs root on Debian
 	$(BIN)/python -m lab.picture
 
 docs: $(READY) ## regenerate the help, the references of commands, checks and output, the JSON Schema and the support tables

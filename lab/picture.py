@@ -1,71 +1,70 @@
-"""Record a drain on real nodes, and draw the terminal as the README's SVG: `make picture`."""
+"""`make picture`: upgrade real nodes, for the README. It prints their plan, and saves a screenshot of the report."""
 
 from __future__ import annotations
 
 import os
-import shlex
+import shutil
 import sys
 import tempfile
-from html import escape
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from lab import cluster, terminal
+from lab import cluster, host, ssh, terminal
 from lab.errors import LabError
+from lab.processes import run
 from lab.request import Request
 from lab.state import Shape
 from lab.upgrades import application
 from lab.upgrades.access import Access
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from lab.state import Cluster
 
-PICTURE = Path(__file__).parents[1] / "docs" / "drain.svg"
-_CLUSTER, _VERSION = "example", "1.33.4"
-_PROMPT = "$ "
-_FONT_PX, _CHARACTER_PX, _LINE_PX, _MARGIN_PX = 14, 8.5, 20, 16
-
-
-def svg(lines: Sequence[str]) -> str:
-    """Return the lines as a picture of a dark terminal, with the typed commands highlighted."""
-    width = round(terminal.COLUMNS * _CHARACTER_PX) + 2 * _MARGIN_PX
-    height = len(lines) * _LINE_PX + 2 * _MARGIN_PX
-    texts = [
-        f'<text x="{_MARGIN_PX}" y="{_MARGIN_PX + _FONT_PX + number * _LINE_PX}" xml:space="preserve" '
-        f'fill="{"#7ee787" if line.startswith(_PROMPT) else "#e6edf3"}">{escape(line)}</text>'
-        for number, line in enumerate(lines)
-    ]
-    opening = (
-        f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" '
-        f'font-family="ui-monospace, Menlo, Consolas, monospace" font-size="{_FONT_PX}">'
-    )
-    return "\n".join([opening, '<rect width="100%" height="100%" rx="8" fill="#0d1117"/>', *texts, "</svg>\n"])
+PICTURE = Path(__file__).parents[1] / "docs" / "report.png"
+_CLUSTER, _OLD, _NEW = "prod", "1.33.4", "1.34.3"
+_SIZE = "1000,480"
+_REFUSED = 20
+#: The edit that most clusters have in some form. kubeadm would silently drop it.
+_EDIT = (
+    "sed -i '/- kube-apiserver$/a\\    - --service-node-port-range=20000-32767' "
+    "/etc/kubernetes/manifests/kube-apiserver.yaml"
+)
 
 
-def record_drain(nodes: Access, kubeconfig: Path) -> list[str]:
-    """Return the screen of a drain of the node on which an application's only pod runs."""
-    application.deploy(nodes, replicas=1, needed=0, hook=False)
-    nodes.kubectl("taint", "node", nodes.control_planes()[0].name, "node-role.kubernetes.io/control-plane-")
-    worker = nodes.workers()[0].name
-    lines: list[str] = []
-    with tempfile.TemporaryDirectory() as home:
-        environ = {"PATH": f"{Path(sys.executable).parent}:{os.defpath}", "HOME": home, "KUBECONFIG": str(kubeconfig)}
-        for words in (("forecast", worker), ("drain", worker, "--ignore-daemonsets")):
-            argv = ("orchestrator", *words)
-            code, shown = terminal.record(argv, environ)
-            if code:
-                raise LabError("\n".join([f"{words[0]} exited with code {code}", *shown]), remedy="run it again")
-            lines += [_PROMPT + shlex.join(argv), *shown, ""]
-    return lines[:-1]
+def upgrade(nodes: Cluster, home: Path) -> Path:
+    """Print the plan of a cluster with a manual edit, upgrade the cluster, and return the file of the report."""
+    (home / ".ssh").mkdir(mode=0o700)
+    shutil.copy(ssh.config(nodes), home / ".ssh" / "config")
+    path = f"{Path(sys.executable).parent}:{os.defpath}"
+    environ = {"PATH": path, "HOME": str(home), "KUBECONFIG": str(nodes.kubeconfig), "ORCHESTRATOR_SSH": "1"}
+
+    def show(arguments: str, *, code: int = 0) -> None:
+        exit_code, lines = terminal.record(["sh", "-c", f"orchestrator {arguments}"], environ)
+        print("\n".join([f"$ orchestrator {arguments}", *lines]))
+        if exit_code != code:
+            raise LabError(f"the command exited with code {exit_code}", remedy="see its output above")
+
+    access = Access(nodes)
+    application.deploy(access)
+    access.ssh(access.control_planes()[0].name, _EDIT)
+    access.ssh(access.control_planes()[0].name, "until pgrep -f 'node-port-rang[e]'; do sleep 1; done")
+    show("status --wait 5m")
+    show("upgrade plan", code=_REFUSED)
+    show("upgrade apply --keep-edits --yes")
+    show(f"runs show last -o html > {home}/report.html")
+    return home / "report.html"
 
 
 def main() -> None:
     """Start a cluster, write the picture, and remove the cluster."""
-    try:
-        nodes = cluster.up(Request(_CLUSTER, Shape(1, 1), _VERSION, (_VERSION,), packages="none"))
-        PICTURE.write_text(svg(record_drain(Access(nodes), nodes.kubeconfig)), encoding="utf-8")
-    finally:
-        cluster.down(_CLUSTER)
+    host.ensure_tools({"chromium": "chromium"})
+    with tempfile.TemporaryDirectory() as home:
+        try:
+            report = upgrade(cluster.up(Request(_CLUSTER, Shape(1, 2), _OLD, (_OLD, _NEW))), Path(home))
+        finally:
+            cluster.down(_CLUSTER)
+        flags = ["--headless", "--no-sandbox", "--hide-scrollbars", f"--user-data-dir={home}", f"--window-size={_SIZE}"]
+        run(["unshare", "--net", "chromium", *flags, f"--screenshot={PICTURE}", report.as_uri()])
 
 
 if __name__ == "__main__":

@@ -49,6 +49,7 @@ gc.set_threshold(50_000)  # as in `orchestrator.__main__`
 
 # Neither the tests nor the commands that they start may use the developer's own settings.
 os.environ["XDG_CONFIG_HOME"] = "/nonexistent"
+os.environ.pop("XDG_STATE_HOME", None)
 os.environ.pop("GITHUB_STEP_SUMMARY", None)
 for name in [n for n in os.environ if n.startswith("ORCHESTRATOR_") and not n.startswith("ORCHESTRATOR_LAB")]:
     del os.environ[name]
