@@ -109,7 +109,6 @@ def _parameter(parameter: Any, declared: inspect.Parameter, context: typer.Conte
         label=label,
         heading="" if parameter.hidden else parameter.rich_help_panel or OPTIONS,
         names=(*names, *negations),
-        takes_value=not is_switch and names[0] != "--dry-run",  # its value needs `=`
     )
 
 

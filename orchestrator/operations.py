@@ -170,6 +170,7 @@ class App(Connection):
             runs.PLAYBOOK: runs.playbook_step(),
             runs.ROLLOUT: runs.rollout_member(),
             "window": self.settings.window,
+            **self.impersonation(),
             assumptions.ASSUMED: msgspec.to_builtins(assumptions.read_at_start(self, plan)),
             **(metadata or {}),
         }

@@ -21,6 +21,7 @@ from orchestrator.cli.options import Output
 from orchestrator.cli.output import OutputClosed, OutputFailed, flush_streams, say, show
 from orchestrator.engine import runs
 from orchestrator.engine.events import Event, Sink
+from orchestrator.features import Holding, run_kind
 from orchestrator.local.child_process import own_command
 from orchestrator.messages import suggest
 
@@ -98,6 +99,8 @@ def _announce(run: str, output: Output) -> None:
     hold = suggest.orchestrator("hold", run).plain()
     if runs.kind_of(run) == runs.ROLLOUT_KIND:  # killing a scheduled rollout does not stop it: it is started again
         lines += [f"To stop:  {hold}", f"Process ID: {os.getpid()}"]
+    elif run_kind(runs.kind_of(run)).holding is Holding.NEVER:
+        lines.append(f"To stop:  kill {os.getpid()}")
     else:
         lines += [f"To hold:  {hold}", f"To stop:  kill {os.getpid()}"]
     document = {"kind": "RunResult", "run": run, "command": runs.kind_of(run), "outcome": "detached"}

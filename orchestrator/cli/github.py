@@ -16,7 +16,7 @@ from orchestrator.cli.output import warn
 from orchestrator.engine import runs
 from orchestrator.errors import Interrupted, Paused
 from orchestrator.messages import suggest
-from orchestrator.messages.text import without_passwords
+from orchestrator.messages.text import printable_text, without_passwords
 
 #: The variable with the summary's path. Nothing is reported without it.
 SUMMARY = "GITHUB_STEP_SUMMARY"
@@ -49,7 +49,7 @@ def _add_run_report(run: str) -> None:
 def annotate(error: str) -> None:
     """Show an error as an annotation."""
     with contextlib.suppress(OSError, ValueError):  # stderr is closed
-        sys.stderr.write(f"::error title=orchestrator::{escaped(without_passwords(error))}\n")
+        sys.stderr.write(f"::error title=orchestrator::{escaped(without_passwords(printable_text(error)))}\n")
 
 
 def escaped(text: str) -> str:

@@ -45,7 +45,7 @@ def split_global_flags(args: Sequence[str]) -> tuple[list[list[str]], list[str]]
         elif value_follows and name in _GLOBAL_OPTIONS:
             flags.append(rest[:2])
             del rest[:2]
-        elif name in _GLOBAL_SWITCHES or (has_value and name in _GLOBAL_OPTIONS):
+        elif name in _GLOBAL_SWITCHES or _LOG_LEVEL.fullmatch(name) or (has_value and name in _GLOBAL_OPTIONS):
             flags.append([rest.pop(0)])
         else:
             break
@@ -75,9 +75,7 @@ def _in_click_syntax(args: Sequence[str], options: Mapping[str, Any]) -> list[st
     groups: list[list[str]] = []  # each argument, or each option with its value
     rest = list(args)
     while rest and rest[0] != "--":
-        word = rest.pop(0)
-        if word == "--v" and rest:
-            word = f"--v={rest.pop(0)}"
+        word, *rest = _with_one_flag_first(rest, options)
         name, has_value, value = word.partition("=")
         option = options.get(name)
         if log_level := _LOG_LEVEL.fullmatch(word):
@@ -96,6 +94,16 @@ def _in_click_syntax(args: Sequence[str], options: Mapping[str, Any]) -> list[st
         else:  # the next word is its value, whatever that looks like
             groups.append([word, rest.pop(0)] if rest else [word])
     return [*(word for group in groups for word in group), *rest]
+
+
+def _with_one_flag_first(words: Sequence[str], options: Mapping[str, Any]) -> list[str]:
+    """Join `--v 4`, and split a group such as `-yl`, whose last flag may take a value."""
+    word, *rest = words
+    if word == "--v" and rest:
+        return [f"--v={rest[0]}", *rest[1:]]
+    if re.match(r"-[a-zA-Z]{2}", word) and word[:2] in options and options[word[:2]].is_flag:
+        return [word[:2], f"-{word[2:]}", *rest]
+    return [word, *rest]
 
 
 def _with_switch(groups: list[list[str]], option: Any, word: str) -> list[list[str]]:

@@ -17,7 +17,6 @@ from orchestrator.cli.completion import (
     complete_namespaces,
     complete_nodes,
     complete_runs,
-    one_of,
 )
 
 #: The heading of the options that select nodes.
@@ -149,10 +148,7 @@ RunId = Annotated[
     typer.Argument(metavar="RUN", help="A run ID, a prefix of one, or `last`.", autocompletion=complete_runs),
 ]
 Snapshot = Annotated[
-    str,
-    typer.Argument(
-        metavar="SNAPSHOT", autocompletion=one_of("last"), help="A snapshot name, a prefix, `last`, FILE or NODE:/FILE."
-    ),
+    str, typer.Argument(metavar="SNAPSHOT", help="A snapshot name, a prefix, `last`, FILE or NODE:/FILE.")
 ]
 From = Annotated[
     list[str] | None,

@@ -294,6 +294,12 @@ class Connection:
         choice = self.session.choice
         return {"context": choice.context, "kubeconfig": [str(path.absolute()) for path in choice.files]}
 
+    def impersonation(self) -> dict[str, dict[str, Any]]:
+        """Return the user of `--as`, as a run records it; nothing without that flag."""
+        options = self.settings.requests
+        recorded = {"as_user": options.as_user, "as_groups": options.as_groups, "as_uid": options.as_uid}
+        return {"as": recorded} if options.as_user else {}
+
     def use_cluster_of_run(self, run: Contents) -> None:
         """Connect to the cluster and the hosts of a run, the same way as the run."""
         if self.settings.requests.as_user and run.plan.kind in ("play", runs.ROLLOUT_KIND):
@@ -316,6 +322,11 @@ class Connection:
             self.settings = replace(self.settings, ssh=True)
         if run.meta.get("window") and not self.settings.window:
             self.settings = replace(self.settings, window=run.meta["window"])
+        if (user := run.meta.get("as")) and not self.settings.requests.as_user:
+            requests = replace(self.settings.requests, **{**user, "as_groups": tuple(user["as_groups"])})
+            self.settings = replace(self.settings, requests=requests)
+            if self.connected:
+                self.session.request_options = requests
 
     def _register_hosts(self, run: Contents, steps: Sequence[Step[StepParams]], *, without_api: bool) -> None:
         """Make the run's hosts reachable at the addresses that it recorded."""

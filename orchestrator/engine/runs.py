@@ -219,7 +219,7 @@ def _read_kind(kind: str) -> Iterator[Contents]:
             yield journal.read(path)
 
 
-def resumable(kind: str, server: str) -> str:
+def resumable(kind: str, server: str, *, even_abandoned: bool = False) -> str:
     """Return the ID to resume if the cluster's latest run of a kind has stopped halfway; else "".
 
     Runs that started no step do not count. If a playbook started the run, return the playbook's ID.
@@ -227,7 +227,7 @@ def resumable(kind: str, server: str) -> str:
     stopped = _resumable_runs()
     latest_id = next((contents.run for contents in journals_of(kind, server) if contents.history.has_started), "")
     for run in stopped:
-        if run.id == latest_id:
+        if run.id == latest_id and (even_abandoned or not run.abandoned):
             return run.playbook or run.id
     return ""
 
@@ -278,7 +278,8 @@ def last(*, include_undos: bool = True) -> RunSummary | None:
         commands = [run for run in commands if not run.scheduled] or commands
         runs = [run for run in commands if run.state == "running" or commands[0].started - run.active_at <= OLD_AFTER_S]
     for run in runs:
-        if run.open and not run.superseded and kind_of(run.id) != ROLLOUT_KIND:
+        is_over = run.superseded or (run.abandoned and include_undos)  # an abandoned run can still be undone
+        if run.open and not is_over and kind_of(run.id) != ROLLOUT_KIND:
             return run
     return next(iter(commands), None)
 
@@ -350,6 +351,13 @@ def _wait_for_playbook_commands(run: str) -> None:
     for command in listing():
         if command.playbook == run and command.state == "running":
             journal.wait_until_free(directory(command.id))
+
+
+def is_abandoned(run: str) -> bool:
+    """Return whether `abandon` has closed a run of this machine."""
+    with contextlib.suppress(BadUsage, FactUnreadable):
+        return journal.read(directory(run)).abandoned
+    return False
 
 
 def has_stopped_here(run: str) -> bool:

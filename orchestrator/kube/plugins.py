@@ -20,6 +20,7 @@ import msgspec
 from orchestrator.errors import ApiUnauthorized, BadUsage
 from orchestrator.formats.decoding import decoder
 from orchestrator.local import child_process
+from orchestrator.messages.text import printable_text
 
 if TYPE_CHECKING:
     from orchestrator.kube.kubeconfig_file import Cluster, Plugin
@@ -83,7 +84,7 @@ def run(plugin: Plugin, cluster: Cluster, ca: bytes, context: str) -> PluginCred
         tail = " ".join(output.split()[-40:])[-512:]
         detail = f": {tail}" if tail else ""
         raise _failed(context, f"{plugin.command} exited with code {done.returncode}{detail}")
-    sys.stderr.write(output)
+    sys.stderr.write(printable_text(output))
     return _parse_credential(done.stdout, plugin, context)
 
 

@@ -43,7 +43,9 @@ def runs(context: typer.Context, output: OutputOption = Output.TABLE) -> None:
         if not output.for_people:
             raise BadUsage(
                 f"--output must come after `{subcommand}`",
-                remedy=suggest.orchestrator("runs", subcommand, "RUN", "-o", output),
+                remedy=suggest.orchestrator(
+                    "runs", subcommand, *([] if subcommand == "list" else ["RUN"]), "-o", output
+                ),
             )
         return
     summaries = engine_runs.listing()
@@ -55,6 +57,7 @@ def runs(context: typer.Context, output: OutputOption = Output.TABLE) -> None:
         "runs": [
             {"id": run.id, "state": run.state, "started": utc(run.started), "title": run.title}
             | ({"superseded": run.superseded} if run.superseded else {})
+            | ({"abandoned": True} if run.abandoned else {})
             for run in summaries
         ],
     }
@@ -62,8 +65,6 @@ def runs(context: typer.Context, output: OutputOption = Output.TABLE) -> None:
 
 
 def _state(run: engine_runs.RunSummary) -> str:
-    if run.abandoned and run.state in ("stopped", "failed"):
-        return "abandoned"
     if run.open and run.superseded:
         return "superseded"
     state = formatting.state(run.state, run.id)

@@ -99,7 +99,7 @@ def _advice_on_run(run: str, stopped_runs: Mapping[str, str]) -> str:
     if resumed := stopped_runs[run]:
         resume, undo = suggest.orchestrator("resume", resumed), suggest.orchestrator("undo", resumed)
         return f"; its run has not finished: `{resume}` or `{undo}`"
-    return f"; its run is superseded: `{suggest.orchestrator('undo', run, '--abandon')}`"
+    return f"; its run is superseded or abandoned: `{suggest.orchestrator('undo', run, '--abandon')}`"
 
 
 def _node_problems(nodes: Iterable[NodeState], stopped_runs: Mapping[str, str], at: float) -> Iterator[str]:

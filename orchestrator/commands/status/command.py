@@ -142,7 +142,7 @@ def _stopped_runs(run_ids: Collection[str]) -> dict[str, str]:
     if not run_ids:
         return {}
     open_runs = (run for run in runs.listing() if run.id in run_ids and run.open and run.state != "running")
-    return {run.id: "" if run.superseded else run.playbook or run.id for run in open_runs}
+    return {run.id: "" if run.superseded or run.abandoned else run.playbook or run.id for run in open_runs}
 
 
 def _with_workload_events(reader: KubeReader, workloads: Iterable[Workload]) -> tuple[Workload, ...]:

@@ -196,7 +196,7 @@ def newest_pause_tag(images: Iterable[str]) -> str:
 
 def edits_not_put_back(server: str) -> Iterator[Finding]:
     """Find an interrupted upgrade whose kubeadm may have overwritten edits. A new plan would no longer see them."""
-    run_id = runs.resumable("upgrade", server)
+    run_id = runs.resumable("upgrade", server, even_abandoned=True)
     if not run_id:
         return
     run = journal.read(runs.directory(run_id))
@@ -204,6 +204,8 @@ def edits_not_put_back(server: str) -> Iterator[Finding]:
         if step.action == PutBackEdits.name and kubeadm.id in run.history and step.id not in run.done:
             text = f"run {run_id} stopped before it had put back manual edits, which a new run would lose"
             remedy = f"resume it: {suggest.orchestrator('resume', run_id)}"
+            if run.abandoned:
+                remedy = f"repeat the edits by hand, then run: {suggest.orchestrator('undo', run_id, '--abandon')}"
             yield EDITS_NOT_PUT_BACK.finding(step.node, text, remedy)
 
 

@@ -8,7 +8,7 @@ from orchestrator.maintenance.runs.undo import cordoned_nodes
 from orchestrator.messages.text import names
 
 
-def describe_state(run_id: str) -> list[tuple[str, str]]:
+def describe_state(run_id: str, *, cordon_label: str = "Cordoned") -> list[tuple[str, str]]:
     """Return a label and a text for what the run has left cordoned, and for what it has not done."""
     try:
         contents = journal.read(runs.directory(run_id))
@@ -18,7 +18,7 @@ def describe_state(run_id: str) -> list[tuple[str, str]]:
     left = [step for step in steps if step.id not in contents.done]
     rows = []
     if (cordoned := cordoned_nodes(contents)) is not None:
-        rows.append(("Cordoned", names(cordoned) or "no node"))
+        rows.append((cordon_label, names(cordoned) or "no node"))
     if left:
         nodes = list(dict.fromkeys(step.node for step in left))
         rows.append(("Left to do", f"{len(left)} of {len(steps)} steps ({names(nodes, 3)})"))

@@ -186,6 +186,9 @@ def _still_cordoned_by_node(contents: Contents) -> dict[str, bool]:
 
 def next_commands(run_id: str) -> list[tuple[str, str]]:
     """Return a label and a command for each thing that can be done with a stopped run."""
+    if runs.is_abandoned(run_id):
+        cleanup = str(suggest.orchestrator("undo", run_id, "--abandon"))
+        return [("To clean up", cleanup)] if would_undo(run_id) else []
     commands = [("To continue", suggest.orchestrator("resume", run_id))]
     kind = run_kind(runs.kind_of(run_id))
     if would_undo(run_id):
@@ -210,8 +213,11 @@ def cordoned_nodes(contents: Contents) -> list[str] | None:
     """Return the nodes that a run has left cordoned; None if its plan cordons none."""
     if not any(step.action == Cordon.name for step in contents.plan.steps()):
         return None
-    deleted = {step.node for step in contents.plan.steps() if step.action == _DELETE_NODE and step.id in contents.done}
-    return [node for node, cordoned in _still_cordoned_by_node(contents).items() if cordoned and node not in deleted]
+    is_cordoned = {}
+    for step in contents.plan.steps():
+        if step.id in contents.done and step.action in (Cordon.name, UncordonAfterMaintenance.name, _DELETE_NODE):
+            is_cordoned[step.node] = step.action == Cordon.name
+    return [node for node, cordoned in is_cordoned.items() if cordoned]
 
 
 def aligned(commands: Iterable[tuple[str, str]]) -> list[str]:

@@ -1216,3 +1216,19 @@ def test_reason_of_a_cordon_cannot_control_a_colleagues_terminal(run, cluster, m
 
     monkeypatch.setenv("FORCE_COLOR", "1")
     assert set(re.findall(r"\x1b.{3}", run("status").out)) == {"\x1b[32", "\x1b[33", "\x1b[0m"}
+
+
+def test_undo_impersonates_the_user_of_the_run(run, cluster):
+    api = cluster(nodes=two_nodes())
+    run("cordon", "n1", "--as", "limited", "--as-group", "ops")
+
+    assert run("undo", "last").code == 0
+
+    assert {request.headers.get("Impersonate-User") for request in api.requests} == {"limited"}
+
+
+def test_node_that_could_not_be_cordoned_is_not_listed_as_cordoned(run, cluster):
+    api = cluster(nodes=two_nodes())
+    api.on("PATCH", "/api/v1/nodes/n1", said(403, "forbidden", reason="Forbidden"))
+
+    assert "Cordoned:    no node" in run("drain", "n1").err

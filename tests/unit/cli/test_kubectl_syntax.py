@@ -24,6 +24,8 @@ ROOT = get_command(typer_app)
         ("--v=6 -v 4 drain n1 --v 0 -v=2 -v9", "drain --verbose --verbose n1 --verbose --verbose"),
         ("--context prod runs show last", "runs show last"),
         ("--context prod runs", "runs"),
+        ("-v4 cordon n1", "cordon --verbose n1"),
+        ("drain -yq --yes=false -vl -v2", "drain -q -v -l -v2"),
     ],
 )
 def test_kubectl_spellings_are_rewritten(typed, parsed):

@@ -8,6 +8,8 @@ import tempfile
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from orchestrator.messages.text import printable_text
+
 
 @contextlib.contextmanager
 def program_output(*, quiet: bool) -> Iterator[Mapping[str, Any]]:
@@ -24,6 +26,6 @@ def program_output(*, quiet: bool) -> Iterator[Mapping[str, Any]]:
         except BaseException:
             held.seek(0)
             with contextlib.suppress(OSError, ValueError):  # stderr is closed
-                sys.stderr.write(held.read().decode(errors="replace"))
+                sys.stderr.write(printable_text(held.read().decode(errors="replace")))
                 sys.stderr.flush()
             raise

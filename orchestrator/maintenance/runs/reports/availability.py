@@ -57,7 +57,7 @@ def api_downtime(events: Iterable[Mapping[str, Any]], started: float) -> list[Ru
         name = event["event"]
         if down_since is None:
             if name == "availability.unwatched" and event.get("api_down"):
-                down_since = _time_of(event)
+                down_since = _time_of(event) - event["silent_s"]  # an API server that hangs is noticed late
         elif name in ("availability.watched", "availability.ended", "availability.started"):
             was_killed = name == "availability.started"  # nothing is known after that process's last event
             periods.append((down_since, last_at if was_killed else _time_of(event)))

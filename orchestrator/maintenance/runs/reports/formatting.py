@@ -49,6 +49,8 @@ def state(stored: str, run: str = "") -> str:
     """Return the state of a run for the screen. Journals and JSON call an undone run `released`."""
     if runs.kind_of(run) == runs.ROLLOUT_KIND:
         return rollout_state(run, stored)
+    if run and stored in _RESUMABLE_STATES and runs.is_abandoned(run):
+        return "abandoned"
     return "undone" if stored == "released" else stored
 
 
@@ -106,7 +108,7 @@ def is_check(step: RunStep) -> bool:
 
 def step_state(step: RunStep) -> str:
     """Return the state for people. A check that had nothing to wait for is stored as `skipped`, but it has passed."""
-    has_passed = step.state in ("skipped", "finished") and step.start_s is not None and is_check(step)
+    has_passed = step.state == "skipped" and step.start_s is not None and is_check(step)
     return "passed" if has_passed else step.state
 
 
@@ -120,10 +122,25 @@ def node_state(node: RunNode) -> str:
     return next((version.after for version in node.versions if version.after), "done")
 
 
+def recorded_s(run: RunDetails) -> float:
+    """Return the duration of the run. If it has no recorded end, the last step's end stands in for it."""
+    ends_s = ((step.start_s or 0.0) + (step.took_s or 0.0) for node in run.nodes for step in node.steps)
+    return run.took_s or max(ends_s, default=0.0)
+
+
+def was_hardly_watched(run: RunDetails) -> bool:
+    """Return whether the workloads were unobserved for most of the time in which the API was up."""
+    down_s = api_downtime_s(run)
+    unwatched_s = (run.unwatched_s or 0.0) - down_s
+    return unwatched_s >= 1 and unwatched_s > (recorded_s(run) - down_s) / 2
+
+
 def availability_summary(run: RunDetails) -> str:
     """Summarize whether the workloads kept their replicas during the run; "" if they were not watched."""
     if run.availability is None or run.unwatched_s is None:
         return ""
+    if not run.availability and was_hardly_watched(run):
+        return "workloads were not watched for most of the run"
     kinds = [row.kind for row in run.availability if not row.before]  # `before`: already low before the run
     pdbs = kinds.count(BUDGET)
     workloads = len(kinds) - pdbs
@@ -173,7 +190,7 @@ def remedies(run: RunDetails) -> list[tuple[str, str]]:
     hints = run.remedy.splitlines()
     rows = [("hint", line) for line in hints if line.strip()]
     if run.id and run.state in _RESUMABLE_STATES:
-        rows += describe_state(run.id)
+        rows += describe_state(run.id, cordon_label="Left cordoned")
         rows += [(label, line) for label, line in next_commands(run.id) if line not in hints]
     return rows
 

@@ -15,6 +15,7 @@ class RunShape(Shape):
     title: str  # What the run does. Empty for a damaged run.
     #: Only if the cluster or a later run is known to have [overtaken](../concepts/runs.md#old-runs) the run: how.
     superseded: str | None = None
+    abandoned: bool | None = None  # Only if `abandon` has closed the stopped run: true.
 
 
 class RunList(Document):
@@ -91,7 +92,7 @@ class RunOutage(Shape):
     """A period in which the run could not reach the API server."""
 
     start_s: float  # Seconds from the start of the run.
-    took_s: float  # Seconds until the run reached it again. Retries can add a few seconds.
+    took_s: float  # Seconds until the run reached it again. Retries add a few seconds, and a hang up to a minute.
 
 
 class RunShortage(Shape):

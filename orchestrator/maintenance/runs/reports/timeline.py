@@ -41,13 +41,11 @@ _PHASE_BY_ACTION = {
 
 def render(run: RunDetails) -> Iterator[str]:
     """Yield the timeline; nothing if no step has started."""
-    started = [step for node in run.nodes for step in node.steps if step.start_s is not None]
-    total_s = run.took_s or max(((step.start_s or 0.0) + (step.took_s or 0.0) for step in started), default=0.0)
-    if not started and not run.availability:
+    if not run.availability and all(step.start_s is None for node in run.nodes for step in node.steps):
         return
-    total_s = max(total_s, 0.1)
+    total_s = max(formatting.recorded_s(run), 0.1)
     rows = [_node_row(run, node, total_s) for node in run.nodes]
-    if run.api_downtime is not None:
+    if run.api_downtime or (run.api_downtime is not None and not formatting.was_hardly_watched(run)):
         rows.append(_api_row(run, total_s))
     rows += _workload_rows(run, total_s)
     yield '<div class="timeline">'
@@ -108,18 +106,19 @@ def _workload_rows(run: RunDetails, total_s: float) -> Iterator[str]:
     # Nothing is known about workloads while the API is down.
     outages = [(each.start_s, each.start_s + each.took_s) for each in run.api_downtime or ()]
     unknown = "".join([*(_bar("unknown", span, total_s, "unknown") for span in outages), *_stopped_bars(run, total_s)])
-    lacking = [row for row in run.availability or () if not row.before]
-    lacking_names = {row.name for row in lacking if row.kind != BUDGET}
-    rows = [
-        _row(
-            _name(row), _missing_pods(row, total_s) + unknown, f"lowest: {row.lowest} of {row.wanted}", track="track up"
-        )
-        for row in lacking
-    ]
-    rows += [_row(name, unknown, "all Ready", track="track up") for name in run.moved if name not in lacking_names]
+    # Of those that already lacked pods before the run, only the ones that it has moved are affected.
+    lacking = [row for row in run.availability or () if not row.before or row.name in run.moved]
+    rows = [_row(_name(row), _missing_pods(row, total_s) + unknown, _lowest(row), track="track up") for row in lacking]
+    if not formatting.was_hardly_watched(run):
+        lacking_names = {row.name for row in lacking if row.kind != BUDGET}
+        rows += [_row(name, unknown, "all Ready", track="track up") for name in run.moved if name not in lacking_names]
     yield from rows[:MAX_WORKLOADS]
     if len(rows) > MAX_WORKLOADS:
         yield _row("", f"and {len(rows) - MAX_WORKLOADS} more workloads", "", track="legend")
+
+
+def _lowest(row: RunShortage) -> str:
+    return f"{row.lowest} of {row.wanted}, as before" if row.before else f"lowest: {row.lowest} of {row.wanted}"
 
 
 def _name(row: RunShortage) -> str:

@@ -218,6 +218,8 @@ def test_abandoned_run_is_listed_as_such_and_can_still_be_cleaned_up(cluster):
 
     assert "abandoned" in cluster.run("runs list").out
     assert cluster.site.cordons()["node-1"]
+    for screen in ("status", "runs show last"):
+        assert "orchestrator resume" not in cluster.run(screen).out
     cluster.run("undo last --abandon --yes")
     assert not any(cluster.site.cordons().values())
 

@@ -17,7 +17,7 @@ def test_status_says_how_to_uncordon_a_node_whose_reboot_was_killed_and_repeated
     run.kill("reboot node-1 --yes", after="cordon")
     run("reboot node-1 --yes")
 
-    hint = re.search(r"its run is superseded:\s+`orchestrator ([^`]+)`", run("status").out)
+    hint = re.search(r"its run is superseded or abandoned:\s+`orchestrator ([^`]+)`", run("status").out)
     run(hint[1])
 
     assert not run.site.nodes["node-1"].unschedulable

@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from orchestrator.maintenance.runs.reports.availability import availability, unwatched_s, with_moves_of
+from orchestrator.maintenance.runs.reports.availability import api_downtime, availability, unwatched_s, with_moves_of
 
 DEPLOYMENT, BUDGET = "Deployment", "PodDisruptionBudget"
 
@@ -271,3 +271,16 @@ def test_replacements_that_are_reported_together_count_once():
     ]
 
     assert table(*events) == ["shop/web 2 of 3 for 10"]
+
+
+@pytest.mark.parametrize(
+    ("afterwards", "took_s"),
+    [([watched(40)], 35), ([ended(30)], 25), ([], 15), ([started(900), watched(901)], 15)],
+    ids=["back", "run-ended", "killed", "killed-and-resumed"],
+)
+def test_api_downtime_lasts_only_as_long_as_it_was_seen(afterwards, took_s):
+    hanging = {**broken(10, silent_s=5.0), "api_down": True}
+
+    found = api_downtime([started(0), watched(0), hanging, event(20, "step.started"), *afterwards], 1_800_007_200)
+
+    assert [(each.start_s, each.took_s) for each in found] == [(5, took_s)]

@@ -266,7 +266,7 @@ def test_names_of_workloads_stay_text_in_every_format(upgraded):
 
     page = Page(html.render(found))
     assert page.open == []
-    assert page.text.count(SHOWN) == 2
+    assert page.text.count(SHOWN) == 3
     tokens = MarkdownIt("commonmark").enable(["table", "strikethrough"]).parse(markdown.render(found))
     inline = [token for token in tokens if token.type == "inline"]
     assert {child.type for token in inline for child in token.children} == {"text", "code_inline"}
@@ -303,6 +303,27 @@ def test_many_pods_are_only_counted():
     waited = RunWait("no room; not Ready: a", "", ["a", "b", "c"], count=9, start_s=0, took_s=60)
 
     assert formatting.describe_wait(waited, details=False) == "waited 1m: no room (9 pods)"
+
+
+def test_timeline_claims_all_ready_only_for_a_workload_that_was_seen_to_be(begin, clock):
+    def page_of(run, *events):
+        work = begin(run)
+        work.journal.started("0/n1/node.cordon", {})
+        work.emit("availability.started", kinds=["Deployment", "PodDisruptionBudget"])
+        work.emit("availability.watched", kind="PodDisruptionBudget", below=[])
+        for name, fields in events:
+            work.emit(name, **fields)
+        work.emit("availability.moving", pod="shop/web-1", deployment="shop/web")
+        clock.sleep(30)
+        work.emit("availability.ended")
+        return Page(html.render(report.load(run))).text
+
+    low_before = ("availability.watched", {"kind": "Deployment", "below": [short(ready=1)]})
+
+    assert "1 of 3, as before" in page_of("drain-1", low_before)
+    unwatched = page_of("drain-2")
+    assert "not watched" in unwatched
+    assert not re.search("all Ready|no downtime|No workload", unwatched)
 
 
 def test_timeline_has_api_downtime_and_the_ready_pods_of_each_affected_workload(begin, clock):
