@@ -115,12 +115,12 @@ class App(Connection):
         on_preview: Callable[[tuple[Preview, ...]], None],
         on_ready: Callable[[], None] = lambda: None,
         metadata: Mapping[str, Any] | None = None,
-        api_downtime: bool = False,
+        terminal_asks: bool = False,
     ) -> RunOutcome:
         """Run a plan, or only preview the plan in a dry run.
 
         All blocked steps are reported before the first step starts. `on_ready` is called if there is work to do and
-        nothing blocks it, right before the confirmation. `metadata` is stored with the run. With `api_downtime`, a
+        nothing blocks it, right before the confirmation. `metadata` is stored with the run. With `terminal_asks`, a
         terminal asks even if the plan changes only one node.
         """
         dry = self.settings.dry_run is not DryRun.NONE
@@ -139,7 +139,7 @@ class App(Connection):
             return RunOutcome(DONE, plan, run="", previews=previews)
         HoldGate(self, plan).check()  # an operator may have paused maintenance with `hold`
         on_ready()
-        if self.needs_confirmation(plan, api_downtime=api_downtime):
+        if self.needs_confirmation(plan, terminal_asks=terminal_asks):
             self._ask(plan)
         if undone_run := plan.undone_run:
             announce_undo(self, undone_run)
@@ -538,7 +538,7 @@ class App(Connection):
 
         return partial(why_obsolete, self.writer, plan, journal)
 
-    def needs_confirmation(self, plan: Plan, *, api_downtime: bool = False) -> bool:
+    def needs_confirmation(self, plan: Plan, *, terminal_asks: bool = False) -> bool:
         """Return whether the user must confirm the plan. `docs/concepts/runs.md`, "Confirmation", has the rule."""
         if self.settings.yes:
             return False
@@ -552,7 +552,7 @@ class App(Connection):
             return True
         # Released versions let scripts run the remaining plans without --yes, so only a terminal asks.
         step_asks = any(step.params.ASKS_ON_A_TERMINAL for step in plan.steps())
-        return self._confirm is not None and (api_downtime or step_asks or run_kind(plan.kind).asks_on_a_terminal)
+        return self._confirm is not None and (terminal_asks or step_asks or run_kind(plan.kind).asks_on_a_terminal)
 
     def _ask(self, plan: Plan) -> None:
         if self._confirm is None:

@@ -97,12 +97,13 @@ def _announce(run: str, output: Output) -> None:
         f"To watch: {suggest.orchestrator('runs follow', run).plain()}",
     ]
     hold = suggest.orchestrator("hold", run).plain()
+    stop = f"To stop at the next safe point: kill {os.getpid()}"
     if runs.kind_of(run) == runs.ROLLOUT_KIND:  # killing a scheduled rollout does not stop it: it is started again
-        lines += [f"To stop:  {hold}", f"Process ID: {os.getpid()}"]
+        lines += [f"To stop: {hold}", f"Process ID: {os.getpid()}"]
     elif run_kind(runs.kind_of(run)).holding is Holding.NEVER:
-        lines.append(f"To stop:  kill {os.getpid()}")
+        lines.append(stop)
     else:
-        lines += [f"To hold:  {hold}", f"To stop:  kill {os.getpid()}"]
+        lines += [f"To pause between nodes: {hold}", stop]
     document = {"kind": "RunResult", "run": run, "command": runs.kind_of(run), "outcome": "detached"}
     with suppress(OutputClosed, OutputFailed):
         show(output, document, "\n".join(lines))

@@ -191,7 +191,7 @@ def _plan_and_run(app: App, options: SystemOptions, common: Common, metadata: di
     estimate = estimated_duration(prepared.plan, past_durations)
     summary = host_output.confirmation(prepared, options, app.cluster_label, past_durations, estimate)
     outcome = perform.run_plan(
-        app, prepared.plan, summary=summary, metadata=metadata, api_downtime=prepared.has_api_downtime
+        app, prepared.plan, summary=summary, metadata=metadata, terminal_asks=prepared.has_api_downtime
     )
 
     json_fields = {

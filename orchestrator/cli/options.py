@@ -111,7 +111,8 @@ DryRunOption = Annotated[
     DryRunChoice,
     _common(
         "--dry-run", metavar="[=server]", show_default=False,
-        help="Only show what would be done. With =server, the API server also validates each change.",
+        help="Only show the changes; exit with 3 if there are any. "
+        "With =server, the API server also validates each change.",
     ),
 ]  # fmt: skip
 Accept = Annotated[

@@ -54,12 +54,12 @@ def run_and_finish(
 
 
 def run_plan(
-    app: App, plan: Plan, *, summary: str = "", metadata: Mapping[str, Any] | None = None, api_downtime: bool = False
+    app: App, plan: Plan, *, summary: str = "", metadata: Mapping[str, Any] | None = None, terminal_asks: bool = False
 ) -> RunOutcome:
     """Show the plan, ask for confirmation if it needs one, and run it.
 
     `summary` is shown right before the question, instead of the steps. A dry run lists the steps, and -v shows both.
-    `metadata` is stored with the run. Pass `api_downtime` if the summary announces any, so that a terminal asks.
+    `metadata` is stored with the run. Pass `terminal_asks` for API downtime, or for a file that is replaced.
     """
 
     def show_preview(previews: tuple[Preview, ...]) -> None:
@@ -79,7 +79,7 @@ def run_plan(
         on_preview=show_preview,
         on_ready=lambda: _announce_plan(app, plan, summary),
         metadata=metadata,
-        api_downtime=api_downtime,
+        terminal_asks=terminal_asks,
     )
 
 

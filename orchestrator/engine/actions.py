@@ -75,6 +75,10 @@ class StepContext:
     #: Returns whether SIGTERM asked to stop. Unlike Ctrl-C, it may not have reached child processes.
     got_sigterm: Callable[[], bool] = lambda: False
 
+    def time_left_s(self) -> int | None:
+        """Return the seconds until the step times out; None if it never does."""
+        return None if self.deadline is None else max(0, round(self.deadline - self.clock.now()))
+
     def first_facts(self, facts: F) -> F:
         """Return the step's facts as they were before this run first applied it; `facts` if this is the first time."""
         return read_facts(self.before, type(facts)) if self.before else facts

@@ -655,7 +655,7 @@ class _WaitReporter:
         if why != self.last_why or reminder_is_due:
             self.last_why = why
             self.reported_at = clock.now()
-            self.context.emit("step.waiting", why=why)
+            self.context.emit("step.waiting", why=why, left_s=self.context.time_left_s())
 
 
 @dataclass(frozen=True, slots=True)

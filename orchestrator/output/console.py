@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import os
 import re
 import threading
@@ -66,6 +67,16 @@ def waiting_lines(drain: Mapping[str, Any]) -> list[str]:
         lines.append(f"  {waiting_line(wait, drain.get('timeout_s'))}")
         lines += [f"    {shorten(cause['says'], _MAX_CAUSE_LENGTH)}" for cause in wait.get("causes", ())[:NAMES]]
     return lines
+
+
+def wait_limit(left_s: float) -> str:
+    """Say when a wait times out, in whole minutes until it is close: `at most 4m more`."""
+    return f"at most {elapsed(60 * math.ceil(left_s / 60) if left_s > 60 else max(0, left_s))} more"
+
+
+def _gate_waiting(fields: Mapping[str, Any]) -> str:
+    limit = "" if fields.get("left_s") is None else f" ({wait_limit(fields['left_s'])})"
+    return f"{fields['node']}: waiting{limit}: {fields['why']}"
 
 
 def _step_started(fields: Mapping[str, Any]) -> str:
@@ -132,7 +143,7 @@ LINES: Mapping[str, str | Callable[[Mapping[str, Any]], str]] = {
     "drain.starting": _drain_starting,
     "drain.interrupting": lambda f: f"{f['node']}: deleting the pods of {', '.join(f['workloads'])} (--interrupt)",
     "kubeadm.said": "{node}: kubeadm: {line}",
-    "gate.waiting": "{node}: waiting: {why}",
+    "gate.waiting": _gate_waiting,
     "etcd.waiting": "{node}: waiting: {why}",
     "etcd.snapshot": "{node}: snapshot verified ({size_mb:.1f} MB, {keys} keys)",
     "etcd.recovery": "{node}: recovery set encrypted ({size_mb:.1f} MB)",

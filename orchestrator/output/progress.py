@@ -18,6 +18,9 @@ OUTAGE_S = 8.0
 OVERDUE_S = 60.0
 #: For how many steps downtime is expected, once a step has announced that it restarts the API server.
 _THIS_STEP_AND_NEXT = 2
+#: Time alone never completes a step's part of the bar.
+_MAX_ESTIMATED_SHARE = 0.9
+_DRAIN = "node.drain"
 
 STEP_ENDS = frozenset({"step.finished", "step.skipped", "step.failed"})
 _WAITS = frozenset({"step.waiting", "gate.waiting", "etcd.waiting"})
@@ -47,6 +50,7 @@ class RunningStep:
     needed: str = ""  # what the step is to do
     why: str = ""  # what the step is waiting for
     why_since: float = 0.0
+    times_out_at: float | None = None  # when that wait fails, if this is known
     estimate: Estimate = field(default_factory=Estimate)
     drain: Mapping[str, Any] | None = None  # the fields of the latest `drain.progress`
     drain_at: float = 0.0  # when that event arrived
@@ -68,9 +72,11 @@ class RunningStep:
                 pods_behind[pdb] = max(wait["count"], pods_behind.get(pdb, 0))
         return replace(step, drain=fields, drain_at=now, pods_behind=pods_behind)
 
-    def share_done(self) -> float:
-        """Return how much of the step is done. Only a drain knows that."""
-        return 1 - self.drain["left"] / self.drain["total"] if self.drain and self.drain["total"] else 0.0
+    def share_done(self, now: float) -> float:
+        """Return how much of the step is done: for a drain by its pods, and otherwise by its estimated time."""
+        if self.action == _DRAIN:
+            return 1 - self.drain["left"] / self.drain["total"] if self.drain and self.drain["total"] else 0.0
+        return min(_MAX_ESTIMATED_SHARE, (now - self.since) / self.estimate.step_s) if self.estimate.step_s else 0.0
 
     def time_left_s(self, now: float) -> float | None:
         """Return how long the step should still take; None if it has long missed its estimate."""
@@ -130,7 +136,9 @@ class RunProgress:
         restarting = self.restarting_api
         if event.name in _WAITS:
             why = str(fields.get("why", ""))
-            step = replace(step, why=why, why_since=step.why_since if gist(why) == gist(step.why) else now)
+            since = step.why_since if gist(why) == gist(step.why) else now
+            times_out_at = None if fields.get("left_s") is None else now + fields["left_s"]
+            step = replace(step, why=why, why_since=since, times_out_at=times_out_at)
         elif event.name == "drain.progress":
             step = step.with_drain(fields, now)
         elif event.name in _ACTIVITIES:
@@ -169,10 +177,10 @@ class RunProgress:
             restarting_api={name: steps for name, steps in restarting.items() if steps},
         )
 
-    def share_done(self, node: str) -> float:
+    def share_done(self, node: str, now: float) -> float:
         """Return how much of a node's work is done, from 0 to 1."""
         if step := self.running.get(node):
-            return step.estimate.node_from + step.share_done() * (step.estimate.node_to - step.estimate.node_from)
+            return step.estimate.node_from + step.share_done(now) * (step.estimate.node_to - step.estimate.node_from)
         return self.shares.get(node, 0.0) if self.left.get(node) else 1.0
 
     def time_left_s(self, now: float) -> float | None:

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from orchestrator.engine.actions import Wait, action_type
 from orchestrator.messages.text import elapsed, shorten, wrap
-from orchestrator.output.console import progress_line, step_label, waiting_line
+from orchestrator.output.console import progress_line, step_label, wait_limit, waiting_line
 from orchestrator.output.progress import API_DOWN, RunProgress
 from orchestrator.output.text import wrap_long_lines
 
@@ -36,7 +37,7 @@ def screen(progress: RunProgress, now: float, width: int) -> list[str]:
     nodes = _nodes_with_rows(progress)
     name_width = max(map(len, nodes), default=0)
     for node in nodes:
-        prefix = f"{node.ljust(name_width)}  {_bar(progress.share_done(node))}  "
+        prefix = f"{node.ljust(name_width)}  {_bar(progress.share_done(node, now))}  "
         is_running = node in progress.running
         phase, *waits = _running_state(progress, node, now, width) if is_running else [_idle_state(progress, node)]
         lines += wrap(prefix + phase, width, indent=min(len(prefix), width // 2))
@@ -69,7 +70,7 @@ def _idle_state(progress: RunProgress, node: str) -> str:
         return "done"
     # Until a step starts, the runner reads its facts. With no step running, that is most likely on the same node.
     is_between_steps = not progress.running and node == progress.latest_node
-    return "checking" if is_between_steps else "waiting"
+    return "checking" if is_between_steps else "waiting for its turn"
 
 
 def _running_state(progress: RunProgress, node: str, now: float, width: int) -> list[str]:
@@ -81,10 +82,13 @@ def _running_state(progress: RunProgress, node: str, now: float, width: int) -> 
     if step.drain:
         pods, *waits = drain_state(step.drain, now - step.drain_at, now - max(step.since, step.progressed_at), width)
         return [f"{label}: {pods}", *waits]
-    if not step.why or step.why == step.needed:
+    kind = action_type(step.action)
+    only_waits = kind is not None and issubclass(kind, Wait)
+    if not step.why or (step.why == step.needed and not only_waits):  # the label already says what a change is for
         return [label]
     first_reason, _, _others = step.why.partition("; ")
-    return [label, f"  Waiting: {first_reason} ({elapsed(now - step.why_since)})"]
+    limit = "" if step.times_out_at is None else f", {wait_limit(step.times_out_at - now)}"
+    return [label, f"  Waiting: {first_reason} ({elapsed(now - step.why_since)}{limit})"]
 
 
 def drain_state(drain: Mapping[str, Any], age_s: float, stalled_s: float, width: int) -> list[str]:

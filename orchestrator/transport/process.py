@@ -126,7 +126,10 @@ class ContainerTransport(ProcessTransport):
         daemon_unreachable = "connect" in message.lower()
         remedy = f"{self._engine} ps --all --filter name={self._name}"
         if is_permanent or daemon_unreachable:
-            remedy = f"set DOCKER_HOST to the daemon of this container (check with `{self._engine} ps`), or pass --ssh"
+            remedy = (
+                f"set DOCKER_HOST to the daemon of this container (check with `{self._engine} ps`), or pass --ssh\n"
+                "to use SSH for all commands: export ORCHESTRATOR_SSH=true"
+            )
         kind = HostLacks if is_permanent else HostUnreachable
         return kind(f"container {self._name}: {message.splitlines()[-1][:256]}", remedy=remedy)
 

@@ -132,7 +132,7 @@ def _run_defragmentation(app: App, plan: Plan) -> RunOutcome:
         return perform.run_plan(app, plan)
     title = perform.describe_plan(plan, app.cluster_label)
     summary = f"{title}\nAPI downtime: requests wait while the only etcd member is defragmented."
-    return perform.run_plan(app, plan, summary=summary, api_downtime=True)
+    return perform.run_plan(app, plan, summary=summary, terminal_asks=True)
 
 
 def _needed_steps(outcome: RunOutcome) -> int:

@@ -22,6 +22,7 @@ from orchestrator.maintenance.automation.in_cluster.jobs import Jobs
 from orchestrator.maintenance.runs.reports import formatting, report
 from orchestrator.messages import suggest
 from orchestrator.output.console import Lines
+from orchestrator.output.text import terminal_width, wrap_long_lines
 
 _LOG_POLL_S = 0.2
 _EVENTS_POLL_S = 1.0
@@ -52,7 +53,7 @@ def _follow_log(path: Path) -> None:
     with path.open("rb") as log:
         while True:
             has_ended = _try_lock(log)  # before reading, so that the last lines are not missed
-            write(decode(log.read()))
+            write(wrap_long_lines(decode(log.read()), terminal_width()))
             if has_ended:
                 return
             time.sleep(_LOG_POLL_S)

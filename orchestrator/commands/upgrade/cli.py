@@ -234,17 +234,16 @@ def _upgrade(
         raise _refusal(app, prepared)
     if text := findings_to_show(app, prepared.findings, prepared.accepted):
         say(f"\n{text}")
-    if prepared.has_nothing_to_do:
-        log(screens.nothing_to_do(prepared))
-        confirmation = ""
-    else:
-        confirmation = _confirmation_text(app, prepared)
+    nothing_to_do = screens.nothing_to_do(prepared) if prepared.has_nothing_to_do else ""
+    if nothing_to_do and not output.for_people:
+        log(nothing_to_do)
+    confirmation = "" if nothing_to_do else _confirmation_text(app, prepared)
     if confirmation and dry_run:  # otherwise, the prompt shows it
         log(confirmation)
     run_metadata = {**(metadata or {}), FROM_VERSION: str(prepared.facts.current)}
     # Even with nothing to do: the result document and the exit code come from the outcome.
     outcome = perform.run_plan(app, prepared.plan, summary=confirmation, metadata=run_metadata)
-    perform.finish(app, outcome, output, "upgraded", result_text=_result_text(app, outcome))
+    perform.finish(app, outcome, output, "upgraded", result_text=_result_text(app, outcome) or nothing_to_do)
 
 
 def _confirmation_text(app: App, prepared: PreparedUpgrade) -> str:

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
+from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.parallel import attempt_all
+from orchestrator.errors import ApiError, BackupError, HostError
 from orchestrator.maintenance.backups.consistency import alarm_member_id
 from orchestrator.maintenance.backups.plan import BackupRequest
-from orchestrator.maintenance.backups.store.destinations.url import parse_destination
+from orchestrator.maintenance.backups.store.destinations.url import open_store, parse_destination
 from orchestrator.maintenance.etcd import restore_tool
 from orchestrator.maintenance.etcd import status as etcd_status
 from orchestrator.maintenance.etcd.hosts import Etcd
 from orchestrator.maintenance.etcd.members import CORRUPT, serves_reads_despite
 from orchestrator.messages import suggest
+from orchestrator.messages.text import elapsed
 
 
 def snapshot_warnings(etcd: Etcd, node: str, request: BackupRequest) -> Iterator[str]:
@@ -34,6 +37,21 @@ def snapshot_warnings(etcd: Etcd, node: str, request: BackupRequest) -> Iterator
             yield f"warning: {url} will not be encrypted: --recipient does not apply to a FILE.db destination"
     if request.with_recovery_set and (note := _recovery_set_note(etcd, request)):
         yield note
+
+
+def replaced_file_warnings(app: Connection, urls: Iterable[str], node: str) -> Iterator[str]:
+    """Yield a warning for each FILE.db that exists. After a disaster, it may be the only good snapshot."""
+    for url in urls:
+        destination = parse_destination(url)
+        if not destination.file:
+            continue
+        try:
+            files = app.reader.read_store(destination.url, node, open_store).list_files()
+        except (BackupError, HostError, ApiError):  # the run reports it
+            continue
+        for file in (each for each in files if each.name == destination.file):
+            age = elapsed(max(0.0, app.clock.wall() - file.modified))
+            yield f"warning: this replaces {url}, which was written {age} ago"
 
 
 def _alarm_warning(etcd: Etcd, alarm: str) -> str:
@@ -57,7 +75,10 @@ def _recovery_set_note(etcd: Etcd, request: BackupRequest) -> str:
     if api_servers_are_services(etcd):
         return "warning: no recovery set, because this is not a kubeadm cluster: back up its keys yourself"
     if request.destinations and all(parse_destination(url).file for url in request.destinations):
-        return "note: a FILE.db does not contain the cluster's keys and certificates"
+        return (
+            "note: a FILE.db does not contain the cluster's keys and certificates, which a rebuild on new machines "
+            "needs; to include them, back up to a directory with --recipient"
+        )
     if not request.recipients:
         return "note: without --recipient, the cluster's keys and certificates are not backed up"
     return ""

@@ -400,8 +400,9 @@ def open_verified(repository: Repository, name: str, *, for_check: bool = False)
         opened = _open_stored_file(repository, url, file)
     elif "/" in name:
         raise BadUsage(
-            f"file {name} not found",
-            remedy=f"check the path, or list the snapshots: {suggest.orchestrator('etcd list')}",
+            f"file {name} not found on this machine",
+            remedy=f"for a file on a node, write NODE:/PATH\n"
+            f"to list the snapshots (add --from DEST for other destinations): {suggest.orchestrator('etcd list')}",
         )
     else:
         opened = _open_by_name(repository, name, for_check=for_check)

@@ -61,3 +61,19 @@ def test_terminal_asks_if_a_reboot_may_make_the_virtual_ip_unreachable(declining
     cluster.site.machines["cp-1"].virtual_ip.checks_api = checks_api
 
     assert "not confirmed" in cluster.run("reboot cp-1", code=Refused.exit_code).err
+
+
+def test_backup_asks_before_it_replaces_a_file_but_only_on_a_terminal(tmp_path, monkeypatch):
+    cluster, file = Simulation(kubeadm_cluster(), tmp_path, monkeypatch), tmp_path / "snapshot.db"
+    cluster.confirm = lambda _plan: False
+    cluster.run("etcd", "backup", "--to", file)
+    first = file.read_bytes()
+    cluster.site.revision += 1
+
+    declined = cluster.run("etcd", "backup", "--to", file, code=20)
+    assert str(file) in declined.err
+    assert file.read_bytes() == first
+
+    cluster.confirm = None
+    cluster.run("etcd", "backup", "--to", file)
+    assert file.read_bytes() != first

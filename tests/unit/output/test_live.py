@@ -132,7 +132,10 @@ def test_run_that_takes_no_node_out_of_service_counts_steps():
     )
 
     assert "1 of 3 steps" in headline
-    assert [row.split() for row in rows] == [["namespaces", "━" * 12, "done"], ["workloads", "·" * 12, "waiting"]]
+    assert [row.split(maxsplit=2) for row in rows] == [
+        ["namespaces", "━" * 12, "done"],
+        ["workloads", "·" * 12, "waiting for its turn"],
+    ]
 
 
 def test_failed_step_does_not_count_as_done():
@@ -154,6 +157,23 @@ def test_row_shows_the_first_thing_that_its_step_waits_for_and_for_how_long():
     _, wait = lines_after(event("step.started"), event("gate.waiting", why="no leader; no pod"), now=65.0)
 
     assert wait == "  Waiting: no leader (1m5s)"
+
+
+def test_health_check_shows_its_first_reason_too_and_when_it_times_out():
+    why = "clients are still reconnecting"
+    started = event("step.started", action="cluster.gate", why=why)
+
+    _, wait = lines_after(started, event("step.waiting", why=why, left_s=300), now=65.0)
+
+    assert wait == f"  Waiting: {why} (1m5s, at most 4m more)"
+
+
+def test_bar_advances_with_the_estimated_time_but_never_completes_by_itself():
+    started = event("step.started", action="kubeadm.upgrade", estimate=estimate(100, 0, 0.0, 1.0))
+
+    filled = [lines_after(started, now=now)[0].count(progress_table.FILLED) for now in (0.0, 50.0, 1000.0)]
+
+    assert filled == [0, 6, 10]
 
 
 def test_grace_runs_down_and_waits_grow_between_events():

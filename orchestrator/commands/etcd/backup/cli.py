@@ -37,6 +37,7 @@ from orchestrator.engine.stopping import interrupted_by_sigterm
 from orchestrator.errors import BackupError, OrchestratorError
 from orchestrator.kube.durations import duration
 from orchestrator.maintenance.backups import command as backups
+from orchestrator.maintenance.backups.backup_warnings import replaced_file_warnings
 from orchestrator.maintenance.backups.format import contents
 from orchestrator.maintenance.backups.max_age import AgeCheck, check_age
 from orchestrator.maintenance.backups.plan import BackupRequest
@@ -187,7 +188,10 @@ def _run_backup(
             metrics_attempt.record_start(plan.nodes()[0], began)
         # The journal keeps the path, so that `resume` updates the same metrics file.
         metadata = {runs.METRICS: str(metrics_attempt.path)} if metrics_attempt else {}
-        return perform.run_plan(app, plan, metadata=metadata)
+        replaced = [] if quiet else list(replaced_file_warnings(app, request.destinations, plan.nodes()[0]))
+        for text in replaced:
+            warn(text)
+        return perform.run_plan(app, plan, metadata=metadata, terminal_asks=bool(replaced))
 
     try:
         with interrupted_by_sigterm():  # so that the metrics record the failure

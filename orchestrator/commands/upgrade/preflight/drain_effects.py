@@ -9,7 +9,7 @@ from orchestrator.kube.model import Pod
 from orchestrator.maintenance.drain.forecast.facts import ClusterFacts, NodeForecast
 from orchestrator.maintenance.drain.forecast.lookup import Lookup
 from orchestrator.maintenance.drain.forecast.on_demand import opens_on_demand
-from orchestrator.maintenance.drain.rules.filters import EMPTY_DIR, Reason
+from orchestrator.maintenance.drain.rules.filters import EMPTY_DIR, NO_CONTROLLER, Reason
 from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages import suggest
 from orchestrator.messages.text import MAX_NAMES
@@ -85,12 +85,15 @@ def refused_pods_finding(node: str, refused: dict[str, tuple[Reason, ...]]) -> F
         return PODS_REFUSED.finding(node, text, remedy, override_flags=(EMPTY_DIR.flag,))
     listed = [f"{pod} ({'; '.join(reason.text for reason in reasons)})" for pod, reasons in refused.items()]
     text = f"{len(listed)} of its pods would block the drain: {format_names(listed)}"
-    return PODS_REFUSED.finding(node, text, _drain_remedy(all_reasons), detail="\n".join(listed))
+    detail = "\n".join(listed) if len(listed) > MAX_NAMES else ""
+    return PODS_REFUSED.finding(node, text, _drain_remedy(all_reasons), detail=detail)
 
 
 def _drain_remedy(reasons: Sequence[Reason]) -> str:
-    """Return one line with the flags to add, and one for each distinct manual fix."""
+    """Return the flags to add, and a line for each distinct manual fix."""
     flags = sorted({reason.flag for reason in reasons if reason.flag})
     flag_lines = [f"add {' '.join(flags)}"] if flags else []
+    if NO_CONTROLLER.flag in flags:
+        flag_lines.append("--force deletes pods without a controller permanently; recreate them elsewhere first")
     manual_fixes = [reason.remedy or "move or delete these pods manually" for reason in reasons if not reason.flag]
     return "\n".join([*flag_lines, *dict.fromkeys(manual_fixes)])

@@ -6,7 +6,6 @@ own health checks, and the tests of nodes with a temporary pod (probes).
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterator, Mapping
 
 from orchestrator.engine.journal import Contents
@@ -94,8 +93,14 @@ def _user_checks_that_ran(run: Contents, baseline: RunBaseline, summary: HealthS
 
 
 def _describe_passed(probes: Mapping[str, NodeProbe]) -> list[str]:
-    node_counts = Counter(probe.passed for probe in probes.values() if probe.passed)
-    return [f"on {count(number, 'node')}: {', '.join(checks)}" for checks, number in node_counts.items()]
+    nodes_by_checks: dict[str, list[str]] = {}
+    for node, probe in probes.items():
+        if probe.passed:
+            nodes_by_checks.setdefault(", ".join(probe.passed), []).append(node)
+    return [
+        f"on {nodes[0] if len(nodes) == 1 else count(len(nodes), 'node')}: {checks}"
+        for checks, nodes in nodes_by_checks.items()
+    ]
 
 
 def _describe_skipped(probes: Mapping[str, NodeProbe]) -> list[str]:
@@ -113,7 +118,7 @@ def _describe_recovered(run: Contents) -> list[str]:
         recoveries_by_problem.setdefault(recovery.problem, {})[node] = recovery.failed_s
     return [
         f"probe on {names(list(failed_s), max_names=3)}: "
-        f"passed after failing for {elapsed(max(failed_s.values()))}: {problem}"
+        f"passes now. For {elapsed(max(failed_s.values()))}, it had reported: {problem}"
         for problem, failed_s in recoveries_by_problem.items()
     ]
 

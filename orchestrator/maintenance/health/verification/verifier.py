@@ -129,7 +129,8 @@ class Verifier:
         except OrchestratorError as err:
             problems = [Regression(subject="", text=text) for text in problems_if_temporary(err)]
         if problems:
-            self._run.emit("gate.waiting", why="; ".join(distinct_texts(problems)[:MAX_PROBLEMS]))
+            why = "; ".join(distinct_texts(problems)[:MAX_PROBLEMS])
+            self._run.emit("gate.waiting", why=why, left_s=self._run.time_left_s())
         return problems
 
     def wait_until_healthy(self, check: Callable[[], list[Regression]]) -> None:

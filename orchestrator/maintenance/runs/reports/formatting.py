@@ -35,7 +35,7 @@ _CHECKS = ("cluster.soak", "cluster.note")
 MAX_SHORTAGES = 20
 #: How many characters of a command a line shows.
 _MAX_COMMAND_LENGTH = 100
-SHORTAGE_COLUMNS = ("LOWEST", "BELOW FOR", "KIND", "NAME")
+SHORTAGE_COLUMNS = ("FEWEST READY", "DURATION", "KIND", "NAME")
 #: States of runs that can be resumed.
 _RESUMABLE_STATES = ("stopped", "failed")
 
@@ -150,7 +150,7 @@ def availability_summary(run: RunDetails) -> str:
     if pdbs:
         affected.append(count(pdbs, "PDB"))
     if affected:
-        text = f"{' and '.join(affected)} had too few Ready pods"
+        text = f"{' and '.join(affected)} had fewer Ready pods than desired"
     else:
         text = "no workload dropped below its replica count"
     if run.unwatched_s >= 1:

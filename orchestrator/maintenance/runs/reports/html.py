@@ -88,7 +88,7 @@ def _shortages(run: RunDetails) -> Iterator[str]:
     if not run.availability:
         return
     yield f"<details>\n<summary>Workloads and PDBs with too few Ready pods: {len(run.availability)}</summary>"
-    yield "<table>\n<thead><tr><th>lowest</th><th>below for</th><th>kind</th><th>name</th></tr></thead>\n<tbody>"
+    yield "<table>\n<thead><tr><th>fewest Ready</th><th>duration</th><th>kind</th><th>name</th></tr></thead>\n<tbody>"
     for row in run.availability:
         *cells, name, notes = map(escape, formatting.shortage(row))
         small = f"<small>{notes}</small>" if notes else ""

@@ -59,7 +59,7 @@ def _lines(run: RunDetails, heading: str) -> Iterator[str]:
     yield from ("", *_table(("", ""), formatting.facts(run)), "")
     if run.availability:
         rows, more = formatting.shortages(run.availability)
-        yield from _table(("lowest", "below for", "kind", "name"), rows)
+        yield from _table(("fewest Ready", "duration", "kind", "name"), rows)
         yield ""
         if more:
             yield escaped(more)

@@ -174,5 +174,5 @@ def test_last_lines_say_that_a_probe_failed_for_a_while(cluster, site):
 
     recovered = " ".join(cluster.run(ONE).out.partition("Recovered:")[2].split())
 
-    assert recovered.startswith("probe on node-1: passed after failing for")
+    assert recovered.startswith("probe on node-1: passes now. For")
     assert CAUSES["mtu-in"] in recovered
