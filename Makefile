@@ -19,8 +19,8 @@ STAGES = bash lab/files/stages.sh "$(MAKE)"
 # Delete each test's files when it passes. Otherwise a later run has to delete them all at its end, on one core.
 PYTEST := $(BIN)/pytest -q -n auto -o tmp_path_retention_policy=failed
 BY_MODULE := --dist loadscope --no-loadscope-reorder
-.PHONY: help setup demo demo-upgrade check test test-nodes lab-full suites suite-next suite lint types unit api lab \
-  lab-down bench screens picture docs dist image lock clean
+.PHONY: help setup demo demo-upgrade check test test-nodes qualify suites suite-next suites-changed suite lint types \
+  unit api lab lab-down bench screens picture docs dist image lock clean
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## (.*)/  \1\t\2/' | expand -t 16
@@ -51,14 +51,17 @@ test: ## also run the slow scenarios, the contracts, the essential API tests and
 test-nodes: ## run the exercises on real nodes: a drain, a backup, two restores and an upgrade; needs root on Debian
 	+@$(STAGES) setup node-images exercises
 
-lab-full: $(READY) ## run every suite and journey that has not passed on this commit, the most due first; takes hours
-	@$(BIN)/python -m lab suites all
+qualify: $(READY) ## run the suites that a release must pass, on one commit; takes six hours, and continues if interrupted
+	@$(BIN)/python -m lab suites qualify
 
 suites: $(READY) ## list the suites and journeys with their latest results, the most due first
 	@$(BIN)/python -m lab suites list
 
-suite-next: $(READY) ## run the suite that is most due, on a separate checkout of the last commit
+suite-next: $(READY) ## run the most due one of the other suites, on a separate checkout of the last commit
 	@$(BIN)/python -m lab suites next
+
+suites-changed: $(READY) ## run each of them that has not passed since its area changed; can take a day
+	@$(BIN)/python -m lab suites changed
 
 suite: $(READY) ## run the suites in NAME="…" in the same way
 	@$(BIN)/python -m lab suites run $(or $(NAME),$(error pass NAME=…; `make suites` lists the names))

@@ -17,6 +17,8 @@ CHECKOUT = Path(__file__).parents[1]
 PYPROJECT = CHECKOUT / "pyproject.toml"
 #: The commits of the releases, oldest first.
 RELEASES = ("43f5680", "8174201", "0dfe122", "0e18af3e", "09b037b6")
+#: The newest and the oldest. Their runs are also resumed on real nodes.
+RELEASES_ON_NODES = (RELEASES[-1], RELEASES[0])
 _PYTHON_CLASSIFIER = "Programming Language :: Python :: "
 #: pip's settings, and the variables that set the same for uv, which does not read pip's configuration.
 _UV_VARIABLES = {"index-url": "UV_DEFAULT_INDEX", "extra-index-url": "UV_INDEX", "cert": "SSL_CERT_FILE"}

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from lab.errors import LabError
-from lab.installation import RELEASES
-from lab.suites import results
+from lab.installation import RELEASES_ON_NODES
+from lab.suites import catalog, results
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -32,12 +32,12 @@ CLAIMS: Mapping[str, tuple[str, str, str, str]] = {
     "kubeadm with apt": ("drains", "ubuntu", "year-maintenance", "year-upgrade upgrade-faults"),
     "kubeadm with dnf": ("dnf", "dnf", "dnf", "dnf"),
     "systemd services": ("services-upgrade", NO_TEST, "services-recovery", "services-upgrade"),
-    "kind (imitated)": ("imitations", UNSUPPORTED, "imitations", "imitations"),
-    "minikube (imitated)": ("imitations", UNSUPPORTED, "imitations", UNSUPPORTED),
-    "Kubespray (imitated)": ("imitations", "imitations", "imitations", "imitations"),
+    "kind (imitated)": ("kind", UNSUPPORTED, "kind", "kind"),
+    "minikube (imitated)": ("minikube", UNSUPPORTED, "minikube", UNSUPPORTED),
+    "Kubespray (imitated)": ("kubespray", "kubespray", "kubespray", "kubespray"),
     "k3s, RKE2 (imitated)": (NO_TEST, "k3s-and-rke2", UNSUPPORTED, UNSUPPORTED),
 }
-#: The same for claims that only the details list.
+#: The same for other claims.
 OTHER_CLAIMS: Mapping[str, str] = {
     "the API of most supported Kubernetes versions": "api-versions",
     "etcd backup and restore on the newest Kubernetes version": "etcd-newest",
@@ -49,7 +49,7 @@ OTHER_CLAIMS: Mapping[str, str] = {
     "from Kubernetes 1.24 to 1.34 in one run": "catch-up",
     "drains, exports, etcd backups and restores on Kubernetes 1.20": "exercises-1.20",
     "sudo-rs, Rust coreutils, needrestart and unattended-upgrades": "ubuntu",
-    "resuming runs of earlier releases": " ".join(f"release-{commit}" for commit in RELEASES),
+    "resuming runs of earlier releases": " ".join(f"release-{commit}" for commit in RELEASES_ON_NODES),
     "a control plane with its own kernel, cgroup v2, containerd 2, nftables and dual stack": "own-kernel",
 }
 
@@ -107,7 +107,7 @@ def render(checkout: Path) -> dict[Path, str]:
     """Return the text of each page, with tables that match the results file."""
     recorded = results.load(checkout)
     pages = {}
-    for page, tables in ((README, _summary(recorded)), (DETAILS, _details(recorded))):
+    for page, tables in ((README, qualification(recorded)), (DETAILS, _details(recorded))):
         text = (checkout / page).read_text(encoding="utf-8")
         block = _GENERATED.search(text)
         if block is None:
@@ -127,7 +127,21 @@ def without_tables(text: str) -> str:
     return _GENERATED.sub(BEGIN + END, text)
 
 
-def _summary(recorded: Mapping[str, Result]) -> str:
+def qualification(recorded: Mapping[str, Result]) -> str:
+    """Return the results of the suites that a release must pass, and whether they come from one commit."""
+    rows = [(what, outcome(" ".join(names), recorded)) for what, names in catalog.QUALIFICATION.items()]
+    suites = catalog.qualification()
+    runs = [recorded[suite.name] for suite in suites if suite.name in recorded]
+    if len(runs) == len(suites) and len({run.commit for run in runs}) == 1:
+        hours = sum(run.duration_s for run in runs) / 3600
+        last = max(run.finished for run in runs)
+        source = f"All of these ran on commit {runs[0].commit[:8]}, in {hours:.1f} hours, ending on {last:%Y-%m-%d}."
+    else:
+        source = "These are the latest results. They do not all come from one commit."
+    return f"{_markdown(('tested before each release', 'result'), rows)}\n\n{source}"
+
+
+def _by_cluster(recorded: Mapping[str, Result]) -> str:
     rows = [(cluster, *(outcome(cell, recorded) for cell in cells)) for cluster, cells in CLAIMS.items()]
     return _markdown(("cluster", *_COLUMNS), rows)
 
@@ -150,6 +164,8 @@ def _details(recorded: Mapping[str, Result]) -> str:
     refusals = [(like, OPERATIONS[operation], refusal.reason) for (like, operation), refusal in REFUSALS.items()]
     return "\n\n".join(
         (
+            _by_cluster(recorded),
+            "Each cell shows the worst result among these suites:",
             _markdown(("what", "suite", "result", "date", "commit"), runs),
             "On the imitations, the tests expect these commands to exit with code 20 before anything changes:",
             _markdown(("cluster", "command", "reason"), refusals),

@@ -21,7 +21,7 @@ from lab.suites.catalog import REAL_NODE_TESTS
 from orchestrator.cli import command_line
 from tests.api.command import Command
 
-#: `make lab-full` repeats the tests of the API on the newest release, with the etcd that its kubeadm starts.
+#: The suite `api-newest` repeats the tests of the API on the newest release, with the etcd that its kubeadm starts.
 API_VERSION = os.environ.get("LAB_VERSION", versions.API_TIER)
 #: Otherwise control planes have a prebuilt etcd 3.4, unless their tests are marked `compiled`. So have old versions.
 READY_MADE = "LAB_VERSION" not in os.environ or versions.before(API_VERSION, 31)

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import sys
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from lab import cache, support
 from lab.processes import attempt, run
 from lab.suites import results
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 #: A pathspec for the files that recording a result never changes.
 _OTHER_FILES = (".", *(f":!{path}" for path in (results.FILE, *support.PAGES)))
@@ -42,6 +46,16 @@ def same_code(repository: Path, one: str, other: str) -> bool:
     return all(
         _committed_prose(repository, one, page) == _committed_prose(repository, other, page) for page in support.PAGES
     )
+
+
+def has_changed(repository: Path, since: str, paths: Sequence[str]) -> bool:
+    """Whether HEAD differs from a commit below these paths. It does if that commit does not exist."""
+    return attempt(["git", "diff", "--quiet", since, "HEAD", "--", *paths], cwd=repository).returncode != 0
+
+
+def is_ancestor(repository: Path, commit: str) -> bool:
+    """Whether a commit is HEAD or in its history, so that `prepare` can check it out."""
+    return attempt(["git", "merge-base", "--is-ancestor", commit, "HEAD"], cwd=repository).returncode == 0
 
 
 def _current_prose(page: Path) -> str:

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING
 
 from lab import cluster, docker, progress, state, support
 from lab.errors import LabError
-from lab.suites import catalog, checkout, results
+from lab.suites import catalog, checkout, due, results
 from lab.suites.runner import run_suite
 
 if TYPE_CHECKING:
     import argparse
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Collection, Mapping, Sequence
 
     from lab.suites.catalog import Suite
     from lab.suites.results import Result
@@ -32,17 +32,22 @@ def add(commands: argparse._SubParsersAction[argparse.ArgumentParser]) -> None:
     run = actions.add_parser("run", help="run these suites")
     run.add_argument("names", nargs="+", metavar="NAME")
     run.set_defaults(run=_run_named)
-    actions.add_parser("next", help="run the suite that is most due").set_defaults(run=_run_next)
-    actions.add_parser("all", help="run every suite that has not passed on this commit").set_defaults(run=_run_all)
+    for name, function, summary in (
+        ("qualify", _qualify, "run the suites that a release must pass, all on one commit"),
+        ("next", _run_next, "run the most due one of the other suites"),
+        ("changed", _run_changed, "run each of the other suites that has not passed since its area changed"),
+    ):
+        actions.add_parser(name, help=summary).set_defaults(run=function)
 
 
-def table(suites: Sequence[Suite], recorded: Mapping[str, Result]) -> list[str]:
+def table(suites: Sequence[Suite], recorded: Mapping[str, Result], outdated: Collection[str]) -> list[str]:
     """Return one line for each suite, the most due one first."""
     width = max(len(suite.name) for suite in suites)
     lines = [f"{'SUITE':<{width}}  RESULT     DATE        COMMIT    MINUTES"]
-    for suite in results.most_due_first(suites, recorded):
+    for suite in due.most_due_first(suites, recorded, outdated):
         result = recorded.get(suite.name)
-        lines.append(f"{suite.name:<{width}}  {_columns(suite, result) if result else 'never ran'}")
+        columns = _columns(suite, result, is_outdated=suite.name in outdated) if result else "never ran"
+        lines.append(f"{suite.name:<{width}}  {columns}")
     return lines
 
 
@@ -57,10 +62,12 @@ def checkout_for(suites: Sequence[Suite]) -> str:
     return _MAIN_CHECKOUT if any(suite.has_real_nodes for suite in suites) else _CHECKOUT_WITHOUT_NODES
 
 
-def _columns(suite: Suite, result: Result) -> str:
+def _columns(suite: Suite, result: Result, *, is_outdated: bool) -> str:
     notes = []
     if not result.passed:
         notes.append(f"passed on {result.last_passed[:8]}" if result.last_passed else "never passed")
+    elif is_outdated:
+        notes.append("area changed")
     if result.duration_s > suite.max_duration_s:
         notes.append("too long")
     minutes = result.duration_s / 60
@@ -69,7 +76,10 @@ def _columns(suite: Suite, result: Result) -> str:
 
 
 def _list(_: argparse.Namespace) -> int:
-    print("\n".join(table(catalog.SUITES, results.load(_REPOSITORY))))
+    recorded = results.load(_REPOSITORY)
+    outdated = due.outdated(_REPOSITORY, catalog.SUITES, recorded)
+    for target, suites in (("qualify", catalog.qualification()), ("suite-next", catalog.rotation())):
+        print(f"make {target}:", *table(suites, recorded, outdated), "", sep="\n")
     return 0
 
 
@@ -77,41 +87,51 @@ def _run_named(args: argparse.Namespace) -> int:
     suites = [catalog.find(name) for name in args.names]
     name = checkout_for(suites)
     with state.lock(name):
-        return _run(suites, name)
+        return _run(suites, checkout.head(_REPOSITORY), name)
+
+
+def _qualify(_: argparse.Namespace) -> int:
+    suites = catalog.qualification()
+    with state.lock(_MAIN_CHECKOUT):
+        commit, remaining = due.to_qualify(_REPOSITORY, suites, results.load(_REPOSITORY))
+        if remaining:
+            progress.say(f"qualifying {commit}: {len(remaining)} of {len(suites)} suites are left")
+            if exit_code := _run(remaining, commit):
+                return exit_code
+    progress.say(f"{commit} is qualified: all {len(suites)} suites have passed on it")
+    return 0
 
 
 def _run_next(_: argparse.Namespace) -> int:
     """A suite that failed on this commit would only fail again, and keep the others from running."""
     with state.lock(_MAIN_CHECKOUT):
-        current = _results_on_head()
-        due = [suite for suite in _by_urgency() if suite.name not in current and _may_run(suite)]
-        if not due:
-            progress.say("every suite that this user can run has run on this commit")
-            return 0
-        return _run(due[:1])
+        recorded = results.load(_REPOSITORY)
+        outdated = due.outdated(_REPOSITORY, catalog.rotation(), recorded)
+        for suite in filter(_may_run, due.most_due_first(catalog.rotation(), recorded, outdated)):
+            result = recorded.get(suite.name)
+            if result is None or not checkout.same_code(_REPOSITORY, result.commit, "HEAD"):
+                return _run([suite], checkout.head(_REPOSITORY))
+    progress.say("every suite that this user can run has run on this commit")
+    return 0
 
 
-def _run_all(_: argparse.Namespace) -> int:
+def _run_changed(_: argparse.Namespace) -> int:
     with state.lock(_MAIN_CHECKOUT):
-        passed = {name for name, result in _results_on_head().items() if result.passed}
-        return _run([suite for suite in _by_urgency() if suite.name not in passed])
-
-
-def _by_urgency() -> list[Suite]:
-    return results.most_due_first(catalog.SUITES, results.load(_REPOSITORY))
-
-
-def _results_on_head() -> dict[str, Result]:
-    recorded = results.load(_REPOSITORY)
-    return {name: result for name, result in recorded.items() if checkout.same_code(_REPOSITORY, result.commit, "HEAD")}
+        recorded = results.load(_REPOSITORY)
+        outdated = due.outdated(_REPOSITORY, catalog.rotation(), recorded)
+        if not outdated:
+            progress.say("every suite has passed since its area last changed")
+            return 0
+        suites = due.most_due_first(map(catalog.find, sorted(outdated)), recorded, outdated)
+        return _run(suites, checkout.head(_REPOSITORY))
 
 
 def _may_run(suite: Suite) -> bool:
     return not suite.needs_root or os.geteuid() == 0
 
 
-def _run(suites: Sequence[Suite], checkout_name: str = _MAIN_CHECKOUT) -> int:
-    """Run the suites on the current commit, and record each result as soon as it is known."""
+def _run(suites: Sequence[Suite], commit: str, checkout_name: str = _MAIN_CHECKOUT) -> int:
+    """Run the suites on a commit, and record each result as soon as it is known."""
     refused = [suite.name for suite in suites if not _may_run(suite)]
     if refused:
         raise LabError(
@@ -119,14 +139,13 @@ def _run(suites: Sequence[Suite], checkout_name: str = _MAIN_CHECKOUT) -> int:
             remedy="run them as root on Debian 12, or run one that needs no root: make suite-next",
         )
     support.render(_REPOSITORY)  # if the results or a page are unreadable, fail now instead of after the tests
-    commit = checkout.head(_REPOSITORY)
     if checkout.has_uncommitted_changes(_REPOSITORY):
         progress.say(f"warning: only commit {commit} is tested, without your uncommitted changes")
     clone = checkout.directory() / checkout_name
     with progress.step(f"checking out {commit} in {clone}"):
         checkout.prepare(_REPOSITORY, commit, clone)
 
-    all_passed = True
+    failed = []
     for suite in suites:
         log = checkout.directory() / f"{suite.name}.log"
         if suite.has_real_nodes:
@@ -136,8 +155,11 @@ def _run(suites: Sequence[Suite], checkout_name: str = _MAIN_CHECKOUT) -> int:
         with state.lock("results"):
             record(_REPOSITORY, suite.name, result)
         progress.say(f"{suite.name} {result.outcome}, and is recorded in {results.FILE}. Log: {log}")
-        all_passed = all_passed and result.passed
-    return 0 if all_passed else 1
+        if not result.passed:
+            failed.append(suite.name)
+    if failed and len(suites) > 1:
+        progress.say(f"failed: {', '.join(failed)}")
+    return 1 if failed else 0
 
 
 def _power_off_kept_cluster() -> None:

@@ -1,23 +1,17 @@
-"""The tracked file with the latest result of each suite, and which suite is due next."""
+"""The tracked file with the latest result of each suite."""
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
+from datetime import datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
 
 import msgspec
 
 from lab.errors import LabError
 
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from lab.suites.catalog import Suite
-
 #: Relative to the checkout.
 FILE = Path("tests/results.json")
-_NEVER = datetime.min.replace(tzinfo=UTC)
 
 
 class Result(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -59,13 +53,3 @@ def record(checkout: Path, name: str, result: Result) -> None:
     staged = (checkout / FILE).with_suffix(".part")
     staged.write_bytes(text + b"\n")
     staged.replace(checkout / FILE)
-
-
-def most_due_first(suites: Iterable[Suite], results: Mapping[str, Result]) -> list[Suite]:
-    """Sort suites: those that never ran, then those that failed, then those that passed. Oldest first in each group."""
-
-    def urgency(suite: Suite) -> tuple[bool, datetime]:
-        result = results.get(suite.name)
-        return (result.passed, result.finished) if result else (False, _NEVER)
-
-    return sorted(suites, key=urgency)

@@ -1,4 +1,4 @@
-"""Long matrices: `make test` runs a sample of each, `make lab-full` all cases (MATRICES=whole)."""
+"""Long matrices: `make test` runs a sample of each, a suite all cases (MATRICES=whole)."""
 
 import os
 import random

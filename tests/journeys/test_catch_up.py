@@ -1,5 +1,6 @@
-"""A neglected cluster goes from 1.24 to 1.34 in one run, and its applications do not fail a single request."""
+"""A neglected cluster catches up from 1.24 in one run, and its applications do not fail a single request."""
 
+import os
 import re
 from contextlib import ExitStack
 
@@ -13,11 +14,13 @@ from tests.journeys.interruptions import kill, kubeadm_replaces
 from tests.journeys.journey import Setup
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
-VERSIONS = tuple(each for each in versions.KUBERNETES if not versions.before(each, 24) and versions.before(each, 35))
+#: The last minor version: 28 or later, because the run is killed on the way there.
+TO = int(os.environ.get("CATCH_UP_TO", "34"))
+VERSIONS = tuple(v for v in versions.KUBERNETES if not versions.before(v, 24) and versions.before(v, TO + 1))
 #: Before 1.28, kubeadm allows a kubelet to be one minor version behind. From then on, it allows three.
-WORKER_MINORS = ("1.25", "1.26", "1.27", "1.30", "1.33", "1.34")
+WORKER_MINORS = tuple(f"1.{minor}" for minor in (25, 26, *range(27, TO, 3), TO))
 SETUP = Setup(Shape(1, 1), customized=True, version=VERSIONS[0], offered=VERSIONS)
-FLAGS = f"--to 1.34 --keep-edits --repository http://{network.GATEWAY}:{aptsite.PORT}"
+FLAGS = f"--to 1.{TO} --keep-edits --repository http://{network.GATEWAY}:{aptsite.PORT}"
 
 
 def neglect_the_cluster(journey):
@@ -67,7 +70,7 @@ def find_nothing_left_to_do(journey):
     for node in journey.nodes:
         stages.assert_packages(journey, node, VERSIONS[-1])
         assert neglected.leftovers(journey.site, node) == set()
-    assert "Nothing to do" in journey.run("orchestrator upgrade apply --to 1.34").text
+    assert "Nothing to do" in journey.run(f"orchestrator upgrade apply --to 1.{TO}").text
     journey.run("orchestrator status --check")
 
 

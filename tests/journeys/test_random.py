@@ -144,7 +144,7 @@ def stage_for(operation):
         operation(journey, incident, journey.hosts[target])
         incident.wait_for_the_host(journey)
 
-    stage.__name__ = f"{operation.__name__}-{incident.fault.__name__}"
+    stage.__name__ = f"{operation.__name__}-{incident.fault.__name__}-seed-{SEED}"
     return stage
 
 

@@ -16,7 +16,7 @@ from lab.processes import run, wait_for
 from lab.state import Cluster
 
 ROOT = Path(__file__).parents[2]
-#: Of the shared cluster. `make lab-full` runs the tests of etcd with the newer one, too.
+#: Of the shared cluster. Some suites set another one.
 VERSION = os.environ.get("LAB_VERSION", versions.DEFAULT)
 ETCD = versions.KUBERNETES[VERSION].etcd
 #: The shared cluster.

@@ -1,9 +1,9 @@
-"""Each release starts a run on real nodes and is killed. Today's program resumes or undoes it."""
+"""A release starts a run on real nodes and is killed. Today's program resumes or undoes it."""
 
 import pytest
 
 from lab import gobuild, versions
-from lab.installation import RELEASES
+from lab.installation import RELEASES_ON_NODES
 from lab.state import Shape
 from tests.lab import certifying
 from tests.lab.real import lab, until
@@ -17,11 +17,10 @@ STOP = ("cluster", "stop", "--no-snapshot")
 
 
 def pytest_generate_tests(metafunc):
-    """The first two releases had no `cluster stop`, `certificates` or `--trial`."""
+    """The oldest release had no `cluster stop`, `certificates` or `--trial`."""
     is_newer_command = metafunc.function in (test_cluster_stop, test_replace_ca, test_trial)
     # pytest groups tests by a parameter's index, so the lists must begin alike.
-    newest_first = RELEASES[::-1]
-    metafunc.parametrize("commit", newest_first[:-2] if is_newer_command else newest_first, scope="module")
+    metafunc.parametrize("commit", RELEASES_ON_NODES[:1] if is_newer_command else RELEASES_ON_NODES, scope="module")
 
 
 @pytest.fixture(scope="module")

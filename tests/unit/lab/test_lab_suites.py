@@ -8,9 +8,9 @@ import pytest
 
 from lab import support
 from lab.errors import LabError
-from lab.installation import CHECKOUT, RELEASES
+from lab.installation import CHECKOUT
 from lab.processes import run
-from lab.suites import catalog, checkout, results
+from lab.suites import catalog, checkout, due, results
 from lab.suites.catalog import SUITES, Suite
 from lab.suites.cli import checkout_for, record, table
 from lab.suites.results import Result
@@ -56,16 +56,17 @@ def run_on_head(repository):
     return run_suite(EXAMPLE, clone, head, repository.parent / "example.log")
 
 
-def test_every_test_module_belongs_to_exactly_one_suite():
-    """Except that it may run again with another version, seed or release."""
-    later_releases = {f"release-{commit}" for commit in RELEASES[1:]}
-    with_first_seed = [suite for suite in SUITES if suite.environment.get("JOURNEY_SEED", "1") == "1"]
-    suites = [suite for suite in with_first_seed if "LAB_VERSION" not in suite.environment]
-    paths = [CHECKOUT / path for suite in suites if suite.name not in later_releases for path in suite.paths]
-    modules = list((CHECKOUT / "tests").rglob("test_*.py"))
+def test_every_test_module_belongs_to_a_suite_and_never_runs_twice_in_the_same_way():
+    for module in (CHECKOUT / "tests").rglob("test_*.py"):
+        suites = [suite for suite in SUITES if any(module.is_relative_to(CHECKOUT / path) for path in suite.paths)]
+        ways = {(suite.options, *suite.environment.items()) for suite in suites}
 
-    assert [module for module in modules if sum(module.is_relative_to(path) for path in paths) != 1] == []
-    assert [path for suite in SUITES for path in suite.paths if not (CHECKOUT / path).exists()] == []
+        assert len(suites) == len(ways) > 0, module
+
+
+def test_every_suite_has_an_area_and_its_paths_exist():
+    assert all(suite.area for suite in SUITES)
+    assert [path for suite in SUITES for path in (*suite.paths, *suite.area) if not (CHECKOUT / path).exists()] == []
 
 
 def test_only_suites_without_real_nodes_run_next_to_a_cluster():
@@ -87,17 +88,54 @@ def test_unknown_suite_is_refused():
         catalog.find("upgrades")
 
 
-def test_list_starts_with_what_never_ran_then_failures_then_the_oldest():
-    suites = [Suite(name, ()) for name in ("recent", "old", "broken", "new")]
-    recorded = {"recent": result("passed", 9, duration_s=2700), "old": result("passed"), "broken": result("failed", 20)}
+def test_list_starts_with_what_never_ran_then_failures_then_changed_areas_then_the_oldest():
+    suites = [Suite(name, ()) for name in ("recent", "old", "edited", "broken", "new")]
+    recorded = {
+        "recent": result("passed", 9, duration_s=2700),
+        "old": result("passed"),
+        "edited": result("passed", 25),
+        "broken": result("failed", 20),
+    }
 
-    assert table(suites, recorded) == [
+    assert table(suites, recorded, {"edited", "broken", "new"}) == [
         "SUITE   RESULT     DATE        COMMIT    MINUTES",
         "new     never ran",
         "broken  failed     2026-12-20  aaaaaaaa       10  never passed",
+        "edited  passed     2026-12-25  aaaaaaaa       10  area changed",
         "old     passed     2026-12-01  aaaaaaaa       10",
         "recent  passed     2026-12-09  aaaaaaaa       45  too long",
     ]
+
+
+def test_suite_is_outdated_unless_it_has_passed_since_its_area_and_its_tests_changed(repository):
+    tested = commit(repository, {"drain.py": "", "etcd.py": "", "tests/test_a.py": "", "tests/test_b.py": ""})
+    commit(repository, {"drain.py": "edited", "tests/test_b.py": "edited"})
+    untouched = {"paths": ("tests/test_a.py",), "area": ("etcd.py",)}
+    suites = [
+        *(Suite(name, **untouched) for name in ("current", "failed", "new", "unknown-commit")),
+        Suite("area", ("tests/test_a.py",), area=("drain.py",)),
+        Suite("tests", ("tests/test_b.py",), area=("etcd.py",)),
+    ]
+    recorded = dict.fromkeys(("current", "area", "tests"), result("passed", commit=tested))
+    recorded |= {"failed": result("failed", commit=tested), "unknown-commit": result("passed")}
+
+    assert due.outdated(repository, suites, recorded) == {"failed", "new", "unknown-commit", "area", "tests"}
+
+
+def test_qualification_continues_on_its_commit_until_the_code_changes(repository):
+    earlier, begun = checkout.head(repository), commit(repository, {"code.py": ""})
+    suites = [Suite(name, ()) for name in ("done", "failed", "earlier", "new")]
+    recorded = {
+        "done": result("passed", commit=begun),
+        "failed": result("failed", commit=begun),
+        "earlier": result("passed", commit=earlier),
+    }
+
+    commit(repository, {results.FILE: "{}"})
+    assert due.to_qualify(repository, suites, recorded) == (begun, suites[1:])
+
+    fixed = commit(repository, {"code.py": "fixed"})
+    assert due.to_qualify(repository, suites, recorded) == (fixed, suites)
 
 
 def test_failures_keep_the_last_passing_commit_and_the_other_results(tmp_path):
@@ -133,7 +171,8 @@ def test_recording_a_result_updates_the_support_tables_without_changing_the_code
 
     record(repository, suite, result("failed", day=7, commit=tested))
 
-    assert "| kubeadm with apt | failed |" in (repository / support.README).read_text()
+    assert "| drains under traffic | failed |" in (repository / support.README).read_text()
+    assert "| kubeadm with apt | failed |" in (repository / support.DETAILS).read_text()
     assert f"| `{suite}` | failed | 2026-12-07 | {tested[:8]} |" in (repository / support.DETAILS).read_text()
     assert not checkout.has_uncommitted_changes(repository)
     assert checkout.same_code(repository, tested, commit(repository, {}))

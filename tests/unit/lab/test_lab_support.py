@@ -8,7 +8,7 @@ from lab import support
 from lab.errors import LabError
 from lab.installation import CHECKOUT
 from lab.state import IMITATIONS
-from lab.suites.catalog import SUITES
+from lab.suites.catalog import SUITES, qualification
 from lab.suites.results import Result
 from tests.lab.imitation_cases import CASES
 
@@ -51,6 +51,20 @@ def test_cell_shows_the_worst_result_of_its_suites(cell, expected):
     recorded = {"good": Result(outcome="passed", **run), "bad": Result(outcome="failed", last_passed="a" * 12, **run)}
 
     assert support.outcome(cell, recorded) == expected
+
+
+def test_readme_names_a_commit_only_if_every_suite_of_the_qualification_ran_on_it():
+    def on(commit):
+        return Result(
+            outcome="passed", commit=commit, finished=datetime(2026, 12, 1, tzinfo=UTC), duration_s=1, tests=1
+        )
+
+    first, *others = (suite.name for suite in qualification())
+    incomplete = dict.fromkeys(others, on("b" * 12))
+
+    assert "bbbbbbbb" in support.qualification({**incomplete, first: on("b" * 12)})
+    assert "bbbbbbbb" not in support.qualification({**incomplete, first: on("a" * 12)})
+    assert "bbbbbbbb" not in support.qualification(incomplete)
 
 
 def test_page_without_markers_is_refused(tmp_path):

@@ -117,7 +117,7 @@ def restored(request, tmp_path):
 
 
 def on_one_layout(test):
-    """Run a test on one layout, chosen by its name; in `make lab-full`, on all of them."""
+    """Run a test on one layout, chosen by its name; in a suite, on all of them."""
     return pytest.mark.parametrize("restored", sample(LAYOUTS, lambda _: test.__name__), indirect=True)(test)
 
 
