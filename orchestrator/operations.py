@@ -200,6 +200,7 @@ class App(Connection):
         if stored.last == _UNDONE:
             raise Refused(f"run {stored.run} cannot be resumed: it was undone", remedy="start a new run")
         if stored.ended:
+            self._adopt_settings(stored)  # for the hints in its result
             return RunOutcome(DONE, stored.plan, stored.run, previews=())
         if stored.abandoned:
             undo = suggest.orchestrator("undo", stored.run, "--abandon")

@@ -33,10 +33,13 @@ def spare_capacity(facts: UpgradeFacts) -> Iterator[Finding]:
         for impact in application.impacts:
             if _has_no_place(impact):
                 pending[impact.node].append(impact)
+    cordoned_workers = [node.name for node in facts.nodes if node.unschedulable and not node.control_plane]
     for node, impacts in pending.items():
         if stuck := [impact for impact in impacts if not impact.insufficient_resources]:
             text = f"{_pod_count(stuck)} cannot run on any other node: {names(sorted(impact.name for impact in stuck))}"
             remedy = "add a node, or use --strategy all-at-once and expect downtime while this node is upgraded"
+            if others := [name for name in cordoned_workers if name != node]:
+                remedy = f"uncordon {names(others)}, {remedy}"
             yield NOWHERE_TO_GO.finding(node, text, remedy)
         if lacking_resources := [impact for impact in impacts if impact.insufficient_resources]:
             listed = sorted(

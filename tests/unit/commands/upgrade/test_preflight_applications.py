@@ -41,9 +41,8 @@ def findings(*objects, to=ONE, strategy="rolling", unread=(), **flags):
     nodes = [UpgradeNode(each.name, each.name == "cp", selected=each.name not in old) for each in facts.nodes]
     plan = upgrade(nodes, [Stage(parse(version), workers=True) for version in to], options, replacements=replacements)
     stages = [stage.among({each.name for each in facts.nodes}) for stage in stages_of(plan)]
-    made = replace(
-        situation(), forecast=drains.forecast(facts, stages, next(plan.steps_of(DrainParams)).params), strategy=strategy
-    )
+    forecast = drains.forecast(facts, stages, next(plan.steps_of(DrainParams)).params)
+    made = replace(situation(), nodes=facts.nodes, forecast=forecast, strategy=strategy)
     return {finding.check: finding for check in applications.CHECKS for finding in check(made)}
 
 
@@ -122,6 +121,13 @@ def test_pods_of_the_only_worker_have_nowhere_to_go():
 
     assert (one.severity, one.where) == (Severity.WARNING, "w1")
     assert one.text == Mentions("shop/web-0, shop/web-1")
+    assert "uncordon" not in one.remedy
+
+
+def test_hint_names_the_cordoned_worker_that_could_take_the_pods():
+    one = findings(SMALL, node("w2", unschedulable=True), deployment("web", "w1", "w1"))["NowhereToGo"]
+
+    assert one.remedy.startswith("uncordon w2, ")
 
 
 def test_pods_without_room_are_named_with_what_they_lack():

@@ -268,3 +268,14 @@ def test_restore_that_is_killed_and_repeated_is_not_resumed(simulate):
     run(RESTORE)
 
     run("resume", killed, "--yes", code=REFUSED)
+
+
+def test_hints_of_a_finished_run_keep_its_ssh(simulate):
+    run = simulate()
+    run("etcd backup")
+    run(f"{RESTORE} --ssh")
+
+    result = run("resume last").out
+
+    assert "had already finished" in result
+    assert "--ssh" in result
