@@ -1,3 +1,3 @@
 """Kubernetes maintenance without surprises."""
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
