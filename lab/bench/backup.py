@@ -197,7 +197,7 @@ def _backup(access: Access, home: Path, probe: Callable[[], None]) -> Run:
     argv += ["--kubeconfig", str(access.cluster.kubeconfig), "--context", access.cluster.context]
     environ = {**os.environ, "HOME": str(home), "XDG_STATE_HOME": f"{home}/state"}
     said = home / "said"
-    done = measure(argv, environ, audit=lambda: (), probe=probe, servers=(), said=said)
+    done = measure(argv, environ, audit=lambda: (), probe=probe, said=said)
     if done.code:
         raise LabError(
             f"`{' '.join(argv)}` exited with code {done.code}:\n{said.read_text()[-2000:]}", remedy="see above"

@@ -156,7 +156,6 @@ class Workbench:
             self._environ(),
             audit=lambda: self._asked(tool),
             probe=lambda: self._other.get("/api/v1/namespaces/kube-system") and None,
-            servers=[pid for daemon in self._plane.daemons if (pid := daemon.pid())],
             said=said,
         )
         left = 0 if tool == NOBODY else objects.ready_on(self._load, DRAINED)
@@ -168,7 +167,7 @@ class Workbench:
         progress.say(
             f"{name} {pods} {tool}{f' --parallel {parallel}' if parallel else ''}: {run.wall_s:.2f} s,"
             f" CPU {run.cpu_s:.2f} s, {run.peak_mib:.0f} MiB, {run.total} requests ({run.refused} refused),"
-            f" other client p50 {run.other(50):.1f} p99 {run.other(99):.1f} ms, foreign CPU {run.foreign_percent:.0f} %"
+            f" other client p50 {run.other(50):.1f} p99 {run.other(99):.1f} ms"
         )
         return Row(name, pods, tool, parallel, run)
 

@@ -105,7 +105,7 @@ def _run(what: str, plane: ControlPlane, directory: Path) -> Run:
         argv = [str(Path(sys.executable).parent / "orchestrator"), "resources", "export", str(target)]
     environ: Mapping[str, str] = {**os.environ, "HOME": str(directory), "KUBECONFIG": str(plane.kubeconfig)}
     said = directory / "said"
-    done = measure(argv, environ, audit=lambda: (), probe=lambda: None, servers=(), said=said)
+    done = measure(argv, environ, audit=lambda: (), probe=lambda: None, said=said)
     if done.code:
         raise LabError(f"{what} exited with code {done.code}:\n{said.read_text()[-2000:]}", remedy="see above")
     return done

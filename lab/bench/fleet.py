@@ -97,7 +97,7 @@ def _run(argv: Sequence[str], home: Path, count: int, success: str, code: int) -
     said.unlink(missing_ok=True)
     environ = {**os.environ, "HOME": str(home), "KUBECONFIG": str(home / "kubeconfig")}
     with progress.step(f"{Path(argv[0]).name}, {count} contexts"):
-        done = measure(argv, environ, audit=lambda: (), probe=lambda: None, servers=(), said=said)
+        done = measure(argv, environ, audit=lambda: (), probe=lambda: None, said=said)
     if (done.code, said.read_text().count(success)) != (code, count - count // _EVERY):
         raise LabError(f"{argv[0]} did not read each cluster:\n{said.read_text()[-2000:]}", remedy="see above")
     return done

@@ -1,9 +1,8 @@
-"""Measure one command: wall time, CPU, peak memory, API requests, and load from other processes."""
+"""Measure one command: wall time, CPU, peak memory, API requests, and the latency that another client sees."""
 
 from __future__ import annotations
 
 import json
-import os
 import subprocess
 import sys
 import threading
@@ -14,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from lab.bench.audit import Request
 
@@ -47,7 +46,6 @@ class Run:
         requests: Verb and resource -> how many.
         refused: Requests answered with 429.
         other_ms: Latencies in milliseconds that another client saw meanwhile, sorted.
-        foreign_percent: CPU of the machine that went to processes that have no part in it.
         code: Exit code.
     """
 
@@ -57,7 +55,6 @@ class Run:
     requests: Mapping[str, int]
     refused: int
     other_ms: tuple[float, ...]
-    foreign_percent: float
     code: int
 
     @property
@@ -86,7 +83,6 @@ def measure(
     *,
     audit: Callable[[], Sequence[Request]],
     probe: Callable[[], None],
-    servers: Sequence[int],
     said: Path,
 ) -> Run:
     """Run a command and measure it.
@@ -96,11 +92,9 @@ def measure(
         environ: Its whole environment.
         audit: The requests since the last call.
         probe: One small request of another client; its latency is taken at intervals while the command runs.
-        servers: Process ids of the daemons that the command makes work, for telling the machine's other work apart.
         said: The file that its output is appended to.
     """
     audit()
-    before = _work(servers)
     latencies: list[float] = []
     over = threading.Event()
     other = threading.Thread(target=probing, args=(probe, latencies, over), daemon=True)
@@ -110,7 +104,6 @@ def measure(
         report, _ = process.communicate()
     over.set()
     other.join()
-    all_s, ours_s, at = (now - then for now, then in zip(_work(servers), before, strict=True))
     wall_s, cpu_s, peak_kib, code = json.loads(report)
     asked = audit()
     return Run(
@@ -120,7 +113,6 @@ def measure(
         requests=count(asked),
         refused=sum(each.status == 429 for each in asked),
         other_ms=tuple(sorted(latencies)),
-        foreign_percent=max(0.0, 100 * (all_s - ours_s) / (at * (os.cpu_count() or 1))),
         code=code,
     )
 
@@ -142,21 +134,3 @@ def probing(probe: Callable[[], None], latencies: list[float], over: threading.E
         probe()
         latencies.append((time.monotonic() - began) * 1000)
         over.wait(PROBE_EVERY_S)
-
-
-def _work(servers: Sequence[int]) -> tuple[float, float, float]:
-    """Seconds that all CPUs have worked, those of them for the measurement, and the clock.
-
-    Source: proc(5): `/proc/stat` counts user, nice, system, idle, iowait, irq, softirq, steal, in ticks.
-    """
-    tick = os.sysconf("SC_CLK_TCK")
-    user, nice, system, _, _, irq, softirq, steal = map(int, Path("/proc/stat").read_text().split()[1:9])
-    here = os.times()
-    ours = here.user + here.system + here.children_user + here.children_system + sum(_ticks(servers)) / tick
-    return (user + nice + system + irq + softirq + steal) / tick, ours, time.monotonic()
-
-
-def _ticks(pids: Sequence[int]) -> Iterator[int]:
-    for pid in pids:
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-        yield int(fields[11]) + int(fields[12])

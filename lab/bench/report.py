@@ -145,7 +145,6 @@ def drains(figures: Figures) -> str:
         "ratio",
         "peak MiB",
         "ratio",
-        "others' CPU %",
     )
     body = []
     for scenario, pods in figures.compared():
@@ -153,8 +152,7 @@ def drains(figures: Figures) -> str:
         for of, digits in ((_wall, 2), (_total, 0), (_cpu, 2), (_peak, 0)):
             theirs, ours = (median(map(of, figures.runs(scenario, pods, tool))) for tool in (KUBECTL, OURS))
             cells += [f"{theirs:.{digits}f} / {ours:.{digits}f}", f"**{ours / theirs:.2f}**"]
-        theirs, ours = (median(map(_foreign, figures.runs(scenario, pods, tool))) for tool in (KUBECTL, OURS))
-        body.append([*cells, f"{theirs:.0f} / {ours:.0f}"])
+        body.append(cells)
     return table(head, body)
 
 
@@ -237,10 +235,6 @@ def _cpu(run: Run) -> float:
 
 def _peak(run: Run) -> float:
     return run.peak_mib
-
-
-def _foreign(run: Run) -> float:
-    return run.foreign_percent
 
 
 def table(head: Sequence[str], body: Sequence[Sequence[str]]) -> str:

@@ -124,8 +124,7 @@ def _run(command: str, plane: ControlPlane, home: Path) -> Run:
     environ = {**os.environ, "HOME": str(home), "KUBECONFIG": str(plane.kubeconfig)}
     said = home / "said"
     said.unlink(missing_ok=True)
-    servers = [pid for daemon in plane.daemons if (pid := daemon.pid())]
-    done = measure(argv, environ, audit=lambda: (), probe=lambda: None, servers=servers, said=said)
+    done = measure(argv, environ, audit=lambda: (), probe=lambda: None, said=said)
     if done.code not in (0, WORK_NEEDED):
         raise LabError(f"{command} exited with code {done.code}:\n{said.read_text()[-2000:]}", remedy="see above")
     return done
@@ -142,8 +141,7 @@ def text(found: Mapping[str, Sequence[Run]], nodes: int) -> str:
     for command, values in medians.items():
         parts = [f"**{ratio:.3f}**" for ratio in ratios[command]] if command in ratios else [""] * len(values)
         shown = [f"{value:.{digits}f}" for value, digits in zip(values, (1, 1, 0), strict=True)]
-        others = f"{median(run.foreign_percent for run in found[command]):.0f}"
-        rows.append([f"`{command}`", *itertools.chain(*zip(shown, parts, strict=True)), others])
+        rows.append([f"`{command}`", *itertools.chain(*zip(shown, parts, strict=True))])
 
     def verdict(what: str, column: int, goal: float) -> str:
         worst = max(each[column] for each in ratios.values())
@@ -151,7 +149,7 @@ def text(found: Mapping[str, Sequence[Run]], nodes: int) -> str:
 
     return "\n".join(
         [
-            table(("command", "wall s", "ratio", "CPU s", "ratio", "peak MiB", "ratio", "others' CPU %"), rows),
+            table(("command", "wall s", "ratio", "CPU s", "ratio", "peak MiB", "ratio"), rows),
             "",
             f"Kubernetes {versions.API_TIER}, {nodes:,} nodes, {nodes * large_cluster.PODS_PER_NODE:,} pods.",
             f"Runs of each command: {len(found[KUBECTL])}; the table has medians.",

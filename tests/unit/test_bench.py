@@ -27,7 +27,7 @@ def event(verb, *, resource="", subresource="", uri="", status=200, agent="kubec
 def run(**changed):
     values = {
         "wall_s": 10.0, "cpu_s": 0.2, "peak_mib": 50.0, "requests": {"get pods": 60, "create pods/eviction": 40},
-        "refused": 0, "other_ms": (1.0, 2.0, 3.0), "foreign_percent": 1.0, "code": 0,
+        "refused": 0, "other_ms": (1.0, 2.0, 3.0), "code": 0,
     }  # fmt: skip
     return Run(**{**values, **changed})
 
@@ -156,7 +156,7 @@ def test_figures_are_read_back_as_they_were_saved(tmp_path):
 
 
 def command(tmp_path, script, **changed):
-    how = {"audit": tuple, "probe": lambda: None, "servers": (), "said": tmp_path / "said", **changed}
+    how = {"audit": tuple, "probe": lambda: None, "said": tmp_path / "said", **changed}
     return measure.measure(["sh", "-c", script], {"PATH": "/usr/bin:/bin"}, **how)
 
 
