@@ -34,7 +34,10 @@ TRACERS = pytest.StashKey()
 #: Test IDs that begin like this run in one process, so that they use one cluster at a time.
 LANES = {
     "real nodes": REAL_NODE_TESTS,
-    "control plane": ("tests/api/", "tests/contract/test_cluster_contract", "tests/contract/test_leases_contract"),
+    "control plane": (
+        "tests/api/",
+        *(f"tests/contract/test_{port}" for port in ("cluster", "hostleases", "leases", "records")),
+    ),
 }
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:

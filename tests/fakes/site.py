@@ -255,7 +255,9 @@ class FakeSite(FakeCluster):
     def emulated(self, component):
         """The version that kubeadm's configuration has a component emulate, or ""."""
         section = {"kube-apiserver": "apiServer", "kube-controller-manager": "controllerManager"}
-        found = yaml.safe_load(self.stored).get(section.get(component, component.removeprefix("kube-")), {})
+        found = yaml.load(self.stored, yaml.CSafeLoader).get(
+            section.get(component, component.removeprefix("kube-")), {}
+        )
         return next((a["value"] for a in found.get("extraArgs", ()) if a["name"] == "emulated-version"), "")
 
     def serves(self):

@@ -166,7 +166,7 @@ class EditsOnHost(HostPart):
         return {path.removeprefix(prefix): text.decode() for path, text in files if prefix and path.startswith(prefix)}
 
     def _kubeadms_pod(self, name, version):
-        pod = yaml.safe_load(self.machine.manifest(name, version))
+        pod = yaml.load(self.machine.manifest(name, version), yaml.CSafeLoader)
         _command(pod)[:] = [word for word in _command(pod) if word not in self.flags.get(name, ())]
         if name == "etcd" and self.etcd_variables:
             pod["spec"]["containers"][0]["env"] = [{"name": n, "value": v} for n, v in self.etcd_variables.items()]

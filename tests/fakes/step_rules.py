@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import replace
+from functools import cache
 
 from orchestrator.cluster.protocols import ClusterReader, ClusterWriter
 from orchestrator.engine.actions import Converge, Wait
@@ -33,34 +34,40 @@ class CheckedActions(Mapping):
 
     def __getitem__(self, name):
         if name not in self._checked:
-            self._checked.setdefault(name, self._with_checks(self._actions[name]))
+            action = self._actions[name]
+            checked = _with_checks(type(action))(action.tools, self._life, self._idle_steps, self._stalled)
+            self._checked.setdefault(name, checked)
         return self._checked[name]
 
-    def _with_checks(self, action):
-        life, idle_steps, stalled = self._life, self._idle_steps, self._stalled
 
-        class Checked(type(action)):
-            def probe(self, reader, step):
-                return super().probe(_ReadOnly(reader, f"the probe of {self.name}"), step)
+@cache  # `isinstance` visits every subclass of an abstract class, so a new one for each run would slow all later tests
+def _with_checks(kind):
+    class Checked(kind):
+        def __init__(self, tools, life, idle_steps, stalled):
+            super().__init__(tools)
+            self.__life, self.__idle_steps, self.__stalled = life, idle_steps, stalled
 
-            def apply(self, writer, step, facts, run):
-                effects = len(life.effects)
-                idle_steps.discard(step.id)
-                if isinstance(self, Wait):
-                    writer = _ReadOnly(writer, self.name)
-                guards = _Guards(self.name)
-                with life.checking_effects(guards.check):
-                    super().apply(writer, step, facts, guards.recording(run))
-                if isinstance(self, Converge) and len(life.effects) == effects:
-                    idle_steps.add(step.id)
+        def probe(self, reader, step):
+            return super().probe(_ReadOnly(reader, f"the probe of {self.name}"), step)
 
-            def decide(self, facts, step, previous):
-                decision = super().decide(facts, step, History(previous))
-                if step.id in idle_steps and isinstance(decision, Needed) and not decision.again:
-                    stalled.add(self.name)
-                return decision
+        def apply(self, writer, step, facts, run):
+            effects = len(self.__life.effects)
+            self.__idle_steps.discard(step.id)
+            if isinstance(self, Wait):
+                writer = _ReadOnly(writer, self.name)
+            guards = _Guards(self.name)
+            with self.__life.checking_effects(guards.check):
+                super().apply(writer, step, facts, guards.recording(run))
+            if isinstance(self, Converge) and len(self.__life.effects) == effects:
+                self.__idle_steps.add(step.id)
 
-        return Checked(action.tools)
+        def decide(self, facts, step, previous):
+            decision = super().decide(facts, step, History(previous))
+            if step.id in self.__idle_steps and isinstance(decision, Needed) and not decision.again:
+                self.__stalled.add(self.name)
+            return decision
+
+    return Checked
 
 
 class _Guards:
