@@ -39,6 +39,8 @@ LANES = {
         *(f"tests/contract/test_{port}" for port in ("cluster", "hostleases", "leases", "records")),
     ),
 }
+#: These tests mostly wait. At the end of a run, they would leave the cores idle.
+RUN_FIRST = "tests/scenario/transport/"
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # Started in the background of a shell: commands that the tests start would ignore Ctrl-C as well.
@@ -131,6 +133,7 @@ def pytest_collection_modifyitems(config, items):
     if too_new := [item for item in items if _needs_newer_kubernetes(item)]:
         config.hook.pytest_deselected(items=too_new)
         items[:] = [item for item in items if item not in too_new]
+    items.sort(key=lambda item: not item.nodeid.startswith(RUN_FIRST))
     for item in items:
         if "screen" in item.fixturenames:
             item.add_marker("screen")
