@@ -65,15 +65,20 @@ def objects(nodes: int) -> Iterator[Manifest]:
     names = [node_name(number) for number in range(nodes)]
     yield from itertools.starmap(_node, enumerate(names))
     yield _node(nodes + 1, SPARE)
-    yield _made("v1", "Namespace", "", "shared", {}, {"phase": "Active"})
+    yield from _namespace("shared")
     yield from _application(_Template("logs", kind="DaemonSet"), "shared", [*names, SPARE])
     yield from _application(_Template("ingress", apart=True), "shared", names[::BLOCK])
     yield from _application(_Template("gateway", budget=True, spread=ZONE), "shared", names[1::BLOCK])
     for first in range(0, nodes, BLOCK):
         namespace, places = f"team-{first // BLOCK}", itertools.cycle(names[first : first + BLOCK])
-        yield _made("v1", "Namespace", "", namespace, {}, {"phase": "Active"})
+        yield from _namespace(namespace)
         for template in _TENANT:
             yield from _application(template, namespace, [*itertools.islice(places, template.replicas)])
+
+
+def _namespace(name: str) -> Iterator[Manifest]:
+    yield _made("v1", "Namespace", "", name, {}, {"phase": "Active"})
+    yield _made("v1", "ServiceAccount", name, "default", {}, {})  # without it, the API server rejects new pods
 
 
 def as_stored(manifest: Manifest) -> Manifest:
