@@ -13,7 +13,7 @@ from typing import Any
 
 import yaml
 
-from orchestrator.cluster.facts.manifest import Manifest
+from orchestrator.cluster.facts.manifest import SAFE_LOADER, Manifest
 from orchestrator.cluster.facts.sections import Section, sections
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.pem import load_certificates
@@ -225,8 +225,8 @@ def parse_progress(output: str) -> UpgradeProgress:
 def load_yaml_mapping(configuration: str) -> dict[str, Any] | None:
     """Load a YAML document, such as a ClusterConfiguration; None if it is invalid or not a mapping."""
     try:
-        loaded = yaml.safe_load(configuration)
-    except yaml.YAMLError:
+        loaded = yaml.load(configuration, SAFE_LOADER)  # noqa: S506  it is a safe loader
+    except (yaml.YAMLError, ValueError):  # PyYAML raises the latter for a date that does not exist
         return None
     return loaded if isinstance(loaded, dict) else None
 

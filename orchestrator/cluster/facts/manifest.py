@@ -17,7 +17,8 @@ from orchestrator.cluster.facts.sections import Section
 from orchestrator.kube.flags import parse_flags
 from orchestrator.kube.versions import Version, parse
 
-_LOADER: type[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+#: libyaml is ten times as fast, but PyYAML can be built without it.
+SAFE_LOADER: type[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 #: Source: Kubernetes' API, core/v1, `Container.command`: `$(NAME)` is expanded, and `$$` is an escaped `$`.
 _REFERENCE = re.compile(r"\$\$|\$\(([^)]+)\)")
 #: Source: kubeadm, `phases/etcd/local.go`.
@@ -203,7 +204,7 @@ def load_document(text: str) -> Mapping[str, Any]:
     except ValueError:
         pass
     try:
-        return _mapping(next(yaml.load_all(text, _LOADER), None))
+        return _mapping(next(yaml.load_all(text, SAFE_LOADER), None))
     except (yaml.YAMLError, ValueError):
         return {}
 

@@ -96,6 +96,7 @@ def test_recovery_by_kubeadm_is_detected():
         ("", "kubernetes"),
         ("- a list\n", "kubernetes"),
         ("a: [broken\n", "kubernetes"),
+        ("a: 2027-13-45\n", "kubernetes"),
     ],
 )
 def test_a_cluster_that_reports_no_name_has_kubeadms_default(configuration, name):
