@@ -140,6 +140,9 @@ def pytest_collection_modifyitems(config, items):
         markers = {marker.name for marker in item.iter_markers()}
         if markers & OUTSIDE_MAKE_TEST or ("api" in markers and "essential" not in markers):
             item.add_marker("suite")
+        elif "api" in markers and not item.nodeid.startswith(LANES["control plane"]):
+            # The scheduler only sees test IDs, not markers.
+            raise pytest.UsageError(f"{item.nodeid} needs the shared control plane: add its module to LANES")
     with _tracing(None, None):  # Hypothesis parses every imported module here
         return (yield)
 

@@ -15,6 +15,7 @@ import yaml
 from orchestrator.cluster.client import NodeHosts
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.kubeadm import STATIC_PODS, with_version
+from orchestrator.cluster.facts.manifest import load_document
 from orchestrator.cluster.facts.sections import DEFINED
 from orchestrator.cluster.inventory import save_nodes
 from orchestrator.cluster.protocols import JobStatus
@@ -249,15 +250,13 @@ class FakeSite(FakeCluster):
     def configure(self, patch):
         """As `kubectl patch` of kubeadm's ConfigMap: rc, stdout, stderr."""
         self.stored = json.loads(patch)["data"]["ClusterConfiguration"]
-        self.kubernetes = yaml.safe_load(self.stored)["kubernetesVersion"].removeprefix("v")
+        self.kubernetes = load_document(self.stored)["kubernetesVersion"].removeprefix("v")
         return 0, b"", b""
 
     def emulated(self, component):
         """The version that kubeadm's configuration has a component emulate, or ""."""
         section = {"kube-apiserver": "apiServer", "kube-controller-manager": "controllerManager"}
-        found = yaml.load(self.stored, yaml.CSafeLoader).get(
-            section.get(component, component.removeprefix("kube-")), {}
-        )
+        found = load_document(self.stored).get(section.get(component, component.removeprefix("kube-")), {})
         return next((a["value"] for a in found.get("extraArgs", ()) if a["name"] == "emulated-version"), "")
 
     def serves(self):

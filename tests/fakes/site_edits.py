@@ -7,6 +7,7 @@ import tarfile
 
 import yaml
 
+from orchestrator.cluster.facts.manifest import load_document
 from orchestrator.commands.upgrade.rollback import kubelet_steps
 from orchestrator.maintenance.kubeadm.edits import comparison_steps, objects, patches, put_back_steps, queries
 from orchestrator.maintenance.kubeadm.edits.steps import SAVE_PATCHES
@@ -166,7 +167,7 @@ class EditsOnHost(HostPart):
         return {path.removeprefix(prefix): text.decode() for path, text in files if prefix and path.startswith(prefix)}
 
     def _kubeadms_pod(self, name, version):
-        pod = yaml.load(self.machine.manifest(name, version), yaml.CSafeLoader)
+        pod = copy.deepcopy(load_document(self.machine.manifest(name, version)))
         _command(pod)[:] = [word for word in _command(pod) if word not in self.flags.get(name, ())]
         if name == "etcd" and self.etcd_variables:
             pod["spec"]["containers"][0]["env"] = [{"name": n, "value": v} for n, v in self.etcd_variables.items()]
