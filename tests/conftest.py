@@ -39,8 +39,8 @@ LANES = {
         *(f"tests/contract/test_{port}" for port in ("cluster", "hostleases", "leases", "records")),
     ),
 }
-#: These tests mostly wait. At the end of a run, they would leave the cores idle.
-RUN_FIRST = "tests/scenario/transport/"
+#: These tests mostly wait, or fill one long module. At the end of a run, they would leave cores idle.
+RUN_FIRST = ("tests/scenario/transport/", "tests/scenario/operations/")
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # Started in the background of a shell: commands that the tests start would ignore Ctrl-C as well.
