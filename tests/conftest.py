@@ -53,7 +53,7 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 gc.set_threshold(50_000)  # as in `orchestrator.__main__`
 
 # Neither the tests nor the commands that they start may use the developer's own settings.
-os.environ["XDG_CONFIG_HOME"] = "/nonexistent"
+os.environ["XDG_CONFIG_HOME"] = "/proc/nonexistent"  # not even root can create it
 os.environ.pop("XDG_STATE_HOME", None)
 os.environ.pop("GITHUB_STEP_SUMMARY", None)
 for name in [n for n in os.environ if n.startswith("ORCHESTRATOR_") and not n.startswith("ORCHESTRATOR_LAB")]:
