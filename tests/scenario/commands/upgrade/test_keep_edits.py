@@ -192,7 +192,7 @@ def test_outdated_addons_are_upgraded_with_their_edits_and_without_a_drain(site,
     assert (site.addons, has_edits(site)) == ("1.37.2", True)
     assert "Upgraded the add-ons" in done.out
     assert [change for change in site.changes if change[0] == "cordon"] == []
-    assert "Nothing to do" in run(APPLY).err
+    assert "Nothing to do" in run(APPLY).out
 
 
 @pytest.mark.parametrize(("option", "gates"), [("--keep-edits", ["--feature-gates=Old=true"]), ("", [])])
