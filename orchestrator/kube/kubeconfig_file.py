@@ -16,6 +16,7 @@ import yaml
 
 from orchestrator.errors import BadUsage
 from orchestrator.formats.decoding import convert
+from orchestrator.formats.yaml_loader import SAFE_LOADER
 
 #: Enough for thousands of clusters with embedded certificates.
 MAX_BYTES = 64 << 20
@@ -168,13 +169,12 @@ def _read_limited(path: Path) -> bytes:
 
 def _load_yaml(raw: bytes) -> Any:
     """Parse the first document. Only booleans and null are converted: a token may look like a number."""
-    base: type[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # kubeconfigs of hundreds of clusters are common
     # PyYAML infers types with a class attribute: a value's first character -> the tags and patterns to try.
     kept_resolvers = {
         first: [(tag, pattern) for tag, pattern in resolvers if tag.endswith((":null", ":bool", ":merge"))]
-        for first, resolvers in base.yaml_implicit_resolvers.items()
+        for first, resolvers in SAFE_LOADER.yaml_implicit_resolvers.items()
     }
-    loader_class = type("Loader", (base,), {"yaml_implicit_resolvers": kept_resolvers})
+    loader_class = type("Loader", (SAFE_LOADER,), {"yaml_implicit_resolvers": kept_resolvers})
     loader = loader_class(raw)
     try:
         document = loader.get_node() if loader.check_node() else None

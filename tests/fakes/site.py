@@ -15,7 +15,6 @@ import yaml
 from orchestrator.cluster.client import NodeHosts
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.kubeadm import STATIC_PODS, with_version
-from orchestrator.cluster.facts.manifest import load_document
 from orchestrator.cluster.facts.sections import DEFINED
 from orchestrator.cluster.inventory import save_nodes
 from orchestrator.cluster.protocols import JobStatus
@@ -31,6 +30,7 @@ from orchestrator.errors import (
     Refused,
     StoreError,
 )
+from orchestrator.formats.yaml_loader import SAFE_LOADER
 from orchestrator.kube.model import PROBE_LABEL, Answer, LeaseRenewal, NodeAddress, PodChange
 from orchestrator.maintenance.backups.snapshot_steps import _SAVE
 from orchestrator.maintenance.backups.steps import _COLLECT
@@ -250,13 +250,13 @@ class FakeSite(FakeCluster):
     def configure(self, patch):
         """As `kubectl patch` of kubeadm's ConfigMap: rc, stdout, stderr."""
         self.stored = json.loads(patch)["data"]["ClusterConfiguration"]
-        self.kubernetes = load_document(self.stored)["kubernetesVersion"].removeprefix("v")
+        self.kubernetes = yaml.load(self.stored, SAFE_LOADER)["kubernetesVersion"].removeprefix("v")
         return 0, b"", b""
 
     def emulated(self, component):
         """The version that kubeadm's configuration has a component emulate, or ""."""
         section = {"kube-apiserver": "apiServer", "kube-controller-manager": "controllerManager"}
-        found = load_document(self.stored).get(section.get(component, component.removeprefix("kube-")), {})
+        found = yaml.load(self.stored, SAFE_LOADER).get(section.get(component, component.removeprefix("kube-")), {})
         return next((a["value"] for a in found.get("extraArgs", ()) if a["name"] == "emulated-version"), "")
 
     def serves(self):

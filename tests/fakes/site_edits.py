@@ -7,8 +7,8 @@ import tarfile
 
 import yaml
 
-from orchestrator.cluster.facts.manifest import load_document
 from orchestrator.commands.upgrade.rollback import kubelet_steps
+from orchestrator.formats.yaml_loader import SAFE_LOADER
 from orchestrator.maintenance.kubeadm.edits import comparison_steps, objects, patches, put_back_steps, queries
 from orchestrator.maintenance.kubeadm.edits.steps import SAVE_PATCHES
 from tests.fakes.services import section
@@ -167,7 +167,7 @@ class EditsOnHost(HostPart):
         return {path.removeprefix(prefix): text.decode() for path, text in files if prefix and path.startswith(prefix)}
 
     def _kubeadms_pod(self, name, version):
-        pod = copy.deepcopy(load_document(self.machine.manifest(name, version)))
+        pod = yaml.load(self.machine.manifest(name, version), SAFE_LOADER)
         _command(pod)[:] = [word for word in _command(pod) if word not in self.flags.get(name, ())]
         if name == "etcd" and self.etcd_variables:
             pod["spec"]["containers"][0]["env"] = [{"name": n, "value": v} for n, v in self.etcd_variables.items()]

@@ -5,15 +5,14 @@ Source of all formats: kubeadm 1.36 and 1.37, seen on real clusters.
 
 from __future__ import annotations
 
+import copy
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-import yaml
-
-from orchestrator.cluster.facts.manifest import SAFE_LOADER, Manifest
+from orchestrator.cluster.facts.manifest import Manifest, load_document
 from orchestrator.cluster.facts.sections import Section, sections
 from orchestrator.errors import FactUnreadable
 from orchestrator.kube.pem import load_certificates
@@ -223,12 +222,8 @@ def parse_progress(output: str) -> UpgradeProgress:
 
 
 def load_yaml_mapping(configuration: str) -> dict[str, Any] | None:
-    """Load a YAML document, such as a ClusterConfiguration; None if it is invalid or not a mapping."""
-    try:
-        loaded = yaml.load(configuration, SAFE_LOADER)  # noqa: S506  it is a safe loader
-    except (yaml.YAMLError, ValueError):  # PyYAML raises the latter for a date that does not exist
-        return None
-    return loaded if isinstance(loaded, dict) else None
+    """Return a copy of what `load_document` finds, such as a ClusterConfiguration; None if it is invalid or empty."""
+    return copy.deepcopy(dict(load_document(configuration))) or None
 
 
 def cluster_name(configuration: str) -> str:
@@ -257,10 +252,18 @@ def control_plane_endpoint(configuration: str) -> str:
 
 
 def data_dir(configuration: str) -> str:
-    """Return etcd's data directory in a ClusterConfiguration, or kubeadm's default; "" if etcd is external."""
-    loaded = load_yaml_mapping(configuration)
-    if loaded is None:
+    """Return etcd's data directory in a ClusterConfiguration, or kubeadm's default.
+
+    Return "" if etcd is external or there is no configuration. Raise FactUnreadable if it is not valid.
+    """
+    if not configuration.strip():
         return ""
+    loaded = load_document(configuration)
+    if not loaded:
+        raise FactUnreadable(
+            "kubeadm's ClusterConfiguration is not valid YAML, so etcd's data directory is unknown",
+            remedy=f"correct it: {suggest.kubectl('edit -n kube-system configmap kubeadm-config')}",
+        )
     etcd = loaded.get("etcd") or {}
     return "" if "external" in etcd else str((etcd.get("local") or {}).get("dataDir") or DEFAULT_ETCD_DATA_DIR)
 

@@ -14,11 +14,10 @@ from typing import Any
 import yaml
 
 from orchestrator.cluster.facts.sections import Section
+from orchestrator.formats.yaml_loader import SAFE_LOADER
 from orchestrator.kube.flags import parse_flags
 from orchestrator.kube.versions import Version, parse
 
-#: libyaml is ten times as fast, but PyYAML can be built without it.
-SAFE_LOADER: type[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 #: Source: Kubernetes' API, core/v1, `Container.command`: `$(NAME)` is expanded, and `$$` is an escaped `$`.
 _REFERENCE = re.compile(r"\$\$|\$\(([^)]+)\)")
 #: Source: kubeadm, `phases/etcd/local.go`.
@@ -205,7 +204,7 @@ def load_document(text: str) -> Mapping[str, Any]:
         pass
     try:
         return _mapping(next(yaml.load_all(text, SAFE_LOADER), None))
-    except (yaml.YAMLError, ValueError):
+    except (yaml.YAMLError, ValueError):  # PyYAML raises the latter for a date that does not exist
         return {}
 
 

@@ -16,6 +16,8 @@ from typing import Any
 
 import yaml
 
+from orchestrator.formats.yaml_loader import SAFE_LOADER
+
 #: The unquoted values that YAML 1.1 reads as booleans or null.
 _KEYWORDS: dict[str, bool | None] = {
     **dict.fromkeys(("y", "Y", "yes", "Yes", "YES", "true", "True", "TRUE", "on", "On", "ON"), True),
@@ -168,7 +170,7 @@ def _json_documents(text: str) -> Iterator[Any]:
         yield value
 
 
-class _Composer(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[misc]
+class _Composer(SAFE_LOADER):  # type: ignore[misc]
     """Builds the node tree, but leaves unquoted scalars untagged, so that `_scalar` can type them as Go does."""
 
     def resolve(self, kind: type[yaml.Node], value: Any, implicit: Any) -> str:

@@ -5,6 +5,7 @@ import yaml
 from hypothesis import HealthCheck, given, seed, settings
 from hypothesis import strategies as some
 
+from orchestrator.formats.yaml_loader import SAFE_LOADER
 from orchestrator.maintenance.exports.files import as_file
 from orchestrator.maintenance.exports.read_manifests import read_documents
 from orchestrator.output.manifests import as_json, as_yaml
@@ -32,7 +33,7 @@ def test_awkward_string_round_trips_as_a_value_and_as_an_item(text):
 
     written = as_yaml(manifest)
 
-    assert yaml.load(written, getattr(yaml, "CSafeLoader", yaml.SafeLoader)) == manifest
+    assert yaml.load(written, SAFE_LOADER) == manifest
     assert read_documents(written) == [manifest]
 
 
