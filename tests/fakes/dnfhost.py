@@ -2,6 +2,7 @@
 
 import os
 import subprocess
+import threading
 
 from lab import cache, host, rootfs, rpms
 from lab.processes import run
@@ -68,6 +69,7 @@ class DnfHost:
     def __init__(self, place, like=None, major=4):
         place.mkdir(parents=True)
         self.place, self.upper, self.major = place, place / "upper", like.major if like else major
+        self._mounted = threading.Lock()  # a second mount of the same overlay may be read-only
         if like:
             run(["cp", "-a", str(like.upper), str(self.upper)])
             return
@@ -91,9 +93,10 @@ class DnfHost:
         """Run a script, and return the result."""
         argv = with_timeout(command_line(script, words), timeout_s=60.0)
         within = ["unshare", "--mount-proc", "--pid", "--fork", "--kill-child", "sh", "-c", WITHIN, "sh"]
-        return subprocess.run(
-            [*within, _system(self.major), self.place, *argv], capture_output=True, check=False, text=True
-        )
+        with self._mounted:
+            return subprocess.run(
+                [*within, _system(self.major), self.place, *argv], capture_output=True, check=False, text=True
+            )
 
     def do(self, line):
         """Run a command on the host, as an administrator would."""
