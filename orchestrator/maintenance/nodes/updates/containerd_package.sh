@@ -10,9 +10,10 @@ refresh_lists() {
   selection=names
   if [ "$(os_family)" = dnf ]; then link_cache "$dir/cache"; else prepare_lists; fi
 }
+# Source: seen with dnf 5.4: `--refresh` expires the cache that the options before it have chosen.
 with_any_repository() {
-  dnf_without_holds --refresh --setopt='*.skip_if_unavailable=1' --setopt=cachedir="$dir/cache" \
-    --setopt=system_cachedir="$dir/cache" --setopt=logdir="$dir" "$@"
+  dnf_without_holds --setopt='*.skip_if_unavailable=1' --setopt=cachedir="$dir/cache" \
+    --setopt=system_cachedir="$dir/cache" --setopt=logdir="$dir" --refresh "$@"
 }
 list_versions() {
   if [ "$(os_family)" = dnf ]; then
