@@ -310,9 +310,9 @@ def test_events_are_json_lines_when_asked_for(world, orchestrator):
     said = orchestrator("drain", "n1", "--log-format", "json")
 
     names = [json.loads(line)["event"] for line in said.stderr.splitlines()]
-    assert names[0] == "run.started"
-    assert names[-1] == "run.finished"
-    assert "drain.progress" in names
+    of_the_run = [name for name in names if not name.startswith("availability.")]
+    assert (of_the_run[0], of_the_run[-1]) == ("run.started", "run.finished")
+    assert {"drain.progress", "availability.watched"} <= set(names)
 
 
 @pytest.mark.essential
