@@ -90,6 +90,7 @@ class App(Connection):
     started_journal: Journal | None = None  # this process's first run, even if it later starts an undo run
     kept_runs = runs.KEPT  # how many completed runs of each kind are kept
     _dead_run: str | None = None  # a run that this process undoes, and whose own process has exited
+    _inherits_moves: bool = False  # a killed run has left detached pods on nodes that this run drains
     _journal_to_undo: Journal | None = None  # open while `undo` reverts its run
     start_process: Callable[..., ChildProcess[Any]] = ChildProcess  # starts the commands of a playbook
     show: Callable[[str], None] = staticmethod(notice)  # writes the text above a question
@@ -347,8 +348,10 @@ class App(Connection):
             finally:
                 self._journal_to_undo = None
 
-    def _before_end(self, plan: Plan, journal: Journal) -> None:
+    def _before_end(self, plan: Plan, journal: Journal, sink: Sink) -> None:
         """Record what the run means for earlier ones, after its last step."""
+        if self._inherits_moves:  # a drain may have skipped those pods
+            clean_up_after_other_runs(self.writer, sink, (journal.run, plan.undone_run))
         if run_kind(plan.kind).changes_ca:
             record_new_ca(journal, self.session)
         assumptions.record_at_end(self, plan, journal)
@@ -427,7 +430,7 @@ class App(Connection):
                 has_process_exited=self._has_process_exited,
                 would_undo=would_undo,
                 after_lock=partial(self._after_lock, plan, journal.run, sink, check),
-                before_end=partial(self._before_end, plan, journal),
+                before_end=partial(self._before_end, plan, journal, sink),
                 cluster=self.cluster_label,
                 expected_s=self._expected_durations(plan),
                 start_thread=self._start_thread,
@@ -450,7 +453,8 @@ class App(Connection):
         if check:
             check()
         if lock_location(plan) is LockLocation.API:  # then no other run is alive
-            clean_up_after_other_runs(self.writer, sink, own_runs=(run, plan.undone_run))
+            to_drain = {step.node for step in plan.steps() if step.action == "node.drain"}
+            self._inherits_moves = clean_up_after_other_runs(self.writer, sink, (run, plan.undone_run), to_drain)
 
     def _record_availability(self, plan: Plan, sink: Sink) -> contextlib.AbstractContextManager[object]:
         """Record which workloads drop below their replica count while nodes are drained."""

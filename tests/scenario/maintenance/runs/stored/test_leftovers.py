@@ -40,6 +40,23 @@ def test_next_run_returns_a_detached_pod_on_any_node(run, line):
     assert detached(run.site) == []
 
 
+@pytest.mark.parametrize("line", ["drain node-1 --ignore-daemonsets", "reboot node-1 --yes"])
+def test_next_drain_of_the_node_finishes_the_move_instead_of_returning_the_pod(run, line):
+    [pod] = detached(run.site)
+    run.site.pass_time(16)
+
+    assert "it was returned" not in run(line).err
+    assert pod not in [each.key for each in run.site.pods.values()]
+
+
+def test_drain_that_does_not_select_a_detached_pod_returns_it(run):
+    run.site.add_deployment("shop", "other", 1, on=("node-1",))
+    run.site.pass_time(16)
+
+    assert "it was returned" in run("drain node-1 --ignore-daemonsets --pod-selector app=other").err
+    assert detached(run.site) == []
+
+
 def test_dry_run_leaves_a_detached_pod(run):
     run.site.pass_time(16)
 
