@@ -49,6 +49,18 @@ def test_next_drain_of_the_node_finishes_the_move_instead_of_returning_the_pod(r
     assert pod not in [each.key for each in run.site.pods.values()]
 
 
+def test_drain_that_stops_early_leaves_the_pod_to_the_next_run(run):
+    [pod] = detached(run.site)
+    run.site.pass_time(16)
+    run.site.rules.max_unavailable = 2
+    run.kill("drain node-2 node-1 --ignore-daemonsets --yes", after="cordon")
+    assert detached(run.site) == [pod]
+    run.site.pass_time(16)
+
+    assert pod in run("etcd backup").err
+    assert detached(run.site) == []
+
+
 def test_drain_that_does_not_select_a_detached_pod_returns_it(run):
     run.site.add_deployment("shop", "other", 1, on=("node-1",))
     run.site.pass_time(16)
