@@ -228,24 +228,24 @@ def load_yaml_mapping(configuration: str) -> dict[str, Any] | None:
 
 def cluster_name(configuration: str) -> str:
     """Return the cluster's name in a ClusterConfiguration, or kubeadm's default."""
-    return str((load_yaml_mapping(configuration) or {}).get("clusterName") or DEFAULT_CLUSTER_NAME)
+    return str(load_document(configuration).get("clusterName") or DEFAULT_CLUSTER_NAME)
 
 
 def disables(configuration: str, section: str) -> bool:
     """Whether a ClusterConfiguration disables an addon: `dns` or `proxy`. Source: kubeadm.k8s.io/v1beta4."""
-    addon = (load_yaml_mapping(configuration) or {}).get(section) or {}
+    addon = load_document(configuration).get(section) or {}
     return bool(addon.get("disabled")) and can_disable_addons(configuration)
 
 
 def can_disable_addons(configuration: str) -> bool:
     """Whether a ClusterConfiguration has the fields for that. In older API versions, kubeadm drops them as unknown."""
-    api_version = (load_yaml_mapping(configuration) or {}).get("apiVersion")
+    api_version = load_document(configuration).get("apiVersion")
     return api_version not in ("kubeadm.k8s.io/v1beta2", "kubeadm.k8s.io/v1beta3")
 
 
 def control_plane_endpoint(configuration: str) -> str:
     """Return the host that all nodes use to reach the API, from a ClusterConfiguration; "" if it sets none."""
-    endpoint = str((load_yaml_mapping(configuration) or {}).get("controlPlaneEndpoint") or "")
+    endpoint = str(load_document(configuration).get("controlPlaneEndpoint") or "")
     # Remove the port of `HOST:PORT` or `[IPV6]:PORT`. The `:1` of a bare IPv6 address such as `fd00::1` stays.
     without_port = re.sub(r"(^[^:]*|\]):\d+$", r"\1", endpoint)
     return without_port.strip("[]")

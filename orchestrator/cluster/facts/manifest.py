@@ -14,7 +14,7 @@ from typing import Any
 import yaml
 
 from orchestrator.cluster.facts.sections import Section
-from orchestrator.formats.yaml_loader import SAFE_LOADER
+from orchestrator.formats.kubernetes_yaml import read_first_yaml_document
 from orchestrator.kube.flags import parse_flags
 from orchestrator.kube.versions import Version, parse
 
@@ -203,8 +203,8 @@ def load_document(text: str) -> Mapping[str, Any]:
     except ValueError:
         pass
     try:
-        return _mapping(next(yaml.load_all(text, SAFE_LOADER), None))
-    except (yaml.YAMLError, ValueError):  # PyYAML raises the latter for a date that does not exist
+        return _mapping(read_first_yaml_document(text))
+    except (yaml.YAMLError, ValueError):
         return {}
 
 

@@ -30,6 +30,7 @@ from orchestrator.commands.forecast.saved_objects import (
 )
 from orchestrator.commands.forecast.saved_values import TEXT_FIELDS, normalize
 from orchestrator.errors import BadUsage
+from orchestrator.formats.kubernetes_yaml import TOO_DEEP
 from orchestrator.maintenance.exports.layout import ENCRYPTED_SECRET_SUFFIX, OMITTED_SECRET_SUFFIX
 from orchestrator.maintenance.exports.read_content import as_text, read_stream
 from orchestrator.maintenance.exports.read_export import (
@@ -43,7 +44,6 @@ from orchestrator.maintenance.exports.read_export import (
     parse_documents,
     read_export,
 )
-from orchestrator.maintenance.exports.read_manifests import TOO_DEEP
 from orchestrator.messages import suggest
 from orchestrator.messages.text import names
 

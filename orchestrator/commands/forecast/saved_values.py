@@ -11,7 +11,7 @@ import re
 from typing import Any
 
 from orchestrator.commands.forecast.saved_objects import CONTROLLERS, PDB, kind_of
-from orchestrator.maintenance.exports.read_manifests import MAX_DEPTH, TOO_DEEP
+from orchestrator.formats.kubernetes_yaml import MAX_DEPTH, TOO_DEEP
 
 _STRING_MAPS = frozenset({"labels", "annotations", "matchLabels", "nodeSelector", "selector"})
 #: Fields whose value, or whose direct items, are always strings.

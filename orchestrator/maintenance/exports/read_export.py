@@ -17,6 +17,7 @@ import yaml
 
 from orchestrator.errors import BadUsage
 from orchestrator.formats.compression import import_zstd
+from orchestrator.formats.kubernetes_yaml import TOO_DEEP, read_documents
 from orchestrator.maintenance.exports.files import (
     ARCHIVE_SUFFIX,
     HAS_CONTROLLED_OBJECTS,
@@ -25,7 +26,6 @@ from orchestrator.maintenance.exports.files import (
 )
 from orchestrator.maintenance.exports.layout import ENCRYPTED_SECRET_SUFFIX, INDEX
 from orchestrator.maintenance.exports.read_content import as_text, read_file, read_stream
-from orchestrator.maintenance.exports.read_manifests import TOO_DEEP, read_documents
 from orchestrator.messages.text import names
 from orchestrator.output.text import count
 

@@ -96,11 +96,18 @@ def test_recovery_by_kubeadm_is_detected():
         ("", "kubernetes"),
         ("- a list\n", "kubernetes"),
         ("a: [broken\n", "kubernetes"),
-        ("a: 2027-13-45\n", "kubernetes"),
     ],
 )
 def test_a_cluster_that_reports_no_name_has_kubeadms_default(configuration, name):
     assert kubeadm.cluster_name(configuration) == name
+
+
+@pytest.mark.parametrize("name", ["=", "<<", "2027-13-45", "2027-01-02", "1:30", "0x_"])
+def test_unquoted_text_is_read_as_kubeadm_reads_it(name):
+    """Source: `kubeadm config migrate` of 1.33.4 keeps these. PyYAML rejects them, or reads a date or a number."""
+    configuration = f"clusterName: {name}\n"
+
+    assert kubeadm.load_yaml_mapping(configuration) == {"clusterName": name}
 
 
 @pytest.mark.parametrize(

@@ -103,9 +103,7 @@ def test_variables_are_expanded_and_a_sidecar_is_not_the_component():
     assert str(manifest.version) == "v3.6.8-0"
 
 
-@pytest.mark.parametrize(
-    "text", ["", "{", "[]", "\0", "spec: a", "spec: {containers: [1], volumes: 2}", "a: 2026-13-45"]
-)
+@pytest.mark.parametrize("text", ["", "{", "[]", "\0", "spec: a", "spec: {containers: [1], volumes: 2}", "a: .nan"])
 def test_invalid_file_has_no_settings(text):
     manifest = Manifest("etcd", text)
 

@@ -5,9 +5,9 @@ import yaml
 from hypothesis import HealthCheck, given, seed, settings
 from hypothesis import strategies as some
 
+from orchestrator.formats.kubernetes_yaml import read_documents
 from orchestrator.formats.yaml_loader import SAFE_LOADER
 from orchestrator.maintenance.exports.files import as_file
-from orchestrator.maintenance.exports.read_manifests import read_documents
 from orchestrator.output.manifests import as_json, as_yaml
 from tests.fakes.matrix import examples
 

@@ -137,13 +137,14 @@ kubernetesVersion: v1.36.3
         ("etcd: {external: {endpoints: []}}", ""),
         ("", ""),
         (f"{CONFIGURATION}---\n", "/var/lib/etcd"),
+        (f"{CONFIGURATION}---\n{{", "/var/lib/etcd"),
     ],
 )
 def test_the_data_directory_that_kubeadm_has(configuration, path):
     assert data_dir(configuration) == path
 
 
-@pytest.mark.parametrize("text", ["{", "[]", f"{CONFIGURATION}\tx: y\n", f"{CONFIGURATION}x: 2027-13-45\n"])
+@pytest.mark.parametrize("text", ["{", "[]", f"{CONFIGURATION}\tx: y\n"])
 def test_unreadable_kubeadm_config_is_not_mistaken_for_an_external_etcd(text):
     with pytest.raises(FactUnreadable, match="not valid") as caught:
         data_dir(text)

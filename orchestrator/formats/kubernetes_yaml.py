@@ -1,4 +1,4 @@
-"""Read manifests as kubectl does, in YAML or JSON.
+"""Read YAML and JSON as kubectl, kubeadm and the kubelet do.
 
 Source: kubectl 1.36: `util/yaml/decoder.go` of apimachinery tries JSON first, sigs.k8s.io/yaml 1.6 converts YAML,
 and `resolve.go` of go.yaml.in/yaml/v2 gives values their types: those of YAML 1.1, but with Go's numbers.
@@ -76,6 +76,12 @@ def read_documents(text: str, *, text_fields: Collection[str] = (), split_append
         return read_as_yaml()
     except yaml.YAMLError as err:
         raise json.JSONDecodeError(f"invalid JSON: {json_error.msg}", text, json_error.pos) from err
+
+
+def read_first_yaml_document(text: str) -> Any:
+    """Read the first document, and ignore the rest. None if it is empty. Raise like `read_documents`."""
+    root = next(yaml.compose_all(text, Loader=_Composer), None)
+    return None if root is None else _convert(root, cache={})
 
 
 def _is_truncated(error: json.JSONDecodeError) -> bool:

@@ -3,7 +3,7 @@
 import pytest
 import yaml
 
-from orchestrator.maintenance.exports.read_manifests import read_documents
+from orchestrator.formats.kubernetes_yaml import read_documents
 
 VALUES = {
     "yes": True, "No": False, "y": True, "OFF": False, "tRue": "tRue", "~": None, "": None, "nULL": "nULL",
