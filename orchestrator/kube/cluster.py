@@ -225,7 +225,10 @@ class ApiReader(ApiRequester):
 
     def loose_pods(self) -> tuple[Pod, ...]:
         query = _label_query("!pod-template-hash,!controller-revision-hash,!job-name")
-        pods, _ = self._list_converted(PodObject.fact, "/api/v1/pods", PodObject, query, "list pods")
+        # The server scans all pods for this, which takes seconds in a large cluster. A run asks between its preview
+        # and its first step, which would otherwise read the whole cluster again.
+        with self.recent_reads().reading():
+            pods, _ = self._list_converted(PodObject.fact, "/api/v1/pods", PodObject, query, "list pods")
         return tuple(pods)
 
     def budgets(self) -> tuple[Budget, ...]:

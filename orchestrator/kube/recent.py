@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterator
+from contextlib import contextmanager
 from typing import Any, TypeVar, cast
 
 T = TypeVar("T")
@@ -27,16 +28,22 @@ class RecentReads:
         self._lock = threading.RLock()
         self._results: dict[Hashable, Any] = {}
         self._created_at = self._used_at = now()
-        self._reads_in_progress = 0  # a slow read does not count as idle time
+        self._reads_in_progress = 0
 
     def get(self, key: Hashable, read: Callable[[], T]) -> T:
         """Return the result of `read`, or the one that is already known under `key`."""
+        with self.reading():
+            if key not in self._results:
+                self._results[key] = read()
+            return cast("T", self._results[key])
+
+    @contextmanager
+    def reading(self) -> Iterator[None]:
+        """Do not count the time in this block as idle."""
         with self._lock:
             self._reads_in_progress += 1
             try:
-                if key not in self._results:
-                    self._results[key] = read()
-                return cast("T", self._results[key])
+                yield
             finally:
                 self._used_at = self._now()
                 self._reads_in_progress -= 1

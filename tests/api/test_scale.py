@@ -25,8 +25,11 @@ def test_a_drain_among_thousands_of_nodes_lists_all_pods_once_for_its_forecast(c
 
     asked = [(verb, uri) for verb, uri, _ in requests() if "continue=" not in uri]  # without the later pages
     lists = [uri for verb, uri in asked if verb == "list" and "/pods" in uri]
-    assert len([uri for uri in lists if f"spec.nodeName%3D{crowd[7]}" not in uri]) == 1, lists
-    assert len(asked) < 35 + PODS, asked
+    of_all_nodes = [uri for uri in lists if f"spec.nodeName%3D{crowd[7]}" not in uri]
+    # The list with a selector looks for pods that killed runs have left behind.
+    assert ["labelSelector" in uri for uri in of_all_nodes] == [False, True], lists
+    without_lock = [uri for _, uri in asked if "/leases" not in uri]  # a slow machine renews the lock more often
+    assert len(without_lock) < 42 + PODS, without_lock
 
 
 def test_status_of_thousands_of_nodes_lists_them_all(crowd, orchestrator):

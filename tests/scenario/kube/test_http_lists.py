@@ -144,6 +144,19 @@ def test_pdbs_are_read_once_in_five_seconds(server, reading, clock):
     assert later == ()
 
 
+def test_slow_list_of_loose_pods_does_not_expire_what_the_preview_has_read(server, reading, clock):
+    server.on("GET", PODS, said(429, Retry_After=5), ok(wire.listed()))
+    reader = reading()
+    reader.recent_reads().get("pods", lambda: "of the preview")
+
+    reader.loose_pods()
+
+    assert clock.now() >= 5
+    assert reader.recent_reads().get("pods", lambda: "read again") == "of the preview"
+    clock.pass_to(clock.now() + 3)
+    assert reader.recent_reads().get("pods", lambda: "read again") == "read again"
+
+
 def test_a_cluster_without_pdbs_is_asked_once_as_well(server, reading):
     server.on("GET", BUDGETS, ok(wire.listed()))
     reader = reading()
