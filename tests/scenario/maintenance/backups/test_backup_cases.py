@@ -1045,7 +1045,8 @@ def test_modified_recovery_set_makes_the_copy_damaged(desk, tmp_path):
     key = keys(tmp_path)
     desk.take(recipients=(key.recipient,), with_recovery_set=True)
     [file] = desk.world.destination("a").glob("*.recovery.tar.zst.age")
-    file.write_bytes(file.read_bytes()[:-1] + b"?")
+    content = file.read_bytes()
+    file.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))  # any fixed byte may be there already
 
     with pytest.raises(SnapshotInvalid, match=f"{file.name} has SHA-256"):
         verify(desk.library(identities=(key.path,)), "last")
