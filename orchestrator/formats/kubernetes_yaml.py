@@ -10,8 +10,9 @@ import base64
 import json
 import math
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from functools import partial
+from itertools import takewhile
 from typing import Any
 
 import yaml
@@ -80,6 +81,8 @@ def read_documents(text: str, *, text_fields: Collection[str] = (), split_append
 
 def read_first_yaml_document(text: str) -> Any:
     """Read the first document, and ignore the rest. None if it is empty. Raise like `read_documents`."""
+    events = yaml.parse(text, Loader=_Composer)
+    _check_limits(takewhile(lambda event: not isinstance(event, yaml.DocumentEndEvent), events))
     root = next(yaml.compose_all(text, Loader=_Composer), None)
     return None if root is None else _convert(root, cache={})
 
@@ -92,7 +95,7 @@ def _yaml_documents(text: str, text_fields: Collection[str], *, split_appended: 
     # The check parses the text a second time, so skip it where no limit can matter.
     may_have_anchors = "&" in text
     if len(text) > _SAFE_TEXT_LENGTH or may_have_anchors:
-        _check_limits(text)
+        _check_limits(yaml.parse(text, Loader=_Composer))
     documents = []
     for root in yaml.compose_all(text, Loader=_Composer):
         if text_fields:
@@ -102,13 +105,13 @@ def _yaml_documents(text: str, text_fields: Collection[str], *, split_appended: 
     return [document for document in documents if document is not None]
 
 
-def _check_limits(text: str) -> None:
+def _check_limits(events: Iterable[yaml.Event]) -> None:
     """Refuse deep nesting, which crashes the recursive composer of libyaml, and aliases that multiply the data."""
     open_collections: list[tuple[str | None, int]] = []  # the anchor of each, and the number of values before it
     size_by_anchor: dict[str | None, int] = {}  # the number of values that an alias of it adds
     value_count = 0
     aliased_count = 0
-    for event in yaml.parse(text, Loader=_Composer):
+    for event in events:
         if isinstance(event, yaml.CollectionStartEvent):
             open_collections.append((event.anchor, value_count))
             if len(open_collections) > MAX_DEPTH:

@@ -110,6 +110,18 @@ def test_invalid_file_has_no_settings(text):
     assert (manifest.image, manifest.flags, manifest.data_dir, manifest.pod_name) == ("", (), "", "")
 
 
+@pytest.mark.parametrize(("level", "depth"), [("- ", 900), ("- ", 200_000), ('{"a":', 200_000)])
+def test_file_that_is_nested_too_deeply_has_no_settings(level, depth):
+    assert Manifest("etcd", level * depth).flags == ()
+
+
+@pytest.mark.parametrize("rest", ["{", "- " * 1000], ids=["invalid", "too deep"])
+def test_only_the_first_document_counts(rest):
+    text = static_pod("etcd", "--name=cp-1")
+
+    assert Manifest("etcd", f"{text}\n---\n{rest}").flags == Manifest("etcd", text).flags != ()
+
+
 def test_scripts_get_no_flag_that_may_be_a_secret_and_no_second_line():
     text = static_pod("kube-apiserver", "--oidc-client-secret=hunter2", '"--etcd-prefix=a\\netcd data-dir /etc"')
 
