@@ -29,6 +29,7 @@ from orchestrator.maintenance.nodes.updates.reboot_steps import REBOOT_COMMAND
 from orchestrator.maintenance.run_steps import CLEAR
 from tests.fakes import apt_scripts, boltfiles, recoverysets
 from tests.fakes.apt_scripts import INSTALL, INSTALL_AND_RESTART, INSTALL_KUBELET, SET_REPOSITORY
+from tests.fakes.disk import with_flipped_bit
 from tests.fakes.hostupdates import FakeSystem
 from tests.fakes.rollbacks import restore_static_pods
 from tests.fakes.scripts import named, unchained
@@ -802,7 +803,7 @@ class FakeMachine:
         strange = {"application's": b"order/1", "elsewhere": b"/prod/east/pods/shop/web-1"}
         if fault in strange:
             content = boltfiles.snapshot(boltfiles.Keys().put(strange[fault]).pairs)
-        spoilt = {"damaged": content[:-1] + b"?", "truncated": content[:-4096]}
+        spoilt = {"damaged": with_flipped_bit(content, at=-1), "truncated": content[:-4096]}
         self.files[path] = spoilt.get(fault, content)
         return 0, b"", b"Snapshot saved\n"
 

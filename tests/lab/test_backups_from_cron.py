@@ -10,6 +10,7 @@ import pytest
 from lab import s3, ssh
 from lab.installation import CHECKOUT
 from tests.api.command import Command
+from tests.fakes.disk import flip_a_bit
 from tests.lab.real import CONTROL_PLANE
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
@@ -41,12 +42,6 @@ def cron_lines(directory):
     guide = guide.replace("$PROD", re.search(r"PROD=(.*)", guide)[1])
     lines = re.findall(r"(?m)^    [\d*/ ]+ root orchestrator (.*)$", guide)
     return [shlex.split(line.replace("/etc/orchestrator", str(directory))) for line in lines]
-
-
-def flip_a_bit(file):
-    content = bytearray(file.read_bytes())
-    content[len(content) // 2] ^= 1
-    file.write_bytes(content)
 
 
 def test_damaged_copy_is_noticed_and_an_intact_one_is_restored(real, place, orchestrator, tmp_path):

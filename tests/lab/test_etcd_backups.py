@@ -16,6 +16,7 @@ from lab import docker, gobuild, programs
 from lab.processes import run
 from orchestrator.maintenance.backups.format.snapshot import examine
 from tests.api.command import PROGRAM, Command
+from tests.fakes.disk import flip_a_bit
 from tests.lab.real import CONTROL_PLANE, ETCD, NAME, VERSION, deployment, serving, until
 
 pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
@@ -347,9 +348,7 @@ def test_deleted_object_is_extracted_and_applied(real, place, orchestrator, stor
 def test_a_snapshot_that_was_damaged_fails_its_verification_and_its_drill(orchestrator, store):
     orchestrator("etcd", "backup", "--to", str(store), "--no-compress")
     (file,) = store.glob("*.db")
-    content = bytearray(file.read_bytes())
-    content[len(content) // 2] ^= 1
-    file.write_bytes(content)
+    flip_a_bit(file)
 
     for command in ("verify", "drill"):
         done = orchestrator("etcd", command, "last", "--from", str(store), code=40)

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 import pytest
 
+from tests.fakes.disk import with_flipped_bit
 from tests.fakes.s3 import FakeS3, error
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 
@@ -210,12 +211,12 @@ class BackupYear:
     def flip_a_bit(self, cluster):
         if not (copy := self._pick(cluster)):
             return
-        content = bytearray(self.files(copy.place)[copy.file])
-        content[self.rng.randrange(len(content))] ^= 1
+        content = self.files(copy.place)[copy.file]
+        content = with_flipped_bit(content, at=self.rng.randrange(len(content)))
         if copy.place == "disk":
             (self.disk / copy.file).write_bytes(content)
         else:
-            self.bucket.objects[copy.file] = bytes(content)
+            self.bucket.objects[copy.file] = content
         self.flipped.add(copy)
         self.steps.append(f"  a bit flips in {copy.file} ({copy.place})")
         self.rng.choice((self.monitor, self.prune, self.restore, self.back_up))(cluster)

@@ -34,6 +34,7 @@ from orchestrator.maintenance.etcd.hosts import parse_hash
 from orchestrator.maintenance.etcd.queries import ETCD_HASH
 from tests.fakes import boltfiles
 from tests.fakes.crash import Life
+from tests.fakes.disk import flip_a_bit
 from tests.fakes.site_machines import SECRET, snapshot_of
 from tests.fakes.site_world import SiteWorld, good
 from tests.fakes.stage import Stage
@@ -204,9 +205,7 @@ def test_a_snapshot_that_was_truncated_after_it_was_verified_is_taken_again(worl
 def test_snapshot_modified_after_verification_is_taken_again(world):
     stage = stage_of(world, "etcd.snapshot")
     stage.apply()
-    changed = bytearray(staged(world).read_bytes())
-    changed[100] ^= 1
-    staged(world).write_bytes(changed)
+    flip_a_bit(staged(world), at=100)
 
     assert isinstance(stage.decide(), Needed)
 
@@ -621,9 +620,7 @@ def test_truncated_copy_is_stored_again(world):
 def test_modified_snapshot_is_not_stored(world, recipients, level, encrypted):
     """For example, by a faulty disk or faulty memory."""
     taken(world)
-    changed = bytearray(staged(world).read_bytes())
-    changed[100] ^= 1
-    staged(world).write_bytes(changed)
+    flip_a_bit(staged(world), at=100)
 
     with pytest.raises((StoreError, SnapshotInvalid), match=r"SHA-256"):
         stage_of(world, "etcd.store", compression_level=level, recipients=recipients if encrypted else []).apply()

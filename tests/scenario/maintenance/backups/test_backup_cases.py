@@ -46,6 +46,7 @@ from orchestrator.maintenance.backups.verify import Copy, verify
 from orchestrator.maintenance.etcd import status as etcds
 from orchestrator.maintenance.etcd.queries import RESTORE_TOOL
 from tests.fakes.crash import Life
+from tests.fakes.disk import flip_a_bit, with_flipped_bit
 from tests.fakes.lease import FakeLeases
 from tests.fakes.metrics_file import read_backups
 from tests.fakes.refusals import refused_by
@@ -912,7 +913,7 @@ def test_stored_snapshot_is_verified_without_leftovers(desk, tmp_path, compress,
 @pytest.mark.parametrize(
     ("spoil", "error", "text"),
     [
-        (lambda content: content[:-1] + bytes([content[-1] ^ 1]), SnapshotInvalid, "SHA-256"),
+        (lambda content: with_flipped_bit(content, at=-1), SnapshotInvalid, "SHA-256"),
         (lambda content: content[:-1], SnapshotInvalid, "bytes, not"),
         (None, SnapshotInvalid, "is missing"),
     ],
@@ -938,7 +939,7 @@ def test_every_copy_is_verified(desk):
     for name in "bc":
         hold(desk, DAY_S, name)
     spoilt = desk.world.destination("b") / record.data.file
-    spoilt.write_bytes(spoilt.read_bytes()[:-1] + b"?")
+    flip_a_bit(spoilt, at=-1)
 
     found = verify(desk.library("a", "b", "c"), record.name)
 
@@ -1045,8 +1046,7 @@ def test_modified_recovery_set_makes_the_copy_damaged(desk, tmp_path):
     key = keys(tmp_path)
     desk.take(recipients=(key.recipient,), with_recovery_set=True)
     [file] = desk.world.destination("a").glob("*.recovery.tar.zst.age")
-    content = file.read_bytes()
-    file.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))  # any fixed byte may be there already
+    flip_a_bit(file, at=-1)
 
     with pytest.raises(SnapshotInvalid, match=f"{file.name} has SHA-256"):
         verify(desk.library(identities=(key.path,)), "last")

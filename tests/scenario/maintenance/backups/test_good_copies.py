@@ -15,6 +15,7 @@ from orchestrator.maintenance.backups.max_age import check_age
 from orchestrator.maintenance.backups.repository import Repository
 from orchestrator.maintenance.backups.store import catalogue
 from tests.fakes.crash import Life
+from tests.fakes.disk import flip_a_bit
 from tests.fakes.metrics_file import read_backups
 from tests.fakes.s3 import FakeS3
 from tests.fakes.simulation import Simulation, kubeadm_cluster
@@ -40,12 +41,6 @@ def snapshots(cluster, directory="a"):
 
 def name_of(file):
     return file.name.partition(".")[0]
-
-
-def flip_a_bit(file):
-    content = bytearray(file.read_bytes())
-    content[len(content) // 2] ^= 1
-    file.write_bytes(content)
 
 
 def damage_the_newer_of_two(cluster):

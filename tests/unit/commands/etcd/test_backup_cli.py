@@ -23,6 +23,7 @@ from orchestrator.maintenance.backups.store.records import Part, Record
 from orchestrator.operations import App
 from tests.fakes import boltfiles
 from tests.fakes.application import SiteApps
+from tests.fakes.disk import with_flipped_bit
 from tests.fakes.metrics_file import read_backups
 from tests.fakes.site import FakeSite
 from tests.fakes.time import FakeClock
@@ -454,9 +455,7 @@ def test_snapshot_is_verified_by_prefix_or_last(run, place):
 @pytest.mark.parametrize("at", [0, 5000, -1])
 def test_a_byte_that_changed_exits_with_40(run, place, at):
     one = keep(place, 1)
-    content = bytearray(SNAPSHOT)
-    content[at] ^= 1
-    (place / one.data.file).write_bytes(bytes(content))
+    (place / one.data.file).write_bytes(with_flipped_bit(SNAPSHOT, at))
 
     found, as_file = run("verify", "last", "--from", place), run("verify", place / one.data.file)
 
@@ -468,7 +467,7 @@ def test_a_byte_that_changed_exits_with_40(run, place, at):
 def test_one_damaged_copy_of_two_exits_with_40(run, place, tmp_path):
     one = keep(place, 1)
     keep(tmp_path / "b", 1)
-    (tmp_path / "b" / one.data.file).write_bytes(SNAPSHOT[:-1] + bytes([SNAPSHOT[-1] ^ 1]))
+    (tmp_path / "b" / one.data.file).write_bytes(with_flipped_bit(SNAPSHOT, at=-1))
 
     found = run("verify", "last", "--from", place, "--from", tmp_path / "b")
 

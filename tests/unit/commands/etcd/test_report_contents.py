@@ -21,6 +21,7 @@ from orchestrator.maintenance.etcd.members import EtcdFacts, Member, MemberStatu
 from orchestrator.output import bodies
 from tests.fakes.application import SiteApps
 from tests.fakes.boltfiles import Keys, snapshot
+from tests.fakes.disk import flip_a_bit
 from tests.fakes.site import FakeSite
 from tests.fakes.time import FakeClock
 
@@ -236,7 +237,7 @@ def test_a_file_that_is_missing_is_refused(pair):
 
 
 def test_a_damaged_file_is_not_compared(pair):
-    pair[1].write_bytes(pair[1].read_bytes()[:-1] + b"x")
+    flip_a_bit(pair[1], at=-1)
 
     with pytest.raises(SnapshotInvalid):
         run(*pair)
