@@ -12,7 +12,7 @@ READY := $(VENV)/.ready
 # The runtime and demo dependencies, without the development tools.
 RUNS := $(VENV)/.runs
 CONTEXT ?=
-PIN := $(BIN)/uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-header --no-strip-extras \
+PIN := $(BIN)/uv pip compile -q --universal --python-version 3.15 --generate-hashes --no-header --no-strip-extras \
   --no-python-downloads
 DOCKER ?= $(shell command -v docker || command -v podman)
 STAGES = bash lab/files/stages.sh "$(MAKE)"

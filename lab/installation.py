@@ -19,6 +19,8 @@ PYPROJECT = CHECKOUT / "pyproject.toml"
 RELEASES = ("43f5680", "8174201", "0dfe122", "0e18af3e", "09b037b6")
 #: The newest and the oldest. Their runs are also resumed on real nodes.
 RELEASES_ON_NODES = (RELEASES[-1], RELEASES[0])
+#: All of them support this version, and their locked dependencies have wheels for it.
+PYTHON_OF_RELEASES = "3.11"
 _PYTHON_CLASSIFIER = "Programming Language :: Python :: "
 #: pip's settings, and the variables that set the same for uv, which does not read pip's configuration.
 _UV_VARIABLES = {"index-url": "UV_DEFAULT_INDEX", "extra-index-url": "UV_INDEX", "cert": "SSL_CERT_FILE"}
@@ -27,7 +29,7 @@ _PIP_SECTIONS = ("global", "install", ":env:")
 
 
 def supported_pythons() -> list[str]:
-    """Return the supported Python versions, such as `3.11`, oldest first."""
+    """Return the supported Python versions, such as `3.15`, oldest first."""
     classifiers: list[str] = tomllib.loads(PYPROJECT.read_text())["project"]["classifiers"]
     return [line.removeprefix(_PYTHON_CLASSIFIER) for line in classifiers if line.startswith(_PYTHON_CLASSIFIER)]
 
@@ -36,7 +38,12 @@ def find_python(version: str) -> Path:
     """Return an interpreter of a minor version: the running one if it matches, otherwise one from conda-forge."""
     if version == f"{sys.version_info.major}.{sys.version_info.minor}":
         return Path(sys.executable)
-    return readymade.environment(f"python-{version}", f"python {version}.*") / "bin" / "python"
+    return prebuilt_python(version) / "bin" / "python"
+
+
+def prebuilt_python(version: str) -> Path:
+    """Return a prefix with a minor version of Python and all libraries that it needs, except glibc."""
+    return readymade.environment(f"python-{version}", f"python {version}.*")
 
 
 def install_newest(directory: Path, python: Path = Path(sys.executable)) -> Path:
@@ -60,19 +67,20 @@ def install_oldest(directory: Path, python: Path = Path(sys.executable)) -> Path
 
 def release_program(commit: str) -> Path:
     """Install a release from the git history, with the dependencies that it had locked. Return its command."""
+    python = str(find_python(PYTHON_OF_RELEASES))
 
     def install(directory: Path) -> None:
         source, archive = directory / "source", directory / "source.tar"
         run(["git", "archive", "--output", str(archive), commit], cwd=CHECKOUT)
         source.mkdir()
         run(["tar", "--extract", "--file", str(archive), "--directory", str(source)])
-        uv("venv", "--relocatable", "--python", sys.executable, str(directory / "venv"))
+        uv("venv", "--relocatable", "--python", python, str(directory / "venv"))
         locked = ["--constraints", str(source / "requirements/dev.txt")]
         uv("pip", "install", "--python", str(directory / "venv/bin/python"), *locked, str(source))
         archive.unlink()
         shutil.rmtree(source)
 
-    return cache.artifact(f"release-{commit}", [commit, sys.version], install) / "venv/bin/orchestrator"
+    return cache.artifact(f"release-{commit}", [commit, python], install) / "venv/bin/orchestrator"
 
 
 def uv(*arguments: str) -> str:

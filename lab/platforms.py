@@ -122,5 +122,5 @@ def _best_wheel(dependency: Dependency, accepted: Iterable[tags.Tag]) -> str | N
 
 
 def cpython_tag(python: str) -> str:
-    """Return the interpreter and ABI tag of a minor version: `cp311` for `3.11`."""
+    """Return the interpreter and ABI tag of a minor version: `cp315` for `3.15`."""
     return f"cp{python.replace('.', '')}"

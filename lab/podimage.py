@@ -8,27 +8,26 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from lab import debianprograms, rootfs
-from lab.installation import build_wheel, uv
+from lab import rootfs
+from lab.installation import build_wheel, prebuilt_python, supported_pythons, uv
 from lab.layers import Image, Layer, pack
 from orchestrator.maintenance.automation.in_cluster.pod import USER
 
 TAG = "localhost/orchestrator:test"
-#: The nodes only have a minimal Python.
-_PYTHON = ("libpython3.11-stdlib", "libffi8")
+#: The Python of the nodes is too old.
+_PYTHON = "opt/python/bin/python"
 
 
 def build(directory: Path) -> Path:
     """Write the image's archive into an empty directory, and return its path."""
     root, base = directory / "root", rootfs.root()
-    shutil.copytree(debianprograms.unpacked(_PYTHON) / "usr/lib", root / "usr/lib", symlinks=True)
-    packages = root / "usr/local/lib/python3.11/dist-packages"
-    uv("pip", "install", "--python-version=3.11", f"--target={packages}", str(build_wheel(directory)))
+    shutil.copytree(prebuilt_python(supported_pythons()[-1]), (root / _PYTHON).parents[1], symlinks=True)
+    uv("pip", "install", f"--python={root / _PYTHON}", str(build_wheel(directory)))
     (root / "etc").mkdir()
     (root / "home/orchestrator").mkdir(parents=True)
     user = f"orchestrator:x:{USER}:{USER}::/home/orchestrator:/bin/sh\n"
     (root / "etc/passwd").write_text((base / "root/etc/passwd").read_text() + user)
-    config = {"User": str(USER), "Entrypoint": ["python3", "-m", "orchestrator"]}
+    config = {"User": str(USER), "Entrypoint": [f"/{_PYTHON}", "-m", "orchestrator"]}
     archive = directory / "image.tar"
     with archive.open("wb") as stream:
         Image(TAG, (Layer.of(base), pack(root, directory)), config).write(stream)

@@ -168,7 +168,7 @@ def _servers_below(parents: Collection[int | None]) -> tuple[int, ...]:
     for path in Path("/proc").glob("[0-9]*/stat"):
         try:
             head, _, tail = path.read_text().rpartition(")")
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             continue
         if "(sshd" in head and int(tail.split()[1]) in parents:
             found.append(int(path.parent.name))

@@ -83,7 +83,7 @@ def _show_unexpected_error(
             file = user_directory("XDG_STATE_HOME", ".local", "state") / "last-error.txt"
             file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             file.write_text(report, encoding="utf-8")
-        except (OSError, RuntimeError):
+        except OSError, RuntimeError:
             sys.stderr.write(f"hint: please report this bug with these lines, which contain no secrets:\n{report}")
         else:
             sys.stderr.write(f"hint: please report this bug and attach {file}, which contains no secrets\n")

@@ -85,7 +85,7 @@ pythons='' platform=''
 # shellcheck source=/dev/null
 . "$bundle/bundle.env"
 python=$(find_python) ||
-  stop "${PYTHON:-python3} is missing, or is not Python ${pythons%% *} to ${pythons##* }" \
+  stop "${PYTHON:-python3} is missing, or is not a supported Python ($pythons)" \
     "PYTHON=/path/to/python${pythons%% *} sh '$0' '$prefix'"
 
 for name in $commands; do

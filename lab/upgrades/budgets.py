@@ -202,7 +202,7 @@ class _Mirror:
                 version = self._list()
                 while version and not self._over.is_set():
                     version = self._watch(version)
-            except (OSError, http.client.HTTPException, LabError, ValueError):
+            except OSError, http.client.HTTPException, LabError, ValueError:
                 self._over.wait(_AGAIN_S)
 
     def _list(self) -> str:

@@ -180,7 +180,7 @@ def _requested_help(program: str, args: Sequence[str]) -> str:
 def _write_help(page: str) -> int:
     try:
         write(page)
-    except (OutputClosed, OutputFailed):
+    except OutputClosed, OutputFailed:
         return BROKEN_PIPE
     return 0
 

@@ -111,7 +111,7 @@ def _read(session: Session, suffix: str) -> tuple[Node, ...]:
         return ()
     try:
         saved = decoder(SavedCluster).decode(path_of(session).with_suffix(suffix).read_bytes())
-    except (OSError, RuntimeError, msgspec.MsgspecError):
+    except OSError, RuntimeError, msgspec.MsgspecError:
         return ()
     return tuple(map(_from_saved, saved.nodes))
 

@@ -135,7 +135,7 @@ class Files(Protocol):
     def write(self, path: str, pieces: Iterable[bytes]) -> None:
         """Create a file that only its owner can read."""
 
-    def read(self, path: str, size_bytes: int) -> Generator[bytes, None, None]:
+    def read(self, path: str, size_bytes: int) -> Generator[bytes]:
         """Yield the first bytes of a file. Raise ProtocolError if the file has fewer."""
 
 

@@ -458,7 +458,7 @@ def _was_killed(pid: str) -> bool:
         os.kill(int(pid), 0)
     except ProcessLookupError:
         return True
-    except (ValueError, OSError):
+    except ValueError, OSError:
         return False
     return False
 

@@ -163,7 +163,7 @@ def _summary(path: Path) -> RunSummary | None:
     running = journal.locked(path)
     try:
         contents = journal.read(path)
-    except (BadUsage, FactUnreadable):
+    except BadUsage, FactUnreadable:
         return _summary_without_journal(path, running=bool(running))
     state = "running" if running else contents.state
     nothing_to_resume = not running and (contents.ended or not contents.history.has_started)
@@ -382,7 +382,7 @@ def owner_process_dead(run: str) -> bool:
             return False
         journal.wait_until_free(path)
         _wait_for_playbook_commands(run)
-    except (BadUsage, FactUnreadable, Locked, OSError):
+    except BadUsage, FactUnreadable, Locked, OSError:
         return False
     return True
 

@@ -261,7 +261,7 @@ def local_zone() -> tzinfo | None:
     # Source: POSIX, "Other Environment Variables". In a slim container, only the tzdata package has the zones.
     try:
         return ZoneInfo(os.environ["TZ"].removeprefix(":"))
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         return None
 
 

@@ -1,12 +1,19 @@
-"""Import zstd: it is in the standard library from Python 3.14 on."""
+"""Import zstd, which is an optional part of the standard library."""
 
 from __future__ import annotations
 
-import sys
 from importlib import import_module
 from typing import Any
 
+from orchestrator.errors import Refused
+
 
 def import_zstd() -> Any:
-    """Return the module `compression.zstd`, or its backport."""
-    return import_module("compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd")
+    """Return the module `compression.zstd`. A Python that was compiled without zstd's headers lacks it."""
+    try:
+        return import_module("compression.zstd")
+    except ImportError as error:
+        raise Refused(
+            "this Python was built without zstd, which compressed backups and exports need",
+            remedy="install zstd's headers (libzstd-dev or libzstd-devel), and build Python again",
+        ) from error

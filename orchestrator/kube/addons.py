@@ -110,7 +110,7 @@ class KubeAddons(ApiReader):
         for path in ("/apis/apps/v1/deployments", "/apis/batch/v1/cronjobs"):
             try:
                 controllers, _ = self._list(path, _Templated, {}, f"list {path.rpartition('/')[2]}")
-            except (ApiForbidden, ApiNotFound):
+            except ApiForbidden, ApiNotFound:
                 continue
             for each in controllers:
                 is_active = each.spec.replicas > 0 and not each.spec.suspend

@@ -269,7 +269,7 @@ class ApiReader(ApiRequester):
                 for plural in cilium.POLICIES
                 for each in self._list_cached(_ALL_NAMESPACES, cilium.API, plural, cilium.CiliumPolicy)
             ]
-        except (ApiForbidden, ApiNotFound):
+        except ApiForbidden, ApiNotFound:
             return None
         return cilium.selectors(policies)
 

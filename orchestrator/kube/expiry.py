@@ -28,6 +28,6 @@ def of_token(token: str) -> float | None:
         claims = token.split(".")[1]
         padding = "=" * (-len(claims) % 4)  # a JWT omits it
         expires = float(json.loads(base64.urlsafe_b64decode(claims + padding))["exp"])
-    except (IndexError, ValueError, KeyError, TypeError):
+    except IndexError, ValueError, KeyError, TypeError:
         return None
     return expires if 0 < expires < _YEAR_10000 else None

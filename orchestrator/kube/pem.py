@@ -24,5 +24,5 @@ def load_certificates(encoded: bytes) -> tuple[x509.Certificate, ...]:
             if b"-----BEGIN" not in encoded:
                 return (x509.load_der_x509_certificate(encoded),)
             return tuple(x509.load_pem_x509_certificate(block) for block in _BLOCK.findall(encoded))
-        except (ValueError, x509.InvalidVersion):
+        except ValueError, x509.InvalidVersion:
             return ()

@@ -121,7 +121,7 @@ class ServerInfo:
         """Return the server's version; "" without permission."""
         try:
             return self.server().version
-        except (ApiForbidden, ApiNotFound):
+        except ApiForbidden, ApiNotFound:
             return ""
 
     def server_settings(self, component: str = "kube-apiserver") -> list[dict[str, str]]:

@@ -404,7 +404,7 @@ def without_login(path: str | None, context: str | None) -> Session | None:
     """Return a session that is only asked for its URL and CA; None if the kubeconfig does not identify a cluster."""
     try:
         session = Session(kubeconfig.choose(path, context))
-    except (OrchestratorError, OSError, RuntimeError):  # the kubeconfig or the home directory is unreadable
+    except OrchestratorError, OSError, RuntimeError:  # the kubeconfig or the home directory is unreadable
         return None
     return session if session.server else None
 

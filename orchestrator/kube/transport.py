@@ -25,7 +25,7 @@ def client(cluster: Cluster, proxy: str, identity: UserIdentity, ca: bytes) -> A
     trust store is used.
 
     `Configuration` does not accept a TLS context, so it is set on the client's pool. Otherwise keys in a kubeconfig
-    would have to stay in files, and Python 3.13 would reject the certificates of older clusters.
+    would have to stay in files, and Python would reject the certificates of older clusters.
     Source: https://github.com/kubernetes-client/python/issues/2394
     """
     verify = cluster.server.startswith("https://") and not cluster.insecure_skip_tls_verify

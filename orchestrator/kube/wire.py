@@ -738,7 +738,7 @@ def read_cordon(text: str | None) -> CordonRecord | None:
     try:
         raw = json.loads(text)
         return CordonRecord(str(raw["owner"]), str(raw["reason"]), str(raw["run"]), float(raw["at"]))
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return CordonRecord(owner="unknown", reason=f"unreadable record: {text[:80]}", run="", at=0.0)
 
 
@@ -763,7 +763,7 @@ def read_move(text: str | None) -> MoveRecord | None:
         raw = json.loads(text)
         labels = {str(key): str(value) for key, value in raw["labels"].items()}
         return MoveRecord(str(raw["replicaSet"]), labels, int(raw["serving"]), str(raw["run"]), float(raw["at"]))
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         return None
 
 

@@ -28,5 +28,5 @@ def is_unused(directory: Path) -> bool:
     try:
         with locked(directory, wait=False):
             return True
-    except (BlockingIOError, FileNotFoundError, PermissionError):
+    except BlockingIOError, FileNotFoundError, PermissionError:
         return False

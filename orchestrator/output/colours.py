@@ -44,6 +44,6 @@ def wants_colour(stream: TextIO) -> bool:
     # Source: no-color.org and force-color.org: NO_COLOR and FORCE_COLOR count if they are not empty. NO_COLOR wins.
     try:
         terminal = stream.isatty() and os.environ.get("TERM", "dumb") != "dumb"
-    except (AttributeError, ValueError):  # the stream is closed
+    except AttributeError, ValueError:  # the stream is closed
         terminal = False
     return (terminal or bool(os.environ.get("FORCE_COLOR"))) and not os.environ.get("NO_COLOR")

@@ -52,7 +52,7 @@ class LiveTable:
         try:
             with self._lock:
                 self._show(event)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self._plain_only = True
 
     def notice(self, text: str) -> None:

@@ -50,7 +50,7 @@ def terminal_width(stream: TextIO | None = None) -> int | None:
     try:
         if not stream.isatty():
             return None
-    except (AttributeError, ValueError):  # the stream is closed
+    except AttributeError, ValueError:  # the stream is closed
         return None
     # Source: POSIX.1-2024, 8.3: COLUMNS overrides the terminal's own width.
     with contextlib.suppress(KeyError, ValueError):

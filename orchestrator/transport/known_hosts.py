@@ -97,7 +97,7 @@ def _matches_hash(hashed_name: str, name: str) -> bool:
         salt_base64, digest_base64 = hashed_name.removeprefix(_HASHED_PREFIX).split("|")
         salt = base64.b64decode(salt_base64, validate=True)
         digest = base64.b64decode(digest_base64, validate=True)
-    except (ValueError, binascii.Error):
+    except ValueError, binascii.Error:
         return False
     return hmac.compare_digest(hmac.digest(salt, name.encode(), "sha1"), digest)
 
@@ -125,7 +125,7 @@ def parse(text: str, where: str) -> tuple[KnownHost, ...]:
             continue
         try:
             blob = base64.b64decode(fields[2], validate=True)
-        except (ValueError, binascii.Error):
+        except ValueError, binascii.Error:
             continue
         entries.append(KnownHost(marker, fields[0], HostKey(fields[1], blob), f"{where}:{number}"))
     return tuple(entries)

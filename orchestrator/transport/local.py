@@ -74,5 +74,5 @@ def _is_local(address: str) -> bool:
         with socket.socket(family, socket.SOCK_DGRAM) as probe:
             probe.connect((address, 9))  # any port will do
             return ipaddress.ip_address(probe.getsockname()[0]) == ipaddress.ip_address(address)
-    except (ValueError, OSError):  # a name, or no route
+    except ValueError, OSError:  # a name, or no route
         return False

@@ -110,7 +110,7 @@ class SettingsReader:
                     timeout=SETTINGS_S,
                     start_new_session=True,  # Ctrl-C is for this process
                 )
-        except (FileNotFoundError, PermissionError):
+        except FileNotFoundError, PermissionError:
             return self._read_without_ssh(name, user, port, f"{self.program} is not installed")
         except subprocess.TimeoutExpired as err:
             raise BadUsage(
@@ -269,5 +269,5 @@ def local_user() -> str:
     """Return the user of this process; "" if the account has no name."""
     try:
         return getpass.getuser()
-    except (KeyError, OSError):
+    except KeyError, OSError:
         return ""

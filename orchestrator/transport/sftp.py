@@ -87,7 +87,7 @@ class SftpFiles:
             with self._errors():
                 file.write(pending)
 
-    def read(self, path: str, size_bytes: int) -> Generator[bytes, None, None]:
+    def read(self, path: str, size_bytes: int) -> Generator[bytes]:
         # Reopen the file for each batch: paramiko can stop reading ahead early, and then leaks the pending requests
         # until the file is closed. `prefetch` is no alternative: it would request, and keep, the whole file.
         # Source: paramiko 5.1 `SFTPFile._async_response`: it stops if a response arrives before the next request.

@@ -72,7 +72,7 @@ def login(url: str) -> dict[str, str]:
         credentials = netrc.netrc(os.environ.get("NETRC")).hosts.get(urlsplit(url).hostname or "")
     except FileNotFoundError:
         return {}
-    except (OSError, UnicodeDecodeError, netrc.NetrcParseError):  # its message may have a password
+    except OSError, UnicodeDecodeError, netrc.NetrcParseError:  # its message may have a password
         path = shlex.quote(os.environ["NETRC"]) if "NETRC" in os.environ else "~/.netrc"
         raise BadUsage(f"cannot read {path}", remedy=f"check its syntax, and run: chmod 600 {path}") from None
     if not credentials:

@@ -15,7 +15,7 @@ import pytest
 from lab.api import objects
 from lab.dist import build_release, verify_locked_hashes
 from lab.errors import LabError
-from lab.installation import CHECKOUT, PYPROJECT, build_wheel, find_python, supported_pythons, uv
+from lab.installation import CHECKOUT, PYPROJECT, PYTHON_OF_RELEASES, build_wheel, find_python, supported_pythons, uv
 from lab.platforms import PLATFORMS
 from lab.processes import run
 from orchestrator import __version__
@@ -144,17 +144,17 @@ def test_every_user_can_run_every_entry_point(prefix):
 
 
 def test_update_switches_to_the_newest_python_if_python3_is_unusable(bundle, home):
-    assert install(bundle, "opt", PYTHON=find_python(PYTHONS[0])).returncode == 0
+    venv = home.path / "opt/lib/kubectl-orchestrator"
+    run([str(find_python(PYTHON_OF_RELEASES)), "-m", "venv", "--without-pip", str(venv)])
     tools = Path(home.environment["PATH"])
     for version in ("3", *PYTHONS[:-1]):
         (tools / f"python{version}").symlink_to(shutil.which("false"))
     (tools / f"python{PYTHONS[-1]}").symlink_to(find_python(PYTHONS[-1]))
-    venv = home.path / "opt/lib/kubectl-orchestrator"
 
     result = install(bundle, "./opt/", PYTHON="", PATH=f"{tools}:{os.defpath}")
 
     assert result.returncode == 0, result.stderr
-    assert not (venv / f"lib/python{PYTHONS[0]}").exists()
+    assert not (venv / f"lib/python{PYTHON_OF_RELEASES}").exists()
     with Installation(venv / "bin") as installed:
         assert installed.run("drain n1", home).code == 0
 
@@ -214,4 +214,4 @@ def test_missing_python_is_reported_with_the_supported_versions(bundle, tmp_path
     result = install(bundle, PYTHON=tmp_path / "python3")
 
     assert result.returncode == 2
-    assert f"{PYTHONS[0]} to {PYTHONS[-1]}" in result.stderr
+    assert f"({' '.join(PYTHONS)})" in result.stderr

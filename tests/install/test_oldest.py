@@ -29,6 +29,7 @@ class TestOldest(InstalledProgram):
         bounds = {
             canonicalize_name(requirement.name): Version(specifier.version)
             for requirement in requirements
+            if not requirement.marker or requirement.marker.evaluate()
             for specifier in requirement.specifier
             if specifier.operator == ">="
         }

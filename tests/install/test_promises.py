@@ -32,7 +32,7 @@ def test_guide_lists_the_tested_platforms_and_python_versions():
     tested = {(platform.operating_system, platform.architecture) for platform in PLATFORMS.values()}
 
     assert {(system, each) for system, architectures in rows for each in architectures.split(", ")} == tested
-    assert f"Python {PYTHONS[0]} to {PYTHONS[-1]}" in GUIDE
+    assert f"You need Python {' or '.join(PYTHONS)}." in GUIDE
     assert tomllib.loads(PYPROJECT.read_text())["project"]["requires-python"] == f">={PYTHONS[0]}"
 
 

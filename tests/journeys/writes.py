@@ -50,7 +50,7 @@ class Writer(threading.Thread):
             name, sent = f"write-{time.time_ns()}", time.time()
             try:
                 self._api.create(f"/api/v1/namespaces/{NAMESPACE}/configmaps", {"metadata": {"name": name}})
-            except (OSError, http.client.HTTPException, LabError):
+            except OSError, http.client.HTTPException, LabError:
                 continue  # it may or may not exist, and either is right
             self._writes.append(Write(name, sent, time.time()))
 

@@ -89,7 +89,7 @@ class Balancer:
         try:
             connection.request("GET", "/")
             connection.getresponse().read()
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             self.failed += 1
         else:
             self.answered += 1

@@ -143,7 +143,7 @@ class Customer:
                     connection.request("POST", "/cgi-bin/write", f"{row}\n")
                     if b"stored" in connection.getresponse().read():
                         self.confirmed.append(row)
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 pass  # not confirmed
             if self._stop.wait(0.1):
                 return

@@ -75,10 +75,9 @@ def run_job(commands, checkout, binaries, variables):
     return shutil.which("orchestrator", path=path)
 
 
-def test_github_job_installs_with_pipx_and_leaves_a_report_and_a_summary(checkout, python, tmp_path):
+def test_github_job_installs_with_pip_and_leaves_a_report_and_a_summary(checkout, python, tmp_path):
     steps, summary = GITHUB["jobs"]["rehearse"]["steps"], tmp_path / "summary.md"
-    run([str(python / "pip"), "install", "--quiet", "pipx"])  # hosted runners have it
-    variables = {"PIPX_HOME": str(tmp_path / "pipx"), "PIPX_BIN_DIR": str(python), "GITHUB_STEP_SUMMARY": str(summary)}
+    variables = {"GITHUB_STEP_SUMMARY": str(summary)}
 
     installed = run_job([step["run"] for step in steps if "run" in step], checkout, python, variables)
 

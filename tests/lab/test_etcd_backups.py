@@ -6,11 +6,11 @@ import os
 import re
 import signal
 import subprocess
+from compression import zstd
 from datetime import UTC, datetime
 
 import pyrage
 import pytest
-from backports import zstd
 
 from lab import docker, gobuild, programs
 from lab.processes import run

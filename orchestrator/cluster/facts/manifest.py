@@ -200,11 +200,11 @@ def load_document(text: str) -> Mapping[str, Any]:
     # several YAML documents, only the first counts.
     try:
         return _mapping(json.loads(text))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         pass
     try:
         return _mapping(read_first_yaml_document(text))
-    except (yaml.YAMLError, ValueError):
+    except yaml.YAMLError, ValueError:
         return {}
 
 

@@ -47,7 +47,7 @@ class PgpKey:
 
 
 def can_read_keys() -> bool:
-    """Return whether pysequoia is installed. It has no wheel for Intel Macs with Python 3.15."""
+    """Return whether pysequoia is installed. It has no wheel for Intel Macs."""
     return find_spec("pysequoia") is not None
 
 

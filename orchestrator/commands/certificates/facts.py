@@ -97,7 +97,7 @@ class PemCertificate:
         """Return whether the CA has signed this certificate."""
         try:
             self.parsed.verify_directly_issued_by(ca.parsed)
-        except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+        except ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm:
             return False
         return True
 
@@ -130,7 +130,7 @@ def parse_certificates(text: str) -> tuple[PemCertificate, ...]:
     """Return the certificates in PEM text; none if one of them is damaged."""
     try:
         return tuple(map(_certificate, load_certificates(text.encode())))
-    except (ValueError, x509.DuplicateExtension):
+    except ValueError, x509.DuplicateExtension:
         return ()
 
 
@@ -264,7 +264,7 @@ class HostCertificates:
         try:
             ranges = self.static_pod_flags["kube-apiserver"]["service-cluster-ip-range"]
             return str(ipaddress.ip_network(ranges.partition(",")[0], strict=False)[1])
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             return ""
 
     def file(self, path: str) -> CertificateFile | None:

@@ -89,7 +89,7 @@ def load_issuer(certificate: PemCertificate, key_pem: bytes, where: str) -> Issu
     remedy = "copy the right key there from another control plane node or a recovery set"
     try:
         key = serialization.load_pem_private_key(key_pem, None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         key = None  # the library's error may quote the file
     if not isinstance(key, PrivateKey):
         raise Refused(f"{where} is not an RSA or ECDSA key without a password", remedy=remedy)

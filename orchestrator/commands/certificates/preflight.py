@@ -58,7 +58,7 @@ def read_etcd(reader: ClusterReader, control_planes: Sequence[str]) -> EtcdFacts
     """Return the members of etcd; none if they cannot be read."""
     try:
         return read_members(reader, control_planes)
-    except (FactUnreadable, HostError):
+    except FactUnreadable, HostError:
         return EtcdFacts()
 
 

@@ -77,7 +77,7 @@ def check_etcd_accepts_writes(reader: ClusterReader, hosts: Sequence[ClusterHost
     """Report an alarm of etcd: neither the stop nor the start could change a node or a pod."""
     try:
         _, etcd = first_responding_member_list(reader, [host.name for host in hosts if host.has(ETCD)])
-    except (FactUnreadable, HostError):
+    except FactUnreadable, HostError:
         return  # a stop does not need etcdctl, and the API server reports the alarm at the first write
     if not etcd.alarms:
         return

@@ -10,7 +10,7 @@ from orchestrator.kube.server_info import Credentials, ServerAnswer
 from orchestrator.maintenance.preflight import CLUSTER, Finding, Severity
 from orchestrator.messages import suggest
 
-MIN_PYTHON = (3, 11)
+MIN_PYTHON = (3, 15)
 #: The supported minor versions of Kubernetes 1.
 SUPPORTED = range(20, 39)
 #: A slower response makes every command slow.

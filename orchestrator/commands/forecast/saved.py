@@ -184,7 +184,7 @@ class ClusterFiles:
         try:
             owner = decoder(wire.ControllerObject).decode(msgspec.json.encode(manifest))
             pod = owner.new_pod(kind, api_version)
-        except (msgspec.MsgspecError, TypeError, AttributeError):  # it was not saved, or its template is malformed
+        except msgspec.MsgspecError, TypeError, AttributeError:  # it was not saved, or its template is malformed
             return NewPod()
         return read_new_pod(owner, msgspec.json.encode(pod), refusal=None, admitted=False)
 

@@ -146,7 +146,7 @@ def _zone(name: str) -> tzinfo | None:
             return ZoneInfo(name)
         with open("/etc/localtime", "rb") as file:  # noqa: PTH123  as in the documentation of zoneinfo
             return ZoneInfo.from_file(file)
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         return None
 
 

@@ -20,7 +20,7 @@ def run(*argv: str, stdin: str = "") -> CompletedProcess[str]:
         content = os.fsencode(stdin)
         # If this process is killed while it writes, crontab must not install a part of the user's table.
         result = child_process.run(with_whole_input(argv, len(content)), capture_output=True, input=content, env=env)
-    except (FileNotFoundError, PermissionError):  # after `su`, PATH may contain root's directories
+    except FileNotFoundError, PermissionError:  # after `su`, PATH may contain root's directories
         return CompletedProcess(argv, NOT_FOUND, "", f"{argv[0]}: command not found")
     # Bytes that are not valid UTF-8 are preserved.
     return CompletedProcess(argv, result.returncode, os.fsdecode(result.stdout), os.fsdecode(result.stderr))

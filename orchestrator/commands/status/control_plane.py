@@ -34,7 +34,7 @@ def detached_api_servers(
         return ()  # the endpoints cannot single out one API server
     try:
         registered = set(reader.api_server_addresses())
-    except (ApiForbidden, ApiNotFound):
+    except ApiForbidden, ApiNotFound:
         return ()
     if not advertised & registered:  # the endpoints use other addresses, so they prove nothing
         return ()

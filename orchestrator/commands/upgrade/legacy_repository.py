@@ -132,7 +132,7 @@ def _read_repository(
     published = [key for part in parts.get("published", ()) for key in parse_keys(base64.b64decode(part.text))]
     revoked = {key.fingerprint for key in published if key.revoked}
     if not can_read_keys():
-        why = "pysequoia is not installed; use Python 3.14"
+        why = "pysequoia is not installed; on an Intel Mac, installing it needs Rust"
     else:
         why = "it has expired or is revoked" if published else parts.text("failed") or "the file is not a key"
     error = f"cannot get the signing key of the repository that replaces the legacy one: {why}"

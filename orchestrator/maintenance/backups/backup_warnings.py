@@ -47,7 +47,7 @@ def replaced_file_warnings(app: Connection, urls: Iterable[str], node: str) -> I
             continue
         try:
             files = app.reader.read_store(destination.url, node, open_store).list_files()
-        except (BackupError, HostError, ApiError):  # the run reports it
+        except BackupError, HostError, ApiError:  # the run reports it
             continue
         for file in (each for each in files if each.name == destination.file):
             age = elapsed(max(0.0, app.clock.wall() - file.modified))

@@ -75,7 +75,7 @@ def destination_findings(
         needed = _minimum_bytes(host, uncompressed=uncompressed)
         try:
             free = reader.read_store(destination.url, host.node, open_store).free_bytes()
-        except (BackupError, HostError, ApiError):
+        except BackupError, HostError, ApiError:
             continue
         if free is not None and free < needed:
             qualifier = "" if uncompressed else "at least "

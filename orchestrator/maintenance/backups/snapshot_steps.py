@@ -175,7 +175,7 @@ class TakeSnapshot(Converge):
         """Record the error of a `best_effort` step instead of raising it, unless the whole run has to stop."""
         try:
             yield
-        except (Interrupted, LeaseLost, HostUnreachable):
+        except Interrupted, LeaseLost, HostUnreachable:
             raise
         except (OrchestratorError, OSError) as err:
             if not step.params.best_effort:
@@ -329,7 +329,7 @@ def _removing_from_host_on_error(writer: ClusterWriter, step: Step[TakeSnapshot.
         yield
     except HostUnreachable:
         raise
-    except (OrchestratorError, OSError):
+    except OrchestratorError, OSError:
         with suppress(OrchestratorError):  # report the first error
             _delete_from_host(writer, step.node, _remote_path(step))
         raise

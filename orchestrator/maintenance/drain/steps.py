@@ -319,7 +319,7 @@ class Drain(Converge):
         start = record_start(survey.facts, run)
         try:
             self._run_eviction_loops(writer, step, run, classified, pods, strategies)
-        except (GoalNotReached, Refused):  # some pods may still have been evicted
+        except GoalNotReached, Refused:  # some pods may still have been evicted
             report_outcome(writer, survey.facts, start, pods, run)
             raise
         report_outcome(writer, survey.facts, start, pods, run)

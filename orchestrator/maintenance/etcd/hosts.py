@@ -405,7 +405,7 @@ def _certificate_names(pem: str) -> tuple[str, ...]:
 
     try:
         names = certificates[0].extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except (ValueError, x509.ExtensionNotFound):
+    except ValueError, x509.ExtensionNotFound:
         return ()
     return tuple(str(name.value) for name in names)
 

@@ -23,7 +23,7 @@ def system(tmp_path):
 
 def node(*addresses, name="cp-1", boot_id=BOOT):
     kinds = ("InternalIP", "ExternalIP", "Hostname")
-    listed = tuple(map(NodeAddress, kinds, addresses))
+    listed = tuple(map(NodeAddress, kinds, addresses, strict=False))
     return Node(name, "", "", unschedulable=False, ready=True, addresses=listed, boot_id=boot_id)
 
 

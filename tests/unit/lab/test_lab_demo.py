@@ -37,7 +37,7 @@ def test_the_lab_starts_without_the_development_tools():
 
     needed = {canonicalize_name(owner) for module in modules for owner in owners.get(module, ())}
     assert "msgspec" in needed
-    assert needed - {*installed, "kubectl-orchestrator", "setuptools"} == set()  # Python 3.11 loads setuptools itself
+    assert needed - {*installed, "kubectl-orchestrator"} == set()
 
 
 @pytest.mark.parametrize(

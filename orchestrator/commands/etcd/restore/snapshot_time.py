@@ -47,7 +47,7 @@ def _renew_time(value: bytes) -> int | None:
         spec = _submessage(lease, _SPEC_FIELD)
         renew_time = _submessage(spec, _RENEW_TIME_FIELD)
         seconds = _integer(renew_time, _SECONDS_FIELD)
-    except (KeyError, ValueError):  # a field is missing, or the message is malformed
+    except KeyError, ValueError:  # a field is missing, or the message is malformed
         return None
     return seconds if seconds < _LATEST else None
 

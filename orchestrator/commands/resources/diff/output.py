@@ -6,8 +6,7 @@ import difflib
 import json
 from collections.abc import Iterator
 from dataclasses import dataclass
-from itertools import pairwise
-from os.path import commonprefix
+from itertools import pairwise, takewhile
 
 from orchestrator.maintenance.exports.compare import Difference, FieldChange
 from orchestrator.output.bodies import build
@@ -112,9 +111,8 @@ def _measure_common_prefixes(lines: list[_ChangedLine]) -> None:
     """Set `common_length` wherever a removed line is followed by its replacement."""
     for old, new in pairwise(lines):
         if old.sign == "-" and new.sign == "+":
-            prefix = commonprefix([old.text, new.text])  # noqa: RUF071  not paths
-            old.common_length = len(prefix)
-            new.common_length = len(prefix)
+            equal = (ours == theirs for ours, theirs in zip(old.text, new.text, strict=False))
+            old.common_length = new.common_length = sum(takewhile(bool, equal))
 
 
 def _truncate(line: str, common_length: int) -> str:

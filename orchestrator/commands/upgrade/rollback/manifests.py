@@ -75,7 +75,7 @@ def _load(text: str) -> Pod:
     try:
         pod: Pod = yaml.safe_load(text)
         valid = _has_expected_types(pod)
-    except (yaml.YAMLError, LookupError, TypeError, ValueError):
+    except yaml.YAMLError, LookupError, TypeError, ValueError:
         valid = False
     if not valid:
         raise ValueError("it is not a valid pod with a command and an image")

@@ -91,7 +91,7 @@ def read_layout(
     instances = read_binaries(reader, discovered, components)
     try:
         responding_host, etcd = first_responding_member_list(reader, discovered.hosts_of(ETCD))
-    except (FactUnreadable, HostError):  # a check reports that
+    except FactUnreadable, HostError:  # a check reports that
         responding_host = ""
         etcd = EtcdFacts()
 

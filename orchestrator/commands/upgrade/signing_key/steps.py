@@ -52,7 +52,10 @@ class RenewSigningKey(Converge):
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
         if not can_read_keys():
-            raise Refused("signing keys cannot be read: pysequoia is not installed", remedy="resume with Python 3.14")
+            raise Refused(
+                "signing keys cannot be read: pysequoia is not installed",
+                remedy="install it into orchestrator's environment, then resume; on an Intel Mac, that needs Rust",
+            )
         parts = sections(reader.ask(step.node, READ_KEYS, step.params.path))
         key = step.params.parsed
         content = base64.b64decode(parts.text("key"))

@@ -1,6 +1,6 @@
 # The image in which scheduled playbooks run in the cluster: `make image`, `orchestrator schedule manifest`.
-# BASE needs apt-get, and Python 3.11 or later with the venv module.
-ARG BASE=docker.io/library/python:3.13-slim
+# BASE needs apt-get, and Python 3.15 or later with the venv module.
+ARG BASE=docker.io/library/python:3.15-slim
 FROM ${BASE}
 
 # ssh: its settings are read with `ssh -G`.

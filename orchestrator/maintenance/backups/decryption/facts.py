@@ -202,7 +202,7 @@ def parse_configuration(text: str | bytes) -> EncryptionConfiguration | None:
         # Unlike the API server, PyYAML reads a name such as 2026-01-31 as a date. `to_builtins` makes it text again.
         document = msgspec.to_builtins(next(yaml.safe_load_all(text), None))
         configuration = convert(document, EncryptionConfiguration)
-    except (yaml.YAMLError, msgspec.ValidationError, ValueError, TypeError):
+    except yaml.YAMLError, msgspec.ValidationError, ValueError, TypeError:
         return None
     return configuration if configuration.resources else None
 

@@ -69,6 +69,6 @@ def _decrypts(provider: str, key: NamedKey, *, etcd_key: bytes, etcd_value: byte
             iv, ciphertext = payload[:_IV_BYTES], payload[_IV_BYTES:]
             plain = Cipher(algorithms.AES(secret), modes.CBC(iv)).decryptor().update(ciphertext)
             return plain.startswith((b"k8s\x00", b'{"', b"\xd9\xd9\xf7"))  # protobuf, JSON, CBOR
-    except (InvalidTag, CryptoError, ValueError):
+    except InvalidTag, CryptoError, ValueError:
         return False
     return True

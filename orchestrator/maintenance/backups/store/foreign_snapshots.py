@@ -72,7 +72,7 @@ def unpack(path: Path, directory: Path, identities: Sequence[Path] = ()) -> Path
     return plain
 
 
-def _decompress(path: Path, opener: _Opener) -> Generator[bytes, None, None]:
+def _decompress(path: Path, opener: _Opener) -> Generator[bytes]:
     size_bytes = 0
     try:
         with opener(path) as source:

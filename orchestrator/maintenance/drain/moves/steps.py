@@ -61,6 +61,6 @@ class EndMoves(Converge):
     def apply(self, writer: KubeWriter, step: Step[Params], facts: Facts, run: StepContext) -> None:
         try:
             strategies = survey_node(writer, step.node, _SURVEY_FLAGS, run.clock.wall()).strategies_on(step.node)
-        except (ApiError, FactUnreadable):  # without strategies, none is evicted: all go back to their ReplicaSets
+        except ApiError, FactUnreadable:  # without strategies, none is evicted: all go back to their ReplicaSets
             strategies = {}
         finish_or_revert_moves(writer, step.node, strategies, run, grace_s=step.params.grace_period_s)

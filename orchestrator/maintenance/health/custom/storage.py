@@ -46,7 +46,7 @@ def why_stale(ceph: Mapping[str, Any], now: float) -> str:
     try:
         age_s = now - datetime.fromisoformat(_text(ceph, ".status.ceph.lastChecked")).timestamp()
         interval_s = duration(_text(ceph, ".spec.healthCheck.daemonHealth.status.interval") or "60s", "interval")
-    except (ValueError, BadUsage):
+    except ValueError, BadUsage:
         return ""
     if age_s <= max(STALE_AFTER_S, _MISSED_UPDATES * interval_s):
         return ""

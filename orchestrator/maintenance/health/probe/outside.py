@@ -49,7 +49,7 @@ def find_source(reader: ClusterReader, node: str, candidates: Iterable[Node], pr
 def _is_up(reader: ClusterReader, host: str) -> bool:
     try:
         return reader.ask_whether_up(host).alive
-    except (HostError, ApiError):  # its node may have been deleted
+    except HostError, ApiError:  # its node may have been deleted
         return False
 
 

@@ -54,13 +54,13 @@ def _read_revisions(reader: ClusterReader, api_version_by_key: Mapping[str, str]
     revisions = dict.fromkeys(api_version_by_key, "")
     try:
         types = reader.recent_reads().get("resource types", reader.resource_types) if keys_by_type else ()
-    except (ApiError, FactUnreadable):
+    except ApiError, FactUnreadable:
         return revisions
     for each in types:
         if keys := keys_by_type.get((each.group, each.kind)):
             try:
                 found = {_name_of(item): _revision_of(item) for item in reader.manifests(each.path())}
-            except (ApiError, FactUnreadable):  # such as a missing permission, or a conversion webhook that is down
+            except ApiError, FactUnreadable:  # such as a missing permission, or a conversion webhook that is down
                 continue
             for key in keys:
                 name = subject_of(key) if each.namespaced else key.rpartition("/")[2]

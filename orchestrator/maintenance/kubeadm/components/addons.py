@@ -111,7 +111,7 @@ def _kubeadm_manages_dns(configuration: str) -> bool:
 def _read_image(reader: ClusterReader, resource: str, name: str) -> _AddonImage:
     try:
         found = reader.manifests(f"{_KUBE_SYSTEM}/{resource}", name=name)
-    except (ApiForbidden, ApiNotFound):
+    except ApiForbidden, ApiNotFound:
         found = []
     if not found:
         return _AddonImage()

@@ -287,7 +287,7 @@ def patched_kubelet(configuration: Document, files: PatchFiles) -> Document:
                 for patch in filter(None, yaml.safe_load_all(files[name])):
                     apply = apply_json_patch if patch_type == "json" else _apply_merge_patch
                     configuration = apply(configuration, patch)
-            except (yaml.YAMLError, LookupError, TypeError, ValueError, AttributeError):
+            except yaml.YAMLError, LookupError, TypeError, ValueError, AttributeError:
                 raise ValueError(f"cannot apply the patch {name}") from None  # the cause may quote a secret
     return configuration
 

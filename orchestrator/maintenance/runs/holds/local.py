@@ -52,7 +52,7 @@ def local_cluster_hold(session: Session) -> OperatorDecision | None:
     """Return the latest `hold` or `unhold` that was typed on this machine for the cluster; None without one."""
     try:
         return decoder(OperatorDecision).decode(_cluster_path(session).read_bytes())
-    except (OSError, msgspec.DecodeError):  # it is only a copy, and must not stop a restore
+    except OSError, msgspec.DecodeError:  # it is only a copy, and must not stop a restore
         return None
 
 

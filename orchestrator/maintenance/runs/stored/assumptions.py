@@ -91,7 +91,7 @@ def _read_server_versions(app: Connection, plan: Plan) -> tuple[str, ...]:
 
     try:
         hosts, _unreached = read_hosts(app.reader, plan.nodes(), all_may_be_off=True)
-    except (ApiError, FactUnreadable):
+    except ApiError, FactUnreadable:
         return ()
     return tuple(sorted({str(host.api_server_version) for host in hosts.values() if host.api_server_version}))
 
@@ -123,6 +123,6 @@ def _read_members(
             others = [host for step in changes for host in step.params.others] or control_planes
             hosts = [host for host in others if host not in {step.node for step in changes}]
         _host, etcd = first_responding_member_list(app.reader, hosts)
-    except (ApiError, HostError, FactUnreadable):
+    except ApiError, HostError, FactUnreadable:
         return None
     return {member.hex_id: member.peer_urls for member in etcd.members} or None

@@ -164,7 +164,7 @@ class Stand:
 def alive(pid):
     try:
         state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except (FileNotFoundError, ProcessLookupError):  # it can end between opening and reading
+    except FileNotFoundError, ProcessLookupError:  # it can end between opening and reading
         return False
     return state != "Z"
 

@@ -13,17 +13,16 @@ NOW = 1_000_000.0
 @pytest.mark.parametrize(
     ("version", "level", "evidence"),
     [
-        ((3, 11, 2, "final", 0), Severity.NOTE, "3.11.2"),
-        ((3, 14, 0), Severity.NOTE, "3.14.0"),
+        ((3, 15, 2, "final", 0), Severity.NOTE, "3.15.2"),
         ((4, 0, 0), Severity.NOTE, "4.0.0"),
-        ((3, 10, 12), Severity.ERROR, "3.10.12"),
+        ((3, 14, 8), Severity.ERROR, "3.14.8"),
     ],
 )
 def test_python_must_be_at_least_the_oldest_supported_version(version, level, evidence):
     found = checks.python(version)
 
     assert (found.severity, found.text) == (level, evidence)
-    assert ("3.11" in found.remedy) is (level is Severity.ERROR)
+    assert ("3.15" in found.remedy) is (level is Severity.ERROR)
 
 
 @pytest.mark.parametrize(

@@ -214,7 +214,7 @@ def _session(name: str, region: str, environment: frozenset[tuple[str, str]]) ->
     session = botocore.session.Session(settings, profile=name or None)
     try:
         session.get_scoped_config()
-    except (exceptions.ProfileNotFound, exceptions.ConfigParseError):
+    except exceptions.ProfileNotFound, exceptions.ConfigParseError:
         if name or variables.isdisjoint(_CREDENTIAL_VARIABLES):
             raise
         session = botocore.session.Session(settings | {"profile": (None, None, None, None)})

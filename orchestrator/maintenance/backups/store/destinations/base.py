@@ -104,7 +104,7 @@ def is_leftover(file: StoreEntry, older_than_s: float, now: float) -> bool:
     return bool(_PART.fullmatch(file.name)) and file.modified <= now - older_than_s
 
 
-def read_pieces(source: Path | bytes, piece_bytes: int = PIECE_BYTES) -> Generator[bytes, None, None]:
+def read_pieces(source: Path | bytes, piece_bytes: int = PIECE_BYTES) -> Generator[bytes]:
     """Read a local file piece by piece; bytes are one piece."""
     if isinstance(source, bytes):
         yield source
@@ -153,7 +153,7 @@ def atomic_writer(target: Path) -> Iterator[Callable[[bytes], object]]:
         yield file.write
 
 
-def save(pieces: Generator[bytes, None, None], target: Path) -> None:
+def save(pieces: Generator[bytes], target: Path) -> None:
     """Write a downloaded file. If the download fails, `target` stays as it is."""
     with contextlib.closing(pieces):
         first = next(pieces, b"")  # a missing source fails here, before anything is created

@@ -105,7 +105,7 @@ class DirectoryStore(StoreBase):
                 f"to see what could be deleted: {suggest.orchestrator('etcd prune --keep last=7 --dry-run')}",
             ) from err
 
-    def _pieces(self, name: str, limit_bytes: int | None) -> Generator[bytes, None, None]:
+    def _pieces(self, name: str, limit_bytes: int | None) -> Generator[bytes]:
         path = self._path / self._validate_name(name)
         try:
             fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)

@@ -17,7 +17,7 @@ def missing_mount(directory: Path, fstab: Path = FSTAB, mounts: Path = _MOUNTED)
         # Do not touch mounted paths: a share whose server is down would block this process forever.
         candidates = [str(Path(point).resolve()) for point in _mount_points(fstab, column=1) if point not in mounted]
         real = directory.resolve()
-    except (OSError, RuntimeError):  # not Linux, or a symlink loop, which the backup itself reports
+    except OSError, RuntimeError:  # not Linux, or a symlink loop, which the backup itself reports
         return ""
     ancestors = {str(path) for path in (real, *real.parents)}
     # Check `mounted` again: a candidate may have been a symlink to a path that is mounted.

@@ -167,7 +167,7 @@ class ObjectStore(StoreBase):
                 meta = self._send(METADATA_S, lambda bucket: obstore.get(bucket, name)).meta
         return meta
 
-    def _pieces(self, name: str, limit_bytes: int | None) -> Generator[bytes, None, None]:
+    def _pieces(self, name: str, limit_bytes: int | None) -> Generator[bytes]:
         """Download an object in parts, one request each, so that the timeout does not depend on the file size."""
         meta = self._head(self._validate_name(name))
         if meta is None:

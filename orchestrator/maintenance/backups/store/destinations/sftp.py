@@ -143,7 +143,7 @@ class SftpStore(StoreBase):
             digest.update(piece)
         return digest.hexdigest()
 
-    def _pieces(self, files: Files, name: str, limit_bytes: int | None) -> Generator[bytes, None, None]:
+    def _pieces(self, files: Files, name: str, limit_bytes: int | None) -> Generator[bytes]:
         status = files.stat(self._path_of(name))
         if status is None or not stat.S_ISREG(self._require_attribute(status.mode, name)):
             raise self._missing(name)

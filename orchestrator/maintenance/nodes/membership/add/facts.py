@@ -351,7 +351,7 @@ def parse_cluster(node: str, output: str) -> ClusterToJoin:
 def _server_in(kubeconfig: str) -> str:
     try:
         return str((load_yaml_mapping(kubeconfig) or {})["clusters"][0]["cluster"]["server"])
-    except (LookupError, TypeError):
+    except LookupError, TypeError:
         return ""
 
 

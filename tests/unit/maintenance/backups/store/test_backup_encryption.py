@@ -5,10 +5,10 @@ import hashlib
 import os
 import subprocess
 import tempfile
+from compression import zstd
 
 import pyrage
 import pytest
-from backports import zstd
 from hypothesis import HealthCheck, assume, given, settings
 from hypothesis import strategies as st
 from pyrage import x25519
