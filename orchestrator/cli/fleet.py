@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from functools import partial
 from pathlib import Path
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 import msgspec
 import typer
@@ -35,9 +35,6 @@ from orchestrator.messages.text import printable_line
 from orchestrator.output.bodies import build
 from orchestrator.output.schema import Document, FleetRow
 from orchestrator.output.text import columns
-
-D = TypeVar("D", bound=Document)
-R = TypeVar("R", bound=FleetRow)
 
 PANEL = "Several clusters"
 #: How many child processes run at the same time. Each connects to all hosts of its cluster.
@@ -147,7 +144,7 @@ class ChildResult:
     stdout: bytes
     error: str  # the first line of its error, or ""
 
-    def document(self, kind: type[D]) -> D | None:
+    def document[D: Document](self, kind: type[D]) -> D | None:
         """Return the result that the command printed; None if there is none."""
         try:
             return decoder(kind).decode(self.stdout)
@@ -177,7 +174,9 @@ def first_error(lines: Sequence[str]) -> str:
     return next((line.removeprefix("error: ") for line in lines if line.startswith("error: ")), "")
 
 
-def read_rows(clusters: Sequence[FleetCluster], read: Callable[[FleetCluster], R], at_once: int) -> list[R]:
+def read_rows[R: FleetRow](
+    clusters: Sequence[FleetCluster], read: Callable[[FleetCluster], R], at_once: int
+) -> list[R]:
     """Read a row for each cluster, in their order. Ctrl-C does not wait for clusters that are slow to respond."""
     rows: dict[str, R] = {}
     with Workers(at_once) as workers:
@@ -192,7 +191,7 @@ def read_rows(clusters: Sequence[FleetCluster], read: Callable[[FleetCluster], R
     return [rows[cluster.name] for cluster in clusters]
 
 
-def show_rows(
+def show_rows[R: FleetRow](
     common: Common,
     kind: type[Document],
     rows: Sequence[R],

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from orchestrator.cli.output import say
 from orchestrator.engine.stopping import interrupted_by_sigterm
 from orchestrator.errors import ApiError, ApiUnreachable, Locked, OrchestratorError
 from orchestrator.operations import App
-
-T = TypeVar("T")
 
 _FIRST_PAUSE_S = 0.5
 #: The longest time between two reads of the Lease.
@@ -19,7 +16,7 @@ _MAX_READ_PAUSE_S = 30.0
 _MAX_START_PAUSE_S = 300.0
 
 
-def when_unlocked(app: App, wait_s: float | None, start: Callable[[], T], *, needs_api: bool = True) -> T:
+def when_unlocked[T](app: App, wait_s: float | None, start: Callable[[], T], *, needs_api: bool = True) -> T:
     """Wait up to `wait_s` for the lock, and call `start`, which plans a run from fresh facts and carries it out.
 
     `start` is retried if it raises Locked before its first step: another waiting run was faster, or the lock is a file

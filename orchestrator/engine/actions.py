@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from functools import cache
 from importlib import import_module
 from pathlib import Path
-from typing import Any, ClassVar, TypeVar, final
+from typing import Any, ClassVar, final
 
 from orchestrator.engine.clock import Clock, SystemClock
 from orchestrator.engine.parallel import Workers
@@ -27,9 +27,6 @@ from orchestrator.engine.plan import (
     read_facts,
 )
 from orchestrator.local.child_process import ChildProcess
-
-F = TypeVar("F", bound=StepFacts)
-T = TypeVar("T")
 
 _ROOT = __name__.partition(".")[0]
 _DECLARED: dict[str, type[Action]] = {}
@@ -79,7 +76,7 @@ class StepContext:
         """Return the seconds until the step times out; None if it never does."""
         return None if self.deadline is None else max(0, round(self.deadline - self.clock.now()))
 
-    def first_facts(self, facts: F) -> F:
+    def first_facts[F: StepFacts](self, facts: F) -> F:
         """Return the step's facts as they were before this run first applied it; `facts` if this is the first time."""
         return read_facts(self.before, type(facts)) if self.before else facts
 
@@ -95,7 +92,7 @@ class Tools:
     backup_recipients: tuple[str, ...] = ()  # the snapshots that are taken before changes are encrypted for these
     _shared: dict[type, Any] = field(default_factory=dict)
 
-    def shared(self, kind: type[T], *arguments: object) -> T:
+    def shared[T](self, kind: type[T], *arguments: object) -> T:
         """Return the one instance of a class that several actions use, such as a cache."""
         if kind not in self._shared:
             self._shared.setdefault(kind, kind(*arguments))  # keeps the instance of a thread that was faster

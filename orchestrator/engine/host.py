@@ -11,13 +11,11 @@ import shlex
 from collections.abc import Callable, Generator, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol, Required, TypedDict, TypeVar, Unpack
+from typing import Protocol, Required, TypedDict, Unpack
 
 from orchestrator.errors import CommandFailed, ResumeHint
 from orchestrator.messages.text import without_passwords
 from orchestrator.shell import script_name
-
-T = TypeVar("T")
 
 #: This program's directory on hosts.
 STATE = "/var/lib/orchestrator"
@@ -189,7 +187,7 @@ class Host(Protocol):
     def send(self, local: Path, path: str, *, mode: int, owner: str, timeout_s: float) -> str:
         """Copy a file to the host as `write` does, and return its SHA-256 in hex."""
 
-    def with_sftp(self, talk: Callable[[Files], T], *, silence_s: float) -> T:
+    def with_sftp[T](self, talk: Callable[[Files], T], *, silence_s: float) -> T:
         """Call `talk` with an SFTP session of the user who logs in, and return its result. Needs no commands.
 
         `talk` is called again if the connection breaks, which it does after `silence_s` without data.

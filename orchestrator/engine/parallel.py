@@ -8,20 +8,16 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass
-from typing import Any, Generic, Literal, Self, TypeVar, cast
+from typing import Any, Literal, Self, cast
 
 from orchestrator.errors import OrchestratorError
-
-T = TypeVar("T")
-K = TypeVar("K")
-E = TypeVar("E", bound=OrchestratorError)
 
 #: Hosts that are worked on at once. SSH handshakes need the CPU, so more would only wait for each other.
 AT_ONCE = 32
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome(Generic[K, T]):
+class Outcome[K, T]:
     """The result for one item: `value`, or `error` if the function failed."""
 
     item: K
@@ -29,7 +25,9 @@ class Outcome(Generic[K, T]):
     error: OrchestratorError | None
 
 
-def attempt_all(items: Iterable[K], work: Callable[[K], T], *, at_once: int = AT_ONCE) -> tuple[Outcome[K, T], ...]:
+def attempt_all[K, T](
+    items: Iterable[K], work: Callable[[K], T], *, at_once: int = AT_ONCE
+) -> tuple[Outcome[K, T], ...]:
     """Call `work` for all items, and return the outcomes in the same order. Failures do not stop the others."""
 
     def attempt(item: K) -> Outcome[K, T]:
@@ -45,7 +43,7 @@ def attempt_all(items: Iterable[K], work: Callable[[K], T], *, at_once: int = AT
         return tuple(pool.map(attempt, todo))
 
 
-def run_all(items: Iterable[K], work: Callable[[K], T], *, at_once: int = AT_ONCE) -> dict[K, T]:
+def run_all[K, T](items: Iterable[K], work: Callable[[K], T], *, at_once: int = AT_ONCE) -> dict[K, T]:
     """Return item -> result of `work`. If some calls fail, raise the first error, with the others as notes."""
     outcomes = attempt_all(items, work, at_once=at_once)
     if errors := [outcome.error for outcome in outcomes if outcome.error]:
@@ -53,7 +51,7 @@ def run_all(items: Iterable[K], work: Callable[[K], T], *, at_once: int = AT_ONC
     return {outcome.item: cast("T", outcome.value) for outcome in outcomes}
 
 
-def merge_errors(errors: Sequence[E]) -> E:
+def merge_errors[E: OrchestratorError](errors: Sequence[E]) -> E:
     """Return the first error, with a note for each different message of the others."""
     first = errors[0]
     other_messages = dict.fromkeys(str(err) for err in errors if str(err) != str(first))

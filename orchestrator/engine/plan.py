@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from functools import cached_property
-from typing import Any, ClassVar, Generic, TypeVar, cast
+from typing import Any, ClassVar, cast
 
 import msgspec
 
@@ -139,17 +139,12 @@ class RepeatedRuns(StepFacts, frozen=True, kw_only=True):
     runs: tuple[str, ...] = ()
 
 
-F = TypeVar("F", bound=StepFacts)
-P = TypeVar("P", bound=StepParams)
-K = TypeVar("K", bound=StepParams)
-
-
-def recorded(history: History, step_id: str, kind: type[F]) -> F | None:
+def recorded[F: StepFacts](history: History, step_id: str, kind: type[F]) -> F | None:
     """Return the facts from before the run first applied a step; None if the step has not started."""
     return read_facts(history[step_id], kind) if step_id in history else None
 
 
-def read_facts(stored: StoredFacts, kind: type[F]) -> F:
+def read_facts[F: StepFacts](stored: StoredFacts, kind: type[F]) -> F:
     """Give stored facts their type. Every field needs a default, because older releases may not have stored it."""
     try:
         defaults = msgspec.to_builtins(kind())  # fails for any field without a default, even if this journal has it
@@ -159,7 +154,7 @@ def read_facts(stored: StoredFacts, kind: type[F]) -> F:
 
 
 @dataclass(frozen=True, slots=True)
-class Step(Generic[P]):
+class Step[P: StepParams]:
     """One change of one node."""
 
     id: str  # `wave/node/action`: unique in the plan, and the same after a resume
@@ -168,7 +163,7 @@ class Step(Generic[P]):
     params: P  # the parameters; in a plan from a journal, plain JSON values until `with_typed_params` is called
     timeout_s: float | None  # seconds until the step has to reach its goal; None for no limit
 
-    def with_typed_params(self, kind: type[K]) -> Step[K]:
+    def with_typed_params[K: StepParams](self, kind: type[K]) -> Step[K]:
         """Return the step with typed parameters."""
         if isinstance(self.params, kind):
             return cast("Step[K]", self)
@@ -231,7 +226,7 @@ class Plan:
         """Return the parameters that every kind of step has, even for an untyped plan from a journal."""
         return (step.with_typed_params(StepParams).params for step in self.steps())
 
-    def steps_of(self, kind: type[P]) -> Iterator[Step[P]]:
+    def steps_of[P: StepParams](self, kind: type[P]) -> Iterator[Step[P]]:
         """Return the steps of one kind, with typed parameters."""
         return (step.with_typed_params(kind) for step in self.steps() if step.action == kind.ACTION)
 
@@ -295,7 +290,7 @@ class PlanBuilder:
         self._common = common
         self._latest: dict[tuple[str, str], str] = {}  # node and action -> the id of the latest step
 
-    def step(self, node: str, params: P, timeout_s: float | None, id_suffix: str = "") -> Step[P]:
+    def step[P: StepParams](self, node: str, params: P, timeout_s: float | None, id_suffix: str = "") -> Step[P]:
         """Return a step for the next wave. `id_suffix` makes the ID unique if a node has the same action twice."""
         common = {name: value for name, value in self._common.items() if name in params.__struct_fields__}
         action = params.ACTION

@@ -6,15 +6,12 @@ import math
 import random
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TypeVar
 
 import tenacity
 
 from orchestrator.engine.clock import Clock
 from orchestrator.errors import OrchestratorError
 from orchestrator.messages.text import elapsed
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +51,7 @@ MIN_PART = 0.5
 RETRY_AFTER_EXCESS = 0.1
 
 
-def call(
+def call[T](
     policy: Policy,
     work: Callable[[], T],
     *,

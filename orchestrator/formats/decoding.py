@@ -7,17 +7,15 @@ with a segmentation fault (seen with msgspec 0.22 on Python 3.11), so types are 
 from __future__ import annotations
 
 import threading
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
-
-T = TypeVar("T")
 
 _decoders: dict[Any, msgspec.json.Decoder[Any]] = {}
 _building = threading.Lock()
 
 
-def decoder(kind: type[T]) -> msgspec.json.Decoder[T]:
+def decoder[T](kind: type[T]) -> msgspec.json.Decoder[T]:
     """Return the decoder of a type. Thread-safe."""
     with _building:
         if kind not in _decoders:
@@ -25,7 +23,7 @@ def decoder(kind: type[T]) -> msgspec.json.Decoder[T]:
         return _decoders[kind]
 
 
-def convert(value: object, kind: type[T], *, strict: bool = True, from_attributes: bool = False) -> T:
+def convert[T](value: object, kind: type[T], *, strict: bool = True, from_attributes: bool = False) -> T:
     """Do what `msgspec.convert` does. Thread-safe."""
     decoder(kind)  # msgspec keeps what it has found out on the classes, and does not inspect them again
     return msgspec.convert(value, kind, strict=strict, from_attributes=from_attributes)  # noqa: TID251  already inspected

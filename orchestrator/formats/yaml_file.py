@@ -111,7 +111,7 @@ class _LimitedLoader(yaml.SafeLoader):
         self._levels = self._nodes = self._bytes = 0
         self._anchor_sizes: dict[str, tuple[int, int]] = {}  # anchor -> its nodes and bytes, once it is complete
 
-    def compose_node(self, parent: yaml.Node | None, index: Any) -> yaml.Node | None:
+    def compose_node(self, parent: yaml.Node | None, index: Any) -> yaml.Node:
         event = self.peek_event()  # type: ignore[no-untyped-call]
         if isinstance(event, yaml.AliasEvent):
             return self._compose_alias(event, parent, index)
@@ -133,7 +133,7 @@ class _LimitedLoader(yaml.SafeLoader):
             self._anchor_sizes[event.anchor] = (self._nodes - nodes_before, self._bytes - bytes_before)
         return node
 
-    def _compose_alias(self, event: Any, parent: yaml.Node | None, index: Any) -> yaml.Node | None:
+    def _compose_alias(self, event: Any, parent: yaml.Node | None, index: Any) -> yaml.Node:
         node = super().compose_node(parent, index)
         if event.anchor not in self._anchor_sizes:  # the anchor's own node is still being composed
             self._refuse(event, f"`{event.anchor}` contains an alias of itself")

@@ -12,7 +12,7 @@ from __future__ import annotations
 import contextlib
 import threading
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 from orchestrator.errors import ApiForbidden, OrchestratorError
 from orchestrator.formats.decoding import decoder
@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from orchestrator.engine.clock import Clock
     from orchestrator.kube.session import Session
 
-T = TypeVar("T")
 
 #: The duration of each background watch. Only a watch that ends on time proves that the server was up throughout.
 #: An etcd restore takes longer than this, so it always breaks at least one watch.
@@ -54,7 +53,7 @@ class _WatchTimer:
         return max(self._clock.now() - self._started_at, self._clock.wall() - self._started_at_wall)
 
 
-class ChangeFeed(Generic[T]):
+class ChangeFeed[T]:
     """Collects changes in the background until the first gap, after which it stays closed. Thread-safe.
 
     Two watches may run at once. A background thread runs one `BACKGROUND_S` watch after another, and `catch_up` adds a

@@ -12,7 +12,7 @@ import contextlib
 import copy
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Any, NamedTuple, Self, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
 from urllib.parse import quote
 
 import msgspec
@@ -75,7 +75,6 @@ if TYPE_CHECKING:
     from orchestrator.engine.clock import Clock
     from orchestrator.kube.session import Response, Session
 
-T = TypeVar("T")
 
 #: kubectl's `--chunk-size`.
 CHUNK_SIZE = 500
@@ -156,7 +155,7 @@ class ApiReader(ApiRequester):
         batch_reader._as_of_tick = view.catch_up()  # noqa: SLF001  of this class
         return batch_reader
 
-    def list_resource(self, resource: Resource[Any], convert: Callable[[Any], T]) -> tuple[list[T], str]:
+    def list_resource[T](self, resource: Resource[Any], convert: Callable[[Any], T]) -> tuple[list[T], str]:
         """Return all objects, converted, and the list's resource version."""
         return self._list_converted(convert, resource.path, resource.wire_type, {}, f"list {resource.plural}")
 
@@ -167,12 +166,12 @@ class ApiReader(ApiRequester):
         answer = self._attempt("GET", resource.path, what, query={"limit": "1"})
         return self._parse(decoder(wire.ListObject[wirescheduling.NamedObject]), answer, what).metadata.resource_version
 
-    def _read_all(self, *wanted: Resource[T]) -> tuple[T, ...]:
+    def _read_all[T](self, *wanted: Resource[T]) -> tuple[T, ...]:
         """Read resources in all namespaces, through the view if there is one."""
         objects, _ = self._read_all_with_version(*wanted)
         return objects
 
-    def _read_all_with_version(self, *wanted: Resource[T]) -> tuple[tuple[T, ...], str]:
+    def _read_all_with_version[T](self, *wanted: Resource[T]) -> tuple[tuple[T, ...], str]:
         """Like `_read_all`, but also return the resource version of the last list."""
         if view := self._view_if_large:
             return view.read(wanted, self._as_of_tick)
@@ -184,7 +183,7 @@ class ApiReader(ApiRequester):
             objects += (fact for fact in facts if fact is not None)
         return tuple(objects), last_version
 
-    def _read_all_cached(self, resource: Resource[T]) -> tuple[T, ...]:
+    def _read_all_cached[T](self, resource: Resource[T]) -> tuple[T, ...]:
         """Like `_read_all`, but reuse a result for `read_cache.FRESH_S`."""
         if self._is_batch_reader:
             return self._read_all(resource)
@@ -397,12 +396,12 @@ class ApiReader(ApiRequester):
     def recent_reads(self) -> RecentReads:
         return self._cache.recent_reads()
 
-    def document(self, path: str, body_decoder: msgspec.json.Decoder[T], *, accept: str) -> T:
+    def document[T](self, path: str, body_decoder: msgspec.json.Decoder[T], *, accept: str) -> T:
         """Read a document that is not an API object, such as the list of API groups."""
         what = f"read {path}"
         return self._parse(body_decoder, self._get(path, {}, what, accept=accept), what)
 
-    def document_if_available(self, path: str, body_decoder: msgspec.json.Decoder[T]) -> T | None:
+    def document_if_available[T](self, path: str, body_decoder: msgspec.json.Decoder[T]) -> T | None:
         """Like `document`, but return None at once if the server behind this path is unavailable."""
         # Source: kube-aggregator, `handler_proxy.go`: 503 for an APIService that is not available.
         what = f"read {path}"
@@ -416,7 +415,7 @@ class ApiReader(ApiRequester):
             raise
         return self._parse(body_decoder, answer, what)
 
-    def _list_cached(self, namespace: str, api: str, plural: str, wire_type: type[T]) -> list[T]:
+    def _list_cached[T](self, namespace: str, api: str, plural: str, wire_type: type[T]) -> list[T]:
         """List the objects of a namespace; "" for all."""
         path = f"{api}/namespaces/{quote(namespace)}/{plural}" if namespace else f"{api}/{plural}"
         if (fresh := self._cache.get(path, list)) is not None:
@@ -481,9 +480,9 @@ class ApiReader(ApiRequester):
     def watch_budgets(self) -> AbstractContextManager[Iterator[Budget]]:
         return watch.budgets(self._session, lambda: self._read_all_with_version(resources.BUDGETS))
 
-    def watch_objects(
-        self, path: str, wire_type: type[watch.O], selector: str = ""
-    ) -> AbstractContextManager[Iterator[watch.Change[watch.O]]]:
+    def watch_objects[T: watch.Object](
+        self, path: str, wire_type: type[T], selector: str = ""
+    ) -> AbstractContextManager[Iterator[watch.Change[T]]]:
         """List and watch all objects of a kind. Unlike the other watches, this one reports its gaps."""
         query = _label_query(selector)
         what = f"list {path.rpartition('/')[2]}"

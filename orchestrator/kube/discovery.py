@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
-from typing import Protocol, TypeVar
+from typing import Protocol
 from urllib.parse import quote
 
 import msgspec
@@ -13,8 +13,6 @@ import msgspec
 from orchestrator.errors import FactUnreadable
 from orchestrator.formats.decoding import decoder
 from orchestrator.kube.wire import Wire
-
-T = TypeVar("T")
 
 #: Source: API concepts, "Aggregated discovery": one document for all groups, stable since Kubernetes 1.30, and in
 #: beta with the same fields since 1.27. Older servers choose the last type, and list only their groups.
@@ -154,10 +152,10 @@ class _ResourceList(Wire):
 class DocumentReader(Protocol):
     """What discovery needs of an API client."""
 
-    def document(self, path: str, body_decoder: msgspec.json.Decoder[T], *, accept: str) -> T:
+    def document[T](self, path: str, body_decoder: msgspec.json.Decoder[T], *, accept: str) -> T:
         """Read and decode one document."""
 
-    def document_if_available(self, path: str, body_decoder: msgspec.json.Decoder[T]) -> T | None:
+    def document_if_available[T](self, path: str, body_decoder: msgspec.json.Decoder[T]) -> T | None:
         """Like `document`, but return None at once if the server behind this path is unavailable."""
 
 

@@ -10,15 +10,12 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
 from functools import cache
 from operator import attrgetter
-from typing import Any, Generic, Self, TypeVar
-
-T = TypeVar("T")
-K = TypeVar("K", bound=Hashable)
+from typing import Any, Self
 
 _NAMESPACE, _NODE = attrgetter("namespace"), attrgetter("node")
 
 
-class _Index(Generic[K, T]):
+class _Index[K: Hashable, T]:
     """Objects grouped by a key. An update copies only the groups that change."""
 
     def __init__(self, key: Callable[[T], K | None]) -> None:
@@ -59,7 +56,7 @@ class _Index(Generic[K, T]):
             del self._members[group_key], self.groups[group_key]
 
 
-class IndexedObjects(tuple[T, ...]):  # noqa: SLOT001  a tuple cannot have slots
+class IndexedObjects[T](tuple[T, ...]):  # noqa: SLOT001  a tuple cannot have slots
     """An immutable snapshot of objects that caches its group-by indexes, and passes them on to the next snapshot."""
 
     by_name: dict[str, T]
@@ -90,14 +87,14 @@ class IndexedObjects(tuple[T, ...]):  # noqa: SLOT001  a tuple cannot have slots
             snapshot._indexes[key] = index.updated(self.by_name, changes)  # noqa: SLF001  of this class
         return snapshot
 
-    def groups(self, key: Callable[[T], K | None]) -> Mapping[K, tuple[T, ...]]:
+    def groups[K: Hashable](self, key: Callable[[T], K | None]) -> Mapping[K, tuple[T, ...]]:
         """Return the index for `key`, which is built on first use."""
         if key not in self._indexes:
             self._indexes[key] = _Index(key).updated(before={}, changes=self.by_name)
         return self._indexes[key].groups
 
 
-def grouped(objects: Iterable[T], key: Callable[[T], K | None]) -> Mapping[K, Collection[T]]:
+def grouped[T, K: Hashable](objects: Iterable[T], key: Callable[[T], K | None]) -> Mapping[K, Collection[T]]:
     """Group objects by a key, and leave out those whose key is None.
 
     A snapshot keeps an index for each `key`, so pass a module-level function that depends only on the object.
@@ -111,13 +108,13 @@ def grouped(objects: Iterable[T], key: Callable[[T], K | None]) -> Mapping[K, Co
     return dict(groups)
 
 
-def having(objects: Iterable[T], predicate: Callable[[T], bool]) -> Collection[T]:
+def having[T](objects: Iterable[T], predicate: Callable[[T], bool]) -> Collection[T]:
     """Return the objects for which a module-level function returns True."""
     return grouped(objects, _predicate_as_key(predicate)).get(True, ())
 
 
 @cache
-def _predicate_as_key(predicate: Callable[[T], bool]) -> Callable[[T], bool | None]:
+def _predicate_as_key[T](predicate: Callable[[T], bool]) -> Callable[[T], bool | None]:
     """Return a key function that puts matching objects into the group True, and leaves out the others.
 
     A snapshot finds its index by the key function, so the same predicate must always get the same function.
@@ -125,23 +122,23 @@ def _predicate_as_key(predicate: Callable[[T], bool]) -> Callable[[T], bool | No
     return lambda each: True if predicate(each) else None
 
 
-def by_namespace(objects: Iterable[T]) -> Mapping[str, Collection[T]]:
+def by_namespace[T](objects: Iterable[T]) -> Mapping[str, Collection[T]]:
     """Group objects by their namespace."""
     return grouped(objects, _NAMESPACE)
 
 
-def in_namespaces(objects: Iterable[T], namespaces: Iterable[str]) -> list[T]:
+def in_namespaces[T](objects: Iterable[T], namespaces: Iterable[str]) -> list[T]:
     """Return the objects of some namespaces."""
     groups = by_namespace(objects)
     return [each for namespace in sorted(set(namespaces)) for each in groups.get(namespace, ())]
 
 
-def by_node(pods: Iterable[T]) -> Mapping[str, Collection[T]]:
+def by_node[T](pods: Iterable[T]) -> Mapping[str, Collection[T]]:
     """Group pods by their node."""
     return grouped(pods, _NODE)
 
 
-def on_nodes(pods: Iterable[T], nodes: Iterable[str]) -> list[T]:
+def on_nodes[T](pods: Iterable[T], nodes: Iterable[str]) -> list[T]:
     """Return the pods of some nodes."""
     groups = by_node(pods)
     return [pod for node in sorted(set(nodes)) for pod in groups.get(node, ())]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -19,7 +19,6 @@ from orchestrator.kube.wire import ObjectMeta, WatchEvent, Wire, decode_answer
 if TYPE_CHECKING:
     from orchestrator.kube.session import Response, Session
 
-T = TypeVar("T")
 
 RUN_ANNOTATION = "kube-orchestrator.io/run"
 TITLE_ANNOTATION = "kube-orchestrator.io/title"
@@ -127,7 +126,7 @@ class KubeLeases:
         self._startup.record_success()
         return answer
 
-    def _decode(self, kind: msgspec.json.Decoder[T], sent: bytes | msgspec.Raw, what: str) -> T:
+    def _decode[T](self, kind: msgspec.json.Decoder[T], sent: bytes | msgspec.Raw, what: str) -> T:
         """Decode a response. One that is not from an API server counts as no response."""
         return decode_answer(kind, sent, what, self._session.server, ApiUnreachable)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from orchestrator.engine import retry
 from orchestrator.errors import ApiConflict, ApiError, ApiNotFound, ApiThrottled, ApiUnauthorized
@@ -17,7 +17,6 @@ from orchestrator.kube.wire import ListObject
 if TYPE_CHECKING:
     from orchestrator.kube.session import Response
 
-T = TypeVar("T")
 
 _JsonObject = dict[str, Any]
 _OBJECT_DECODER = decoder(_JsonObject)

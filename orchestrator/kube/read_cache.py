@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from orchestrator.kube.model import Budget, Node
 from orchestrator.kube.recent import NODES, RecentReads
@@ -11,7 +11,6 @@ from orchestrator.kube.recent import NODES, RecentReads
 if TYPE_CHECKING:
     from orchestrator.engine.clock import Clock
 
-T = TypeVar("T")
 
 #: Results are reused for this long, unless this process has changed something since.
 FRESH_S = 1.0
@@ -19,7 +18,7 @@ FRESH_S = 1.0
 FRESH_BUDGETS_S = 5.0
 
 
-class _CacheEntry(NamedTuple, Generic[T]):
+class _CacheEntry[T](NamedTuple):
     read_at: float
     value: T
 
@@ -34,7 +33,7 @@ class ReadCache:
         self._recent_reads = RecentReads(clock.now)  # cluster-wide results that callers store and share
         self._recent_reads_lock = threading.Lock()
 
-    def get(self, key: str, expected_type: type[T]) -> T | None:
+    def get[T](self, key: str, expected_type: type[T]) -> T | None:
         """Return the entry, unless it is missing or has expired."""
         entry = self._entries.get(key)
         if entry is None or not isinstance(entry.value, expected_type):
@@ -42,7 +41,7 @@ class ReadCache:
         is_fresh = self._clock.now() - entry.read_at < FRESH_S
         return entry.value if is_fresh else None
 
-    def put(self, key: str, value: T) -> T:
+    def put[T](self, key: str, value: T) -> T:
         """Store an entry, and return its value.
 
         Invalidation relies on the keys: a node's is `node/NAME`, and that of a node's pods starts with `pods/`.

@@ -5,9 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import contextmanager
-from typing import Any, TypeVar, cast
-
-T = TypeVar("T")
+from typing import Any, cast
 
 #: The key of the list of all nodes. It is the only result that a cordon changes.
 NODES = "nodes"
@@ -30,7 +28,7 @@ class RecentReads:
         self._created_at = self._used_at = now()
         self._reads_in_progress = 0
 
-    def get(self, key: Hashable, read: Callable[[], T]) -> T:
+    def get[T](self, key: Hashable, read: Callable[[], T]) -> T:
         """Return the result of `read`, or the one that is already known under `key`."""
         with self.reading():
             if key not in self._results:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -18,8 +18,6 @@ if TYPE_CHECKING:
     from orchestrator.engine.clock import Clock
     from orchestrator.kube.session import Response, Session
 
-T = TypeVar("T")
-F = TypeVar("F")
 
 #: The timeout of one request. An eviction can take 11 s when many pods share a PDB.
 REQUEST_TIMEOUT_S = 30.0
@@ -41,13 +39,13 @@ class ApiRequester:
     def _get(self, path: str, query: dict[str, str], what: str, **request: Any) -> Response:
         return self._retried(retry.API_READ, lambda: self._attempt("GET", path, what, query=query, **request))
 
-    def _list(
+    def _list[T](
         self, path: str, wire_type: type[T], query: dict[str, str], what: str, **request: Any
     ) -> tuple[list[T], str]:
         """Return all items, read page by page, and the resource version of the list."""
         return self._list_converted(lambda item: item, path, wire_type, query, what, **request)
 
-    def _list_converted(
+    def _list_converted[T, F](
         self, convert: Callable[[T], F], path: str, wire_type: type[T], query: dict[str, str], what: str, **request: Any
     ) -> tuple[list[F], str]:
         """Like `_list`, but convert each page before reading the next one, which needs less memory."""
@@ -71,7 +69,7 @@ class ApiRequester:
                 return items, page.metadata.resource_version
             paging["continue"] = page.metadata.continue_
 
-    def _retried(self, policy: retry.Policy, attempt: Callable[[], T]) -> T:
+    def _retried[T](self, policy: retry.Policy, attempt: Callable[[], T]) -> T:
         return self._session.with_retries(
             policy,
             attempt,
@@ -80,7 +78,7 @@ class ApiRequester:
             on_retry=report_retries(self._sink),
         )
 
-    def _retried_unless(
+    def _retried_unless[T](
         self, is_final: Callable[[ApiError], bool], policy: retry.Policy, attempt: Callable[[], T]
     ) -> T:
         """Like `_retried`, but raise an error immediately if `is_final` says so, even a temporary one."""
@@ -117,5 +115,5 @@ class ApiRequester:
             return answer
         raise self._startup.failure(answer, what)
 
-    def _parse(self, body_decoder: msgspec.json.Decoder[T], answer: Response, what: str) -> T:
+    def _parse[T](self, body_decoder: msgspec.json.Decoder[T], answer: Response, what: str) -> T:
         return wire.decode_answer(body_decoder, answer.body, what, self._session.server)

@@ -5,15 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any
 from urllib.parse import quote
 
 from orchestrator.kube import watch, wire
 from orchestrator.kube.model import PolicySelector, Service
 from orchestrator.kube.wirepods import PodObject
 from orchestrator.kube.wirescheduling import ClaimObject, NamedObject, VolumeObject
-
-T = TypeVar("T")
 
 #: The API version of each kind of workload.
 WORKLOAD_VERSIONS = {
@@ -27,7 +25,7 @@ WORKLOAD_VERSIONS = {
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Resource(Generic[T]):
+class Resource[T]:
     """A kind of object in all namespaces, and how to convert it to the model."""
 
     path: str

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 from email.utils import parsedate_to_datetime
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from orchestrator.features import Rule
     from orchestrator.kube.session import Response, Session
 
-T = TypeVar("T")
 
 #: The timeout of one request, or of a handshake.
 TIMEOUT_S = 10.0

@@ -15,7 +15,6 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import TypeVar
 from urllib.parse import quote, urlencode
 
 import msgspec
@@ -32,8 +31,6 @@ from orchestrator.kube.context_validation import validate_context
 from orchestrator.kube.identity import Identities, UserIdentity
 from orchestrator.kube.kubeconfig_file import User
 from orchestrator.kube.wire import read_status
-
-T = TypeVar("T")
 
 CONNECT_TIMEOUT_S = 5.0
 #: How long a server that has never responded is retried, over all requests. It is probably down or the wrong one, and
@@ -210,7 +207,7 @@ class Session:
             self._first_contact.has_response = True
         return response
 
-    def with_retries(
+    def with_retries[T](
         self,
         policy: retry.Policy,
         attempt: Callable[[], T],

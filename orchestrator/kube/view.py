@@ -15,7 +15,7 @@ import itertools
 import threading
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 from orchestrator.engine.parallel import run_all
 from orchestrator.kube.change_feed import ChangeFeed
@@ -26,11 +26,10 @@ if TYPE_CHECKING:
     from orchestrator.engine.clock import Clock
     from orchestrator.kube.session import Session
 
-T = TypeVar("T")
 
 #: Resources that are read as one tuple, such as the kinds of workloads. A resource may be in only one such tuple,
 #: because its feed hands out each change once.
-Resources = tuple[Resource[T], ...]
+type Resources[T] = tuple[Resource[T], ...]
 
 #: After this many watches in a row that were forbidden or too slow to catch up, a resource is only listed.
 MAX_FAILURES = 3
@@ -62,7 +61,7 @@ class WatchThresholds:
 class Lister(Protocol):
     """Lists objects with consistent reads."""
 
-    def list_resource(self, resource: Resource[Any], convert: Callable[[Any], T]) -> tuple[list[T], str]:
+    def list_resource[T](self, resource: Resource[Any], convert: Callable[[Any], T]) -> tuple[list[T], str]:
         """Return all objects, converted, and the list's resource version."""
 
     def current_version(self, resource: Resource[Any]) -> str:
@@ -149,11 +148,11 @@ class ClusterView:
         """Return whether a read can probably do without a list."""
         return resource in self._sync_states and self._sync_states[resource].open_feed is not None
 
-    def last_read(self, resources: Resources[T]) -> tuple[T, ...]:
+    def last_read[T](self, resources: Resources[T]) -> tuple[T, ...]:
         """Return objects that may be stale, to estimate what a list would cost."""
         return self._snapshots[resources].snapshot if resources in self._snapshots else ()
 
-    def read(self, resources: Resources[T], tick: int | None = None) -> tuple[IndexedObjects[T], str]:
+    def read[T](self, resources: Resources[T], tick: int | None = None) -> tuple[IndexedObjects[T], str]:
         """Return objects that are at least as fresh as `tick` (default: now), and the version of `resources[-1]`.
 
         The version is for callers that read a single resource, and then watch it from there.
@@ -203,7 +202,7 @@ class ClusterView:
             raise
         state.names.difference_update(name for name, item in changes.items() if item is None)
 
-    def _take_changes_or_relist(
+    def _take_changes_or_relist[T](
         self, resource: Resource[T], known: IndexedObjects[T], tick: int
     ) -> dict[str, T | None]:
         """Return the objects that have changed since `known`, by name. None stands for a deleted object."""
@@ -218,7 +217,7 @@ class ClusterView:
         state.version = str(version)
         return changes
 
-    def _relist_and_watch(self, resource: Resource[T], known: IndexedObjects[T]) -> dict[str, T | None]:
+    def _relist_and_watch[T](self, resource: Resource[T], known: IndexedObjects[T]) -> dict[str, T | None]:
         """List a resource, and watch it from there if that pays off. Return how it differs from `known`."""
         state = self._sync_states[resource]
         state.invalidate()
@@ -243,7 +242,7 @@ class ClusterView:
             state.feed.close()
 
 
-def _convert_or_reuse(resource: Resource[T], obj: Any, known: IndexedObjects[T]) -> tuple[str, T | None]:
+def _convert_or_reuse[T](resource: Resource[T], obj: Any, known: IndexedObjects[T]) -> tuple[str, T | None]:
     """Return the name and the model of a listed object.
 
     An unchanged object keeps its known instance, so the cluster is not in memory twice, and `_diff` can use `is`.
@@ -256,7 +255,7 @@ def _convert_or_reuse(resource: Resource[T], obj: Any, known: IndexedObjects[T])
     return name, new
 
 
-def _diff(known: IndexedObjects[T], known_names: set[str], listed: dict[str, T | None]) -> dict[str, T | None]:
+def _diff[T](known: IndexedObjects[T], known_names: set[str], listed: dict[str, T | None]) -> dict[str, T | None]:
     """Return the new and changed objects by name, and None for each deleted one."""
     deleted_names = known_names.difference(listed)
     changed = {name: item for name, item in listed.items() if item is not known.by_name.get(name)}

@@ -10,7 +10,7 @@ import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 from urllib3.exceptions import ReadTimeoutError
@@ -33,10 +33,6 @@ class Object(Protocol):
         """Its metadata."""
 
 
-T = TypeVar("T")
-D = TypeVar("D")
-O = TypeVar("O", bound=Object)  # noqa: E741
-
 #: The duration of one watch request, so that silently dropped connections are noticed.
 WATCH_S = 60
 #: How long after that time silence counts as a broken connection.
@@ -57,7 +53,7 @@ class Expired(Exception):
     """The requested resource version has expired."""
 
 
-class Watch(Generic[T]):
+class Watch[T]:
     """A context manager around a blocking iterator. Leaving the context, from any thread, ends the iterator.
 
     `follow(watch)` creates that iterator, and opens its connections with `watch.events`, so that they can be closed:
@@ -108,7 +104,7 @@ class Watch(Generic[T]):
             if line.strip():
                 yield self._decode_event(line)
 
-    def decode(self, body_decoder: msgspec.json.Decoder[D], sent: bytes | msgspec.Raw) -> D:
+    def decode[D](self, body_decoder: msgspec.json.Decoder[D], sent: bytes | msgspec.Raw) -> D:
         """Decode what the server sent. Raise FactUnreadable if it is not from an API server."""
         return decode_answer(body_decoder, sent, "follow a watch", self._session.server)
 
@@ -129,14 +125,14 @@ class Watch(Generic[T]):
 
 
 @dataclass(frozen=True, slots=True)
-class Listed(Generic[T]):
+class Listed[T]:
     """All objects, after a list."""
 
     objects: tuple[T, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Changed(Generic[T]):
+class Changed[T]:
     """An object was created, changed or deleted."""
 
     object: T
@@ -152,12 +148,12 @@ class Gap:
     api_down: bool = False  # the API server is unreachable
 
 
-Change = Listed[T] | Changed[T] | Gap
+type Change[T] = Listed[T] | Changed[T] | Gap
 
 
-def objects(
-    session: Session, path: str, query: Mapping[str, str], wire_type: type[O], relist: Callable[[], tuple[list[O], str]]
-) -> Watch[Change[O]]:
+def objects[W: Object](
+    session: Session, path: str, query: Mapping[str, str], wire_type: type[W], relist: Callable[[], tuple[list[W], str]]
+) -> Watch[Change[W]]:
     """List and watch the objects that `query` selects. After each gap, list them again."""
     return Watch(lambda watch: _list_and_watch(watch, path, query, wire_type, relist), session)
 
@@ -222,16 +218,16 @@ def budgets(session: Session, relist: Callable[[], tuple[Sequence[Budget], str]]
     return Watch(follow, session)
 
 
-def _list_and_watch(
+def _list_and_watch[W: Object, T](
     watch: Watch[Any],
     path: str,
     query: Mapping[str, str],
-    wire_type: type[O],
+    wire_type: type[W],
     relist: Callable[[], tuple[Sequence[T], str]],
     *,
     start_version: str = "",
     resume_after_gap: bool = False,
-) -> Iterator[Listed[T] | Changed[O] | Gap]:
+) -> Iterator[Listed[T] | Changed[W] | Gap]:
     """Yield all changes until the context is left.
 
     Begin with a list, unless there is a `start_version`. List again after a lost connection, unless `resume_after_gap`

@@ -15,7 +15,7 @@ import re
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 from functools import lru_cache
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -43,8 +43,6 @@ from orchestrator.kube.model import (
     Workload,
 )
 from orchestrator.kube.selectors import Requirement, Selector
-
-T = TypeVar("T")
 
 ROLE_PREFIX = "node-role.kubernetes.io/"
 _ANY_NAMESPACE = ""
@@ -665,7 +663,7 @@ class ListMeta(Wire):
     continue_: str = msgspec.field(name="continue", default="")
 
 
-class ListObject(Wire, Generic[T]):
+class ListObject[T](Wire):
     """One page of a list."""
 
     metadata: ListMeta = msgspec.field(default_factory=ListMeta)
@@ -702,7 +700,7 @@ class Status(Wire):
     details: StatusDetails | None = None
 
 
-def decode_answer(
+def decode_answer[T](
     kind: msgspec.json.Decoder[T],
     body: bytes | msgspec.Raw,
     what: str,

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
 from orchestrator.formats.decoding import convert
 from orchestrator.output import API_VERSION, schema
-
-S = TypeVar("S", bound=schema.Shape)
 
 
 def utc(at: float) -> str:
@@ -23,7 +21,7 @@ def iso(at: float | None) -> str | None:
     return None if at is None else utc(at)
 
 
-def build(kind: type[S], *sources: object, **fields: Any) -> S:
+def build[S: schema.Shape](kind: type[S], *sources: object, **fields: Any) -> S:
     """Build a document. A field that is not given is taken from the first source with an attribute of that name.
 
     For example, `build(RunShape, run, started=utc(run.started))` copies `id`, `state` and `title` from `run`.

@@ -19,7 +19,7 @@ from typing import Protocol
 
 from orchestrator.engine import retry
 from orchestrator.engine.clock import Clock
-from orchestrator.engine.host import Completed, Files, Stream, T, check_result, describe_command
+from orchestrator.engine.host import Completed, Files, Stream, check_result, describe_command
 from orchestrator.errors import (
     CommandTimedOut,
     HostAuthFailed,
@@ -77,7 +77,7 @@ class Transport(Protocol):
         `repeatable` command, and HostConnectionLost for any other.
         """
 
-    def with_subsystem(self, service: str, talk: Callable[[Stream], T], *, silence_s: float) -> T:
+    def with_subsystem[T](self, service: str, talk: Callable[[Stream], T], *, silence_s: float) -> T:
         """Call `talk` with a connection to a service of the host, without retries."""
 
     def close(self) -> None:
@@ -207,7 +207,7 @@ class Machine:
             remedy=f"log in as another user, or check the login shell on {self.name}: `getent passwd {self._user}`",
         )
 
-    def with_subsystem(self, service: str, talk: Callable[[Stream], T], *, silence_s: float) -> T:
+    def with_subsystem[T](self, service: str, talk: Callable[[Stream], T], *, silence_s: float) -> T:
         if not self._identity_confirmed:  # only a command can check the boot ID
             self.run(["true"], timeout_s=UP_S, sudo=False, repeatable=True)
 
@@ -215,7 +215,7 @@ class Machine:
 
         return retry.call(self._policy, attempt, clock=self.clock)
 
-    def with_sftp(self, talk: Callable[[Files], T], *, silence_s: float) -> T:
+    def with_sftp[T](self, talk: Callable[[Files], T], *, silence_s: float) -> T:
         from orchestrator.transport.sftp import SftpFiles  # noqa: PLC0415  slow to import
 
         return self.with_subsystem("sftp", lambda stream: talk(SftpFiles(stream, self.name)), silence_s=silence_s)

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import IO, Any
 
-from orchestrator.engine.host import Stream, T
+from orchestrator.engine.host import Stream
 from orchestrator.errors import HostConnectionLost, HostError, HostLacks, HostUnreachable
 from orchestrator.local.child_process import ChildProcess
 from orchestrator.transport.output import CommandOutput
@@ -80,7 +80,7 @@ class ProcessTransport:
             # Python reports a signal as a negative number, and shells as 128 plus its number.
             return process.returncode if process.returncode >= 0 else 128 - process.returncode
 
-    def with_subsystem(self, service: str, talk: Callable[[Stream], T], *, silence_s: float) -> T:
+    def with_subsystem[T](self, service: str, talk: Callable[[Stream], T], *, silence_s: float) -> T:
         raise HostLacks(f"{self._name}: {service} needs SSH, but this host is not reached over SSH", remedy="use SSH")
 
     @property

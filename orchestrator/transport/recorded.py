@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import IO, Unpack
 
 from orchestrator.engine.clock import Clock
-from orchestrator.engine.host import Completed, Files, Host, RunOptions, T, format_command
+from orchestrator.engine.host import Completed, Files, Host, RunOptions, format_command
 from orchestrator.transport.output import private_file
 
 #: Longer arguments are truncated in events and in the journal. The log file has them in full.
@@ -141,7 +141,7 @@ class RecordingHost:
         self._record_file("send", path, local.stat().st_size, began)
         return sha256
 
-    def with_sftp(self, talk: Callable[[Files], T], *, silence_s: float) -> T:
+    def with_sftp[T](self, talk: Callable[[Files], T], *, silence_s: float) -> T:
         return self.host.with_sftp(talk, silence_s=silence_s)
 
     def _record_file(self, what: str, path: str, size_bytes: int, began: float) -> None:

@@ -15,7 +15,7 @@ from typing import Any
 import paramiko
 
 from orchestrator.engine.clock import Clock, SystemClock
-from orchestrator.engine.host import Stream, T
+from orchestrator.engine.host import Stream
 from orchestrator.engine.parallel import merge_errors
 from orchestrator.errors import HostError, HostLacks, HostUnreachable
 from orchestrator.local.child_process import ChildProcess
@@ -280,7 +280,7 @@ class SshTransport:
             self._has_run_a_command = True
             return rc
 
-    def with_subsystem(self, service: str, talk: Callable[[Stream], T], *, silence_s: float) -> T:
+    def with_subsystem[T](self, service: str, talk: Callable[[Stream], T], *, silence_s: float) -> T:
         with self._channel(time.monotonic() + silence_s) as channel:
             channel.settimeout(silence_s)
             try:

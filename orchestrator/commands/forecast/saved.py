@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property, partial
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 import msgspec
 
@@ -51,9 +51,6 @@ __all__ = ["ClusterFiles", "read_files"]
 
 _CORE_GROUP = ""
 
-DecodedT = TypeVar("DecodedT")
-FactT = TypeVar("FactT")
-
 
 def read_files(sources: Iterable[Path]) -> ClusterFiles:
     """Read JSON or YAML files, directories of them, exports, and standard input (`-`)."""
@@ -86,7 +83,9 @@ class ClusterFiles:
         if not self._saved.has(SavedKind(kind, group)):
             raise ApiForbidden(f"the files contain no {kind}", remedy=save_hint())
 
-    def _read(self, kind: str, group: str, shape: type[DecodedT], convert: Callable[[DecodedT], FactT]) -> list[FactT]:
+    def _read[DecodedT, FactT](
+        self, kind: str, group: str, shape: type[DecodedT], convert: Callable[[DecodedT], FactT]
+    ) -> list[FactT]:
         """Decode and convert the objects of a kind."""
         objects = []
         for path, manifest in self._saved.with_paths(SavedKind(kind, group)):

@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from orchestrator.commands.status.overview import (
     NodeState,
@@ -15,8 +14,6 @@ from orchestrator.kube.versions import Skew
 from orchestrator.kube.workloads import Application
 from orchestrator.messages.text import names
 from orchestrator.output.text import columns, short_duration
-
-T = TypeVar("T")
 
 
 def nodes_table(nodes: Sequence[NodeState], at: float, max_rows: int | None, *, wide: bool) -> list[str]:
@@ -77,7 +74,7 @@ def _ready(application: Application) -> str:
     return f"{application.ready}/{wanted}"
 
 
-def _notable_first(
+def _notable_first[T](
     items: Sequence[T], notable: Callable[[T], bool], max_rows: int | None
 ) -> tuple[Sequence[T], list[str]]:
     """Return at most `max_rows` items, the notable ones first, and a line that counts the rest."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
 
 from orchestrator.cluster.connection import Connection, DryRun
 from orchestrator.cluster.facts import queries
@@ -47,8 +46,6 @@ from orchestrator.maintenance.rolling import strategy
 from orchestrator.maintenance.rolling.command import read_safeguards
 from orchestrator.maintenance.runs.stored.earlier_runs import unfinished_run
 from orchestrator.output.text import count
-
-T = TypeVar("T")
 
 #: Unfinished work that the preflight reports, under names that scripts and `--accept` use.
 _REPORTED_AS_FINDINGS = (UnfinishedState.TRIAL, UnfinishedState.STRAY_MANIFEST)
@@ -181,7 +178,7 @@ def read_migrations(reader: ClusterReader, facts: UpgradeFacts) -> UpgradeFacts:
     return facts
 
 
-def _unless_forbidden(read: Callable[[], T]) -> T | None:
+def _unless_forbidden[T](read: Callable[[], T]) -> T | None:
     try:
         return read()
     except ApiForbidden:

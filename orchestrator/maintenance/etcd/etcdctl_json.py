@@ -3,26 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
 from orchestrator.errors import FactUnreadable
 from orchestrator.formats.decoding import decoder
 
-T = TypeVar("T")
 #: etcdctl's output if no endpoint responds. Seen on 3.6, on a member whose cluster was restored without it.
 _NO_ENDPOINTS = "null"
 
 
-def decode_output(kind: type[T], stdout: str, command: str) -> T:
+def decode_output[T](kind: type[T], stdout: str, command: str) -> T:
     try:
         return decoder(kind).decode(stdout.encode())
     except msgspec.MsgspecError as err:
         raise unreadable_output(command, str(err)) from err
 
 
-def decode_endpoints(kind: type[T], stdout: str, part: str, command: str) -> tuple[T, ...]:
+def decode_endpoints[T](kind: type[T], stdout: str, part: str, command: str) -> tuple[T, ...]:
     """Decode a list of `{"Endpoint": …, PART: {"header": {…}, …}}`, flattening each item into one `kind`."""
     if stdout.strip() == _NO_ENDPOINTS:
         return ()

@@ -10,7 +10,7 @@ import contextlib
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -31,8 +31,6 @@ from orchestrator.maintenance.backups.store.clusters import ClusterKey, key_of
 if TYPE_CHECKING:
     from orchestrator.kube.session import Session
 
-T = TypeVar("T")
-
 
 @dataclass(slots=True)
 class Attempt:
@@ -49,7 +47,7 @@ class Attempt:
         self.began = began
 
 
-def resume(app: Connection, name: str, resume_run: Callable[[str], T]) -> T:
+def resume[T](app: Connection, name: str, resume_run: Callable[[str], T]) -> T:
     """Resume a run with `resume_run`. If it is a backup that was started with a metrics file, write the result there.
 
     If the run cannot be resumed at all, the file stays as it is. A backup that has finished, but with a failed drill or

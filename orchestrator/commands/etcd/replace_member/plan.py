@@ -22,7 +22,7 @@ from orchestrator.commands.etcd.restore.plan import (
     last_gates,
 )
 from orchestrator.commands.etcd.steps import DisarmAlarms
-from orchestrator.engine.plan import History, P, Plan, PlanBuilder, Step
+from orchestrator.engine.plan import History, Plan, PlanBuilder, Step, StepParams
 from orchestrator.errors import Refused
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.backups.store.records import RecordedHost
@@ -201,7 +201,7 @@ class _MemberPlanBuilder(PlanBuilder):
         super().__init__(plan=member.plan, undone_run=undone_run)
         self._member = member
 
-    def step(self, node: str, params: P, timeout_s: float | None, id_suffix: str = "") -> Step[P]:
+    def step[P: StepParams](self, node: str, params: P, timeout_s: float | None, id_suffix: str = "") -> Step[P]:
         if isinstance(params, MemberParams):
             member_values = {name: getattr(self._member, name) for name in self._MEMBER_FIELDS}
             params = msgspec.structs.replace(params, **member_values)

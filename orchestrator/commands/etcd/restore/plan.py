@@ -18,7 +18,7 @@ from orchestrator.cluster.facts.kubeadm import DEFAULT_ETCD_DATA_DIR
 from orchestrator.cluster.facts.services import API_SERVER, CONTROLLER_MANAGER, SCHEDULER
 from orchestrator.commands.etcd.restore import steps
 from orchestrator.commands.etcd.restore.kubeadm_version_steps import KeepKubeadmVersion
-from orchestrator.engine.plan import History, P, Plan, PlanBuilder, Step, StepParams
+from orchestrator.engine.plan import History, Plan, PlanBuilder, Step, StepParams
 from orchestrator.errors import GoalNotReached
 from orchestrator.maintenance.backups.snapshot_steps import TakeSnapshot
 from orchestrator.maintenance.backups.steps import UnstageFiles
@@ -200,7 +200,7 @@ class ControlPlaneBuilder(PlanBuilder):
     def on_first_member(self, params: StepParams, timeout_s: float) -> None:
         self.add(self.etcd_nodes[0], params, timeout_s)
 
-    def step(self, node: str, params: P, timeout_s: float | None, id_suffix: str = "") -> Step[P]:
+    def step[P: StepParams](self, node: str, params: P, timeout_s: float | None, id_suffix: str = "") -> Step[P]:
         """Create a step, and fill in the parameters that describe its control plane node."""
         if isinstance(params, HostParams):
             params = msgspec.structs.replace(params, **_host_fields(self._control_planes[node], params))

@@ -4,14 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from http import HTTPStatus
-from typing import TypeVar
 
 from orchestrator.commands.resources.restore.records import Entry
 from orchestrator.engine import parallel
 from orchestrator.engine.parallel import Outcome
 from orchestrator.errors import ApiError, OrchestratorError
-
-T = TypeVar("T")
 
 #: Objects that are sent at once.
 AT_ONCE = 4
@@ -23,7 +20,7 @@ class Throttle:
     def __init__(self) -> None:
         self._overloaded = False
 
-    def attempt_all(self, entries: Sequence[Entry], send: Callable[[Entry], T]) -> Iterator[Outcome[Entry, T]]:
+    def attempt_all[T](self, entries: Sequence[Entry], send: Callable[[Entry], T]) -> Iterator[Outcome[Entry, T]]:
         """Yield the outcomes in order. An object that timed out among others is sent again on its own."""
         first_attempts = parallel.run_all(
             range(len(entries)), lambda index: self._send_unless_overloaded(entries[index], send), at_once=AT_ONCE
@@ -35,10 +32,10 @@ class Throttle:
             else:
                 yield outcome
 
-    def _send_unless_overloaded(self, entry: Entry, send: Callable[[Entry], T]) -> Outcome[Entry, T] | None:
+    def _send_unless_overloaded[T](self, entry: Entry, send: Callable[[Entry], T]) -> Outcome[Entry, T] | None:
         return None if self._overloaded else self._send_one(entry, send)
 
-    def _send_one(self, entry: Entry, send: Callable[[Entry], T]) -> Outcome[Entry, T]:
+    def _send_one[T](self, entry: Entry, send: Callable[[Entry], T]) -> Outcome[Entry, T]:
         try:
             return Outcome(entry, send(entry), error=None)
         except OrchestratorError as err:

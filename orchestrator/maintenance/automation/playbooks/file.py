@@ -357,6 +357,5 @@ def _unquoted_template(node: yaml.Node) -> str:
 def _first_key(node: yaml.Node | None) -> yaml.Node | None:
     if not isinstance(node, yaml.MappingNode) or not node.value:
         return None
-    key: yaml.Node
-    key, _ = node.value[0]
+    key: yaml.Node = node.value[0][0]
     return key

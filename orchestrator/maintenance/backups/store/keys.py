@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TypeAlias
 
 import pyrage  # type: ignore[import-untyped]
 
@@ -22,8 +21,8 @@ _MAX_IDENTITY_BYTES = 1 << 20
 
 
 #: pyrage's public and private keys. pyrage has no type hints.
-Recipient: TypeAlias = object
-Identity: TypeAlias = object
+type Recipient = object
+type Identity = object
 
 
 def resolve_recipients(texts: Sequence[str]) -> tuple[str, ...]:

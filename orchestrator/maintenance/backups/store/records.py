@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 import msgspec
 
 from orchestrator.errors import SnapshotInvalid
-from orchestrator.formats.decoding import T, decoder
+from orchestrator.formats.decoding import decoder
 from orchestrator.maintenance.backups.format.snapshot import Peer
 
 #: The version of the format. Records with a higher number are refused.
@@ -188,7 +188,7 @@ def _is_valid_part(part: Part, plain_name: str) -> bool:
     return part.size_bytes >= 0 and any(part.file == plain_name + ending for ending in ENDINGS)
 
 
-def decode_as(kind: type[T], content: bytes, where: str, what: str) -> T:
+def decode_as[T](kind: type[T], content: bytes, where: str, what: str) -> T:
     """Decode the record of a backup. Refuse a record in a newer format."""
     with contextlib.suppress(msgspec.MsgspecError, UnicodeDecodeError):
         # If even the version cannot be decoded, the full decoding below reports the error.

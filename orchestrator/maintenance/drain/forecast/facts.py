@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import TypeVar
 
 from orchestrator.kube.admission import NewPod, Refusal
 from orchestrator.kube.model import (
@@ -178,10 +177,7 @@ class PodImpact:
         return "degraded" if self.is_degraded else self.verdict.shown
 
 
-F = TypeVar("F", bound=PodImpact)
-
-
-def worst(impacts: Iterable[F]) -> F:
+def worst[F: PodImpact](impacts: Iterable[F]) -> F:
     """Return the most important impact, which need not have the worst verdict."""
     return min(impacts, key=_most_important_first)
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache, cached_property
 from operator import attrgetter
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from orchestrator.kube.indexes import by_namespace, by_node, grouped, having
 from orchestrator.kube.model import (
@@ -34,9 +34,6 @@ from orchestrator.maintenance.drain.forecast.new_pods import controller_of, repl
 from orchestrator.maintenance.drain.forecast.selector_index import ANY_NAMESPACE, BySelector, possible_matches
 from orchestrator.maintenance.drain.rules.moved_pods import deployment_of, original_labels, workload_key_of
 from orchestrator.maintenance.drain.rules.stateful_sets import is_starting, ordinal_of
-
-T = TypeVar("T")
-K = TypeVar("K")
 
 #: The label that the API server gives each namespace.
 NAMESPACE_NAME = "kubernetes.io/metadata.name"
@@ -91,7 +88,7 @@ def _pod_label_getter(key: str, *, namespaced: bool) -> Callable[[Pod], tuple[st
     return namespace_and_value
 
 
-def _last_or_none(items: Collection[T]) -> T | None:
+def _last_or_none[T](items: Collection[T]) -> T | None:
     return [*items][-1] if items else None
 
 
@@ -101,7 +98,7 @@ def _term_namespaces(term: PodTerm, declaring_pod: Pod) -> Iterable[str]:
     return listed if term.namespace_selector is None else (ANY_NAMESPACE,)
 
 
-class Lazy(Generic[K, T]):
+class Lazy[K, T]:
     """Values that are computed when they are first looked up."""
 
     def __init__(self, compute: Callable[[K], T]) -> None:
@@ -114,7 +111,9 @@ class Lazy(Generic[K, T]):
         return self._values[key]
 
 
-def _selectors_by_namespace(items: Iterable[T], selector: Callable[[T], Selector | None]) -> Lazy[str, BySelector[T]]:
+def _selectors_by_namespace[T](
+    items: Iterable[T], selector: Callable[[T], Selector | None]
+) -> Lazy[str, BySelector[T]]:
     groups = by_namespace(items)
 
     def index_namespace(namespace: str) -> BySelector[T]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from enum import Enum, auto
-from typing import TypeVar
 
 from orchestrator.kube.admission import RefusedBy
 from orchestrator.kube.model import Pod
@@ -16,8 +15,6 @@ from orchestrator.maintenance.drain.forecast.moves import MAX_MESSAGE_LENGTH
 from orchestrator.maintenance.drain.forecast.prerequisites import unmet_storage
 from orchestrator.maintenance.drain.rules.moved_pods import workload_key_of
 from orchestrator.messages.text import names, shorten
-
-K = TypeVar("K")
 
 #: The summary of the only risk that a flag accepts: `--delete-emptydir-data`.
 EMPTY_DIR_DATA = "emptyDir data"
@@ -67,7 +64,7 @@ class ReplacementForecast:
         """Return one risk for each pod that has any, by `namespace/name`: the first in the order of `RiskKind`."""
         return self._first_by(lambda risk: risk.pod.key)
 
-    def _first_by(self, key: Callable[[Risk], K]) -> dict[K, Risk]:
+    def _first_by[K](self, key: Callable[[Risk], K]) -> dict[K, Risk]:
         first_risks: dict[K, Risk] = {}
         for risk in sorted(self.risks, key=lambda each: each.kind.value):
             first_risks.setdefault(key(risk), risk)

@@ -4,19 +4,16 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Sized
-from typing import Generic, TypeVar
 
 from orchestrator.kube.model import Pod
 from orchestrator.kube.selectors import Selector
-
-T = TypeVar("T")
 
 ANY_NAMESPACE = ""
 #: The label key and value under which selectors that require no label are indexed.
 _NO_KEY = _NO_VALUE = ""
 
 
-class BySelector(Generic[T]):
+class BySelector[T]:
     """An index of objects that have a pod selector, such as PDBs, to quickly find those that select a pod."""
 
     def __init__(self, items: Iterable[tuple[str, Selector | None, T]]) -> None:
@@ -56,7 +53,7 @@ class BySelector(Generic[T]):
         return items
 
 
-def possible_matches(
+def possible_matches[T](
     selector: Selector, with_label: Callable[[str, str], Collection[T]], all_items: Collection[T]
 ) -> list[T]:
     """Return a small superset of what the selector matches: the items that have its rarest required label.

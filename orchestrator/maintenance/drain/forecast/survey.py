@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, NamedTuple, Protocol, Self, TypeVar
+from typing import Any, NamedTuple, Protocol, Self
 
 import msgspec
 
@@ -50,8 +50,6 @@ from orchestrator.maintenance.drain.rules.moved_pods import (
     workload_key_of,
 )
 from orchestrator.maintenance.drain.rules.params import DrainParams, MoveFirst
-
-T = TypeVar("T")
 
 #: At most this many workloads get dry runs, the smallest first. The others get theirs when their node is drained.
 MAX_CHECKED = 200
@@ -306,7 +304,7 @@ def _with_new_pods(
     )
 
 
-def _check_one_of_each(
+def _check_one_of_each[T](
     pods: Iterable[Pod], group_of: Callable[[Pod], ApplicationKey], check: Callable[[Pod], T], limit: int | None
 ) -> list[tuple[Pod, T]]:
     """Check one pod of each group, for the `limit` smallest groups; None for all."""

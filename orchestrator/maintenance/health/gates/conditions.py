@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.host import parse_api
@@ -44,8 +44,6 @@ from orchestrator.maintenance.health.gates.reachability import (
 from orchestrator.maintenance.kubeadm.components.static_pods import outdated_static_pods
 from orchestrator.maintenance.kubeadm.packages.steps import host_facts
 
-T = TypeVar("T")
-
 #: Polling an API server for this long sends a single request.
 _ASK_ONCE_S = 0.0
 #: The condition that waits until the step's own node is Ready.
@@ -70,7 +68,7 @@ class Scope:
 
 
 @dataclass(frozen=True, slots=True)
-class Comparison(Generic[T]):
+class Comparison[T]:
     """A part of a condition that only requires what held before the node was changed."""
 
     read: Callable[[ClusterReader, Scope], T]

@@ -6,7 +6,6 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from functools import partial
-from typing import TypeVar
 
 import msgspec
 
@@ -69,8 +68,6 @@ from orchestrator.maintenance.rolling.plan import MaintenanceOptions
 from orchestrator.maintenance.rolling.strategy import choose_strategy
 from orchestrator.maintenance.runs.stored.earlier_runs import unfinished_run
 from orchestrator.messages.text import names
-
-Options = TypeVar("Options", bound=MaintenanceOptions)
 
 #: How often busy hosts are checked again.
 POLL_S = 5.0
@@ -292,7 +289,9 @@ def work_of(plan: Plan) -> HostWork:
     return HostWork(tasks=tasks, replaced=dict(zip(old, new, strict=True)))
 
 
-def resolve_strategy(options: Options, nodes: Iterable[Node], workers: int) -> tuple[Options, str]:
+def resolve_strategy[Options: MaintenanceOptions](
+    options: Options, nodes: Iterable[Node], workers: int
+) -> tuple[Options, str]:
     """Return the options with the strategy for this number of workers, and the reason if `auto` chose it."""
     schedulable = sum(1 for node in nodes if not node.unschedulable and not node.taints)
     strategy, why = choose_strategy(options.strategy, workers, schedulable, machines=bool(options.machines))

@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 from functools import cached_property, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 import obstore
@@ -38,7 +38,6 @@ if TYPE_CHECKING:
 
     from orchestrator.maintenance.backups.store.destinations.aws import AwsProfile
 
-T = TypeVar("T")
 
 #: For uploads and downloads. S3 accepts up to 10,000 parts, each at least 5 MiB except the last.
 #: Source: Amazon S3 User Guide, "Amazon S3 multipart upload limits".
@@ -184,7 +183,7 @@ class ObjectStore(StoreBase):
                 raise StoreError(f"{self.url}: {name} was truncated at byte {start + len(piece)}", remedy="try again")
             yield piece
 
-    def _send(self, timeout_s: int, request: Callable[[Bucket], T]) -> T:
+    def _send[T](self, timeout_s: int, request: Callable[[Bucket], T]) -> T:
         """Send a request. Repeat it as long as its error suggests a mode that has not been tried."""
         mode = self._working_mode or self._first_mode()
         errors: dict[_Mode, BaseError] = {}

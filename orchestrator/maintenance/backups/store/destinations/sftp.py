@@ -9,7 +9,7 @@ import stat
 from collections.abc import Callable, Generator, Sequence
 from functools import cached_property
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlsplit
 
 from orchestrator.cluster.stores import RECORD_BYTES, Store, StoreEntry
@@ -18,8 +18,6 @@ from orchestrator.errors import HostLacks, StoreError
 from orchestrator.maintenance.backups.store.destinations.base import StoreBase, part_name, read_pieces, save
 from orchestrator.maintenance.backups.store.destinations.host import HostStore
 from orchestrator.shell import invocation
-
-T = TypeVar("T")
 
 #: Give up on a server that sends nothing for this long.
 IDLE_TIMEOUT_S = 60.0
@@ -163,7 +161,7 @@ class SftpStore(StoreBase):
     def _path_of(self, name: str) -> str:
         return posixpath.join(self._directory, name)
 
-    def _with_sftp(self, work: Callable[[Files], T], problem: str) -> T:
+    def _with_sftp[T](self, work: Callable[[Files], T], problem: str) -> T:
         """Call `work` with an SFTP client. If the connection is lost, `work` is called again from the beginning."""
         command = f"sftp sftp://{urlsplit(self.url).netloc}"
 

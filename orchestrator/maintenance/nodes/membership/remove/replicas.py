@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import TypeVar
 
 import msgspec
 
@@ -21,7 +20,6 @@ from orchestrator.maintenance.preflight import CLUSTER, Check, Finding, Severity
 from orchestrator.messages import suggest
 from orchestrator.messages.text import names
 
-T = TypeVar("T")
 TOO_FEW_NODES = Check(
     "TooFewStorageNodes",
     Severity.ERROR,
@@ -96,5 +94,5 @@ def _ceph_shortfall_finder(reader: ClusterReader) -> _ShortfallFinder:
     return partial(ceph.shortfalls, owners, reader.pods())
 
 
-def _list(reader: ClusterReader, path: str, kind: type[T]) -> list[T]:
+def _list[T](reader: ClusterReader, path: str, kind: type[T]) -> list[T]:
     return [convert(manifest, kind) for manifest in reader.manifests(path)]
