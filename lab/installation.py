@@ -10,6 +10,8 @@ import sys
 import tomllib
 from pathlib import Path
 
+lazy from uv import find_uv_bin  # the demos import this module, but do not install uv
+
 from lab import cache, readymade
 from lab.processes import run
 
@@ -85,8 +87,6 @@ def release_program(commit: str) -> Path:
 
 def uv(*arguments: str) -> str:
     """Run uv with the package index and the CA certificates that pip is configured to use. Return its output."""
-    from uv import find_uv_bin  # noqa: PLC0415  the demos import this module, but do not install uv
-
     environment = {"UV_CACHE_DIR": str(cache.root() / "uv"), **_pip_settings(), **os.environ}
     # Otherwise uv downloads an interpreter whenever it resolves for a Python version that is not installed.
     environment["UV_PYTHON_DOWNLOADS"] = "never"

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+lazy import grpc
 
 from lab.loopback import accepts_connections
 from lab.processes import TIED_TO_US, Daemon, wait_for
@@ -141,8 +142,6 @@ def _read(message: bytes, wanted: int) -> bytes:
 
 
 def _serve(socket: str, key: Path) -> None:
-    import grpc  # noqa: PLC0415  not in each process that starts one
-
     answers = _Answers(key.read_bytes())
     asked = {"Status": answers.status, "Encrypt": answers.encrypt, "Decrypt": answers.decrypt}
     handlers = {name: grpc.unary_unary_rpc_method_handler(answer) for name, answer in asked.items()}

@@ -14,6 +14,7 @@ from types import TracebackType
 
 from orchestrator import __version__
 from orchestrator.local.paths import user_directory
+lazy from orchestrator.cli import main as command_line  # after the exception hooks, in case it fails
 
 #: These are not bugs, so Python's default handler reports them.
 _ORDINARY_EXITS = (BrokenPipeError, KeyboardInterrupt, SystemExit)
@@ -23,8 +24,6 @@ def main() -> None:
     """Run the command line and exit with its code."""
     install_exception_hooks()
     _collect_garbage_less_often()
-    from orchestrator.cli import main as command_line  # noqa: PLC0415  after the hooks, in case it fails
-
     command_line.main()
 
 

@@ -64,6 +64,11 @@ from orchestrator.maintenance.runs.undo import (
 from orchestrator.maintenance.runs.undone_files import delete_files_of
 from orchestrator.messages import suggest
 from orchestrator.output.console import notice, stopping_text
+lazy from orchestrator.engine import window
+lazy from orchestrator.maintenance.drain.steps import server_dry_run
+lazy from orchestrator.maintenance.health.verification.deleted_nodes import why_obsolete
+lazy from orchestrator.maintenance.kubeadm.components.crashes import explain_api_outage
+lazy from orchestrator.maintenance.runs.reports.recorder import AvailabilityRecorder
 
 #: Exit codes.
 DONE = 0
@@ -188,8 +193,6 @@ class App(Connection):
 
         Return the key of each pod to evict, and the answer. Raise ApiError if a cordon or uncordon would be refused.
         """
-        from orchestrator.maintenance.drain.steps import server_dry_run  # noqa: PLC0415
-
         needed = [p.step for p in previews if not isinstance(p.decision, Done)]
         return server_dry_run(
             self.server_dry_runner, needed, self.clock.wall(), timeout_s=self.settings.retry_timeout_s
@@ -461,8 +464,6 @@ class App(Connection):
         drains = plan.kind == "drain" or run_kind(plan.kind).takes_nodes_out_of_service
         if not drains or any(step.params.without_api for step in plan.steps()):
             return contextlib.nullcontext()
-        from orchestrator.maintenance.runs.reports.recorder import AvailabilityRecorder  # noqa: PLC0415
-
         return AvailabilityRecorder(self.session, sink)
 
     def _lock(self, plan: Plan) -> LeaseStore:
@@ -523,8 +524,6 @@ class App(Connection):
         """Return a function that says why the maintenance window keeps work from starting on a node, if it does."""
         if not self.settings.window:
             return lambda _: ""
-        from orchestrator.engine import window  # noqa: PLC0415  slow to import, and few runs have a window
-
         hours = window.parse(self.settings.window)
         past_durations = durations(runs.plans_with_durations(plan.kind))
 
@@ -539,8 +538,6 @@ class App(Connection):
         """Return a function that says why a lane has nothing left to do: its node has been deleted."""
         if not run_kind(plan.kind).takes_nodes_out_of_service:
             return lambda _: ""
-        from orchestrator.maintenance.health.verification.deleted_nodes import why_obsolete  # noqa: PLC0415  slow to import
-
         return partial(why_obsolete, self.writer, plan, journal)
 
     def needs_confirmation(self, plan: Plan, *, terminal_asks: bool = False) -> bool:
@@ -618,8 +615,6 @@ def _explaining_api_outage(reader: ClusterReader, plan: Plan, journal: Journal) 
         yield
     except (ApiUnreachable, LeaseLost) as err:
         if isinstance(err, ApiUnreachable) or err.api_was_down:
-            from orchestrator.maintenance.kubeadm.components.crashes import explain_api_outage  # noqa: PLC0415  slow to import
-
             for cause in explain_api_outage(reader, plan, journal.history):
                 err.add_note(cause)
         raise

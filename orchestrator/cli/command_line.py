@@ -19,6 +19,9 @@ from orchestrator.errors import OrchestratorError
 from orchestrator.features import run_kind
 from orchestrator.messages import suggest
 from orchestrator.messages.text import without_secrets
+lazy from orchestrator.cli.step_hints import as_play_flags
+lazy from orchestrator.engine import runs
+lazy from orchestrator.kube import kubeconfig
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
@@ -146,8 +149,6 @@ class SuggestionRenderer:
 
     def _undo_and_start_again(self, run: str, flags: Sequence[str]) -> str:
         """Return the command that started a run with these flags added, after `undo RUN &&` if the run has an undo."""
-        from orchestrator.engine import runs  # noqa: PLC0415  keeps --help fast
-
         kind = run_kind(runs.kind_of(run))
         # If an undo cannot revert what the run installed, the run has to be given up.
         undo_flags = ["--abandon"] if kind.keeps_versions else []
@@ -262,8 +263,6 @@ class SuggestionRenderer:
 
     @cached_property
     def _kubeconfig_on_disk(self) -> Choice | None:
-        from orchestrator.kube import kubeconfig  # noqa: PLC0415  only for suggested commands
-
         if self._line.typed is None or "--context" not in self._line.typed.supported_options:
             return None
         with contextlib.suppress(*_UNREADABLE):
@@ -273,8 +272,6 @@ class SuggestionRenderer:
     @cached_property
     def _has_several_contexts(self) -> bool:
         """Whether the kubeconfig has other contexts, so that the default may change."""
-        from orchestrator.kube import kubeconfig  # noqa: PLC0415  only for suggested commands
-
         with contextlib.suppress(*_UNREADABLE):
             return len(kubeconfig.contexts(self._typed_value("--kubeconfig") or None)) > 1
         return False
@@ -363,8 +360,6 @@ def retry_command(err: OrchestratorError) -> str:
     if not line or not process.renderer or not err.with_flags:
         return ""
     if step := os.environ.get(STEP_POSITION_VARIABLE):
-        from orchestrator.cli.step_hints import as_play_flags  # noqa: PLC0415  only in playbooks
-
         command, _ = find_command(line.root, line.args)
         return f"add to the play command: {as_play_flags(err.with_flags, step, command)}"
     return process.renderer.repeat_with(err.with_flags)

@@ -17,6 +17,7 @@ from orchestrator.cli.help_pages import HEADINGS, declarations_in
 from orchestrator.cli.kubectl_syntax import split_global_flags
 from orchestrator.errors import BadUsage
 from orchestrator.features import Command, features, load
+lazy from orchestrator.cli.completion import stand_in
 
 #: Typer's own flags. If one has no default, typer imports pydantic to read it, which doubles the time of a help text.
 _BUILTIN_FLAG_DEFAULTS = {"help": False, "install_completion": False, "show_completion": False}
@@ -126,8 +127,6 @@ def _build(declaration: Command, *, for_completion: bool = False) -> Any:
     if not declaration.function:
         click_command = TyperCommand(declaration.last_word, help=f"{declaration.summary}.")
     elif for_completion:
-        from orchestrator.cli.completion import stand_in  # noqa: PLC0415  only for completion
-
         click_command = stand_in(declaration.name)
     else:
         click_command = _import_command(declaration.function)

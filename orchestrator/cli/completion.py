@@ -19,6 +19,12 @@ from typer.main import get_command
 
 from orchestrator.cli import command_index
 from orchestrator.local.paths import replace_file, user_directory
+lazy from orchestrator.cluster.connection import Connection, ConnectionSettings
+lazy from orchestrator.engine import runs
+lazy from orchestrator.engine.events import NullSink
+lazy from orchestrator.kube import kubeconfig
+lazy from orchestrator.kube.kubeconfig import files
+lazy from orchestrator.maintenance.declared_checks import acceptable_checks
 
 if TYPE_CHECKING:
     from orchestrator.cluster.protocols import ClusterReader
@@ -86,8 +92,6 @@ def one_of(*values: str) -> Completer:
 
 def complete_checks(ctx: typer.Context) -> list[str]:
     """List the checks that a command's `--accept` can override; as `NAME=` if one takes a subject."""
-    from orchestrator.maintenance.declared_checks import acceptable_checks  # noqa: PLC0415
-
     command = ctx.command_path.removeprefix(ctx.find_root().command_path).strip()
     return [check.name + ("=" if check.subject else "") for check in acceptable_checks(command)]
 
@@ -116,15 +120,11 @@ def complete_workloads(ctx: typer.Context, incomplete: str) -> list[str]:
 
 def complete_contexts(ctx: typer.Context, incomplete: str) -> list[str]:
     """List the contexts."""
-    from orchestrator.kube import kubeconfig  # noqa: PLC0415
-
     return _matching(incomplete, lambda: kubeconfig.contexts(ctx.params.get("kubeconfig")))
 
 
 def complete_runs(ctx: typer.Context, incomplete: str) -> list[str]:
     """List `last` and the IDs of the runs, newest first."""
-    from orchestrator.engine import runs  # noqa: PLC0415
-
     del ctx
     return _matching(incomplete, lambda: ["last", *(run.id for run in runs.listing())])
 
@@ -149,9 +149,6 @@ def _from_cluster(
         return list(entry["names"]) if is_recent and entry["cluster"] == _cluster_key(kubeconfig, context) else []
 
     def current() -> list[str]:
-        from orchestrator.cluster.connection import Connection, ConnectionSettings  # noqa: PLC0415
-        from orchestrator.engine.events import NullSink  # noqa: PLC0415
-
         settings = ConnectionSettings(kubeconfig, context, retry_timeout_s=RETRY_TIMEOUT_S)
         names = list(read(Connection(settings, NullSink()).read_client))
         with contextlib.suppress(OSError, RuntimeError):  # there is no writable home
@@ -169,8 +166,6 @@ def _cache_file(kind: str) -> Path:
 
 def _cluster_key(kubeconfig: str | None, context: str | None) -> str:
     """Identify the cluster without parsing a kubeconfig. Switching the current context changes a file."""
-    from orchestrator.kube.kubeconfig import files  # noqa: PLC0415
-
     versions = [(os.path.realpath(path), path.stat().st_mtime_ns) for path in files(kubeconfig) if path.exists()]
     return repr((versions, context))
 

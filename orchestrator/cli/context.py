@@ -23,6 +23,8 @@ from orchestrator.kube.durations import duration
 from orchestrator.kube.kubeconfig import RequestOptions
 from orchestrator.operations import App
 from orchestrator.output.console import Lines, notice
+lazy from orchestrator.cli.detach import DetachingSink
+lazy from orchestrator.output.live import LiveTable
 
 
 def create_app(common: Common, *, quiet: bool = False, live: bool = True, **overrides: Any) -> App:
@@ -42,8 +44,6 @@ def create_app(common: Common, *, quiet: bool = False, live: bool = True, **over
         else progress_sink(common.log_format, live=live and not common.detach, verbose=common.verbose)
     )
     if common.detach:
-        from orchestrator.cli.detach import DetachingSink  # noqa: PLC0415  only for this flag
-
         progress = DetachingSink(progress, common.output)
     show_notice = _notice_writer(progress, common.log_format)
 
@@ -116,8 +116,6 @@ def progress_sink(log_format: LogFormat, *, live: bool = True, verbose: bool = F
     if log_format is LogFormat.JSON:
         return JsonLines(sys.stderr)
     if live and sys.stderr.isatty():
-        from orchestrator.output.live import LiveTable  # noqa: PLC0415  only for terminals
-
         return LiveTable(sys.stderr, verbose=verbose)
     return Lines(sys.stderr, verbose=verbose)
 

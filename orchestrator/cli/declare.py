@@ -21,6 +21,8 @@ from orchestrator.cli.exit_codes import exit_codes
 from orchestrator.cli.options import Common
 from orchestrator.cli.output import holding_output, release_output
 from orchestrator.local.paths import user_directory
+lazy from orchestrator.cli import settings_file
+lazy from orchestrator.cli.detach import run_detached
 
 #: Key of click's `context.meta`: the settings file that the user chose, if any.
 _EXPLICIT_SETTINGS_KEY = __name__
@@ -97,8 +99,6 @@ def command(
 
         def wrapper(**values: Any) -> None:
             if values.get("detach"):
-                from orchestrator.cli.detach import run_detached  # noqa: PLC0415  only for this flag
-
                 run_detached()  # returns only in the background process
             values |= {name: group.build(values) for name, group in groups.items()}
             holds_output = values.get("quiet") and not handles_quiet
@@ -205,8 +205,6 @@ def _apply_inventory_or_default_settings(context: typer.Context, value: str | No
 
 def _apply_settings(context: typer.Context, path: Path) -> None:
     """Make the values of a settings file the defaults. Flags and environment variables override the file."""
-    from orchestrator.cli import settings_file  # noqa: PLC0415  slow to import; most users have no such file
-
     values = settings_file.read_settings(path)
     line = command_line.process.line
     if line and context.parent:  # without a parent, it is a playbook step being checked

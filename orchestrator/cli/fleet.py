@@ -35,6 +35,7 @@ from orchestrator.messages.text import printable_line
 from orchestrator.output.bodies import build
 from orchestrator.output.schema import Document, FleetRow
 from orchestrator.output.text import columns
+lazy from orchestrator.maintenance.automation.fleet.file import read_fleet
 
 PANEL = "Several clusters"
 #: How many child processes run at the same time. Each connects to all hosts of its cluster.
@@ -105,8 +106,6 @@ def load_fleet(path: Path, common: Common) -> Fleet:
 
 def read_fleet_with_defaults(path: Path, common: Common) -> Fleet:
     """Read a fleet file. `--kubeconfig`, `--config` and `--window` apply to the clusters that do not set their own."""
-    from orchestrator.maintenance.automation.fleet.file import read_fleet  # noqa: PLC0415  slow to import
-
     fleet = read_fleet(path)
     return replace(fleet, clusters={name: _with_defaults(each, common) for name, each in fleet.clusters.items()})
 

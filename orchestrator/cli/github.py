@@ -17,6 +17,7 @@ from orchestrator.engine import runs
 from orchestrator.errors import Interrupted, Paused
 from orchestrator.messages import suggest
 from orchestrator.messages.text import printable_text, without_passwords
+lazy from orchestrator.maintenance.runs.reports.saved import save
 
 #: The variable with the summary's path. Nothing is reported without it.
 SUMMARY = "GITHUB_STEP_SUMMARY"
@@ -33,8 +34,6 @@ def report_exit(run: str, exit_code: int, error: str) -> None:
 
 
 def _add_run_report(run: str) -> None:
-    from orchestrator.maintenance.runs.reports.saved import save  # noqa: PLC0415  not for commands without a run
-
     show_run = suggest.orchestrator("runs show", run)
     report_path = save(run)
     if not report_path:

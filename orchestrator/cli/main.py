@@ -29,6 +29,12 @@ from orchestrator.errors import (
     describe_error,
 )
 from orchestrator.messages import suggest
+lazy from orchestrator.cli import github, on_end, run_metrics
+lazy from orchestrator.cli.outage import explain_outage
+lazy from orchestrator.cli.refusal import is_refusal
+lazy from orchestrator.engine import runs
+lazy from orchestrator.maintenance.runs import state_lines, undo
+lazy from orchestrator.output.console import describe_failure_location
 
 if TYPE_CHECKING:
     from orchestrator.operations import App
@@ -94,25 +100,17 @@ def _report_exit(code: int, error: str) -> None:
 def _update_metrics(line: command_line.CommandLine, code: int, *, ran_or_refused: bool) -> None:
     if line.reports_own_result:
         # A rollout writes its own metrics, so only remove those of an earlier call that failed to start.
-        from orchestrator.cli.run_metrics import clear_refusal  # noqa: PLC0415  only for rollouts
-
-        clear_refusal(line)
+        run_metrics.clear_refusal(line)
     elif line.metrics or ran_or_refused:
-        from orchestrator.cli import run_metrics  # noqa: PLC0415  not for commands that only read
-
         run_metrics.write(line, code)
 
 
 def _report_to_github(code: int, error: str, *, run: str = "") -> None:
     if os.environ.get("GITHUB_STEP_SUMMARY"):
-        from orchestrator.cli import github  # noqa: PLC0415  only in GitHub Actions
-
         github.report_exit(run, code, error)
 
 
 def _run_on_end_hook(line: command_line.CommandLine, code: int, error: str) -> None:
-    from orchestrator.cli import on_end  # noqa: PLC0415  not for commands that only read
-
     if line.app and line.app.started_journal:
         on_end.report_exit(line.app, line.app.started_journal, line.settings, code, error)
     else:
@@ -123,8 +121,6 @@ def _is_refusal(line: command_line.CommandLine, code: int, error: str) -> bool:
     """Return whether a command that began no run was meant to begin one, and failed before that."""
     if code in (0, BROKEN_PIPE):
         return False
-    from orchestrator.cli.refusal import is_refusal  # noqa: PLC0415  only after a failure
-
     return is_refusal(line, code, error)
 
 
@@ -199,8 +195,6 @@ def _add_outage_cause(err: OrchestratorError) -> None:
     if line is None or not line.typed:
         return
     if line.app and line.app.connected:
-        from orchestrator.cli.outage import explain_outage  # noqa: PLC0415  only for this error
-
         with contextlib.suppress(KeyboardInterrupt):  # the error is still worth printing
             explain_outage(line.app, line.typed, err)
 
@@ -231,8 +225,6 @@ def _expand_dry_run(argument: str) -> str:
 
 def explain(err: OrchestratorError) -> str:
     """Return an error as text: what is wrong, where, and what to do."""
-    from orchestrator.output.console import describe_failure_location  # noqa: PLC0415  not for help
-
     lines = [f"{_error_label(err)}{err}"]
     lines += [f"  {describe_failure_location(note)}" for note in getattr(err, "__notes__", ())]
     if _was_refused_before_any_change(err):
@@ -263,14 +255,10 @@ def _error_label(err: OrchestratorError) -> str:
 
 def _resume_and_undo_lines(err: OrchestratorError, already_shown: Sequence[str]) -> list[str]:
     """Return the state of the failed run, and the commands that resume and undo it, unless a hint offers them."""
-    from orchestrator.engine import runs  # noqa: PLC0415  not for help
-
     playbook_run, _ = runs.playbook_step()  # a playbook resumes and undoes its commands itself
     has_resumable_run = bool(err.run) and not isinstance(err, Abandoned)
     if playbook_run or not has_resumable_run:
         return []
-    from orchestrator.maintenance.runs import state_lines, undo  # noqa: PLC0415  only after a run
-
     commands = [each for each in undo.next_commands(err.run) if not _is_offered(each[1], already_shown)]
     return undo.aligned([*state_lines.describe_state(err.run), *commands])
 

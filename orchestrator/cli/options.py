@@ -18,6 +18,7 @@ from orchestrator.cli.completion import (
     complete_nodes,
     complete_runs,
 )
+lazy from orchestrator.engine import runs, window
 
 #: The heading of the options that select nodes.
 NODES = "Node selection"
@@ -61,8 +62,6 @@ class DryRunChoice(StrEnum):
 def check_window(hours: str) -> str:
     """Reject an invalid maintenance window."""
     if hours:
-        from orchestrator.engine import runs, window  # noqa: PLC0415
-
         is_playbook_step = bool(os.environ.get(runs.PLAYBOOK_RUN_ENV))
         if is_playbook_step:
             window.parse(hours)  # only the syntax, because an older release may have stored this command line

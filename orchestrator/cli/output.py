@@ -9,6 +9,10 @@ import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+lazy import json
+
+lazy import msgspec
+lazy import yaml
 
 from orchestrator.output import API_VERSION
 from orchestrator.output.colours import WARNING, Highlights, for_stream
@@ -154,11 +158,6 @@ def show(
             table += "\n"
         _write_or_hold(_write_now, for_stream(table, sys.stdout, highlights, wrap=not verbatim and output != "wide"))
         return
-    import json  # noqa: PLC0415  help texts need none of these
-
-    import msgspec  # noqa: PLC0415
-    import yaml  # noqa: PLC0415
-
     values = {"apiVersion": API_VERSION, **msgspec.to_builtins(document)}
     if output == "yaml":
         write(yaml.safe_dump(values, sort_keys=False, allow_unicode=True))

@@ -31,6 +31,7 @@ from orchestrator.messages import suggest
 from orchestrator.messages.text import elapsed, names, paragraphs
 from orchestrator.operations import App, RunOutcome
 from orchestrator.output import previews as preview_output
+lazy from orchestrator.cli.verification import add_checks, verification_report
 
 #: A longer list of steps needs -v, so that the confirmation fits on one screen.
 _MAX_STEPS = 12
@@ -88,8 +89,6 @@ def with_health_checks(app: App, plan: Plan) -> Plan:
     mode = run_kind(plan.kind).verification
     if mode is None:
         return plan
-    from orchestrator.cli.verification import add_checks  # noqa: PLC0415  slow to import, and a drain has none
-
     return add_checks(app, plan, mode)
 
 
@@ -100,8 +99,6 @@ def verification_result(outcome: RunOutcome, *, only_ignored: bool = False) -> t
     """
     if not outcome.run or run_kind(outcome.plan.kind).verification is None:
         return {}, ""
-    from orchestrator.cli.verification import verification_report  # noqa: PLC0415  slow to import
-
     return verification_report(outcome.run, only_ignored=only_ignored)
 
 

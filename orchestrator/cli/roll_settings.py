@@ -18,6 +18,7 @@ from orchestrator.errors import BadUsage
 from orchestrator.formats.decoding import decoder
 from orchestrator.kube.durations import duration
 from orchestrator.maintenance.health.custom.settings import CHECKS, FROM_PLAYBOOK, RollSettings, defaults
+lazy from orchestrator.cli import settings_file
 
 
 def roll_settings() -> RollSettings:
@@ -32,8 +33,6 @@ def roll_settings() -> RollSettings:
 
 def roll_settings_of(path: Path | None) -> RollSettings:
     """Return the built-in settings, overridden by this settings file, or else by the one of this process."""
-    from orchestrator.cli import settings_file  # noqa: PLC0415  slow to import
-
     return _with_file(settings_file.read_settings(path)) if path else roll_settings()
 
 

@@ -19,10 +19,10 @@ from orchestrator.cluster.ca_history import former_cas
 from orchestrator.errors import BadUsage
 from orchestrator.local.paths import replace_file
 from orchestrator.output import prometheus
+lazy from orchestrator.kube.session import Session
 
 if TYPE_CHECKING:
     from orchestrator.cli.command_line import MetricsTarget
-    from orchestrator.kube.session import Session
 
 PREFIX = "orchestrator_run_"
 #: Key of a run's metadata: its metrics file, the labels, and when the command began.
@@ -68,8 +68,6 @@ def _session_of(line: command_line.CommandLine) -> Session | None:
     if line.app:
         return line.app.session_without_login()
     if choice := refusal.kubeconfig_of(line):
-        from orchestrator.kube.session import Session  # noqa: PLC0415  slow to import
-
         return Session(choice)
     return None
 

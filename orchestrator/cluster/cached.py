@@ -19,6 +19,7 @@ from orchestrator.features import run_kind
 from orchestrator.kube.kubeconfig import selection_hint
 from orchestrator.kube.model import Node
 from orchestrator.messages import suggest
+lazy from orchestrator.cluster.facts import host, queries
 
 #: An older run may not know all current control plane nodes.
 MAX_TRUSTED_RUN_AGE_S = 86400.0
@@ -106,16 +107,12 @@ def _read_cluster(app: Connection, known: _KnownNodes, control_plane: str, run: 
 
 
 def _api_responds_on(app: Connection, node: str) -> bool:
-    from orchestrator.cluster.facts import host, queries  # noqa: PLC0415  slow to import
-
     _, served_version = host.parse_api(app.reader.ask(node, queries.API, queries.CHECK_ONCE))
     return bool(served_version)
 
 
 def _read_kubelet_version(app: Connection, node: str) -> str:
     """Return the newer of the running and the installed version; "" if the host has neither."""
-    from orchestrator.cluster.facts import host, queries  # noqa: PLC0415  slow to import
-
     facts = host.parse_host(node, app.reader.ask(node, queries.HOST_VERSIONS))
     versions = [version for version in (facts.running_kubelet_version, facts.kubelet) if version]
     return str(max(versions, default=""))

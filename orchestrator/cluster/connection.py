@@ -28,17 +28,21 @@ from orchestrator.transport import locate, minikube
 from orchestrator.transport.local import can_run_locally, is_this_machine
 from orchestrator.transport.secrets import Secrets
 from orchestrator.transport.settings import local_user
+lazy from orchestrator.cluster import recognition
+lazy from orchestrator.cluster.client import NodeHosts, ReadClient, WriteClient, this_machine
+lazy from orchestrator.cluster.layouts import Layouts
+lazy from orchestrator.kube.cluster import ApiDryRun
+lazy from orchestrator.kube.records import RETRY_TIMEOUT_S, LeaseRecords
+lazy from orchestrator.kube.server_info import ServerInfo
+lazy from orchestrator.kube.session import connect, unconnected, without_login
+lazy from orchestrator.transport.config import SshConfig
+lazy from orchestrator.transport.pool import HostPool
 
 if TYPE_CHECKING:
-    from orchestrator.cluster.client import NodeHosts, WriteClient
-    from orchestrator.cluster.layouts import Layouts
     from orchestrator.cluster.protocols import ClusterReader
-    from orchestrator.kube.cluster import ApiDryRun
     from orchestrator.kube.records import RecordStore
-    from orchestrator.kube.server_info import ServerInfo
     from orchestrator.kube.session import Session
     from orchestrator.transport.machine import Machine
-    from orchestrator.transport.pool import HostPool
 
 #: How long to retry connecting to a host. A step that waits for a reboot connects again.
 HOST_RETRY_TIMEOUT_S = 30.0
@@ -112,8 +116,6 @@ class Connection:
     @cached_property
     def session(self) -> Session:
         """The session with the API server."""
-        from orchestrator.kube.session import connect  # noqa: PLC0415  slow to import
-
         session = connect(self.settings.kubeconfig, self.settings.context, self.clock)
         session.request_options = self.settings.requests
         return session
@@ -127,22 +129,16 @@ class Connection:
         """Return a session to ask for the cluster's URL and CA; None without a kubeconfig. No plugin is run for it."""
         if self.connected:
             return self.session if self.session.server else None
-        from orchestrator.kube.session import without_login  # noqa: PLC0415  slow to import
-
         return without_login(self.settings.kubeconfig, self.settings.context)
 
     def use_offline_session(self, why: ApiError) -> None:
         """Continue without the API if there is no session. Every request raises `why` then."""
         if not self.connected:
-            from orchestrator.kube.session import unconnected  # noqa: PLC0415
-
             self.session = unconnected(self.settings.kubeconfig, self.settings.context, why, self.clock)
 
     @cached_property
     def read_client(self) -> ClusterReader:
         """A client that can only read the cluster and its hosts. For planning, use `reader`."""
-        from orchestrator.cluster.client import ReadClient  # noqa: PLC0415
-
         return ReadClient(
             self.session,
             self.clock,
@@ -155,8 +151,6 @@ class Connection:
     @cached_property
     def writer(self) -> WriteClient:
         """Changes the cluster and its hosts."""
-        from orchestrator.cluster.client import WriteClient  # noqa: PLC0415
-
         return WriteClient(self.session, self.clock, self.sink, machines=self.machines, **self._api_options)
 
     @property
@@ -167,15 +161,11 @@ class Connection:
     @cached_property
     def server_dry_runner(self) -> ApiDryRun:
         """Sends changes with `dryRun`, so that the API server only checks them."""
-        from orchestrator.kube.cluster import ApiDryRun  # noqa: PLC0415
-
         return ApiDryRun(self.session, self.clock, self.sink, **self._api_options)
 
     @cached_property
     def records(self) -> RecordStore:
         """The cluster's holds and rollouts."""
-        from orchestrator.kube.records import RETRY_TIMEOUT_S, LeaseRecords  # noqa: PLC0415
-
         return LeaseRecords(self.session, self.clock, NullSink(), retry_timeout_s=RETRY_TIMEOUT_S)
 
     @property
@@ -187,7 +177,6 @@ class Connection:
     @cached_property
     def machines(self) -> NodeHosts:
         """The hosts of the nodes."""
-        from orchestrator.cluster.client import NodeHosts  # noqa: PLC0415
 
         def connect(node: Node) -> Machine:
             return self.pool.host(self.location_of(node))
@@ -196,15 +185,11 @@ class Connection:
 
     @cached_property
     def _layouts(self) -> Layouts:
-        from orchestrator.cluster.layouts import Layouts  # noqa: PLC0415
-
         return Layouts()
 
     @cached_property
     def pool(self) -> HostPool:
         """The connections to hosts, with the user's SSH settings."""
-        from orchestrator.transport.config import SshConfig  # noqa: PLC0415
-        from orchestrator.transport.pool import HostPool  # noqa: PLC0415
 
         def warn(why: str) -> None:
             self.sink.emit(Event("ssh.settings", {"why": why}, "warning"))
@@ -220,14 +205,10 @@ class Connection:
 
     def server_info(self) -> ServerInfo:
         """Return a reader for facts about the API server and the credentials."""
-        from orchestrator.kube.server_info import ServerInfo  # noqa: PLC0415
-
         return ServerInfo(self.session, self.clock, retry_timeout_s=self.settings.retry_timeout_s)
 
     def recognize(self, host: Machine, boot_id: str) -> None:
         """Check a host with an unexpected boot ID. Raise OtherMachine if it is not the node that it should be."""
-        from orchestrator.cluster import recognition  # noqa: PLC0415
-
         recognition.recognize(self.session, lambda: self.read_client.nodes(), host, boot_id)  # noqa: PLW0108  lazy
 
     def host(self, node: str) -> Machine:
@@ -253,8 +234,6 @@ class Connection:
 
     def local_host(self) -> Machine:
         """Return this machine. This needs no cluster."""
-        from orchestrator.cluster.client import this_machine  # noqa: PLC0415
-
         return this_machine(self.clock)
 
     def external_host(self, text: str) -> Machine:

@@ -9,6 +9,8 @@ from collections.abc import Callable, MutableMapping
 from datetime import UTC, datetime
 from typing import Any, TextIO
 
+lazy import structlog
+
 from orchestrator.engine.events import Event
 
 
@@ -26,8 +28,6 @@ class JsonLines:
     """A sink of JSON lines: `event`, `level`, `at` (RFC 3339, UTC) and the event's own fields."""
 
     def __init__(self, stream: TextIO, wall: Callable[[], float] = time.time) -> None:
-        import structlog  # noqa: PLC0415  slow to import, and only needed for --log-format json
-
         def add_time(_logger: object, _level: str, fields: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
             fields["at"] = _timestamp(wall())
             return fields

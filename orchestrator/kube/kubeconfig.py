@@ -13,9 +13,11 @@ from typing import TYPE_CHECKING
 from orchestrator.errors import ApiUnreachable, BadUsage, OrchestratorError
 from orchestrator.formats.addresses import join_host_port
 from orchestrator.messages.spelling import closest
+lazy from orchestrator.kube import kubeconfig_file
+lazy from orchestrator.kube.kubeconfig_file import Cluster, User
 
 if TYPE_CHECKING:
-    from orchestrator.kube.kubeconfig_file import Cluster, Context, KubeconfigFile, User
+    from orchestrator.kube.kubeconfig_file import Context, KubeconfigFile
 
 #: The credentials of a pod. Source: client-go `rest/config.go`, InClusterConfig.
 SERVICE_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
@@ -228,8 +230,6 @@ def _read_ca(cluster: Cluster) -> bytes:
 
 def _in_cluster_choice() -> Choice | None:
     """Return the cluster of this pod; None outside a pod."""
-    from orchestrator.kube.kubeconfig_file import Cluster, User  # noqa: PLC0415  YAML is slow to import
-
     if host := os.environ.get("KUBERNETES_SERVICE_HOST"):
         address = join_host_port(host, os.environ.get("KUBERNETES_SERVICE_PORT", "443"))
         cluster = Cluster(server=f"https://{address}", certificate_authority=str(SERVICE_ACCOUNT / "ca.crt"))
@@ -261,8 +261,6 @@ def _format_names(contexts_by_name: dict[str, Context]) -> str:
 
 
 def _read(paths: Iterable[Path]) -> dict[Path, KubeconfigFile]:
-    from orchestrator.kube import kubeconfig_file  # noqa: PLC0415  only commands that talk to a cluster pay for YAML
-
     return {path: file for path in paths if (file := kubeconfig_file.read(path))}
 
 

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import re
 import warnings
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from cryptography import x509
+lazy from cryptography import x509
 
 _BLOCK = re.compile(rb"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL)
 
@@ -16,8 +14,6 @@ def load_certificates(encoded: bytes) -> tuple[x509.Certificate, ...]:
     """Return the certificates in PEM text, or the one in DER. Return none if any of them is damaged."""
     if not encoded:
         return ()
-    from cryptography import x509  # noqa: PLC0415  slow to import, and needed by few commands
-
     with warnings.catch_warnings():
         warnings.filterwarnings("ignore", "Parsed a .*serial number")  # older kubeadm gave its CAs the number 0
         try:

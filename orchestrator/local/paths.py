@@ -9,6 +9,7 @@ import os
 import sys
 from collections.abc import Mapping
 from pathlib import Path
+lazy import tempfile
 
 
 def user_directory(variable: str, *default: str, environment: Mapping[str, str] = os.environ) -> Path:
@@ -20,8 +21,6 @@ def user_directory(variable: str, *default: str, environment: Mapping[str, str] 
 
 def replace_file(path: Path, content: bytes, mode: int = 0o600) -> None:
     """Write a file atomically: after a crash it has the old or the new contents. Its directory must exist."""
-    import tempfile  # noqa: PLC0415  most commands write no file
-
     refuse_special_file(path)
     descriptor, name = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
     try:

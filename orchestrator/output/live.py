@@ -8,6 +8,10 @@ import os
 import threading
 from typing import TYPE_CHECKING, TextIO
 
+lazy from rich.console import Console
+lazy from rich.live import Live
+lazy from rich.text import Text
+
 from orchestrator.engine.clock import Clock, SystemClock
 from orchestrator.output.colours import for_stream, wants_colour
 from orchestrator.output.console import Lines, Narrator, notice
@@ -96,9 +100,6 @@ class LiveTable:
             self._live.refresh()
 
     def _open(self) -> None:
-        from rich.console import Console  # noqa: PLC0415  slow to import, and only needed once there is progress
-        from rich.live import Live  # noqa: PLC0415
-
         atexit.register(self.close)
         self._live = Live(
             console=Console(file=self._stream),
@@ -112,8 +113,6 @@ class LiveTable:
         self._live.start()
 
     def _table(self) -> rich.console.RenderableType:
-        from rich.text import Text  # noqa: PLC0415
-
         width = terminal_width(self._stream) or 80
         lines = screen(self._narrator.progress, self._clock.now(), width)
         text = "\n".join([*wrap_long_lines(self._notice, width).splitlines(), *lines])

@@ -36,6 +36,7 @@ from orchestrator.transport.commands import Sudo
 from orchestrator.transport.output import CommandOutput
 from orchestrator.transport.secrets import Secrets
 from orchestrator.transport.sudo_password import SudoPassword, sudo_error
+lazy from orchestrator.transport.sftp import SftpFiles
 
 CHUNK_BYTES = 1 << 18
 #: Timeout of the commands that find out how to become root.
@@ -216,8 +217,6 @@ class Machine:
         return retry.call(self._policy, attempt, clock=self.clock)
 
     def with_sftp[T](self, talk: Callable[[Files], T], *, silence_s: float) -> T:
-        from orchestrator.transport.sftp import SftpFiles  # noqa: PLC0415  slow to import
-
         return self.with_subsystem("sftp", lambda stream: talk(SftpFiles(stream, self.name)), silence_s=silence_s)
 
     def read(self, path: str, *, timeout_s: float) -> bytes:

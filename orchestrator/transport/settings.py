@@ -19,6 +19,8 @@ from dataclasses import dataclass
 from fnmatch import fnmatch
 from pathlib import Path
 
+lazy import paramiko.config
+
 from orchestrator.errors import BadUsage
 from orchestrator.local import child_process
 from orchestrator.messages.text import printable_text
@@ -148,8 +150,6 @@ class SettingsReader:
                 yield ["-F", combined.name]
 
     def _read_without_ssh(self, name: str, user: str, port: int, why: str) -> SshSettings:
-        import paramiko.config  # noqa: PLC0415
-
         with self._mutex:
             if not self._logged:
                 self.log(f"{why}: reading ~/.ssh/config with a simpler parser, which may miss some settings")

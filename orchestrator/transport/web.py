@@ -6,8 +6,10 @@ import base64
 import os
 import shlex
 from urllib.parse import unquote, urlsplit
+lazy import netrc
 
 import urllib3
+lazy from urllib3.contrib.socks import SOCKSProxyManager
 
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube import proxies
@@ -55,8 +57,6 @@ def connections(url: str) -> urllib3.PoolManager:
     if not proxy:
         return urllib3.PoolManager()
     if proxy.startswith("socks"):
-        from urllib3.contrib.socks import SOCKSProxyManager  # noqa: PLC0415  rare
-
         return SOCKSProxyManager(proxy)
     parts = urlsplit(proxy)
     auth = _basic_auth(unquote(parts.username), unquote(parts.password or "")) if parts.username else ""
@@ -66,8 +66,6 @@ def connections(url: str) -> urllib3.PoolManager:
 
 def login(url: str) -> dict[str, str]:
     """Return the header with the credentials that `~/.netrc` has for the server, as curl and apt do."""
-    import netrc  # noqa: PLC0415  rare
-
     try:
         credentials = netrc.netrc(os.environ.get("NETRC")).hosts.get(urlsplit(url).hostname or "")
     except FileNotFoundError:

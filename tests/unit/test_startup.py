@@ -18,7 +18,7 @@ main(sys.argv[1:])
 #: Packages that no list of commands needs.
 HEAVY = {
     "kubernetes", "paramiko", "pydantic", "rich", "structlog", "msgspec", "urllib3", "yaml", "tenacity",
-    "pyrage", "_zstd", "obstore", "fsspec", "botocore",
+    "pyrage", "obstore", "fsspec", "botocore",
 }  # fmt: skip
 #: A cordon asks no host and stores nothing.
 OF_HOSTS_AND_BACKUPS = {"paramiko", "pyrage", "obstore", "structlog", "rich"}

@@ -7,10 +7,8 @@ import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 from importlib.util import find_spec
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from pysequoia import Cert
+lazy from pysequoia import ArmorKind, Cert, armor  # see `can_read_keys`
 
 _BEGIN = b"-----BEGIN PGP PUBLIC KEY BLOCK-----"
 _END = b"-----END PGP PUBLIC KEY BLOCK-----"
@@ -72,15 +70,11 @@ def is_armored(content: bytes) -> bool:
 
 def keyring(keys: Iterable[PgpKey], *, armored: bool) -> bytes:
     """Return the contents of a file with these keys."""
-    from pysequoia import ArmorKind, armor  # noqa: PLC0415  see `can_read_keys`
-
     packets = b"".join(key.packets for key in keys)
     return armor(packets, ArmorKind.PublicKey).encode() if armored else packets
 
 
 def _certificates(content: bytes) -> list[Cert]:
-    from pysequoia import Cert  # noqa: PLC0415  see `can_read_keys`
-
     return Cert.split_bytes(content)
 
 

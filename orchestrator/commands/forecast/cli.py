@@ -42,6 +42,7 @@ from orchestrator.maintenance.drain.rules.params import DrainParams, MoveFirst
 from orchestrator.maintenance.drain.rules.placement import obstacles
 from orchestrator.maintenance.drain.rules.waves import WaveSize, parse_size, waves
 from orchestrator.output.text import terminal_width
+lazy from orchestrator.commands.forecast.saved import read_files
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -230,6 +231,4 @@ def _source(files: list[Path] | None, common: Common, params: DrainParams) -> Fa
         app = create_app(common, retry_timeout_s=READ_ONLY_RETRY_TIMEOUT_S, dry_run=DryRun.CLIENT)
         check_workload_names(app, params)
         return app.reader
-    from orchestrator.commands.forecast.saved import read_files  # noqa: PLC0415  slow to import
-
     return read_files(files)

@@ -21,6 +21,7 @@ from orchestrator.messages import suggest
 from orchestrator.operations import App
 from orchestrator.output.text import count
 from orchestrator.transport.secrets import Secrets
+lazy from orchestrator.commands.hosts import command as ssh_hosts
 
 HOST_KEY_CHANGED = Check(
     "HostKeyChanged",
@@ -67,8 +68,6 @@ def check(parallel: Parallel = 32, *, selection: NodeSelection, common: Common) 
 
     Addresses come from the cluster, and SSH settings from ~/.ssh/config.
     """
-    from orchestrator.commands.hosts import command as ssh_hosts  # noqa: PLC0415  paramiko is slow to import
-
     selection.check(required=False)
     app = create_app(common, retry_timeout_s=RETRY_TIMEOUT_S)
     located = ssh_hosts.locate_hosts(app, _selected(app, selection))
@@ -114,8 +113,6 @@ def trust(
 
     A revoked key is always refused. If a host is unreachable, the keys of the others are still added.
     """
-    from orchestrator.commands.hosts import command as ssh_hosts  # noqa: PLC0415  paramiko is slow to import
-
     selection.check()
     replacing = HOST_KEY_CHANGED.is_accepted(parse_accept("hosts trust", accept)) or replace
     app = create_app(common, retry_timeout_s=RETRY_TIMEOUT_S)

@@ -24,6 +24,8 @@ from orchestrator.maintenance.runs.reports.run_state import process_id
 from orchestrator.messages import suggest
 from orchestrator.output.bodies import utc
 from orchestrator.output.text import columns
+lazy from orchestrator.cli.context import create_app
+lazy from orchestrator.commands.runs.follow import follow_job, follow_run
 
 
 class ReportFormat(StrEnum):
@@ -129,9 +131,6 @@ def follow(
 
     Ctrl-C stops the watching, not the run.
     """
-    from orchestrator.cli.context import create_app  # noqa: PLC0415  slow, and not needed to list runs
-    from orchestrator.commands.runs.follow import follow_job, follow_run  # noqa: PLC0415
-
     if run.startswith("job/"):
         raise typer.Exit(follow_job(create_app(common, quiet=True), namespace, run.removeprefix("job/")))
     run, _state_of_last = resolve_last(run)

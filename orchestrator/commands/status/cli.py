@@ -27,6 +27,7 @@ from orchestrator.commands.status.wait import wait_until_clear
 from orchestrator.kube.durations import duration
 from orchestrator.local.paths import replace_file
 from orchestrator.messages.text import names
+lazy from orchestrator.commands.status.probe import probe_lines, probe_nodes, probe_shapes
 
 _MONITORING = "CI and monitoring"
 
@@ -135,13 +136,11 @@ def _exit_on_problems(report: StatusReport, document: ClusterStatus, *, check: b
 
 
 def _with_probes(app: Connection, document: ClusterStatus, text: str) -> tuple[ClusterStatus, str]:
-    from orchestrator.commands.status import probe  # noqa: PLC0415  slow to import
-
-    results = probe.probe_nodes(app)
+    results = probe_nodes(app)
     if any(result.failed for result in results.values()):
         # "Nothing needs attention" would contradict the failed probe.
         text = text.replace(status_output.ALL_CLEAR, "The API reports no problems.")
-    return replace(document, probes=probe.probe_shapes(results)), "\n".join([text, "", *probe.probe_lines(results)])
+    return replace(document, probes=probe_shapes(results)), "\n".join([text, "", *probe_lines(results)])
 
 
 def _write_metrics(path: Path, text: str) -> None:

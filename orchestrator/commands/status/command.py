@@ -23,6 +23,9 @@ from orchestrator.maintenance.health.custom.ask import validate_and_run
 from orchestrator.maintenance.health.custom.model import HealthCheck
 from orchestrator.maintenance.health.probe.cleanup_steps import is_probe_of_a_run
 from orchestrator.messages.text import printable_line
+lazy from orchestrator.maintenance.backups.repository import Repository
+lazy from orchestrator.maintenance.backups.store.catalogue import all_copies
+lazy from orchestrator.maintenance.backups.this_cluster import records_of_this_cluster
 
 #: Without permission to read the lock: a move or a probe takes minutes, so older ones were left behind.
 _MAX_MOVE_S = 900.0
@@ -196,10 +199,6 @@ def last_backup(app: Connection) -> NewestBackup:
     """Return this cluster's newest good snapshot in the user's state directory. Other destinations are not read."""
     if not runs.snapshots().is_dir():
         return NewestBackup()
-    from orchestrator.maintenance.backups.repository import Repository  # noqa: PLC0415
-    from orchestrator.maintenance.backups.store.catalogue import all_copies  # noqa: PLC0415  slow, and only needed with backups
-    from orchestrator.maintenance.backups.this_cluster import records_of_this_cluster  # noqa: PLC0415
-
     catalogues, failed = Repository(app, [str(runs.snapshots())]).catalogues()
     now = app.clock.wall()  # a snapshot that is dated in the future was taken with a wrong clock
     good = [copy.record for copy in all_copies(catalogues) if copy.is_good and copy.record.at <= now]

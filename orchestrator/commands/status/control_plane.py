@@ -16,6 +16,7 @@ from orchestrator.errors import ApiForbidden, ApiNotFound
 from orchestrator.kube.model import Node, Pod
 from orchestrator.kube.versions import parse
 from orchestrator.maintenance.kubeadm.components.addons import OutdatedAddons, outdated_addons
+lazy from orchestrator.maintenance.etcd import status
 
 
 def detached_api_servers(
@@ -74,8 +75,6 @@ def with_strays(app: Connection, overview: Overview, reachable: Sequence[str]) -
     names = [member.node for member in overview.etcd.members if member.pod and member.node in reachable]
     if len(names) < 2:  # nothing to compare
         return overview
-    from orchestrator.maintenance.etcd import status  # noqa: PLC0415  slow, and only needed with --hosts
-
     hosts, _ = status.read_hosts(app.read_client, names, all_may_be_off=True)
     strays = tuple(name for name, host in status.mark_strays(hosts).items() if host.is_stray)
     if not strays:

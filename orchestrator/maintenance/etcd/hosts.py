@@ -8,6 +8,8 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
+lazy from cryptography import x509
+
 from orchestrator.cluster.facts.emulation import Trial, trial_in_manifests
 from orchestrator.cluster.facts.host import Disk
 from orchestrator.cluster.facts.host_manifests import STATIC_POD_DIRECTORY
@@ -401,8 +403,6 @@ def _certificate_names(pem: str) -> tuple[str, ...]:
     certificates = load_certificates(pem.encode())
     if not certificates:
         return ()
-    from cryptography import x509  # noqa: PLC0415  slow to import
-
     try:
         names = certificates[0].extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except ValueError, x509.ExtensionNotFound:

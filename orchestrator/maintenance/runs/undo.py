@@ -18,6 +18,7 @@ from orchestrator.maintenance.drain.cordon_steps import Cordon, UncordonAfterMai
 from orchestrator.maintenance.health.probe.cleanup_steps import remove_probes
 from orchestrator.maintenance.kubeadm.packages.hold_steps import hold_again
 from orchestrator.messages import suggest
+lazy from orchestrator.maintenance.backups.snapshot_steps import discard_snapshot
 
 #: The name of the default planner, which only returns nodes to service.
 _UNCORDON_PLANNER: FunctionName = RunKind().undo
@@ -98,8 +99,6 @@ def _discard_snapshot(run_id: str, plan: Plan, history: History, undo_plan: Plan
     snapshot = next((step for step in _last_started_steps(plan, history) if step.action == _TAKE_SNAPSHOT), None)
     if snapshot is None:
         return ()
-    from orchestrator.maintenance.backups.snapshot_steps import discard_snapshot  # noqa: PLC0415  slow to import
-
     return discard_snapshot(run_id, plan, snapshot.id, undo_plan)
 
 

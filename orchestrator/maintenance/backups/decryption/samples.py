@@ -9,6 +9,11 @@ from __future__ import annotations
 import base64
 from collections.abc import Iterable
 
+lazy from cryptography.exceptions import InvalidTag
+lazy from cryptography.hazmat.primitives.ciphers import Cipher, aead, algorithms, modes
+lazy from nacl.exceptions import CryptoError
+lazy from nacl.secret import SecretBox
+
 from orchestrator.maintenance.backups.decryption.facts import (
     DecryptionProblem,
     EncryptionConfiguration,
@@ -52,11 +57,6 @@ def _keys_with_matching_name(configuration: EncryptionConfiguration, objects: St
 
 def _decrypts(provider: str, key: NamedKey, *, etcd_key: bytes, etcd_value: bytes) -> bool:
     # Source: k8s.io/apiserver, `storage/value/encrypt`: the IV or nonce comes first, and GCM authenticates etcd's key.
-    from cryptography.exceptions import InvalidTag  # noqa: PLC0415  slow to import
-    from cryptography.hazmat.primitives.ciphers import Cipher, aead, algorithms, modes  # noqa: PLC0415
-    from nacl.exceptions import CryptoError  # noqa: PLC0415
-    from nacl.secret import SecretBox  # noqa: PLC0415
-
     payload = etcd_value.removeprefix(f"k8s:enc:{provider}:v1:{key.name}:".encode())
     try:
         secret = base64.b64decode(key.secret)

@@ -7,6 +7,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+lazy from cryptography.hazmat.primitives import serialization
+lazy from cryptography.hazmat.primitives.asymmetric import ec
+
 from orchestrator.cluster.connection import Connection
 from orchestrator.engine.host import STATE, Host, check_result
 from orchestrator.errors import BadUsage
@@ -142,9 +145,6 @@ def _api_server_files(host: Host, location: ServerLocation) -> dict[str, bytes]:
 def _new_key() -> bytes:
     """Generate a signing key for service account tokens."""
     # Source: kube-apiserver 1.36 reads EC keys only in the traditional format, for flags that also take public keys.
-    from cryptography.hazmat.primitives import serialization  # noqa: PLC0415  slow to import
-    from cryptography.hazmat.primitives.asymmetric import ec  # noqa: PLC0415
-
     key = ec.generate_private_key(ec.SECP256R1())
     return key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.TraditionalOpenSSL, serialization.NoEncryption()

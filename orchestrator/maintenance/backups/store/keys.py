@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import pyrage  # type: ignore[import-untyped]
+lazy from cryptography.hazmat.primitives import serialization
 
 from orchestrator.errors import BadUsage, SnapshotInvalid
 from orchestrator.messages.text import decode_text
@@ -137,8 +138,6 @@ def _parse_pem_identity(content: bytes) -> Identity:
 
 def _to_openssh(content: bytes) -> bytes:
     """Convert a key from PKCS #8, as `openssl genpkey` writes it, to OpenSSH's format, which pyrage reads."""
-    from cryptography.hazmat.primitives import serialization  # noqa: PLC0415  slow to import
-
     key = serialization.load_pem_private_key(content, password=None)
     form = serialization.PrivateFormat.OpenSSH
     plain = serialization.NoEncryption()

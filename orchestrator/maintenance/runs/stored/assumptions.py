@@ -16,6 +16,8 @@ from orchestrator.features import Assumes, RunKind, run_kind
 from orchestrator.maintenance.lock_location import LockLocation, lock_location
 from orchestrator.maintenance.runs.stored import facts
 from orchestrator.maintenance.runs.stored.facts import ClusterIdentity, NodeIdentity, StoredRun
+lazy from orchestrator.maintenance.etcd.quorum import first_responding_member_list
+lazy from orchestrator.maintenance.etcd.status import read_hosts
 
 #: The key in a run's metadata, and the name of the note that replaces it at the end of a restore.
 ASSUMED = "assumed"
@@ -87,8 +89,6 @@ def read_state(app: Connection, plan: Plan, *, with_api: bool, with_members: boo
 
 def _read_server_versions(app: Connection, plan: Plan) -> tuple[str, ...]:
     """Ask the hosts, which also know the version of an API server that is down."""
-    from orchestrator.maintenance.etcd.status import read_hosts  # noqa: PLC0415  slow to import
-
     try:
         hosts, _unreached = read_hosts(app.reader, plan.nodes(), all_may_be_off=True)
     except ApiError, FactUnreadable:
@@ -113,8 +113,6 @@ def _read_members(
     changes = facts.planned_member_changes(plan)
     if Assumes.ETCD not in assumes and not changes:
         return None
-    from orchestrator.maintenance.etcd.quorum import first_responding_member_list  # noqa: PLC0415  slow to import
-
     try:
         if Assumes.ETCD in assumes:
             hosts = list(plan.nodes())

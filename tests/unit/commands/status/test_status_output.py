@@ -392,7 +392,7 @@ def test_a_cordon_of_a_stopped_run_has_the_commands_that_resume_and_undo_it():
 
 def doctor_findings():
     return [
-        checks.python((3, 11, 7)),
+        checks.python((3, 15, 7)),
         checks.file_mode("kubeconfig", "/home/jo/.kube/config", 0o644, directory=False),
         checks.expiry("server certificate", "certificate", NOW + 200 * DAY, NOW, ""),
         *checks.permissions({"status": {}, "drain": {}, "cordon": {}, "release": {"patch nodes": ""}}),

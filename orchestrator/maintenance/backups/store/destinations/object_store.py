@@ -30,13 +30,13 @@ from orchestrator.formats.addresses import is_loopback
 from orchestrator.maintenance.backups.store.destinations import object_errors
 from orchestrator.maintenance.backups.store.destinations.base import StoreBase, read_pieces, save
 from orchestrator.maintenance.backups.store.destinations.object_errors import Action, Failure
+lazy from orchestrator.maintenance.backups.store.destinations.aws import AwsProfile
+lazy from orchestrator.transport import web
 
 if TYPE_CHECKING:
     from obstore import GetOptions, ObjectMeta
     from obstore.store import ClientConfig
     from obstore.store import ObjectStore as Bucket
-
-    from orchestrator.maintenance.backups.store.destinations.aws import AwsProfile
 
 
 #: For uploads and downloads. S3 accepts up to 10,000 parts, each at least 5 MiB except the last.
@@ -222,8 +222,6 @@ class ObjectStore(StoreBase):
 
     def _region_of_bucket(self, failure: Failure) -> str:
         """Return the region that the store names, or "". Source: Amazon S3 API, HeadBucket: it needs no credentials."""
-        from orchestrator.transport import web  # noqa: PLC0415  rare
-
         region = failure.region or web.header(f"{failure.server}/{urlsplit(self.url).netloc}", "x-amz-bucket-region")
         return region if re.fullmatch(r"[A-Za-z0-9_-]+", region) else ""
 
@@ -231,8 +229,6 @@ class ObjectStore(StoreBase):
     def _aws(self) -> AwsProfile | None:
         if self._cloud != "s3":
             return None
-        from orchestrator.maintenance.backups.store.destinations.aws import AwsProfile  # noqa: PLC0415  slow
-
         with _environment_lock:  # another thread may be in `_unset`
             return AwsProfile(self.url, self._settings.get("profile", ""), self._settings.get("region", ""))
 

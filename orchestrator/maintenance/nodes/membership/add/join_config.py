@@ -7,6 +7,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+lazy from cryptography.hazmat.primitives import serialization
+
 from orchestrator.kube.pem import load_certificates
 from orchestrator.kube.versions import Version
 
@@ -62,8 +64,6 @@ def _taint(text: str) -> dict[str, str]:
 
 def hash_ca_public_keys(ca: str) -> list[str]:
     """Return the hashes of the public keys. Source: kubeadm, `--discovery-token-ca-cert-hash`: of the key in DER."""
-    from cryptography.hazmat.primitives import serialization  # noqa: PLC0415  slow to import
-
     form = serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
     keys = [c.public_key().public_bytes(*form) for c in load_certificates(ca.encode())]
     return [f"sha256:{hashlib.sha256(key).hexdigest()}" for key in keys]
