@@ -5,10 +5,12 @@ from __future__ import annotations
 import base64
 import os
 import shlex
+import ssl
 from urllib.parse import unquote, urlsplit
 lazy import netrc
 
 import urllib3
+from urllib3.util import create_urllib3_context
 lazy from urllib3.contrib.socks import SOCKSProxyManager
 
 from orchestrator.errors import BadUsage, Refused
@@ -55,13 +57,27 @@ def connections(url: str) -> urllib3.PoolManager:
     """Return a pool that connects to the server, through the environment's proxy if it has one."""
     proxy = proxies.of_environment(url, os.environ)
     if not proxy:
-        return urllib3.PoolManager()
+        return urllib3.PoolManager(ssl_context=_tls_context(url))
     if proxy.startswith("socks"):
-        return SOCKSProxyManager(proxy)
+        return SOCKSProxyManager(proxy, ssl_context=_tls_context(url))
     parts = urlsplit(proxy)
     auth = _basic_auth(unquote(parts.username), unquote(parts.password or "")) if parts.username else ""
     url_without_credentials = proxies.shown(proxy)
-    return urllib3.ProxyManager(url_without_credentials, proxy_headers={"Proxy-Authorization": auth} if auth else {})
+    return urllib3.ProxyManager(
+        url_without_credentials,
+        proxy_headers={"Proxy-Authorization": auth} if auth else {},
+        ssl_context=_tls_context(url),
+        proxy_ssl_context=_tls_context(proxy),
+    )
+
+
+def _tls_context(url: str) -> ssl.SSLContext | None:
+    """Verify as curl does. Source: `ssl.VERIFY_X509_STRICT`, a default, rejects many certificates of private CAs."""
+    if urlsplit(url).scheme != "https":
+        return None
+    context = create_urllib3_context(verify_flags=ssl.VERIFY_X509_PARTIAL_CHAIN)
+    context.load_default_certs()
+    return context
 
 
 def login(url: str) -> dict[str, str]:

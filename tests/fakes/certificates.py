@@ -15,6 +15,8 @@ CA_NAME = "stub authority"
 class Certificates:
     """A CA, and the certificate of a server on 127.0.0.1.
 
+    Like those of older clusters, they have no key identifiers. Go and curl accept that; Python's defaults do not.
+
     Args:
         directory: Where the files go.
         valid_s: How long the server's certificate is valid from now; negative: it has expired.
@@ -50,18 +52,15 @@ class Certificates:
 
     def _signed(self, name, key, valid_s):
         ca_file, now = name == CA_NAME, datetime.now(UTC)
-        mine, signer = key.public_key(), self._key.public_key()
         builder = (
             x509.CertificateBuilder()
             .subject_name(_named(name))
             .issuer_name(_named(CA_NAME))
-            .public_key(mine)
+            .public_key(key.public_key())
             .serial_number(x509.random_serial_number())
             .not_valid_before(now - timedelta(days=30))
             .not_valid_after(now + timedelta(seconds=valid_s))
             .add_extension(x509.BasicConstraints(ca=ca_file, path_length=None), critical=True)
-            .add_extension(x509.SubjectKeyIdentifier.from_public_key(mine), critical=False)
-            .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(signer), critical=False)
         )
         if ca_file:
             others = ("content_commitment", "key_encipherment", "data_encipherment", "key_agreement")
