@@ -39,6 +39,7 @@ from orchestrator.features import Assumes, load, run_kind
 from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.protocols import EvictionAnswer
 from orchestrator.local.child_process import ChildProcess
+from orchestrator.local.paths import exists
 from orchestrator.maintenance.automation.playbooks.lock import ChildCommandLeaseStore, PlaybookLease
 from orchestrator.maintenance.lock_location import (
     LockLocation,
@@ -370,7 +371,7 @@ class App(Connection):
         """
         if self._journal_to_undo:
             self._close(self._journal_to_undo, plan)
-        elif plan.undone_run and runs.directory(plan.undone_run).exists():
+        elif plan.undone_run and exists(runs.directory(plan.undone_run)):
             with Journal.open(runs.directory(plan.undone_run), self.clock.wall) as journal:
                 self._close(journal, plan)
 

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, TypedDict
 from orchestrator.cli.parsed_command import Argument, ParsedCommand, parse_arguments, without_duplicates
 from orchestrator.errors import OrchestratorError
 from orchestrator.features import run_kind
+from orchestrator.local.paths import exists
 from orchestrator.messages import suggest
 from orchestrator.messages.text import without_secrets
 lazy from orchestrator.cli.step_hints import as_play_flags
@@ -312,7 +313,7 @@ def _overrides_default_kubeconfig(choice: Choice) -> bool:
     """Whether a command without `--kubeconfig` could go to the cluster of ~/.kube/config instead."""
     with contextlib.suppress(*_UNREADABLE):
         usual = Path.home() / ".kube" / "config"
-        return bool(choice.files) and choice.files != (usual,) and usual.exists()
+        return bool(choice.files) and choice.files != (usual,) and exists(usual)
     return False
 
 

@@ -18,7 +18,7 @@ import typer
 from typer.main import get_command
 
 from orchestrator.cli import command_index
-from orchestrator.local.paths import replace_file, user_directory
+from orchestrator.local.paths import exists, replace_file, user_directory
 lazy from orchestrator.cluster.connection import Connection, ConnectionSettings
 lazy from orchestrator.engine import runs
 lazy from orchestrator.engine.events import NullSink
@@ -166,7 +166,7 @@ def _cache_file(kind: str) -> Path:
 
 def _cluster_key(kubeconfig: str | None, context: str | None) -> str:
     """Identify the cluster without parsing a kubeconfig. Switching the current context changes a file."""
-    versions = [(os.path.realpath(path), path.stat().st_mtime_ns) for path in files(kubeconfig) if path.exists()]
+    versions = [(os.path.realpath(path), path.stat().st_mtime_ns) for path in files(kubeconfig) if exists(path)]
     return repr((versions, context))
 
 

@@ -20,7 +20,7 @@ from orchestrator.cli.completion import set_parameters
 from orchestrator.cli.exit_codes import exit_codes
 from orchestrator.cli.options import Common
 from orchestrator.cli.output import holding_output, release_output
-from orchestrator.local.paths import user_directory
+from orchestrator.local.paths import exists, user_directory
 lazy from orchestrator.cli import settings_file
 lazy from orchestrator.cli.detach import run_detached
 
@@ -199,7 +199,7 @@ def _apply_inventory_or_default_settings(context: typer.Context, value: str | No
     """Apply the file of `--inventory`, the old name of `--config`. Without either option, apply the default file."""
     _apply_explicit_settings(context, value)
     default_path = settings_path()
-    if _needs_settings(context) and default_path.exists():
+    if _needs_settings(context) and exists(default_path):
         _apply_settings(context, default_path)
 
 

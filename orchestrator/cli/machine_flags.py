@@ -85,7 +85,7 @@ def _read_host_list(text: str) -> str:
     """Return the value of `--machines`, or the contents of the file if it is a path."""
     path = Path(os.path.expanduser(text))  # noqa: PTH111  `Path.expanduser` raises an error for an unknown user
     has_directory = any("/" in entry and not is_ssh_url(entry.strip()) for entry in text.split(","))
-    # `Path.is_file` raises an error for a list of hosts that is too long to be a file name.
+    # `paths.is_file` raises an error for a list of hosts that is too long to be a file name.
     is_file_name = bool(text) and (has_directory or os.path.isfile(path))  # noqa: PTH113
     if not is_file_name:
         return text

@@ -15,6 +15,7 @@ from typing import Annotated
 import typer
 
 from orchestrator.errors import BadUsage
+from orchestrator.local.paths import exists, is_file
 
 _LOCK_TIMEOUT_S = 5.0
 _LOCK_POLL_S = 0.01
@@ -36,7 +37,7 @@ def check_output_file(path: Path, flag: str = "--metrics-file") -> None:
     """
     try:
         tempfile.TemporaryFile(dir=path.parent).close()
-        problem = "" if path.is_file() or not path.exists() else "not a regular file"
+        problem = "" if is_file(path) or not exists(path) else "not a regular file"
     except OSError as err:
         problem = err.strerror or str(err)
     if problem:

@@ -15,6 +15,7 @@ from orchestrator.cli.step_options import STEP_OPTION, with_options
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.formats.yaml_file import format_mistakes, read_text
 from orchestrator.kube.kubeconfig import Choice
+from orchestrator.local.paths import is_file
 from orchestrator.maintenance.automation.playbooks.commands import command_line_of
 from orchestrator.maintenance.automation.playbooks.file import NAME, Playbook, parse
 from orchestrator.messages import suggest
@@ -39,7 +40,7 @@ def complete_playbooks(incomplete: str) -> list[str]:
 def playbook_path(name: str) -> Path:
     """Return the file of a playbook, by its path or its name."""
     path = Path(name)
-    if path.is_file():
+    if is_file(path):
         return path
     if name in built_in_playbooks():
         return built_in_playbooks()[name]

@@ -24,6 +24,7 @@ from orchestrator.cli import settings_file
 from orchestrator.cli.declare import settings_path
 from orchestrator.cli.settings_file import VARIABLE_BY_KEY
 from orchestrator.formats.yaml_file import compose, read_text
+from orchestrator.local.paths import exists
 from orchestrator.maintenance.automation.in_cluster.pod import BACKUPS, FILES_DIRECTORY, SETTINGS_FILE, PodSettings
 from orchestrator.maintenance.backups.store.keys import resolve_recipients
 from orchestrator.maintenance.health.custom.settings import CHECKS, RollSettings
@@ -48,7 +49,7 @@ class LocalSettings:
     def read(cls, explicit_file: Path | None) -> LocalSettings:
         """Read the environment, and `explicit_file` or else the default file."""
         default = settings_path()
-        path = explicit_file or (default if default.exists() else None)
+        path = explicit_file or (default if exists(default) else None)
         pod_variables = (variable for key, variable in VARIABLE_BY_KEY.items() if key not in _LOCAL_ONLY_KEYS)
         return cls(
             path=path,

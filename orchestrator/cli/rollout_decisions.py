@@ -22,6 +22,7 @@ from orchestrator.engine import runs
 from orchestrator.engine.parallel import attempt_all, merge_errors
 from orchestrator.errors import BadUsage, OrchestratorError, Refused
 from orchestrator.kube.records import Records
+from orchestrator.local.paths import is_dir
 from orchestrator.maintenance.automation.fleet.connection import records_of
 from orchestrator.maintenance.automation.fleet.marks import marks_in
 from orchestrator.maintenance.automation.fleet.model import FleetCluster
@@ -63,7 +64,7 @@ def decide_for_rollout(app: App, decision: OperatorDecision, fleet_flags: FleetF
         return _abandon_in_removed_cluster(app, decision)
 
     clusters = _clusters_to_tell(key, fleet_flags, common)
-    runs_here = (runs.rollouts() / key).is_dir()
+    runs_here = is_dir(runs.rollouts() / key)
     reads = _read_clusters(clusters)
     earlier = latest([local_hold(key), *(decision_for(records, key) for records in reads.records.values())])
 

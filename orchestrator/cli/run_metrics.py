@@ -17,7 +17,7 @@ from orchestrator.cli.options import Common, DryRunChoice
 from orchestrator.cli.output import warn
 from orchestrator.cluster.ca_history import former_cas
 from orchestrator.errors import BadUsage
-from orchestrator.local.paths import replace_file
+from orchestrator.local.paths import exists, replace_file
 from orchestrator.output import prometheus
 lazy from orchestrator.kube.session import Session
 
@@ -122,7 +122,7 @@ def update_file(path: Path, add: str, *, remove: Collection[str] = ()) -> None:
     """Add metrics to a file that commands may share, and drop the series in `remove`. A failure is only a warning."""
     try:
         with locked_for_update(path):
-            previous = path.read_text(encoding="utf-8", errors="replace") if path.exists() else ""
+            previous = path.read_text(encoding="utf-8", errors="replace") if exists(path) else ""
             merged = prometheus.merge(previous, add, without=remove)
             if merged != previous:
                 replace_file(path, merged.encode(), 0o644)

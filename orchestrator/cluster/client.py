@@ -34,6 +34,7 @@ from orchestrator.kube.objects import ApiObjects
 from orchestrator.kube.probes import ApiProbes
 from orchestrator.kube.records import LeaseRecords
 from orchestrator.kube.view import WatchThresholds
+from orchestrator.local.paths import is_file
 from orchestrator.shell import command_line, invocation, script
 from orchestrator.transport import detached, web
 from orchestrator.transport.local import LocalTransport
@@ -196,7 +197,7 @@ class ReadClient(KubeMaintenance, KubeAddons):
 
     def local_file(self, name: str) -> Path | None:
         path = self._machines.download_dir / name
-        return path if path.is_file() else None
+        return path if is_file(path) else None
 
     def local_path(self, name: str) -> Path:
         return self._machines.download_dir / name

@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 
 from orchestrator.formats.decoding import decoder
-from orchestrator.local.paths import replace_file
+from orchestrator.local.paths import is_file, replace_file
 
 
 class CreatedMachine(msgspec.Struct, frozen=True):
@@ -27,7 +27,7 @@ def file_name(node: str) -> str:
 
 def read(path: Path | None) -> CreatedMachine | None:
     """Read the file; None without one."""
-    return decoder(CreatedMachine).decode(path.read_bytes()) if path and path.is_file() else None
+    return decoder(CreatedMachine).decode(path.read_bytes()) if path and is_file(path) else None
 
 
 def save(path: Path, machine: CreatedMachine) -> None:

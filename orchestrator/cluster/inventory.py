@@ -19,7 +19,7 @@ from orchestrator.engine import runs
 from orchestrator.engine.journal import Contents
 from orchestrator.formats.decoding import decoder
 from orchestrator.kube.model import Node
-from orchestrator.local.paths import replace_file
+from orchestrator.local.paths import is_file, replace_file
 from orchestrator.transport.locate import network_address, provider_of
 
 if TYPE_CHECKING:
@@ -67,7 +67,7 @@ def _write(session: Session, nodes: Sequence[Node], suffix: str) -> None:
     content = msgspec.json.format(msgspec.json.encode(SavedCluster(session.server, tuple(saved))))
     with contextlib.suppress(OSError, RuntimeError):  # RuntimeError: this user has no home directory
         path = path_of(session).with_suffix(suffix)
-        if path.is_file() and path.read_bytes() == content:
+        if is_file(path) and path.read_bytes() == content:
             return
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         replace_file(path, content)

@@ -23,7 +23,7 @@ from orchestrator.engine import journal
 from orchestrator.engine.journal import OLD_AFTER_S, Contents, Journal
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BadUsage, FactUnreadable, Locked
-from orchestrator.local.paths import user_directory
+from orchestrator.local.paths import exists, is_dir, user_directory
 from orchestrator.messages import suggest
 from orchestrator.messages.spelling import did_you_mean
 from orchestrator.messages.text import names
@@ -109,7 +109,7 @@ def new_id(kind: str, wall: float) -> str:
     prefix = _PREFIXES.get(kind, kind)
     while True:
         run = f"{prefix}-{datetime.fromtimestamp(wall, UTC):%Y%m%d-%H%M}-{secrets.token_hex(2)}"
-        if not directory(run).exists():
+        if not exists(directory(run)):
             return run
 
 
@@ -119,7 +119,7 @@ def id_for(plan: Plan, wall: float) -> str:
     Plans that leave files for the operator, as `etcd restore` does, have such a name, so files and commands match.
     """
     name = next((step.params.plan for step in plan.steps() if step.params.plan), "")
-    if _is_run_id(name, plan.kind) and not directory(name).exists():
+    if _is_run_id(name, plan.kind) and not exists(directory(name)):
         return name
     return new_id(plan.kind, wall)
 
@@ -153,7 +153,7 @@ def listing() -> tuple[RunSummary, ...]:
 
 def _directories() -> tuple[Path, ...]:
     try:
-        return tuple(path for path in root().iterdir() if path.is_dir())
+        return tuple(path for path in root().iterdir() if is_dir(path))
     except FileNotFoundError:
         return ()
 

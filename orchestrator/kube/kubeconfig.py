@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from orchestrator.errors import ApiUnreachable, BadUsage, OrchestratorError
 from orchestrator.formats.addresses import join_host_port
+from orchestrator.local.paths import is_file
 from orchestrator.messages.spelling import closest
 lazy from orchestrator.kube import kubeconfig_file
 lazy from orchestrator.kube.kubeconfig_file import Cluster, User
@@ -118,7 +119,7 @@ def reload(choice: Choice) -> Choice:
 
 def is_only_context(choice: Choice) -> bool:
     """Return whether the kubeconfig is one file that selects this context, and has no other to switch to."""
-    if len(choice.files) != 1 or not choice.files[0].is_file():
+    if len(choice.files) != 1 or not is_file(choice.files[0]):
         return False
     try:
         parsed_files = _read(choice.files).values()

@@ -17,6 +17,7 @@ import yaml
 from orchestrator.errors import BadUsage
 from orchestrator.formats.decoding import convert
 from orchestrator.formats.yaml_loader import SAFE_LOADER
+from orchestrator.local.paths import is_file
 
 #: Enough for thousands of clusters with embedded certificates.
 MAX_BYTES = 64 << 20
@@ -116,7 +117,7 @@ class KubeconfigFile(_Kebab):
 def read(path: Path) -> KubeconfigFile | None:
     """Read a file; None if it does not exist."""
     try:
-        content = _read_limited(path) if path.is_file() else _read_pipe(path)
+        content = _read_limited(path) if is_file(path) else _read_pipe(path)
     except FileNotFoundError:
         return None
     except OSError as err:

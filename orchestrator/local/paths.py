@@ -1,4 +1,4 @@
-"""Files on this machine: the directories of this user, and writes that survive a crash."""
+"""Files on this machine: the directories of this user, what exists, and writes that survive a crash."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import contextlib
 import errno
 import fcntl
 import os
+import stat
 import sys
 from collections.abc import Mapping
 from pathlib import Path
@@ -17,6 +18,35 @@ def user_directory(variable: str, *default: str, environment: Mapping[str, str] 
     # Source: XDG Base Directory Specification: relative paths in these variables are ignored.
     base = Path(environment.get(variable, ""))
     return (base if base.is_absolute() else Path.home().joinpath(*default)) / "orchestrator"
+
+
+def exists(path: Path) -> bool:
+    """Return whether a path exists. Raise OSError if that is unknown, as in a directory of another user.
+
+    Source: pathlib, "Querying file type and status": `Path.exists`, `is_file` and `is_dir` return False on any error.
+    """
+    return _mode(path) is not None
+
+
+def is_file(path: Path) -> bool:
+    """Return whether a path is a regular file. Raise OSError if that is unknown."""
+    return stat.S_ISREG(_mode(path) or 0)
+
+
+def is_dir(path: Path) -> bool:
+    """Return whether a path is a directory. Raise OSError if that is unknown."""
+    return stat.S_ISDIR(_mode(path) or 0)
+
+
+def _mode(path: Path) -> int | None:
+    try:
+        return path.stat().st_mode
+    except ValueError:  # no file can have this name
+        return None
+    except OSError as error:
+        if error.errno in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
+            return None
+        raise
 
 
 def replace_file(path: Path, content: bytes, mode: int = 0o600) -> None:
@@ -38,7 +68,7 @@ def replace_file(path: Path, content: bytes, mode: int = 0o600) -> None:
 
 def refuse_special_file(path: Path) -> None:
     """Raise OSError if a device or a pipe would be replaced by a file, such as /dev/null."""
-    if path.exists() and not (path.is_file() or path.is_dir()):
+    if exists(path) and not (is_file(path) or is_dir(path)):
         raise OSError(errno.EINVAL, "it is not a regular file", str(path))
 
 

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from orchestrator.errors import BadUsage
 from orchestrator.formats.addresses import join_host_port
+from orchestrator.local.paths import exists
 from orchestrator.transport.known_hosts import SSH_PORT, known_name
 from orchestrator.transport.locate import SshLocation, format_destination, parse_destination
 from orchestrator.transport.settings import (
@@ -262,6 +263,6 @@ def _rebase_on_home(path: Path) -> Path:
         return path
     if Path.home().is_relative_to(passwd_home) and path.is_relative_to(Path.home()):
         return path  # it is already in a $HOME such as /home/me/ci
-    if path.exists() and not path.is_relative_to(passwd_home / ".ssh"):
+    if exists(path) and not path.is_relative_to(passwd_home / ".ssh"):
         return path  # the user probably wrote the full path, not `~`
     return Path.home() / path.relative_to(passwd_home)

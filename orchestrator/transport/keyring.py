@@ -64,7 +64,7 @@ class Keyring:
         needing_passphrase: list[Path] = []
         for path in paths:
             # Do not ask for the passphrase of a key that the agent or an earlier file has already provided.
-            if not os.path.exists(path) or _public_half(path) in offers.offered:  # noqa: PTH110  Path.exists can raise
+            if not os.path.exists(path) or _public_half(path) in offers.offered:  # noqa: PTH110  ignores errors
                 continue
             try:
                 key = self._load(path)

@@ -25,7 +25,7 @@ from pathlib import Path
 from orchestrator.accepting import accept_flag
 from orchestrator.errors import BadUsage, HostKeyChanged, HostKeyUnknown, Refused
 from orchestrator.local import child_process
-from orchestrator.local.paths import replace_file
+from orchestrator.local.paths import exists, is_file, replace_file
 from orchestrator.messages import suggest
 
 SSH_PORT = 22
@@ -136,7 +136,7 @@ def load(files: Iterable[Path]) -> tuple[KnownHost, ...]:
     entries: list[KnownHost] = []
     for path in files:
         try:
-            content = path.read_bytes() if path.is_file() else b""  # no devices, directories or pipes
+            content = path.read_bytes() if is_file(path) else b""  # no devices, directories or pipes
         except OSError as err:
             raise BadUsage(
                 f"cannot read {path}: {err.strerror}", remedy=f"check its owner and mode: ls -l {path}"
@@ -357,7 +357,7 @@ def why_cannot_store_keys(path: Path | None) -> str:
     real = Path(os.path.realpath(path))
     if _links_outside_own_directories(path, real):
         return f"cannot store keys in {path}: it is a link to {real}"
-    if os.path.exists(real) and not stat.S_ISREG(real.stat().st_mode):  # noqa: PTH110  Path.exists can raise
+    if os.path.exists(real) and not stat.S_ISREG(real.stat().st_mode):  # noqa: PTH110  ignores errors
         return f"cannot store keys in {path}: it is not a regular file"
     directory = _nearest_existing_parent(real)  # `trust` creates the missing ones
     if not os.access(directory, os.W_OK | os.X_OK):
@@ -374,7 +374,7 @@ def _links_outside_own_directories(path: Path, target: Path) -> bool:
 
 
 def _nearest_existing_parent(path: Path) -> Path:
-    return next(parent for parent in path.parents if os.path.exists(parent))  # noqa: PTH110  Path.exists can raise
+    return next(parent for parent in path.parents if os.path.exists(parent))  # noqa: PTH110  ignores errors
 
 
 def check_writable(alias: str, path: Path | None) -> Path:
@@ -393,8 +393,8 @@ def trust(path: Path, name: str, keys: Sequence[HostKey], *, replace: bool, hash
     lock = os.open(real.parent, os.O_RDONLY | os.O_CLOEXEC)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        before = real.read_bytes().decode(errors="surrogateescape") if real.exists() else ""
-        mode = real.stat().st_mode & 0o777 if real.exists() else 0o600
+        before = real.read_bytes().decode(errors="surrogateescape") if exists(real) else ""
+        mode = real.stat().st_mode & 0o777 if exists(real) else 0o600
         salt = os.urandom(20) if hash_names else b""
         after = add_keys(before, str(path), name, keys, replace=replace, salt=salt)
         if after != before:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from orchestrator.kube.model import Node
+from orchestrator.local.paths import is_dir, is_file
 from orchestrator.transport.process import ProcessTransport
 
 #: The environment variables that an SSH login would have too.
@@ -40,7 +41,7 @@ def login_transport() -> LocalTransport:
 
 def is_this_machine(node: Node, *, root: Path = Path("/")) -> bool:
     """Return whether `node` is this machine."""
-    has_kubelet = (root / "var/lib/kubelet").is_dir()
+    has_kubelet = is_dir(root / "var/lib/kubelet")
     if not has_kubelet:  # such as in a container that shares the node's network, which needs SSH
         return False
     has_local_address = any(_is_local(address.address) for address in node.addresses)
@@ -53,7 +54,7 @@ def is_this_machine(node: Node, *, root: Path = Path("/")) -> bool:
 def shares_kernel(node: Node, *, root: Path = Path("/")) -> bool:
     """Return whether `node` and this process run on the same kernel, even if one of them is in a container."""
     boot = root / "proc/sys/kernel/random/boot_id"
-    return boot.is_file() and boot.read_text().strip() == node.boot_id
+    return is_file(boot) and boot.read_text().strip() == node.boot_id
 
 
 def can_run_locally(*, is_root: bool, prefers_ssh: bool, can_prompt: bool, has_sudo: Callable[[], bool]) -> bool:

@@ -17,6 +17,7 @@ from typing import IO, Any
 from orchestrator.engine.host import Stream
 from orchestrator.errors import HostConnectionLost, HostError, HostLacks, HostUnreachable
 from orchestrator.local.child_process import ChildProcess
+from orchestrator.local.paths import exists
 from orchestrator.transport.output import CommandOutput
 
 READ_BYTES = 1 << 16
@@ -119,7 +120,7 @@ class ContainerTransport(ProcessTransport):
     def _error(self, message: str, *, not_installed: bool = False) -> HostError:
         """Return the error for a command that the container runtime did not start."""
         socket = _SOCKET.search(message)
-        socket_is_missing = socket is not None and not Path(socket[1]).exists()
+        socket_is_missing = socket is not None and not exists(Path(socket[1]))
         is_permanent = (
             not_installed or socket_is_missing or any(phrase in message.lower() for phrase in _PERMANENT_ERRORS)
         )

@@ -13,6 +13,7 @@ from typing import IO, Unpack
 
 from orchestrator.engine.clock import Clock
 from orchestrator.engine.host import Completed, Files, Host, RunOptions, format_command
+from orchestrator.local.paths import exists
 from orchestrator.transport.output import private_file
 
 #: Longer arguments are truncated in events and in the journal. The log file has them in full.
@@ -105,7 +106,7 @@ class RecordingHost:
         """Open the next numbered log file, skipping those that a resumed run already has."""
         with self._mutex:
             candidates = (self._log_directory / f"{number:04d}.log" for number in self._numbers)
-            path = next(candidate for candidate in candidates if not candidate.exists())
+            path = next(candidate for candidate in candidates if not exists(candidate))
             return _CommandLog(path)
 
     def _record_command(

@@ -23,6 +23,7 @@ lazy import paramiko.config
 
 from orchestrator.errors import BadUsage
 from orchestrator.local import child_process
+from orchestrator.local.paths import exists, is_file
 from orchestrator.messages.text import printable_text
 
 USER_FILE = Path("~/.ssh/config")
@@ -139,7 +140,7 @@ class SettingsReader:
         user_file = self.user_file.expanduser().absolute()
         uses_default_files = self.user_file == USER_FILE and self.system_file == SYSTEM_FILE
         if self.system_file is None:
-            yield ["-F", str(user_file) if user_file.exists() else os.devnull]
+            yield ["-F", str(user_file) if exists(user_file) else os.devnull]
         elif uses_default_files and account_home() == Path.home():
             yield []  # ssh reads these files by default
         else:
@@ -163,7 +164,7 @@ class SettingsReader:
         patterns: list[str] = []
         try:
             for path in (self.user_file.expanduser(), self.system_file):
-                if path is not None and path.is_file():
+                if path is not None and is_file(path):
                     text = path.read_text(encoding="utf-8-sig")
                     config.parse(text.splitlines(keepends=True))
                     patterns += _host_patterns(text)
@@ -269,5 +270,5 @@ def local_user() -> str:
     """Return the user of this process; "" if the account has no name."""
     try:
         return getpass.getuser()
-    except KeyError, OSError:
+    except OSError:
         return ""

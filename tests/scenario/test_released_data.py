@@ -35,8 +35,6 @@ def checks_of(commit):
 def commit(request, tmp_path, monkeypatch):
     """Unpack a release's home directory. Its API server refuses everything, and it has cron."""
     with archive(request.param) as files, ApiServer() as api:
-        # Source: Python's tarfile, "Supporting older Python versions". Debian 12's 3.11.2 has no filters.
-        files.extraction_filter = getattr(tarfile, "data_filter", None)
         files.extractall(tmp_path)
         for method in ("GET", "WATCH", "POST", "PUT", "PATCH", "DELETE"):
             api.on(method, "/*", said(403, "forbidden", reason="Forbidden"))

@@ -15,7 +15,7 @@ from pathlib import Path
 from orchestrator.commands.certificates.facts import PemCertificate, parse_certificates
 from orchestrator.errors import Refused
 from orchestrator.kube import kubeconfig
-from orchestrator.local.paths import replace_file
+from orchestrator.local.paths import exists, is_file, replace_file
 
 #: Source: kubeadm's constants: the users of admin.conf and super-admin.conf.
 ADMIN = "kubernetes-admin"
@@ -85,10 +85,10 @@ def _read_credential(data: bytes, file_name: str, kubeconfigs: Sequence[Path]) -
     """Return a credential that is embedded in one of the kubeconfigs as `data`, or else is in its own file."""
     if data:
         encoded = base64.b64encode(data)
-        containing_files = (path.resolve() for path in kubeconfigs if path.is_file() and encoded in path.read_bytes())
+        containing_files = (path.resolve() for path in kubeconfigs if is_file(path) and encoded in path.read_bytes())
         return Credential(data, next(containing_files, None), embedded=True)
     file = Path(file_name)
-    if file.is_file() and os.access(file, os.R_OK):
+    if is_file(file) and os.access(file, os.R_OK):
         return Credential(file.read_bytes(), file.resolve(), embedded=False)
     return _NO_CREDENTIAL
 
@@ -122,7 +122,7 @@ def _edited_files(new: Mapping[Credential, bytes]) -> dict[Path, bytes]:
 
 def _replace_with_backup(path: Path, content: bytes, backup: Path) -> None:
     original = path.stat()
-    if not backup.exists():
+    if not exists(backup):
         replace_file(backup, path.read_bytes())
     replace_file(path, content)
     if os.geteuid() == 0:  # under sudo, keep the files' owner

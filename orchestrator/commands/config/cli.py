@@ -13,6 +13,7 @@ from orchestrator.cli import command_index, settings_file
 from orchestrator.cli.declare import command, settings_path, settings_path_from_environment
 from orchestrator.cli.output import write
 from orchestrator.errors import BadUsage, Refused
+from orchestrator.local.paths import exists
 from orchestrator.maintenance.health.custom import settings as rolling_settings
 from orchestrator.maintenance.health.custom.model import check_names
 from orchestrator.maintenance.health.custom.settings import RollSettings
@@ -86,7 +87,7 @@ def show(file: File = None, config: Config = None) -> None:
     """
     path = _chosen_path(file, config)
     is_explicit = bool(file or config or settings_path_from_environment())  # only the default file may be missing
-    file_values = settings_file.read_settings(path) if is_explicit or path.exists() else {}
+    file_values = settings_file.read_settings(path) if is_explicit or exists(path) else {}
     rows = [*_variable_rows(file_values, path), *_rolling_rows(file_values, path)]
     table = "\n".join(columns(("SETTING", "FROM", "VALUE"), rows))
     write(f"{without_passwords(table)}\n")

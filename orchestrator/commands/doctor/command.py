@@ -22,6 +22,7 @@ from orchestrator.kube.failures import RENEWAL_BY_RESTART
 from orchestrator.kube.kubeconfig import Choice
 from orchestrator.kube.lease import KubeLeases
 from orchestrator.kube.server_info import ServerInfo
+from orchestrator.local.paths import exists, is_dir
 from orchestrator.maintenance.preflight import Finding
 from orchestrator.messages import suggest
 from orchestrator.messages.text import elapsed, names
@@ -115,8 +116,8 @@ def _failure(check: str, err: OrchestratorError) -> Finding:
 def _check_state() -> Iterator[Finding]:
     """Check the state directory, and look for unfinished runs."""
     root = runs.root()
-    nearest_existing = next(path for path in (root, *root.parents) if path.exists())
-    if not nearest_existing.is_dir():
+    nearest_existing = next(path for path in (root, *root.parents) if exists(path))
+    if not is_dir(nearest_existing):
         remedy = f"move {nearest_existing} away, or set XDG_STATE_HOME to a directory"
         yield checks.failed("state directory", f"{nearest_existing} is not a directory", remedy)
         return

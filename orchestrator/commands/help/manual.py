@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
+from orchestrator.local.paths import exists
 from orchestrator.messages import suggest
 
 #: The file in `docs` that links every page. Its headings and its order are those of the list of topics.
@@ -90,7 +91,7 @@ def pages() -> dict[str, ManualPage]:
     """Return all pages for operators, by topic, in the order of the index."""
     package = Path(__file__).parents[2]
     installed = package / "docs"
-    docs = installed if installed.exists() else package.parent / "docs"  # in a checkout
+    docs = installed if exists(installed) else package.parent / "docs"  # in a checkout
     _introduction, *sections = (docs / INDEX).read_text(encoding="utf-8").split("\n## ")
     found = {}
     for section in sections:

@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 
 from orchestrator.errors import BadUsage, CommandFailed
 from orchestrator.local import child_process
+from orchestrator.local.paths import exists
 from orchestrator.maintenance.kubeadm.packages.files.node_image import container_engine
 from orchestrator.shell import command_line, script, with_whole_input
 
@@ -108,7 +109,7 @@ class KindCluster:
             if nodes > 1 and int(inotify_limit.read_text()) < _MIN_INOTIFY_INSTANCES:
                 fix = f"sudo sysctl fs.inotify.max_user_instances={_MIN_INOTIFY_INSTANCES}"
                 problems.append(f"this machine allows too few inotify instances for several nodes: {fix}")
-        if cgroups.exists() and not (cgroups / "cgroup.controllers").exists():
+        if exists(cgroups) and not exists(cgroups / "cgroup.controllers"):
             problems.append(
                 "this machine uses cgroup v1, on which kubelet 1.35 and later does not start; use cgroup v2"
             )

@@ -20,6 +20,7 @@ from orchestrator.cluster.connection import Connection
 from orchestrator.cluster.stores import ReadOnlyStore, Store
 from orchestrator.errors import BadUsage, OrchestratorError, Refused, SnapshotInvalid, StoreError
 from orchestrator.kube.objects import ApiObjects
+from orchestrator.local.paths import exists
 from orchestrator.maintenance.backups.repository import DESTINATION_ERRORS, Repository, temp_directory
 from orchestrator.maintenance.backups.store import encryption, retention
 from orchestrator.maintenance.backups.store.catalogue import MAX_PARALLEL_READS
@@ -206,7 +207,7 @@ def open_export(
 def _is_local(source: str) -> bool:
     if not source:  # never look it up: as a prefix, it would match every stored export
         return True
-    return "/" in source or Path(source).exists()
+    return "/" in source or exists(Path(source))
 
 
 def _decrypt_if_needed(archive: Path, identities: Sequence[Path], directory: Path) -> Path:

@@ -18,6 +18,7 @@ from orchestrator.cli.output import say, write
 from orchestrator.cluster.connection import Connection
 from orchestrator.engine import event_log, journal, runs
 from orchestrator.engine.events import Event
+from orchestrator.local.paths import exists
 from orchestrator.maintenance.automation.in_cluster.jobs import Jobs
 from orchestrator.maintenance.runs.reports import formatting, report
 from orchestrator.messages import suggest
@@ -35,7 +36,7 @@ def follow_run(run: str) -> int:
     directory = runs.directory(run)
     log = console_log(run)
     resumed_at = max((each["at"] for each in journal.records(directory) if each["kind"] == "resumed"), default=0.0)
-    if log.exists() and log.stat().st_mtime >= resumed_at:  # an older log belongs to an earlier attempt
+    if exists(log) and log.stat().st_mtime >= resumed_at:  # an older log belongs to an earlier attempt
         _follow_log(log)
     else:
         _follow_events(directory)

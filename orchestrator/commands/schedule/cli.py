@@ -33,6 +33,7 @@ from orchestrator.engine.window import local_zone
 from orchestrator.errors import BadUsage, OrchestratorError, Refused
 from orchestrator.formats.yaml_file import read_text
 from orchestrator.kube import kubeconfig as kubeconfigs
+from orchestrator.local.paths import exists
 from orchestrator.messages import suggest
 from orchestrator.operations import WORK_NEEDED
 from orchestrator.output.manifests import all_as_yaml
@@ -272,7 +273,7 @@ def alerts() -> None:
 def refuse_cache(program: Path) -> None:
     """Refuse to schedule a program in a cache directory, as `uvx` uses. Source: bford.info/cachedir."""
     for directory in program.parents:
-        if (directory / "CACHEDIR.TAG").exists():
+        if exists(directory / "CACHEDIR.TAG"):
             raise Refused(
                 f"this program runs from the cache {directory}; cleaning the cache would break the schedule",
                 remedy="install it with `uv tool install .` in a clone of the project, then try again",

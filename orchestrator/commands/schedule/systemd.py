@@ -14,7 +14,7 @@ from orchestrator.commands.schedule.job import LOCK_WAIT_S, Job, Scheduled
 from orchestrator.commands.schedule.programs import check, run
 from orchestrator.commands.schedule.times import shortest_interval_s
 from orchestrator.errors import Refused
-from orchestrator.local.paths import replace_file, user_directory
+from orchestrator.local.paths import exists, is_dir, replace_file, user_directory
 from orchestrator.messages import suggest
 from orchestrator.messages.suggest import ORCHESTRATOR
 
@@ -90,7 +90,7 @@ class Systemd:
         service = self._unit_path(job, "service")
         timer = self._unit_path(job, "timer")
         for path in (service, timer):
-            if path.exists() and _unit_value(path, "Description") != _DESCRIPTION + job.playbook:
+            if exists(path) and _unit_value(path, "Description") != _DESCRIPTION + job.playbook:
                 raise Refused(
                     f"{path} already exists, and is not for {job.playbook}",
                     remedy=f"rename the playbook. To list the schedules: {suggest.orchestrator('schedule show')}",
@@ -108,7 +108,7 @@ class Systemd:
     def install(self, job: Job) -> None:
         """Write the files of a schedule, and start its timer. If that fails, an older schedule stays."""
         files = {Path(path): text.encode() for path, text in self.files(job).items()}
-        old_files = {path: path.read_bytes() if path.exists() else None for path in files}
+        old_files = {path: path.read_bytes() if exists(path) else None for path in files}
         timer = self._unit_path(job, "timer")
         had_timer = bool(old_files[timer])
         try:
@@ -185,7 +185,7 @@ class Systemd:
         check(*self._systemctl, "daemon-reload")
         messages = [f"deleted {path}" for path in paths]
         drop_in_directory = timer.with_suffix(".service.d")
-        if drop_in_directory.is_dir():
+        if is_dir(drop_in_directory):
             messages.append(f"kept {drop_in_directory}, which `systemctl edit` wrote")
         return tuple(messages)
 
@@ -209,7 +209,7 @@ def home_hint(program: Path, enforce: Path = Path("/sys/fs/selinux/enforce")) ->
 
 
 def _selinux_is_enforcing(enforce: Path) -> bool:
-    return enforce.exists() and enforce.read_text(encoding="utf-8").strip() == "1"
+    return exists(enforce) and enforce.read_text(encoding="utf-8").strip() == "1"
 
 
 def _format_service(job: Job, description: str) -> str:

@@ -19,6 +19,7 @@ from orchestrator.kube.model import Node, Pod, Workload
 from orchestrator.kube.protocols import KubeReader
 from orchestrator.kube.records import Records
 from orchestrator.kube.server_info import ServerInfo
+from orchestrator.local.paths import is_dir
 from orchestrator.maintenance.health.custom.ask import validate_and_run
 from orchestrator.maintenance.health.custom.model import HealthCheck
 from orchestrator.maintenance.health.probe.cleanup_steps import is_probe_of_a_run
@@ -197,7 +198,7 @@ def with_hosts(app: Connection, report: StatusReport) -> StatusReport:
 
 def last_backup(app: Connection) -> NewestBackup:
     """Return this cluster's newest good snapshot in the user's state directory. Other destinations are not read."""
-    if not runs.snapshots().is_dir():
+    if not is_dir(runs.snapshots()):
         return NewestBackup()
     catalogues, failed = Repository(app, [str(runs.snapshots())]).catalogues()
     now = app.clock.wall()  # a snapshot that is dated in the future was taken with a wrong clock

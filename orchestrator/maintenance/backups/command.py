@@ -11,6 +11,7 @@ from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine import runs
 from orchestrator.engine.plan import Plan
 from orchestrator.errors import BackupError, HostUnreachable, OrchestratorError, Refused, StoreError
+from orchestrator.local.paths import is_dir
 from orchestrator.maintenance.backups import earlier_runs, free_space
 from orchestrator.maintenance.backups import plan as planner
 from orchestrator.maintenance.backups.backup_warnings import (
@@ -326,7 +327,7 @@ def _evaluate_checked(
 def _destinations_to_prune(repository: Repository, *, include_pre_change: bool) -> Iterator[tuple[str, bool]]:
     """Yield each URL, and whether only its snapshots from before changes are pruned."""
     yield from ((url, False) for url in repository.urls)
-    if include_pre_change and str(default_directory()) not in repository.urls and default_directory().is_dir():
+    if include_pre_change and str(default_directory()) not in repository.urls and is_dir(default_directory()):
         yield str(default_directory()), True
 
 

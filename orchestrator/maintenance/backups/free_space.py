@@ -11,6 +11,7 @@ from orchestrator.errors import (
     BackupError,
     HostError,
 )
+from orchestrator.local.paths import exists
 from orchestrator.maintenance.backups.plan import BackupRequest
 from orchestrator.maintenance.backups.repository import default_directory
 from orchestrator.maintenance.backups.snapshot_steps import STAGING
@@ -40,7 +41,7 @@ def local_findings(etcd: Etcd, node: str, superseded_plans: Sequence[str]) -> It
     status = etcd.hosts[node].status
     size_bytes = status.db_size_bytes if status else max((s.db_size_bytes for s in etcd.facts.statuses), default=0)
     directory = default_directory()
-    while not directory.exists():  # a dry run creates nothing
+    while not exists(directory):  # a dry run creates nothing
         directory = directory.parent
     free = shutil.disk_usage(directory).free
     for plan in superseded_plans:

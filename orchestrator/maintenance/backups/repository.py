@@ -34,6 +34,7 @@ from orchestrator.errors import (
     StoreError,
 )
 from orchestrator.local.directory_lock import is_unused, locked
+from orchestrator.local.paths import is_file
 from orchestrator.maintenance.backups.format.snapshot import Snapshot, examine
 from orchestrator.maintenance.backups.snapshot_steps import STAGING, read_record, record_name
 from orchestrator.maintenance.backups.store import catalogue, clusters, encryption, foreign_snapshots, records
@@ -393,7 +394,7 @@ def open_verified(repository: Repository, name: str, *, for_check: bool = False)
     `name` is a local file, a file at a destination (`cp-1:/opt/backup/etcd.db`), or a name, as in `Repository.copies`.
     """
     opened: contextlib.AbstractContextManager[VerifiedSnapshot]
-    if Path(name).is_file():
+    if is_file(Path(name)):
         opened = _open_local_file(repository, name)
     elif is_remote_file(name):
         url, file = split_file(name)

@@ -40,6 +40,7 @@ from orchestrator.errors import (
     OrchestratorError,
     Refused,
 )
+from orchestrator.local.paths import is_file
 from orchestrator.maintenance.backups.format.snapshot import examine, is_intact
 from orchestrator.maintenance.backups.snapshot_keys import check_keys, find_api_server_host
 from orchestrator.maintenance.backups.snapshot_record import build_record
@@ -90,7 +91,7 @@ def read_record(snapshot: Path | None) -> Record | None:
     if snapshot is None:
         return None
     file = snapshot.with_name(record_name(snapshot.name))
-    content = file.read_bytes() if file.is_file() else b""
+    content = file.read_bytes() if is_file(file) else b""
     return records.decode(content, file.name, str(file.parent)) if records.is_record(content) else None
 
 

@@ -30,7 +30,7 @@ from orchestrator.errors import (
     OrchestratorError,
     Refused,
 )
-from orchestrator.local.paths import replace_file
+from orchestrator.local.paths import is_dir, is_file, replace_file
 from orchestrator.maintenance.backups import recovery_archive as recovery
 from orchestrator.maintenance.backups.format.contents import kubeadm_configuration
 from orchestrator.maintenance.backups.recovery_set import kubelet_files, referenced_files
@@ -230,7 +230,7 @@ def _read_problem(staged: Path) -> ReportDeferredFailure.Facts:
 
 def has_problem(staged: Path) -> bool:
     """Return whether `save_problem` was called for the file."""
-    return _problem_file(staged).is_file()
+    return is_file(_problem_file(staged))
 
 
 def _problem_file(staged: Path) -> Path:
@@ -397,7 +397,7 @@ def _combine_upload_errors(failed: list[tuple[str, OrchestratorError]], stored_a
 
 def staged_files(directory: Path, plan: str) -> list[Path]:
     """List the staged files of a plan, such as `PLAN.db` and `.PLAN.recovery.tar.part`."""
-    return list(directory.glob(f"*{plan}[.-]*")) if directory.is_dir() else []
+    return list(directory.glob(f"*{plan}[.-]*")) if is_dir(directory) else []
 
 
 class _StagedFilesStep(Converge):

@@ -15,6 +15,7 @@ from orchestrator.errors import (
     Refused,
     SnapshotInvalid,
 )
+from orchestrator.local.paths import is_file
 from orchestrator.maintenance.backups import recovery_archive
 from orchestrator.maintenance.backups.repository import (
     DESTINATION_ERRORS,
@@ -64,7 +65,7 @@ def verify(repository: Repository, name: str) -> VerifiedCopies:
 
 def _recorded_copies(repository: Repository, name: str) -> FoundCopies | None:
     """Return the copies of a snapshot; None unless `name` identifies one in the catalogues."""
-    if "/" in name or Path(name).is_file():
+    if "/" in name or is_file(Path(name)):
         return None
     try:
         return repository.copies(name, for_check=True)

@@ -23,7 +23,7 @@ import yaml
 
 from orchestrator.errors import BadUsage, StoreError
 from orchestrator.formats.compression import import_zstd
-from orchestrator.local.paths import refuse_special_file
+from orchestrator.local.paths import exists, is_dir, refuse_special_file
 from orchestrator.maintenance.exports.layout import INDEX, ObjectPath, parse_path
 from orchestrator.output.manifests import as_yaml
 
@@ -111,17 +111,17 @@ class ExportWriter:
                 self._temporary.cleanup()
 
     def _check_archive(self) -> None:
-        if self._target.is_dir():
+        if is_dir(self._target):
             raise BadUsage(
                 f"{self._target} is a directory", remedy="use a file name, or a directory without this suffix"
             )
-        if not self._target.parent.is_dir():
+        if not is_dir(self._target.parent):
             raise BadUsage(f"directory {self._target.parent} not found", remedy=f"mkdir -p {self._target.parent}")
 
     def _check_directory(self) -> None:
-        if not self._target.exists():
+        if not exists(self._target):
             return
-        if not self._target.is_dir():
+        if not is_dir(self._target):
             raise BadUsage(f"{self._target} is a file", remedy=f"use a directory, or an archive: FILE{ARCHIVE_SUFFIX}")
         mode = stat.S_IMODE(self._target.stat().st_mode)
         if self._private and mode & 0o077:
@@ -129,7 +129,7 @@ class ExportWriter:
                 f"{self._target} would contain Secrets, but other users can access it (mode {mode:04o})",
                 remedy=f"chmod 700 {self._target}",
             )
-        if (self._target / INDEX).exists():
+        if exists(self._target / INDEX):
             self.previous_index = parse_index((self._target / INDEX).read_bytes(), self._target / INDEX)
         elif others := sorted(path.name for path in self._target.iterdir() if not path.name.startswith(".")):
             raise BadUsage(
@@ -192,7 +192,7 @@ class ExportWriter:
         if directory in self._known_directories:
             return
         full_path = self._directory / directory
-        if not full_path.is_dir():
+        if not is_dir(full_path):
             full_path.mkdir(mode=0o700 if self._private else 0o777, parents=True, exist_ok=True)
             self._new_directories.add(directory)
         self._known_directories.add(directory)

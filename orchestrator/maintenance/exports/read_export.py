@@ -18,6 +18,7 @@ import yaml
 from orchestrator.errors import BadUsage
 from orchestrator.formats.compression import import_zstd
 from orchestrator.formats.kubernetes_yaml import TOO_DEEP, read_documents
+from orchestrator.local.paths import is_dir
 from orchestrator.maintenance.exports.files import (
     ARCHIVE_SUFFIX,
     HAS_CONTROLLED_OBJECTS,
@@ -132,7 +133,7 @@ class Export:
 def read_export(source: Path) -> Export:
     """Open an export, a directory of manifests, or one file with manifests."""
     try:
-        has_many_files = source.name.endswith(ARCHIVE_SUFFIX) or source.is_dir()
+        has_many_files = source.name.endswith(ARCHIVE_SUFFIX) or is_dir(source)
         if not has_many_files:
             return Export(source, index={}, single_file_content=read_file(source))
     except OSError as err:

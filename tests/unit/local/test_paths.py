@@ -7,7 +7,7 @@ import pytest
 
 from orchestrator.commands.etcd.backup.metrics import Metrics, update
 from orchestrator.errors import StoreError
-from orchestrator.local.paths import replace_file
+from orchestrator.local.paths import exists, is_dir, is_file, replace_file
 
 
 @pytest.fixture
@@ -34,3 +34,12 @@ def test_metrics_of_backups_replace_no_device_either(tmp_path):
 
     assert link.is_symlink()
     assert list(tmp_path.iterdir()) == [link]
+
+
+@pytest.mark.parametrize("check", [exists, is_file, is_dir])
+def test_inaccessible_path_is_an_error_and_a_missing_one_is_not(check, pipe, tmp_path):
+    (tmp_path / "loop").symlink_to("loop")
+
+    assert not any(map(check, [tmp_path / "missing", pipe / "below", tmp_path / "loop", tmp_path / "\0"]))
+    with pytest.raises(OSError, match="too long"):
+        check(tmp_path / ("x" * 300))  # unlike a file mode, this also stops root

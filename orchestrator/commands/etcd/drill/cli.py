@@ -30,6 +30,7 @@ from orchestrator.commands.etcd.drill import extract as extracts
 from orchestrator.commands.etcd.drill import output as report
 from orchestrator.commands.etcd.drill.extract import Extracted, Selection, parse_selection
 from orchestrator.errors import BadUsage
+from orchestrator.local.paths import is_dir
 from orchestrator.maintenance.backups.drill.temporary_server import ServerLocation
 from orchestrator.maintenance.backups.repository import Repository
 from orchestrator.maintenance.exports.files import ARCHIVE_SUFFIX
@@ -217,7 +218,7 @@ def _refuse_kind_and_name(path: str) -> None:
     if not name or "/" in name:
         return
     kind_without_group = kind.partition(".")[0].lower()
-    if kind_without_group in _WELL_KNOWN_KINDS and not Path(kind).is_dir():
+    if kind_without_group in _WELL_KNOWN_KINDS and not is_dir(Path(kind)):
         raise BadUsage(
             f"{path} is ambiguous: it could be an object or a directory",
             remedy=f"pass `{kind} {name}` to print the object, or `./{path}` to write the whole namespace there",

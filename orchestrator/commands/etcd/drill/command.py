@@ -17,6 +17,7 @@ from orchestrator.cluster.facts.sections import sections
 from orchestrator.commands.etcd.backup import metrics
 from orchestrator.engine.host import Host
 from orchestrator.errors import BackupError, OrchestratorError, SnapshotInvalid
+from orchestrator.local.paths import is_file
 from orchestrator.maintenance.backups.drill import results
 from orchestrator.maintenance.backups.drill import temporary_server as server
 from orchestrator.maintenance.backups.drill.compare_keys import compare_keys, count_keys_arguments
@@ -89,7 +90,7 @@ def _save_outcome(
 def _find_record(repository: Repository, name: str) -> Record | None:
     """Return the record of a snapshot that cannot be opened; None if none is found."""
     try:
-        if Path(name).is_file():
+        if is_file(Path(name)):
             return read_record(Path(name))
         return repository.copies(name, for_check=True).copies[0].record
     except OrchestratorError:

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from orchestrator.commands.etcd.rebuild.steps import is_plain
 from orchestrator.errors import BadUsage, Refused, SnapshotInvalid
+from orchestrator.local.paths import is_file
 from orchestrator.maintenance.backups import recovery_archive
 from orchestrator.maintenance.backups.format.snapshot import Snapshot, examine
 from orchestrator.maintenance.backups.recovery_archive import RecoverySet
@@ -80,7 +81,7 @@ def read_backup(repository: Repository, snapshot_name: str, recovery_set: Path |
 def _read_snapshot(repository: Repository, wanted: str, plan_name: str, identities: Sequence[Path]) -> LocalSnapshot:
     """Verify the snapshot. Download it first, unless `wanted` is a local file."""
     given = Path(wanted)
-    if given.is_file():
+    if is_file(given):
         record = read_record(given)
         display_name = given.name
         file = _SourceFile(given.absolute(), downloaded=False)
@@ -151,7 +152,7 @@ def _locate_recovery_set(
 
 
 def _read_recovery_set(path: Path, identities: Sequence[Path]) -> RecoverySet:
-    if not path.is_file():
+    if not is_file(path):
         raise BadUsage(f"no such file: {path}", remedy="pass the set with --recovery-set NAME.recovery.tar.zst.age")
     with decrypt_to_memory(path, identities, recovery_archive.LIMIT_BYTES) as memory:
         return recovery_archive.read(memory, path.name)

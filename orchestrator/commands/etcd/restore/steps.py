@@ -36,6 +36,7 @@ from orchestrator.engine.plan import (
     StepParams,
 )
 from orchestrator.errors import BackupError, FactUnreadable, HostError
+from orchestrator.local.paths import is_file
 from orchestrator.maintenance.backups.format import diff
 from orchestrator.maintenance.backups.format.diff import RestoreDiff
 from orchestrator.maintenance.backups.snapshot_steps import read_record, readable_snapshot
@@ -318,7 +319,7 @@ class CompareStates(Converge):
         compared: bool
 
     def probe(self, reader: ClusterReader, step: Step[Params]) -> Facts:
-        return self.Facts(compared=comparison_path(reader, step.params.plan).is_file())
+        return self.Facts(compared=is_file(comparison_path(reader, step.params.plan)))
 
     def decide(self, facts: Facts, step: Step[Params], history: History) -> Decision:
         return Done("compared") if facts.compared else Needed("compare the old state with the restored one")

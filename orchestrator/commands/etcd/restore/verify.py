@@ -21,6 +21,7 @@ from orchestrator.errors import ApiError, HostError
 from orchestrator.kube.model import LeaseRenewal
 from orchestrator.kube.permissions import LEADERS
 from orchestrator.kube.versions import parse
+from orchestrator.local.paths import is_file
 from orchestrator.maintenance.backups.format import diff
 from orchestrator.maintenance.backups.snapshot_steps import encrypted_snapshot
 from orchestrator.maintenance.kubeadm.components.addons import outdated_addons
@@ -45,7 +46,7 @@ def inspect_cluster(app: Connection, run: str, plan: Plan, say: Callable[[str], 
     skipped_nodes: tuple[str, ...] = ()
     if step := next(plan.steps_of(CompareStates.Params), None):
         path = comparison_path(app.read_client, step.params.plan)
-        if path.is_file():
+        if is_file(path):
             changes = diff.decode(path.read_bytes(), str(path))
         snapshot = step.params.snapshot_name
         diff_command = _diff_command(app.read_client, step.params, backup_name=changes.before)

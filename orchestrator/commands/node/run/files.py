@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from orchestrator.cluster.user_commands import FIRST_WORD, Variables, command_argv, needs_shell
 from orchestrator.errors import BadUsage
+from orchestrator.local.paths import exists, is_file
 from orchestrator.maintenance.kubeadm.packages.files.checksums import digest
 from orchestrator.maintenance.nodes.updates.host_command import LocalFile
 
@@ -76,7 +77,7 @@ def files_of(commands: Sequence[Sequence[str]], extra_files: Iterable[Path]) -> 
         if first_with_name.sha256 != file.sha256:
             raise BadUsage(f"two files are named {file.name}", remedy="rename one: they go to the same directory")
     for name in _RELATIVE.findall(" ".join(arguments)):
-        if name not in files and Path(name).is_file():
+        if name not in files and is_file(Path(name)):
             raise BadUsage(
                 f"the command uses ./{name}, which is not copied to the hosts",
                 remedy="add --file",
@@ -100,8 +101,8 @@ def _is_local(argv: Sequence[str]) -> bool:
 def _read(path: Path) -> LocalFile:
     if re.search(r"[\\\x00-\x1f]", path.name):
         raise BadUsage(f"{path.name!r} has a backslash or a control character in its name", remedy="rename it")
-    if not path.is_file():
-        problem = "is not a regular file" if path.exists() else "does not exist on this machine"
+    if not is_file(path):
+        problem = "is not a regular file" if exists(path) else "does not exist on this machine"
         raise BadUsage(
             f"{path} {problem}", remedy="relative paths are copied from here; on the host, use an absolute one"
         )

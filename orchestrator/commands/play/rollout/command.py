@@ -46,6 +46,7 @@ from orchestrator.engine.json_lines import JsonLines
 from orchestrator.engine.stopping import Stop, stopping
 from orchestrator.errors import BadUsage, OrchestratorError, Paused, Refused
 from orchestrator.formats.yaml_file import near
+from orchestrator.local.paths import is_file
 from orchestrator.maintenance.automation.fleet.model import Fleet
 from orchestrator.messages import suggest
 from orchestrator.messages.text import names, without_passwords, without_secrets
@@ -139,7 +140,7 @@ def _read_rollout(request: RolloutRequest, fleet: Fleet, common: Common) -> tupl
     fleet_file = request.fleet.resolve()
     path = playbooks.playbook_path(playbook).resolve()
     # A built-in playbook has another path after each installation.
-    is_built_in = playbook in playbooks.built_in_playbooks() and not Path(playbook).is_file()
+    is_built_in = playbook in playbooks.built_in_playbooks() and not is_file(Path(playbook))
     name = playbook if is_built_in else str(path)
     clusters, commands = prepare.read_clusters(path, fleet, variables, request.on)
     rollout = FleetRollout(

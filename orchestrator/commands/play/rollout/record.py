@@ -21,7 +21,7 @@ from orchestrator.engine import journal, runs
 from orchestrator.errors import FactUnreadable, Locked, Refused
 from orchestrator.formats.decoding import decoder
 from orchestrator.local import child_process
-from orchestrator.local.paths import replace_file
+from orchestrator.local.paths import exists, replace_file
 from orchestrator.maintenance.health.verification.facts import ClusterHealth
 
 
@@ -155,6 +155,6 @@ def journal_location(rollout: FleetRollout) -> str:
         return "jobs"
     path = rollout_directory(rollout.key) / "home"
     with _refuse_on_write_error():
-        if not path.exists():
+        if not exists(path):
             replace_file(path, secrets.token_hex(8).encode())
         return path.read_text(encoding="ascii")

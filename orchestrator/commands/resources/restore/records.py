@@ -19,6 +19,7 @@ import msgspec
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.formats.decoding import decoder
 from orchestrator.local.directory_lock import is_unused, locked
+from orchestrator.local.paths import exists, is_dir
 
 #: The wave of a result that is known before the run starts.
 BEFORE_RUN = ""
@@ -99,7 +100,7 @@ class Records:
     def entries(self, wave: str) -> Iterator[Entry]:
         """Yield the objects of a wave, one at a time."""
         path = self.directory / f"{wave}.jsonl"
-        if path.exists():
+        if exists(path):
             with path.open("rb") as lines:
                 yield from map(_ENTRY.decode, lines)
 
@@ -109,7 +110,7 @@ class Records:
 
     def has_copies(self) -> bool:
         """Whether there are copies of objects."""
-        return self.directory.is_dir() and any(path.name != _RESULTS for path in self.directory.iterdir())
+        return is_dir(self.directory) and any(path.name != _RESULTS for path in self.directory.iterdir())
 
     def delete_copies(self) -> None:
         """Delete the copies of objects. The results stay."""
@@ -128,7 +129,7 @@ class Records:
     def results(self) -> tuple[Result, ...]:
         """Return the result for each object so far."""
         path = self.directory / _RESULTS
-        return tuple(map(_RESULT.decode, path.read_bytes().splitlines())) if path.exists() else ()
+        return tuple(map(_RESULT.decode, path.read_bytes().splitlines())) if exists(path) else ()
 
     def _append(self, name: str, line: Entry | Result) -> None:
         """Append a line with one system call, so that a killed process leaves no partial line."""

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from orchestrator.cluster.stores import RECORD_BYTES, StoreEntry
 from orchestrator.errors import StoreError
-from orchestrator.local.paths import fsync_directory, fsync_file
+from orchestrator.local.paths import exists, fsync_directory, fsync_file
 from orchestrator.maintenance.backups.store.destinations.base import (
     PIECE_BYTES,
     StoreBase,
@@ -47,7 +47,7 @@ class DirectoryStore(StoreBase):
     def free_bytes(self) -> int | None:
         directory = self._path
         try:
-            while not directory.exists() and directory != directory.parent:
+            while not exists(directory) and directory != directory.parent:
                 directory = directory.parent
             status = os.statvfs(directory)
         except OSError:  # such as a network file system whose server is down: the backup itself reports that
@@ -86,7 +86,7 @@ class DirectoryStore(StoreBase):
             )
         part = self._path / part_name(name)
         try:
-            missing = [path for path in (self._path, *self._path.parents) if not path.exists()]
+            missing = [path for path in (self._path, *self._path.parents) if not exists(path)]
             for directory in reversed(missing):
                 directory.mkdir(mode=0o700, exist_ok=True)
                 fsync_directory(directory.parent)

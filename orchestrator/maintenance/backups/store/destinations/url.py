@@ -12,6 +12,7 @@ from urllib.parse import SplitResult, unquote, urlsplit
 from orchestrator.cluster.stores import Store
 from orchestrator.engine.host import Host
 from orchestrator.errors import BadUsage
+from orchestrator.local.paths import exists
 from orchestrator.maintenance.backups.store.destinations.base import is_plain
 from orchestrator.maintenance.backups.store.destinations.directory import DirectoryStore
 from orchestrator.maintenance.backups.store.destinations.host import HostStore
@@ -107,7 +108,7 @@ def missing_directory(text: str) -> Path | None:
         return None
     else:
         path = _local_path(text)
-    return None if path.exists() else path
+    return None if exists(path) else path
 
 
 def split_file(text: str) -> tuple[str, str]:

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from pathlib import Path, PurePosixPath
 
 from orchestrator.errors import BadUsage
-from orchestrator.local.paths import user_directory
+from orchestrator.local.paths import is_dir, user_directory
 from orchestrator.maintenance.kubeadm.packages.files.facts import BINARIES
 
 #: Entries that nothing used for this long are deleted.
@@ -32,7 +32,7 @@ def cached(key: str, fill: Callable[[Path], None]) -> Path:
     hex_digest = key.rpartition(":")[2]
     entry = root / hex_digest[:32]
     try:
-        if entry.is_dir():
+        if is_dir(entry):
             os.utime(entry)  # marks it as used
             return entry
         root.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -59,7 +59,7 @@ def _fill_atomically(entry: Path, fill: Callable[[Path], None]) -> None:
         try:
             files.rename(entry)
         except OSError:
-            if not entry.is_dir():  # otherwise, another process has filled it meanwhile
+            if not is_dir(entry):  # otherwise, another process has filled it meanwhile
                 raise
 
 

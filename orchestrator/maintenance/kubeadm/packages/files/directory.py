@@ -13,6 +13,7 @@ from pathlib import Path
 
 from orchestrator.errors import BadUsage
 from orchestrator.kube.versions import Version
+from orchestrator.local.paths import is_file
 from orchestrator.maintenance.kubeadm.packages.files import cache, checksums
 from orchestrator.maintenance.kubeadm.packages.files.facts import (
     BINARIES,
@@ -65,7 +66,7 @@ def read_directory(root: Path, *, trusted: bool = False, origin_path: str = "") 
             path = Path(directory, name)
             if name.endswith(ARCHIVES) and name.startswith(("kubernetes", "etcd")):
                 yield from read_archive(path, root)
-            elif (name in BINARIES or name.endswith(".tar")) and path.is_file():
+            elif (name in BINARIES or name.endswith(".tar")) and is_file(path):
                 descriptive_path = f"{origin_path or root.resolve().name}/{path.relative_to(root)}"
                 if file := _identify(path, root, descriptive_path, trusted=trusted):
                     yield file
@@ -127,7 +128,7 @@ def _verify(path: Path, root: Path) -> str:
 
 
 def _read(root: Path, name: str) -> bytes | None:
-    if not (root / name).is_file():
+    if not is_file(root / name):
         return None
     with (root / name).open("rb") as file:
         return file.read(checksums.MAX_BYTES)

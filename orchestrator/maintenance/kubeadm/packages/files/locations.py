@@ -11,6 +11,7 @@ from pathlib import Path
 
 from orchestrator.errors import BadUsage, Refused
 from orchestrator.kube.versions import Version, parse
+from orchestrator.local.paths import is_dir, is_file
 from orchestrator.maintenance.kubeadm.packages.files import mirror
 from orchestrator.maintenance.kubeadm.packages.files.directory import ARCHIVES, FoundFile, read_archive, read_directory
 from orchestrator.maintenance.kubeadm.packages.files.facts import (
@@ -60,9 +61,9 @@ class ReleaseFiles:
                 self._files += mirror.Mirror(server, self._say).archive(name)
             else:
                 self._mirrors.append(mirror.Mirror(location, self._say))
-        elif location and path.is_dir():  # "" must not mean the current directory
+        elif location and is_dir(path):  # "" must not mean the current directory
             self._files += read_directory(path)
-        elif path.is_file():
+        elif is_file(path):
             self._files += read_archive(path, path.parent)
         else:
             raise BadUsage(f'invalid --files "{location}": no such file or directory', remedy=f"use {FORMS}")
