@@ -358,7 +358,7 @@ def test_a_server_of_another_ca_is_not_trusted(tmp_path, certificates):
         cluster = {"certificate-authority": str(other.ca_file)}
         session = connect(written(tmp_path / "k", server=server.url, cluster=cluster), None)
 
-        with pytest.raises(ApiUnauthorized, match=r"cannot be trusted: .*issuer certificate$") as caught:
+        with pytest.raises(ApiUnauthorized, match=r"cannot be trusted: certificate signature failure$") as caught:
             asked(server, session)
 
     assert "CA" in caught.value.remedy
