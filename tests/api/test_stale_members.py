@@ -32,12 +32,22 @@ def check(etcd):
     return list(stale_members.findings(facts, survey, stale_members.RepairCommands("etcdctl", "")))
 
 
+def start(etcd):
+    """etcd commits its own member to the database a moment after it starts to serve."""
+
+    def is_stored():
+        return not any("would be missing" in finding.detail for finding in check(etcd))
+
+    etcd.start()
+    wait_for("etcd to store its member", is_stored, timeout_s=60, remedy=f"see {etcd.data}")
+
+
 def restore(source, etcdctl, target):
     """Start `target` from a snapshot of `source`, restored with this etcdctl."""
     snapshot = source.save(target.data.with_suffix(".db"))
     peer_flags = [f"--initial-cluster=default={target.peer}", f"--initial-advertise-peer-urls={target.peer}"]
     run([str(etcdctl), "snapshot", "restore", str(snapshot), f"--data-dir={target.data}", *peer_flags])
-    target.start()
+    start(target)
 
 
 def members_after_upgrade(etcd, binaries):
@@ -56,9 +66,8 @@ def test_member_left_by_an_old_restore_is_reported_and_a_new_restore_removes_it(
             stack.enter_context(ended(EtcdProcess(etcd_35, tmp_path / name)))
             for name in ("original", "stale", "repaired")
         )
-        original.start()
-        # etcd commits its database a moment after it starts to serve.
-        wait_for("a new cluster to pass", lambda: not check(original), timeout_s=60, remedy=f"see {tmp_path}")
+        start(original)
+        assert check(original) == []
 
         restore(original, etcd_34 / "etcdctl", stale)
         (finding,) = check(stale)
