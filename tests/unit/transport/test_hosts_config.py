@@ -190,7 +190,7 @@ def test_every_setting_is_read(home, monkeypatch):
     monkeypatch.setenv("KEYS", "/keys")
     text = (
         'Host cp-1\n  IdentityFile "~/my key"\n  IdentityFile ${KEYS}/%n-%r-%p\n  IdentitiesOnly yes\n'
-        '  IdentityAgent $MY_AGENT\n  UserKnownHostsFile "~/a b" ~/c\n  GlobalKnownHostsFile none\n'
+        '  IdentityAgent $MY_AGENT\n  UserKnownHostsFile "~/a b" ~/more-hosts\n  GlobalKnownHostsFile none\n'
         "  HashKnownHosts yes\n  ConnectTimeout 3\n  RevokedHostKeys ~/revoked\n  CertificateFile ~/%h-cert.pub\n"
     )
 
@@ -198,7 +198,7 @@ def test_every_setting_is_read(home, monkeypatch):
 
     assert found.key_files == (home / "my key", Path(f"/keys/cp-1-{ME}-22"))
     assert (found.identities_only, found.agent, found.hash_names, found.connect_s) == (True, "/run/agent", True, 3.0)
-    assert (found.known_files, found.file_for_new_keys) == ((home / "a b", home / "c"), home / "a b")
+    assert (found.known_files, found.file_for_new_keys) == ((home / "a b", home / "more-hosts"), home / "a b")
     assert (found.revoked_keys, found.certificate_files) == (home / "revoked", (home / f"{ADDRESS}-cert.pub",))
 
 
