@@ -36,7 +36,7 @@ def start(etcd):
     """etcd commits its own member to the database a moment after it starts to serve."""
 
     def is_stored():
-        return not any("would be missing" in finding.detail for finding in check(etcd))
+        return not any("could not check" in each.text or "would be missing" in each.detail for each in check(etcd))
 
     etcd.start()
     wait_for("etcd to store its member", is_stored, timeout_s=60, remedy=f"see {etcd.data}")
