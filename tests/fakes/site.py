@@ -657,7 +657,7 @@ class FakeHost:
 
     def _answer(self, query, words, stdin):
         now = self._site.clock.wall()
-        lasting = query is queries.API and float(words[0]) > 0
+        lasting = query in (queries.API, queries.ENDPOINT) and float(words[0]) > 0
         # Observation starts right after a probe, but another observer may already have advanced the clock.
         since = min(now, self._site.last_asked) if lasting else now
         if not lasting:

@@ -5,10 +5,12 @@ from unittest.mock import ANY
 
 import pytest
 
+from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.kubeadm import STATIC_PODS
 from orchestrator.engine.plan import Done, Needed
 from orchestrator.errors import GoalNotReached
 from orchestrator.kube.model import NodeCondition
+from orchestrator.maintenance.health.gates.conditions import api_server_problems
 from orchestrator.maintenance.rolling.plan import API_STABLE_S
 from tests.fakes.mentions import Mentions
 from tests.fakes.site_world import SiteWorld
@@ -298,6 +300,17 @@ def test_all_api_servers_must_stay_up_for_the_whole_period(three, node, after_s)
     assert found == Done(Mentions("15"))
     assert three.clock.wall() >= ends_at + API_STABLE_S
     assert [fields for name, fields in stage.events if name == "gate.waiting"] != []
+
+
+def test_simulated_hosts_observe_the_same_period_in_any_order(three):
+    """The gate asks them from several threads, and the first one to answer advances the clock."""
+    reader = three.site.reader()
+    three.machine("cp-2").gone(STATIC_PODS, 3.0, 5.0)
+
+    assert api_server_problems(reader, API_STABLE_S, "cp-1") == []
+    reader.ask("cp-1", queries.ENDPOINT, f"{API_STABLE_S:g}")
+
+    assert api_server_problems(reader, API_STABLE_S, "cp-2") == [Mentions("cp-2", "refused")]
 
 
 @pytest.mark.parametrize(
