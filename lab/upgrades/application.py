@@ -160,9 +160,18 @@ def deploy(
 
 
 def spread(access: Access, *, namespace: str = NAMESPACE, replicas: int = REPLICAS) -> None:
-    """Replace all pods, so that they are on all nodes again: a drain leaves them on the others."""
-    access.kubectl("-n", namespace, "rollout", "restart", "deployment", "-l", _SELECTOR)
-    _roll_out(access, namespace, replicas)
+    """Replace all pods, and put the same number on each worker. Left to itself, the scheduler often does not."""
+    workers = [node.name for node in access.workers()]
+    scale = ("-n", namespace, "scale", "deployment", "-l", _SELECTOR)
+    access.kubectl(*scale, "--replicas=0")
+    access.kubectl("-n", namespace, "delete", "pods", "--all")  # returns when they are gone
+    for filled, worker in enumerate(workers, start=1):
+        access.kubectl("cordon", *workers)
+        access.kubectl("uncordon", worker)
+        pods = replicas * filled // len(workers)
+        access.kubectl(*scale, f"--replicas={pods}")
+        _roll_out(access, namespace, pods)
+    access.kubectl("uncordon", *workers)
 
 
 def _roll_out(access: Access, namespace: str, replicas: int) -> None:
