@@ -40,9 +40,10 @@ if TYPE_CHECKING:
 #: The timeout of one call to the eviction API. API servers have taken 11 s when many pods share a PDB.
 EVICTION_TIMEOUT_S = 30.0
 MIN_EVICTION_TIMEOUT_S = 1.0
-#: The pause between a replacement becoming ready and the next eviction. kube-proxy syncs at most once a second, so it
-#: would miss an immediate eviction, and send connections to a pod that has exited. kubectl waits up to 5 s.
-KUBE_PROXY_SYNC_PAUSE_S = 1.5
+#: The pause between a replacement becoming ready and the next eviction. kube-proxy may add the replacement a second
+#: late, and cannot remove the evicted pod for another second, so it would send connections to a pod that has exited.
+#: kubectl waits up to 5 s. Source: kube-proxy's `minSyncPeriod`, and `pkg/proxy/runner/bounded_frequency_runner.go`.
+KUBE_PROXY_SYNC_PAUSE_S = 2.5
 #: The drain continues with a warning if one of these tasks fails.
 _OPTIONAL_TASKS = frozenset({*OPTIONAL_WATCHES, "explain"})
 

@@ -101,6 +101,7 @@ class _Item:
     queue_key: QueueKey = ()  # the queue that it was last put into
     tries: int = 0
     tried_at: float = 0.0  # when its latest eviction began
+    waited_for_replacement: bool = False  # before its latest eviction
     why: str = ""
     remedy: str = ""
     overlapping_since: float | None = None  # since when it is refused because several PDBs cover it
@@ -273,7 +274,7 @@ class EvictionQueue:
 
     def waited_for_replacement(self, pod: Pod) -> bool:
         """Return whether the pod had to wait for its PDB or its workload, until a new pod became ready."""
-        return self._items[pod.uid].queue_key in self._queues_that_waited
+        return self._items[pod.uid].waited_for_replacement
 
     def budgets_covering(self, pod: Pod) -> tuple[Budget, ...]:
         """Return the latest state of the PDBs that covered a pod when it was queued."""
@@ -539,6 +540,7 @@ class EvictionQueue:
         self._set_state(item, State.EVICTING)
         item.tried_at = now
         item.tries += 1
+        item.waited_for_replacement = queue_key in self._queues_that_waited
         item.budgets_at_eviction = self.budgets_covering(item.pod)
         self._reserve_pdb_disruption(item, queue_key)
 

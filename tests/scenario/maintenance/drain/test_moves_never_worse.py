@@ -302,7 +302,7 @@ def test_with_ready_pods_elsewhere_these_pods_are_simply_evicted(world, cluster,
     assert verbs(world) == ["cordon", "evict", "evict"]
 
 
-@pytest.mark.parametrize(("pre_stop", "pause_s"), [(False, 1.5), (True, 0.0)])
+@pytest.mark.parametrize(("pre_stop", "pause_s"), [(False, 2.5), (True, 0.0)])
 def test_a_pod_that_stays_in_its_service_is_not_evicted_right_after_a_replacement_is_ready(
     world, cluster, pre_stop, pause_s
 ):
@@ -314,6 +314,7 @@ def test_a_pod_that_stays_in_its_service_is_not_evicted_right_after_a_replacemen
 
     world.start(drain("node-1"), life=Life(then=note_time))
 
+    assert evicted_at[0] == 0  # it has waited for nothing
     assert evicted_at[1] - evicted_at[0] == pytest.approx(1 + 2 + pause_s, abs=0.3)  # its stop, the start, the pause
 
 

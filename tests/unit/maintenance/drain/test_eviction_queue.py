@@ -651,9 +651,16 @@ def test_a_pod_without_its_labels_counts_against_its_pdb_until_that_has_counted_
 def test_the_queue_knows_which_pods_had_to_wait_for_their_pdb():
     queue = start([*pods(2), *pods(1, app="db")], budget(1))
 
-    due(queue)
+    assert due(queue) == ["web-0", "db-0"]
+    assert not queue.waited_for_replacement(pod(0))
+    assert not queue.waited_for_replacement(pod(0, app="db"))
 
-    assert (queue.waited_for_replacement(pod(1)), queue.waited_for_replacement(pod(0, app="db"))) == (True, False)
+    queue.answered("web-0", Evicted(), 1.0)
+    queue.pod_changed(PodChange(pod(0), gone=True), 2.0)
+    queue.budget_changed(budget(1))
+
+    assert due(queue, 3.0) == ["web-1"]
+    assert queue.waited_for_replacement(pod(1))
 
 
 def test_deferred_pod_is_due_once_no_pod_is_moving():
