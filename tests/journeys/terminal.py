@@ -34,6 +34,12 @@ class Screen:
         """The text on one line."""
         return " ".join(self.text.split())
 
+    @property
+    def error(self):
+        """The error and its hints on one line, without the state of the run that follows them."""
+        error = re.split(r"(?m)^(?:Cordoned|Left to do|To continue):", self.text.partition("error:")[2])[0]
+        return " ".join(error.split())
+
     def command_after(self, label):
         """Return the first command that is printed after a label, such as `To finish:`."""
         found = re.search(rf"{re.escape(label)}\s*(?:hint:\s*)?((?:orchestrator|kubectl) .*)", self.text)

@@ -82,7 +82,7 @@ def stage_for(name):
             journey.site.real.kubectl("delete", "pods", "-l", "app=agent", f"--field-selector=spec.nodeName={first}")
         finished = journey.run(stopped.command_after("To continue:"))
 
-        error = " ".join(stopped.text.partition("error:")[2].split())
+        error = stopped.error
         assert (is_untouched, is_in_service) == (True, True), "the run reached the second worker"
         assert re.search(CAUSES[name], error), error
         assert (first in error, second in error) == (True, False), error
@@ -110,7 +110,7 @@ def os_update_breaks_subpath_mounts(journey):
     journey.ssh(first, fault.repair)
     finished = journey.run(stopped.command_after("To continue:"))
 
-    error = " ".join(stopped.text.partition("error:")[2].split())
+    error = stopped.error
     assert versions == [systempackages.NEWER, systempackages.OLDER]
     assert not journey.cordons
     assert re.search(f"{first}: a new pod cannot mount .*failed to prepare subPath", error), error
@@ -161,7 +161,7 @@ def update_only_breaks_real_pods(journey):
     finished = journey.run(stopped.command_after("To continue:"))
     journey.site.real.kubectl("delete", "statefulset/db")
 
-    error = " ".join(stopped.text.partition("error:")[2].split())
+    error = stopped.error
     assert (is_untouched, good_node) == (True, second), "the run reached the second worker"
     assert re.search(f"default/db-0 on {first}: .*{DEVICE} is not a directory", error), error
     assert f"new pods of applications on {first}" in finished.text
