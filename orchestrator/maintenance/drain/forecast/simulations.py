@@ -27,7 +27,7 @@ from orchestrator.maintenance.drain.forecast.variants import SimulationVariant
 from orchestrator.maintenance.drain.rules.moved_pods import is_serving, workload_key_of
 from orchestrator.maintenance.drain.rules.stateful_sets import ordinal_of
 
-#: About this many evictions are simulated in total, so large drains get fewer simulations.
+#: About this many evictions are simulated, or twice as many if room is short. So large drains get fewer simulations.
 _TOTAL_EVICTIONS = 2000
 _MIN_SIMULATIONS = 2
 _MAX_SIMULATIONS = 24
@@ -109,8 +109,25 @@ def simulate(
     lookup: Lookup, stages: Sequence[NodeStage], removals: Mapping[str, Removal], *, respects_pdbs: bool
 ) -> Iterator[list[Departure]]:
     """Yield the departures of each simulation. `removals` is by pod key."""
-    for number in range(_simulation_count(lookup, stages, removals)):
-        yield _Simulation(lookup, stages, removals, SimulationVariant(number), respects_pdbs=respects_pdbs).run()
+
+    def run(variant: SimulationVariant) -> list[Departure]:
+        return _Simulation(lookup, stages, removals, variant, respects_pdbs=respects_pdbs).run()
+
+    count = _simulation_count(lookup, stages, removals)
+    short_of_room = []
+    for number in range(count):
+        departures = run(SimulationVariant(number))
+        short_of_room.append(_short_of_room(departures))
+        yield departures
+    # Random orders rarely put all pods of one workload first, which may be the only order in which they fit.
+    for workload in sorted(set.intersection(*short_of_room))[:count]:
+        yield run(SimulationVariant(0, leaves_first=workload))
+
+
+def _short_of_room(departures: Iterable[Departure]) -> set[ApplicationKey]:
+    """Return the workloads with a Pending pod whose place other pods may have taken."""
+    failures = ((each.pod, each.scheduling_failure) for each in departures)
+    return {workload_key_of(pod) for pod, unfit in failures if unfit and not unfit.excluded_from_all_nodes}
 
 
 def _simulation_count(lookup: Lookup, stages: Sequence[NodeStage], removals: Mapping[str, Removal]) -> int:

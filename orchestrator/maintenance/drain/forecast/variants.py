@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import math
 import zlib
 
 from orchestrator.kube.model import Pod
+from orchestrator.kube.workloads import ApplicationKey
+from orchestrator.maintenance.drain.rules.moved_pods import workload_key_of
 
 
 class SimulationVariant:
     """The choices in which simulations differ, derived from the number of the simulation."""
 
-    def __init__(self, number: int) -> None:
+    def __init__(self, number: int, *, leaves_first: ApplicationKey | None = None) -> None:
         self._seed = number
+        self._leaves_first = leaves_first
         self.evicts_largest_first = number == 0
         self.evicts_smallest_first = number == 1  # all later simulations evict in random order
         self.schedules_between_evictions = number % 2 == 0
@@ -20,6 +24,8 @@ class SimulationVariant:
 
     def eviction_order(self, pod: Pod) -> tuple[float, str]:
         """Return the pod's sort key."""
+        if self._leaves_first and workload_key_of(pod) == self._leaves_first:
+            return -math.inf, pod.key
         size = pod.requests.get("cpu", 0.0) + pod.requests.get("memory", 0.0) / 2**32  # 4 GiB count as one CPU
         if self.evicts_largest_first:
             return -size, pod.key

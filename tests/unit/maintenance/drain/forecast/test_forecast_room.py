@@ -194,6 +194,19 @@ def test_room_for_one_of_two_workloads_stops_a_drain_though_nobody_knows_which()
     assert "Pending" in found["db"].worst_impact.why
 
 
+def test_a_workload_that_fits_only_if_all_its_pods_leave_first_is_unknown_and_one_that_never_fits_is_blocked():
+    rivals = [deployment(name, *["n1"] * 6, cpu="500m") for name in ("api", "shop", "web")]
+
+    found = drain(node("n1", room={"cpu": "16"}), node("n2", room={"cpu": "3"}), *rivals, db(cpu="4"))
+
+    assert {name: each.worst_impact.verdict for name, each in found.items() if each.blocks_command} == {
+        "api": Verdict.UNKNOWN,
+        "shop": Verdict.UNKNOWN,
+        "web": Verdict.UNKNOWN,
+        "db": Verdict.BLOCKED,
+    }
+
+
 @pytest.mark.parametrize(
     "autoscaler",
     [
