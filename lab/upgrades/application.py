@@ -10,6 +10,8 @@ from lab import images, versions
 from lab.processes import wait_for
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from lab.upgrades.access import Access
 
 NAME = "web"
@@ -119,6 +121,15 @@ def objects(
     ]
 
 
+def manifest(items: Iterable[object]) -> str:
+    """Return the objects as input for kubectl, one after the other.
+
+    To validate a List, kubectl downloads the whole OpenAPI v2 schema, and an emulated API server can take longer than
+    kubectl's 32 seconds to build it. Source: `queryParamVerifierV3.HasSupport` in k8s.io/cli-runtime.
+    """
+    return "\n".join(map(json.dumps, items))
+
+
 def deploy(
     access: Access,
     *,
@@ -151,8 +162,7 @@ def deploy(
             slow_nodes=access.cluster.own_kernel,
         )
     ]
-    together = {"apiVersion": "v1", "kind": "List", "items": everything}
-    access.kubectl("-n", namespace, "apply", "-f", "-", stdin=json.dumps(together))
+    access.kubectl("-n", namespace, "apply", "-f", "-", stdin=manifest(everything))
     _roll_out(access, namespace, replicas)
     services = access.read("-n", namespace, "services", *names)
     address, *others = [each["spec"]["clusterIP"] for each in services.get("items", [services])]

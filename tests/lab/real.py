@@ -14,6 +14,7 @@ from pathlib import Path
 from lab import images, programs, versions
 from lab.processes import run, wait_for
 from lab.state import Cluster
+from lab.upgrades.application import manifest
 
 ROOT = Path(__file__).parents[2]
 #: Of the shared cluster. Some suites set another one.
@@ -137,8 +138,7 @@ class Place:
         return self.real.kubectl("--namespace", self.name, *words, stdin=stdin)
 
     def create(self, *objects):
-        everything = {"apiVersion": "v1", "kind": "List", "items": list(objects)}
-        self.kubectl("apply", "-f", "-", stdin=json.dumps(everything))
+        self.kubectl("apply", "-f", "-", stdin=manifest(objects))
 
     def read(self, *words):
         """Return the objects that kubectl finds in this namespace."""
