@@ -638,6 +638,8 @@ class FakeHost:
                 rc, out, err = self._site.hook(argv, self.name, self._life)
             elif argv[0].endswith("kubectl") and "kubeadm-config" in argv:
                 rc, out, err = self._life.effect(("configure", self.name), lambda: self._site.configure(stdin))
+            elif query and self.machine.query_s.get(query.name, 0.0) > timeout_s:
+                raise CommandTimedOut(f"{self.name}: {query.name} timed out and was killed", remedy="look there")
             elif query:
                 rc, out, err = 0, self._answer(query, argv[4:], stdin).encode(), b""
             else:

@@ -236,7 +236,7 @@ class FakeMachine:
         self.errands = {}
         self.left = set()
         self.started = Counter()
-        self.looks = Counter()
+        self.looks, self.query_s = Counter(), {}  # by a query's name: how often it ran, and how long it takes
         self.stale_members = []  # members that only the v3 database of its etcd lists
         self.listed_keys = ""  # what `etcdctl get --keys-only` answers
         self.on, self.cut, self.boots = True, False, 1

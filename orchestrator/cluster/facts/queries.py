@@ -12,11 +12,11 @@ from orchestrator.shell import script
 
 #: Versions, packages, manifests and processes.
 #: A component runs if it has a process; a record in the API or the container runtime does not count. The running
-#: version comes from `/proc/PID/exe --version`.
+#: version comes from `/proc/PID/exe --version`. That starts up to seven large binaries, which is slow on a busy host.
 #: Source: proc(5): the path of an executable that was replaced ends with ` (deleted)`.
-HOST_VERSIONS = define("look", script(__file__, "look.sh"), 30.0, remembers=True)
+HOST_VERSIONS = define("look", script(__file__, "look.sh"), 120.0, remembers=True)
 #: Like HOST_VERSIONS, plus disks, certificates, images and configuration, for the preflight checks.
-EXAMINE = define("examine", script(__file__, "examine.sh"), 60.0)
+EXAMINE = define("examine", script(__file__, "examine.sh"), 180.0)
 #: The time on the host.
 CLOCK = define("clock", script(__file__, "clock.sh"), 30.0)
 #: Whether the host needs a reboot for its updates, and for which packages.

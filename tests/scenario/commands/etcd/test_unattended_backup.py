@@ -2,6 +2,7 @@
 
 import pytest
 
+from orchestrator.cluster.facts.queries import HOST_VERSIONS
 from orchestrator.engine.lease import LeaseRecord
 from tests.fakes.metrics_file import read_backups
 from tests.fakes.simulation import Simulation, kubeadm_cluster
@@ -53,5 +54,14 @@ def test_backup_with_wait_still_works_without_the_api(cluster):
         machine.gone(("kube-apiserver",), 0.0, 1e9)
 
     cluster.run(f"{BACKUP} --wait 5m")
+
+    assert results(cluster) == [True]
+
+
+def test_backup_works_on_an_overloaded_host_that_is_slow_to_report_its_versions(cluster):
+    for machine in cluster.site.planes():
+        machine.query_s[HOST_VERSIONS.name] = 90.0
+
+    cluster.run(BACKUP)
 
     assert results(cluster) == [True]
