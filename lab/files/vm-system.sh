@@ -29,6 +29,10 @@ ExecStart=/bin/sh -ec 'ip address replace $2 dev eth0; ip link set eth0 up; ip r
 WantedBy=multi-user.target
 UNIT
 systemctl enable kubelet lab-network
+# Go's runtime sleeps for as little as 20 µs. Under emulation, those wakeups almost double the idle load. All processes
+# inherit this slack, which lets the kernel merge them. Source: systemd-system.conf(5); `sysmon` in Go's proc.go.
+mkdir -p ../system.conf.d
+printf '%s\n' '[Manager]' TimerSlackNSec=10ms > ../system.conf.d/lab.conf
 ssh-keygen -A
 
 # An initrd with all drivers takes minutes to make under emulation. The lab deletes busybox from its nodes.
