@@ -6,6 +6,7 @@ import json
 from orchestrator.cluster.facts import queries
 from orchestrator.cluster.facts.kubeadm import BACKUPS, STATIC_PODS
 from orchestrator.cluster.facts.layout import LAYOUT
+from orchestrator.cluster.facts.manifest import Manifest
 from orchestrator.cluster.facts.packages import KUBERNETES_BINARIES
 from orchestrator.cluster.facts.pod_logs import CRASHES
 from orchestrator.cluster.facts.units import UNITS
@@ -372,6 +373,7 @@ def _etcd_host(machine, wanted=""):
     if "kube-apiserver" in manifests:
         server = machine.manifest("kube-apiserver", manifests["kube-apiserver"])
         found += section("manifest", f"{MANIFESTS}/kube-apiserver.yaml", text=server)
+        found += section("prefix", text=Manifest("", server).flag("etcd-prefix"))
     found += "".join(section("unit", name, f"{name}.service") for name in STATIC_PODS if name in machine.units.binaries)
     if service:
         found += section("directory", machine.data_dir) + section("home", "/usr/local/bin")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Sequence
 
-from orchestrator.cluster.facts.host import HostFacts
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.errors import FactUnreadable, HostError
 from orchestrator.maintenance.backups.format.snapshot import Snapshot
@@ -29,9 +28,9 @@ def _has_api_server(host: EtcdHost) -> bool:
     return bool(host.api_server_etcd_urls)
 
 
-def check_keys(snapshot: Snapshot, node: str, api_server_host: EtcdHost, node_facts: HostFacts) -> None:
-    """Check that a snapshot has the keys of the API server."""
-    root = _etcd_prefix(node_facts, api_server_host)
+def check_keys(snapshot: Snapshot, node: str, api_server_host: EtcdHost) -> None:
+    """Check that a snapshot has the keys of the API server. Source: kube-apiserver, `--etcd-prefix`."""
+    root = f"/{(api_server_host.etcd_prefix or 'registry').strip('/')}/"
     if not any(_overlaps(f"{prefix}/", root) for prefix in snapshot.prefixes):
         raise FactUnreadable(
             f"the snapshot from {node} is not a backup of this cluster: "
@@ -39,14 +38,6 @@ def check_keys(snapshot: Snapshot, node: str, api_server_host: EtcdHost, node_fa
             remedy=f"check which etcd the API server uses: --etcd-servers in "
             f"{api_server_host.units.get('kube-apiserver', 'kube-apiserver.yaml')} on {api_server_host.node}",
         )
-
-
-def _etcd_prefix(node_facts: HostFacts, api_server_host: EtcdHost) -> str:
-    """Return the prefix of the API server's keys, such as `/registry/`. Source: kube-apiserver, `--etcd-prefix`."""
-    # The snapshot's node has no such manifest if the API server is a systemd service, or runs on another host.
-    manifest = node_facts.manifests.get("kube-apiserver")
-    configured = manifest.flag("etcd-prefix") if manifest else api_server_host.etcd_prefix
-    return f"/{(configured or 'registry').strip('/')}/"
 
 
 def _overlaps(prefix: str, root: str) -> bool:

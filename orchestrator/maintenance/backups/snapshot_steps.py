@@ -53,7 +53,6 @@ from orchestrator.maintenance.backups.uploads import delete_expired
 from orchestrator.maintenance.etcd.hosts import EtcdHost, parse_host
 from orchestrator.maintenance.etcd.queries import ETCD_HOST
 from orchestrator.maintenance.etcd.quorum import read_external_members
-from orchestrator.maintenance.kubeadm.packages.steps import host_facts
 from orchestrator.maintenance.lock_location import lock_node
 from orchestrator.maintenance.run_steps import TidyHost, left_on_host
 from orchestrator.messages import suggest
@@ -247,7 +246,7 @@ class TakeSnapshot(Converge):
         try:
             snapshot = examine(local_path)
             api_server_host = find_api_server_host(writer, etcd_host, step.params.control_planes)
-            check_keys(snapshot, step.node, api_server_host, host_facts(writer, step.node))
+            check_keys(snapshot, step.node, api_server_host)
         except OrchestratorError:
             local_path.unlink(missing_ok=True)
             raise

@@ -1,9 +1,13 @@
 """A backup that nobody watches waits for other runs, and records its result."""
 
+import json
+
 import pytest
 
 from orchestrator.cluster.facts.queries import HOST_VERSIONS
+from orchestrator.engine import runs
 from orchestrator.engine.lease import LeaseRecord
+from orchestrator.maintenance.etcd.queries import ETCD_HASH
 from tests.fakes.metrics_file import read_backups
 from tests.fakes.simulation import Simulation, kubeadm_cluster
 
@@ -65,3 +69,18 @@ def test_backup_works_on_an_overloaded_host_that_is_slow_to_report_its_versions(
     cluster.run(BACKUP)
 
     assert results(cluster) == [True]
+
+
+@pytest.mark.parametrize("query", [HOST_VERSIONS, ETCD_HASH], ids=lambda query: query.name)
+def test_snapshot_is_kept_if_an_optional_fact_for_its_record_times_out(cluster, query):
+    cluster.run(BACKUP)
+    [first] = runs.snapshots().glob("*.json")
+    cluster.site.cluster_name = "east"  # without the API, only the manifests have the name
+    for machine in cluster.site.planes():
+        machine.gone(("kube-apiserver",), 0.0, 1e9)
+        machine.query_s[query.name] = float("inf")
+
+    cluster.run(BACKUP)
+
+    [second] = runs.snapshots().glob("east-*.json")
+    assert json.loads(second.read_text())["kubernetes"] == json.loads(first.read_text())["kubernetes"] != ""
