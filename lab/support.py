@@ -51,6 +51,7 @@ OTHER_CLAIMS: Mapping[str, str] = {
     "sudo-rs, Rust coreutils, needrestart and unattended-upgrades": "ubuntu",
     "resuming runs of earlier releases": " ".join(f"release-{commit}" for commit in RELEASES_ON_NODES),
     "a control plane with its own kernel, cgroup v2, containerd 2, nftables and dual stack": "own-kernel",
+    "upgrades, restores and certificates on that slow, emulated control plane": "exercises-emulated",
 }
 
 

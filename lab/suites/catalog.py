@@ -88,6 +88,10 @@ def _imitation(name: str) -> Suite:
     return replace(_on_nodes(name, "imitations"), options=("-k", name))
 
 
+def _emulated(name: str, test_class: str) -> Suite:
+    return replace(_on_nodes(name, "own_kernel"), options=("-k", test_class, "--durations=0"), max_duration_s=90 * 60)
+
+
 def _about(area: tuple[str, ...], *suites: Suite) -> tuple[Suite, ...]:
     return tuple(replace(suite, area=area) for suite in suites)
 
@@ -118,7 +122,8 @@ SUITES = (
         replace(_journey("random"), environment={"JOURNEY_SEED": str(secrets.randbelow(1_000_000))}),
         _on_nodes("exercises", "exercises"),
         Suite("exercises-1.20", _modules("lab", "exercises"), "not lab_full", environment={"LAB_VERSION": "1.20.3"}),
-        replace(_on_nodes("own-kernel", "own_kernel"), options=("--durations=0",), max_duration_s=90 * 60),
+        _emulated("own-kernel", "TestKernelUpdates"),
+        _emulated("exercises-emulated", "TestEmulatedExercises"),
         _on_nodes("field-cases", "field_cases"),
         *map(_imitation, IMITATIONS),
         _on_nodes("tutorial", "tutorial"),

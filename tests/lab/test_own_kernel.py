@@ -1,4 +1,4 @@
-"""The exercises, an OS update and a certificate renewal on a control plane node with its own kernel.
+"""A control plane node with its own kernel. Each class is a suite, and gets a cluster of its own.
 
 QEMU emulates its CPUs, so it is much slower than a Raspberry Pi. Every command runs with its default timeouts.
 """
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.lab_full]
 FILL_BOOT = "fallocate --length $(($(df --output=avail /boot | tail -n 1) - 1024))K /boot/filler"
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="class")
 def site(tmp_path_factory):
     """Neither QEMU nor its port outlive the cluster."""
     with course_cluster(tmp_path_factory, own_kernel=True) as made:
@@ -32,7 +32,14 @@ def node_info(site):
     return site.real.node(site.plane)["status"]["nodeInfo"]
 
 
-class TestOwnKernel(Exercises):
+class TestEmulatedExercises(Exercises):
+    """They need a fast machine. On a slow one, kubeadm and the API server run into their own timeouts."""
+
+    def test_certificates_are_renewed(self, site):
+        certifying.renew_and_check(site)
+
+
+class TestKernelUpdates:
     def test_a_kernel_that_does_not_fit_into_boot_is_refused_before_the_cordon(self, site):
         before = boot_ids(site)
         site.access.ssh(site.plane, FILL_BOOT)
@@ -61,9 +68,6 @@ class TestOwnKernel(Exercises):
 
         assert [node for node, boot_id in boot_ids(site).items() if boot_id != before[node]] == [site.plane]
         assert (cordoned(site), site.real.ready(site.plane)) == ([], "True")
-
-    def test_certificates_are_renewed(self, site):
-        certifying.renew_and_check(site)
 
     def test_the_cluster_still_has_its_traits(self, site):
         [worker], place = site.workers, Place(site.real, "default")
