@@ -30,6 +30,11 @@ KUBEADM_BACKUPS = "/etc/kubernetes/tmp"
 BREAK_THE_API_SERVER = (
     r"sed -i '/- kube-apiserver$/a\    - --no-such-flag' /etc/kubernetes/manifests/kube-apiserver.yaml"
 )
+STOP_THE_API_SERVER_UNTIL_KUBEADM_EXITS = """
+mv /etc/kubernetes/manifests/kube-apiserver.yaml /root/
+systemd-run -q --collect sh -c 'while pidof kubeadm; do sleep 1; done
+  mv /root/kube-apiserver.yaml /etc/kubernetes/manifests/'
+"""
 
 
 def _disturb_kubeadm(journey, command, component, script):
@@ -106,9 +111,13 @@ def roll_back_a_hanging_kubeadm_without_the_api(journey):
 
 
 def survive_kubeadms_own_rollback_and_a_network_cut(journey):
-    """Without a kubelet, kubeadm waits for five minutes, and then restores the manifests."""
+    """Without an API server or a kubelet, kubeadm waits for five minutes, and then restores the manifests."""
     plane = journey.site.plane
-    failed = _disturb_kubeadm(journey, f"{APPLY} {plane}", "kube-controller-manager", "systemctl stop kubelet")
+    at_etcd = _disturb_kubeadm(journey, f"{APPLY} {plane}", "etcd", STOP_THE_API_SERVER_UNTIL_KUBEADM_EXITS)
+    assert "the old etcd cannot read the upgraded data" in at_etcd.unwrapped
+    outcome.wait_for_hosts(journey)
+
+    failed = _disturb_kubeadm(journey, RESUME, "kube-controller-manager", "systemctl stop kubelet")
     journey.ssh(plane, "systemctl start kubelet")
     until("the old API server", lambda: journey.site.running().get("kube-apiserver") == f"v{OLD}")
     outcome.wait_for_hosts(journey)

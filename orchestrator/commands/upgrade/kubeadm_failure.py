@@ -6,6 +6,7 @@ import re
 from pathlib import PurePosixPath
 
 from orchestrator.cluster.facts.kubeadm import parse_fatal_checks, parse_progress
+from orchestrator.cluster.facts.sections import sections
 from orchestrator.cluster.protocols import ClusterReader
 from orchestrator.engine.host import Completed
 from orchestrator.maintenance.kubeadm.components import static_pods
@@ -49,6 +50,8 @@ def _describe_changes(kubeadm_output: str) -> str:
     backup_by_manifest = progress.replaced
     if not backup_by_manifest:
         return "kubeadm did not replace any manifest"
+    if "kept-new-etcd" in sections(kubeadm_output):  # see new_etcd.sh
+        return "kubeadm restored etcd.yaml, but the old etcd cannot read the upgraded data, so the new one was put back"
     file_names = [PurePosixPath(path).name for path in backup_by_manifest]
     restored = "and restored them" if progress.recovered else "and did not restore them"
     # Source: kubeadm 1.36, `rollbackOldManifests`: if a component after etcd fails, the new etcd stays.

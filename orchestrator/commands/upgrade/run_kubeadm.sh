@@ -3,6 +3,7 @@
 . ./cluster/facts/layout.sh
 . ./cluster/facts/proxies.sh
 . ./commands/upgrade/close_connections.sh
+. ./commands/upgrade/new_etcd.sh
 . ./maintenance/kubeadm/packages/images.sh
 set -u
 close=$1; shift
@@ -19,6 +20,8 @@ if [ -f /etc/kubernetes/manifests/kube-apiserver.yaml ] && lacks_only_unused_pau
 fi
 # Close connections to an API server or etcd that is shutting down, so that its clients reconnect.
 [ "$close" = no ] || start_closing
+watch_etcd_manifest
 with_proxies "$@"; rc=$?
 stop_closing
+finish_etcd_manifest "$rc"
 exit "$rc"
