@@ -22,10 +22,12 @@ watch_etcd_manifest() {
   copy_new_etcd_manifest > /dev/null 2>&1 & copying=$!
 }
 
+recent_etcd_logs() {
+  find /var/log/pods/kube-system_etcd-*/etcd -name '*.log' -newer "$new_etcd_manifest" -exec cat {} + 2> /dev/null
+}
 # Source: etcd's `mustDetectDowngrade` and `bootstrapBackend`. Seen: 3.5 on the data of 3.6, and 3.6 on that of 3.7.
 etcd_refuses_the_data() {
-  find /var/log/pods/kube-system_etcd-*/etcd -name '*.log' -newer "$new_etcd_manifest" -exec \
-    grep -l -F -e 'lower than determined cluster version' -e 'Failed to validate schema' {} + 2> /dev/null | grep -q .
+  recent_etcd_logs | grep -q -F -e 'lower than determined cluster version' -e 'Failed to validate schema'
 }
 # Only the old etcd knows whether it can read the data. It can if the new one never started, or if a peer is still old.
 keep_new_etcd_if_needed() {
