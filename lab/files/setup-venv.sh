@@ -10,7 +10,8 @@ is_supported "$python" || stop "$("$python" --version) is too old" "pass PYTHON=
 "$python" -c 'import ensurepip, venv' 2> /dev/null ||
   stop "Python has no venv module" "on Debian and Ubuntu, run: sudo apt-get install python3.15-venv"
 echo "installing the Python dependencies" >&2
-is_supported "$venv/bin/python" || "$python" -m venv --clear "$venv"
+# An interrupted run can leave an environment without pip.
+[ -x "$venv/bin/pip" ] && is_supported "$venv/bin/python" || "$python" -m venv --clear "$venv"
 log=$venv/pip.log
 # Nothing is written outside the checkout and the lab's cache.
 export PIP_CACHE_DIR=${PIP_CACHE_DIR:-$venv/pip-cache}
