@@ -3,7 +3,8 @@
 # so it passes kubeadm's check of the old one, and kubeadm leaves the upgraded data in place. The old etcd then exits.
 # Source: kubeadm 1.34, `performEtcdStaticPodUpgrade`; also seen on a real cluster.
 . ./cluster/facts/processes.sh
-etcd_manifest=/etc/kubernetes/manifests/etcd.yaml new_etcd_manifest=/run/orchestrator-new-etcd.yaml
+# A job runs in a new directory of its own, which the run removes, even after a kill.
+etcd_manifest=/etc/kubernetes/manifests/etcd.yaml new_etcd_manifest=$PWD/new-etcd.yaml
 copying='' old_etcd=''
 
 # Copy etcd's manifest once kubeadm has replaced it. In between, there is no manifest for a moment.
@@ -17,7 +18,6 @@ copy_new_etcd_manifest() {
 }
 watch_etcd_manifest() {
   [ -f "$etcd_manifest" ] || return 0
-  rm -f "$new_etcd_manifest"
   old_etcd=$(pids_of etcd)
   copy_new_etcd_manifest > /dev/null 2>&1 & copying=$!
 }
@@ -47,5 +47,4 @@ finish_etcd_manifest() {
   [ -n "$copying" ] || return 0
   kill "$copying" 2> /dev/null; wait "$copying" 2> /dev/null
   [ "$1" = 0 ] || keep_new_etcd_if_needed
-  rm -f "$new_etcd_manifest"
 }

@@ -10,7 +10,7 @@ from tests.fakes.shellhost import real
 from tests.fakes.static_pods import static_pod
 
 MANIFEST = "/etc/kubernetes/manifests/etcd.yaml"
-COPY = "/run/orchestrator-new-etcd.yaml"
+JOB = "/var/lib/orchestrator/run/step"
 LOG = "/var/log/pods/kube-system_etcd-cp-1_0123/etcd/1.log"
 OLD, NEW = (static_pod("etcd", image=f"registry.k8s.io/etcd:{tag}") for tag in ("3.5.21-0", "3.6.5-0"))
 REFUSAL = '{"level":"fatal","msg":"invalid downgrade; server version is lower than determined cluster version"}'
@@ -39,11 +39,11 @@ def logs(line):
 def upgrade(host, *then, rc=1):
     """Run a kubeadm that replaces the manifest, and then runs these commands."""
     replace = f"cat /watching; mv {MANIFEST} /root/old.yaml; mv /root/new.yaml {MANIFEST}"
-    wait_for_the_copy = f"until cmp -s {MANIFEST} {COPY}; do :; done"
+    wait_for_the_copy = f"until cmp -s {MANIFEST} {JOB}/new-etcd.yaml; do :; done"
     host.program("kubeadm", "\n".join((replace, wait_for_the_copy, *then, f"exit {rc}")))
-    done = host.run(RUN_KUBEADM, "no", "kubeadm", "upgrade", "node")
+    done = host.run(RUN_KUBEADM, "no", "kubeadm", "upgrade", "node", before=f"mkdir -p {JOB}; cd {JOB}")
     assert done.returncode == rc
-    assert not host.path(COPY).exists()
+    assert not any(host.path("/run").iterdir())
     assert [path.name for path in host.path(MANIFEST).parent.iterdir()] == ["etcd.yaml"]
     return done
 
