@@ -30,10 +30,18 @@ KUBEADM_BACKUPS = "/etc/kubernetes/tmp"
 BREAK_THE_API_SERVER = (
     r"sed -i '/- kube-apiserver$/a\    - --no-such-flag' /etc/kubernetes/manifests/kube-apiserver.yaml"
 )
-STOP_THE_API_SERVER_UNTIL_KUBEADM_EXITS = """
-mv /etc/kubernetes/manifests/kube-apiserver.yaml /root/
-systemd-run -q --collect sh -c 'while pidof kubeadm; do sleep 1; done
-  mv /root/kube-apiserver.yaml /etc/kubernetes/manifests/'
+#: It runs on the node, because it has to act before the kubelet reports the new etcd.
+STOP_THE_API_SERVER_WHILE_KUBEADM_WAITS_FOR_ETCD = """
+cat > /root/fault.sh <<'SCRIPT'
+cd /etc/kubernetes/manifests
+cp etcd.yaml /root/
+while cmp -s etcd.yaml /root/etcd.yaml; do sleep 0.1; done
+mv kube-apiserver.yaml /root/
+pkill -KILL -x kube-apiserver
+while pidof kubeadm; do sleep 1; done
+mv /root/kube-apiserver.yaml .
+SCRIPT
+systemd-run -q --collect sh /root/fault.sh
 """
 
 
@@ -113,8 +121,11 @@ def roll_back_a_hanging_kubeadm_without_the_api(journey):
 def survive_kubeadms_own_rollback_and_a_network_cut(journey):
     """Without an API server or a kubelet, kubeadm waits for five minutes, and then restores the manifests."""
     plane = journey.site.plane
-    at_etcd = _disturb_kubeadm(journey, f"{APPLY} {plane}", "etcd", STOP_THE_API_SERVER_UNTIL_KUBEADM_EXITS)
+    journey.ssh(plane, STOP_THE_API_SERVER_WHILE_KUBEADM_WAITS_FOR_ETCD)
+    at_etcd = journey.run(f"{APPLY} {plane}", codes=(11,))
     assert "the old etcd cannot read the upgraded data" in at_etcd.unwrapped
+    journey.site.real.until_ready(plane)  # so etcd and the API server are back
+    journey.ssh(plane, "systemctl restart kubelet")  # ends the other components' backoff of up to five minutes
     outcome.wait_for_hosts(journey)
 
     failed = _disturb_kubeadm(journey, RESUME, "kube-controller-manager", "systemctl stop kubelet")
