@@ -20,8 +20,8 @@ if [ -f /etc/kubernetes/manifests/kube-apiserver.yaml ] && lacks_only_unused_pau
 fi
 # Close connections to an API server or etcd that is shutting down, so that its clients reconnect.
 [ "$close" = no ] || start_closing
-watch_etcd_manifest
+start_watching_etcd
 with_proxies "$@"; rc=$?
 stop_closing
-finish_etcd_manifest "$rc"
+stop_watching_etcd
 exit "$rc"

@@ -17,6 +17,7 @@ REFUSAL = '{"level":"fatal","msg":"invalid downgrade; server version is lower th
 SCHEMA_REFUSAL = '{"level":"error","msg":"Failed to validate schema"}'
 RESTART = "rm -r /proc/4*"
 RESTORE = f"mv /root/old.yaml {MANIFEST}"
+UNTIL_MANIFEST_IS_NEW = f"until cmp -s {MANIFEST} {JOB}/new-etcd.yaml; do :; done"
 
 
 @pytest.fixture
@@ -32,15 +33,14 @@ def host(tmp_path):
     return made
 
 
-def logs(line):
-    return f"echo '{line}' > {LOG}; touch -d tomorrow {LOG}"
+def logs(line, written="tomorrow"):
+    return f"echo '{line}' > /root/log; touch -d {written} /root/log; mv /root/log {LOG}"
 
 
 def upgrade(host, *then, rc=1):
     """Run a kubeadm that replaces the manifest, and then runs these commands."""
     replace = f"cat /watching; mv {MANIFEST} /root/old.yaml; mv /root/new.yaml {MANIFEST}"
-    wait_for_the_copy = f"until cmp -s {MANIFEST} {JOB}/new-etcd.yaml; do :; done"
-    host.program("kubeadm", "\n".join((replace, wait_for_the_copy, *then, f"exit {rc}")))
+    host.program("kubeadm", "\n".join((replace, UNTIL_MANIFEST_IS_NEW, *then, f"exit {rc}")))
     done = host.run(RUN_KUBEADM, "no", "kubeadm", "upgrade", "node", before=f"mkdir -p {JOB}; cd {JOB}")
     assert done.returncode == rc
     assert not any(host.path("/run").iterdir())
@@ -59,7 +59,7 @@ def test_new_manifest_comes_back_if_the_old_etcd_refuses_the_data(host, refusal)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "log",
-    [logs("ready to serve client requests"), f"{logs(REFUSAL)}; touch -d yesterday {LOG}"],
+    [logs("ready to serve client requests"), logs(REFUSAL, "yesterday")],
     ids=["ready", "stale"],
 )
 def test_old_manifest_stays_without_a_new_refusal(host, log):
@@ -69,10 +69,11 @@ def test_old_manifest_stays_without_a_new_refusal(host, log):
     assert "@@kept-new-etcd" not in done.stdout
 
 
-def test_old_manifest_stays_if_the_new_etcd_never_started(host):
-    upgrade(host, RESTORE, logs(REFUSAL))
+def test_new_manifest_comes_back_while_kubeadm_waits_for_the_old_etcd(host):
+    done = upgrade(host, RESTART, RESTORE, logs(REFUSAL), UNTIL_MANIFEST_IS_NEW)
 
-    assert host.read(MANIFEST) == OLD
+    assert host.read(MANIFEST) == NEW
+    assert "@@kept-new-etcd" in done.stdout
 
 
 @pytest.mark.parametrize("rc", [0, 1])
