@@ -41,6 +41,18 @@ class InitialRevisions(StepFacts, frozen=True, kw_only=True):
     revisions: dict[str, str] = {}
 
 
+class InitialCrashLoops(StepFacts, frozen=True, kw_only=True):
+    """A journal note with the workloads that were in a crash loop at the start of the run.
+
+    A node's baseline cannot tell: the pod may be on another node, or may just have been replaced and not crashed yet.
+    """
+
+    NAME: ClassVar[str] = "crash loops"
+
+    ready: dict[str, int] = {}  # workload -> how many of its pods were Ready and stable
+    daemon_sets: dict[str, list[str]] = {}  # node -> the DaemonSets among them whose pod was failing there
+
+
 def changed_workloads(history: History, current: Mapping[str, str]) -> set[str]:
     """Return the workloads that were created or redeployed during the run, given their current fingerprints."""
     initial = recorded(history, InitialRevisions.NAME, InitialRevisions)

@@ -35,7 +35,12 @@ from orchestrator.maintenance.health.gates.conditions import (
     conditions,
 )
 from orchestrator.maintenance.health.gates.current_problems import find_problems, run_check
-from orchestrator.maintenance.health.gates.excuses import accepted_in, changed_workloads, rollout_fingerprints
+from orchestrator.maintenance.health.gates.excuses import (
+    InitialCrashLoops,
+    accepted_in,
+    changed_workloads,
+    rollout_fingerprints,
+)
 from orchestrator.maintenance.health.gates.recurrence import recurring_problems
 from orchestrator.maintenance.health.gates.stopwatches import Stopwatches
 from orchestrator.maintenance.kubeadm.components.crashes import (
@@ -290,8 +295,12 @@ def _required_components(step: Step[HealthGate.Params], checks: Collection[str])
 
 
 def _effective_baseline(facts: HealthGate.Facts, step: Step[HealthGate.Params], history: History) -> Baseline:
-    """Return the recorded baseline, without the workloads that the user has accepted or redeployed since."""
-    baseline = recorded(history, step.params.baseline_step_id, Baseline) or Baseline()
+    """Return the recorded baseline, without old crash loops, and what the user has accepted or redeployed since."""
+    baseline = recorded(history, step.params.baseline_step_id, Baseline)
+    if baseline is None:
+        return Baseline()
+    if loops := recorded(history, InitialCrashLoops.NAME, InitialCrashLoops):
+        baseline = baseline.without_crash_loops(loops, step.node)
     return baseline.without_excused(accepted_in(history), changed_workloads(history, facts.rollout_fingerprints))
 
 

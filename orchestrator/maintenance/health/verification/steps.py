@@ -19,12 +19,12 @@ from orchestrator.errors import ApiError, ApiForbidden
 from orchestrator.kube.model import CLUSTER_STOPPED, Node
 from orchestrator.maintenance.health.custom.ask import validate_and_run
 from orchestrator.maintenance.health.custom.model import CheckResult, HealthCheck
-from orchestrator.maintenance.health.gates.excuses import InitialRevisions, crash_looping
+from orchestrator.maintenance.health.gates.excuses import InitialCrashLoops, InitialRevisions, crash_looping
 from orchestrator.maintenance.health.probe.facts import BASELINE_CHECKS, START, ProbeResult, nodes_to_retry
 from orchestrator.maintenance.health.probe.prober import sample_of
 from orchestrator.maintenance.health.verification import notes
 from orchestrator.maintenance.health.verification.comparison import Regression
-from orchestrator.maintenance.health.verification.expectations import merge_baselines
+from orchestrator.maintenance.health.verification.expectations import crash_loops, merge_baselines
 from orchestrator.maintenance.health.verification.notes import HealthSummary, NodeProbe, RunBaseline
 from orchestrator.maintenance.health.verification.probing import run_probes
 from orchestrator.maintenance.health.verification.reading import check_problems, read_health
@@ -110,6 +110,8 @@ class RecordBaseline(RunOnce):
 
         revisions = {key: workload.revision for key, workload in health.workloads.items()}
         run.note(InitialRevisions.NAME, InitialRevisions(revisions=revisions))
+        if loops := crash_loops(health):
+            run.note(InitialCrashLoops.NAME, loops)
         return RunBaseline(
             health=health,
             checks=checks,

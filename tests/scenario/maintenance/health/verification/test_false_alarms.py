@@ -12,6 +12,7 @@ from tests.fakes.site_incidents import (
     REBOOT,
     UPGRADE,
     after_the_reboot,
+    cordoned,
     crash,
     restart,
     when,
@@ -130,6 +131,59 @@ def test_noise_never_stops_a_run(cluster, site, seed):
     cluster.run(line)
 
     assert (len(site.nodes), leftovers(site), set(site.cordons().values())) == (3, [], {None})
+
+
+def start_crash_loop(site, controller, node):
+    """Its pod on the node has crashed five times, and is Ready until the next crash."""
+    for pod in site.controlled(controller):
+        if pod.node == node:
+            site.change_pod(pod.key, restarts=5, crashed=True, ready_since=site.wall())
+
+
+@pytest.mark.lab_full
+@pytest.mark.parametrize("has_pdb", [False, True])
+def test_old_crash_loop_is_ignored_although_its_new_pod_is_ready_at_the_next_node(cluster, site, has_pdb):
+    broken = site.add_controller("StatefulSet", "tenant", "broken", 1, on=["node-1"])
+    if has_pdb:
+        site.add_budget("tenant", "broken", min_available=1, always=True, app="broken")
+    start_crash_loop(site, broken, "node-1")
+    site.change_pod("tenant/broken-0", ready=False)
+
+    def new_pod_is_drained():
+        nodes = {pod.node for pod in site.controlled(broken)} - {"", "node-1"}
+        return any(site.nodes[name].unschedulable for name in nodes)
+
+    when(site, new_pod_is_drained, lambda: crash(site, broken))
+
+    assert "StatefulSet tenant/broken has 0 of 1 pods Ready" in cluster.run(REBOOT).out
+
+
+@pytest.mark.lab_full
+@pytest.mark.parametrize("kind", ["ReplicaSet", "DaemonSet"])
+def test_old_crash_loop_is_ignored_although_it_is_between_crashes_at_a_baseline(cluster, site, kind):
+    broken = site.add_controller(kind, "tenant", "broken", 2, on=["node-1", "node-2"])
+    node = "node-1" if kind == "DaemonSet" else "node-2"
+    start_crash_loop(site, broken, node)
+    [pod] = [each for each in site.controlled(broken) if each.node == node]
+
+    def keep_failing():
+        site.change_pod(pod.key, ready=False, waiting_reason="CrashLoopBackOff")
+        site.after(0.1, keep_failing)
+
+    when(site, lambda: site.nodes["node-1"].unschedulable, keep_failing)
+
+    assert "The health checks passed" in cluster.run("reboot node-1 --yes").out
+
+
+@pytest.mark.lab_full
+@pytest.mark.parametrize("kind", ["ReplicaSet", "DaemonSet"])
+def test_old_crash_loop_does_not_excuse_the_other_pods_of_its_workload(cluster, site, kind):
+    broken = site.add_controller(kind, "tenant", "broken", 2, on=["node-1", "node-3"])
+    start_crash_loop(site, broken, "node-3")
+    when(site, lambda: site.machines["node-1"].boots > 1, lambda: crash(site, broken))
+
+    assert "tenant/broken" in cluster.run(REBOOT, code=30).err
+    assert "node-2" not in cordoned(site)
 
 
 @pytest.mark.lab_full
