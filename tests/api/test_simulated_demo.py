@@ -55,10 +55,21 @@ def test_one_application_blocks_the_drain_until_its_pdb_is_relaxed(told):
     assert "ApplicationsAtRisk" not in after
 
 
+def exported(told, home):
+    """Return the command as it runs after the demo's `export` lines."""
+    variables = dict(re.findall(r"^  export (\w+)=(\S+)", told.stdout, re.MULTILINE))
+    return Command(variables["KUBECONFIG"], home, extra=variables)
+
+
+def test_run_of_the_demo_can_be_shown_afterwards(told, tmp_path):
+    run = re.search(r"Undid run (\S+)", told.stdout)[1]
+
+    assert run in exported(told, tmp_path)("runs", "show", run).stdout
+
+
 def test_every_suggested_command_works_in_the_demo(told, tmp_path):
-    export, *commands = re.findall(r"^  (.+)$", told.stdout.partition("To try next")[2], re.MULTILINE)
-    kubeconfig = re.search(r"KUBECONFIG=(\S+)", export)[1]
-    command = Command(kubeconfig, tmp_path)
+    commands = re.findall(r"^  (orchestrator .+)$", told.stdout.partition("To try next")[2], re.MULTILINE)
+    command = exported(told, tmp_path)
 
     codes = []
     for line in commands:
