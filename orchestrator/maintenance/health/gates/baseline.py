@@ -16,7 +16,7 @@ from orchestrator.errors import FactUnreadable, HostError, OrchestratorError
 from orchestrator.kube.causes import why_short_of_pods
 from orchestrator.kube.indexes import having
 from orchestrator.kube.model import Budget, Workload
-from orchestrator.maintenance.health.gates.excuses import InitialCrashLoops, subject_of
+from orchestrator.maintenance.health.gates.excuses import OldCrashLoops, subject_of
 from orchestrator.maintenance.health.gates.reachability import KubeletReach, PodReach
 
 #: Clients of a restarted API server watch again within this time.
@@ -59,7 +59,7 @@ class Baseline(StepFacts, frozen=True, kw_only=True):
         ignored = self.ignored_daemon_sets + excused_daemon_sets
         return replace(self, ready_by_owner=ready_by_owner, ready_by_pdb=ready_by_pdb, ignored_daemon_sets=ignored)
 
-    def without_crash_loops(self, loops: InitialCrashLoops, node: str) -> Baseline:
+    def without_crash_loops(self, loops: OldCrashLoops, node: str) -> Baseline:
         """Return the baseline without the pods that may only have been Ready between two crashes."""
         ready_by_owner = {
             owner: min(ready, loops.ready.get(self.workload_by_owner[owner], ready))

@@ -41,10 +41,10 @@ class InitialRevisions(StepFacts, frozen=True, kw_only=True):
     revisions: dict[str, str] = {}
 
 
-class InitialCrashLoops(StepFacts, frozen=True, kw_only=True):
-    """A journal note with the workloads that were in a crash loop at the start of the run.
+class OldCrashLoops(StepFacts, frozen=True, kw_only=True):
+    """A journal note with the workloads that have been in a crash loop since before the run. A recovery rewrites it.
 
-    A node's baseline cannot tell: the pod may be on another node, or may just have been replaced and not crashed yet.
+    A node's baseline cannot detect them: the pod may be on another node, or so new that it has not crashed yet.
     """
 
     NAME: ClassVar[str] = "crash loops"

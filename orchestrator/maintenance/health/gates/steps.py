@@ -36,7 +36,7 @@ from orchestrator.maintenance.health.gates.conditions import (
 )
 from orchestrator.maintenance.health.gates.current_problems import find_problems, run_check
 from orchestrator.maintenance.health.gates.excuses import (
-    InitialCrashLoops,
+    OldCrashLoops,
     accepted_in,
     changed_workloads,
     rollout_fingerprints,
@@ -295,11 +295,11 @@ def _required_components(step: Step[HealthGate.Params], checks: Collection[str])
 
 
 def _effective_baseline(facts: HealthGate.Facts, step: Step[HealthGate.Params], history: History) -> Baseline:
-    """Return the recorded baseline, without old crash loops, and what the user has accepted or redeployed since."""
+    """Return the recorded baseline, without old crash loops or workloads that were accepted or redeployed."""
     baseline = recorded(history, step.params.baseline_step_id, Baseline)
     if baseline is None:
         return Baseline()
-    if loops := recorded(history, InitialCrashLoops.NAME, InitialCrashLoops):
+    if loops := recorded(history, OldCrashLoops.NAME, OldCrashLoops):
         baseline = baseline.without_crash_loops(loops, step.node)
     return baseline.without_excused(accepted_in(history), changed_workloads(history, facts.rollout_fingerprints))
 

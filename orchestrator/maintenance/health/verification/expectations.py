@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from msgspec.structs import replace
 
 from orchestrator.kube.model import CRASH_LOOP_S
-from orchestrator.maintenance.health.gates.excuses import InitialCrashLoops
+from orchestrator.maintenance.health.gates.excuses import OldCrashLoops
 from orchestrator.maintenance.health.verification.facts import ClusterHealth, ProblemsByNode, WorkloadHealth
 
 #: The revision of an operator's resource that no longer exists.
@@ -88,12 +88,13 @@ def _is_steady(previous: WorkloadHealth, current: WorkloadHealth, now: float) ->
     return not (previous.crashed or current.crashed) or now - current.ready_since >= CRASH_LOOP_S
 
 
-def crash_loops(baseline: ClusterHealth) -> InitialCrashLoops | None:
-    """Return the workloads that lack Ready pods and have crashed; None if there are none."""
-    ready = {key: each.ready for key, each in baseline.workloads.items() if each.crashed and each.ready < each.wanted}
+def crash_loops(baseline: ClusterHealth) -> OldCrashLoops:
+    """Return the workloads of a baseline that were in a crash loop, and have not recovered since."""
+    workloads = baseline.workloads.items()
+    ready = {key: each.ready for key, each in workloads if each.in_crash_loop and each.ready < each.wanted}
     by_node = {node: sorted(problems.keys() & ready) for node, problems in baseline.daemons.items()}
     daemon_sets = {node: keys for node, keys in by_node.items() if keys}
-    return InitialCrashLoops(ready=ready, daemon_sets=daemon_sets) if ready else None
+    return OldCrashLoops(ready=ready, daemon_sets=daemon_sets)
 
 
 def _without(keys: Collection[str], problems: Mapping[str, str]) -> dict[str, str]:

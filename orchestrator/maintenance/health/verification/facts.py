@@ -36,6 +36,7 @@ class WorkloadHealth(msgspec.Struct, frozen=True, omit_defaults=True):
     why: str = ""  # what is wrong with one of its pods
     unschedulable: bool = False  # none of its failing pods has a node
     crashed: bool = False  # one of its pods has crashed
+    in_crash_loop: bool = False  # one of its failing pods has crashed repeatedly
     ready_since: int = 0  # when the last of its Ready pods became Ready
     nodes: tuple[str, ...] = ()  # for a DaemonSet, the nodes that have its pod
     operator_api: str = ""  # for an operator's resource, its `apiVersion`
@@ -100,6 +101,7 @@ def _workload_health(
             why=_pod_problem(failing[0], restarting) if failing else failures.get(key, ""),
             unschedulable=not any(pod.node for pod in failing or workload_pods),
             crashed=any(pod.crashed for pod in workload_pods),
+            in_crash_loop=any(pod.crashed and pod.restarts > HARMLESS_RESTARTS for pod in failing),
             ready_since=int(max((pod.ready_since or 0 for pod in workload_pods if pod.ready), default=0)),
             nodes=tuple(sorted({pod.node for pod in workload_pods if pod.node and of_daemon_set(pod)})),
             operator_api="" if key in desired else _operator_api(workload_pods[0]),

@@ -19,7 +19,7 @@ from orchestrator.errors import ApiError, ApiForbidden
 from orchestrator.kube.model import CLUSTER_STOPPED, Node
 from orchestrator.maintenance.health.custom.ask import validate_and_run
 from orchestrator.maintenance.health.custom.model import CheckResult, HealthCheck
-from orchestrator.maintenance.health.gates.excuses import InitialCrashLoops, InitialRevisions, crash_looping
+from orchestrator.maintenance.health.gates.excuses import InitialRevisions, OldCrashLoops, crash_looping
 from orchestrator.maintenance.health.probe.facts import BASELINE_CHECKS, START, ProbeResult, nodes_to_retry
 from orchestrator.maintenance.health.probe.prober import sample_of
 from orchestrator.maintenance.health.verification import notes
@@ -110,8 +110,8 @@ class RecordBaseline(RunOnce):
 
         revisions = {key: workload.revision for key, workload in health.workloads.items()}
         run.note(InitialRevisions.NAME, InitialRevisions(revisions=revisions))
-        if loops := crash_loops(health):
-            run.note(InitialCrashLoops.NAME, loops)
+        if (loops := crash_loops(health)).ready:
+            run.note(OldCrashLoops.NAME, loops)
         return RunBaseline(
             health=health,
             checks=checks,

@@ -16,11 +16,11 @@ from orchestrator.engine.plan import History, recorded
 from orchestrator.errors import ApiForbidden, GoalNotReached, OrchestratorError
 from orchestrator.maintenance.health.custom.ask import run_checks
 from orchestrator.maintenance.health.gates.baseline import problems_if_temporary
-from orchestrator.maintenance.health.gates.excuses import UNHEALTHY, accepted_in
+from orchestrator.maintenance.health.gates.excuses import UNHEALTHY, OldCrashLoops, accepted_in
 from orchestrator.maintenance.health.gates.steps import MAX_PROBLEMS
 from orchestrator.maintenance.health.verification import notes
 from orchestrator.maintenance.health.verification.comparison import Regression, RunScope, compare
-from orchestrator.maintenance.health.verification.expectations import recoveries, updated
+from orchestrator.maintenance.health.verification.expectations import crash_loops, recoveries, updated
 from orchestrator.maintenance.health.verification.facts import ClusterHealth, HealthTracker, RestartWatch
 from orchestrator.maintenance.health.verification.notes import HealthSummary, RaisedBaseline, RunBaseline
 from orchestrator.maintenance.health.verification.probing import NodeProbes
@@ -119,7 +119,10 @@ class Verifier:
         if changes != ClusterHealth():
             earlier = recorded(self._run.read_history(), notes.RAISED, RaisedBaseline) or RaisedBaseline()
             self._run.note(notes.RAISED, RaisedBaseline(health=updated(earlier.health, changes)))
-            self.baseline = replace(self.baseline, health=updated(before, changes))
+            raised = updated(before, changes)
+            if (loops := crash_loops(raised)) != crash_loops(before):
+                self._run.note(OldCrashLoops.NAME, loops)
+            self.baseline = replace(self.baseline, health=raised)
 
     def attempt(self, check: Callable[[], list[Regression]]) -> list[Regression]:
         """Return what a check finds, and report it. A temporary error counts as a problem."""

@@ -187,6 +187,28 @@ def test_old_crash_loop_does_not_excuse_the_other_pods_of_its_workload(cluster, 
 
 
 @pytest.mark.lab_full
+@pytest.mark.parametrize(("restarts", "flags"), [(5, "--canary 1 --soak 15m"), (1, "")], ids=["loop", "one crash"])
+def test_workload_that_has_recovered_must_get_all_its_pods_back(cluster, site, restarts, flags):
+    ledger = site.add_controller("StatefulSet", "shop", "ledger", 3, on=["node-2", "node-3", "cp-1"])
+    site.change_pod("shop/ledger-2", restarts=restarts, crashed=True, ready=False)
+
+    def recover():
+        site.change_pod("shop/ledger-2", ready=True, ready_since=site.wall())
+
+    def fail_one_pod():
+        ledger.ready_after_s = 1e6
+        site.change_pod("shop/ledger-0", ready=False, waiting_reason="CrashLoopBackOff")
+
+    when(site, lambda: site.nodes["node-1"].unschedulable, recover)
+    after_the_reboot(site, "node-2", fail_one_pod)
+
+    error = cluster.run(f"reboot node-1 node-2 node-3 --yes {flags}", code=30).err
+
+    assert "StatefulSet shop/ledger has 2 of 3 pods Ready" in error
+    assert cordoned(site) == ["node-1", "node-2"]
+
+
+@pytest.mark.lab_full
 def test_deleted_node_is_skipped_and_not_counted(cluster, site):
     after_the_reboot(site, "node-1", lambda: site.remove_node("node-3"))
 
