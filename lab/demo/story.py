@@ -91,7 +91,7 @@ class Story:
         print(self._kubectl("get", "nodes"), end="", flush=True)
 
     def _end(self, node: str, other: str) -> None:
-        self._say("The cluster is still running. To try next, in a new shell here:")
+        self._say("The cluster is still running. To try next, in a new shell in this directory:")
         print(f"  export KUBECONFIG={self._place.kubeconfig} PATH=$PWD/.venv/bin:$PATH")
         if self._place.scratch:
             print(f"  export XDG_STATE_HOME={self._environ['XDG_STATE_HOME']}")
