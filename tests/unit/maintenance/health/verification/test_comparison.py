@@ -13,6 +13,7 @@ from orchestrator.maintenance.health.verification.comparison import RunScope, co
 from orchestrator.maintenance.health.verification.expectations import (
     DELETED,
     can_recover,
+    crash_loops,
     merge_baselines,
     operators_to_read,
     recoveries,
@@ -319,6 +320,28 @@ def test_crash_loop_is_recognized_in_the_baseline_while_the_pod_is_ready():
     flapping = [pod(restarts=9, crashed=True, ready_since=100.0)]
 
     assert (crash_looping(flapping, 105.0), crash_looping(flapping, 5000.0)) == ({"uid"}, set())
+
+
+def test_old_crash_loops_keep_their_stable_pods_and_their_nodes():
+    looping = {"ready": False, "crashed": True, "restarts": 2}
+    pods = [pod(), pod(**looping), pod(AGENT, **looping), pod(AGENT, "n2")]
+
+    loops = crash_loops(health(*pods, workloads=[WEB, AGENT]))
+
+    assert loops.ready == {"Deployment shop/web": 1, "DaemonSet shop/agent": 1}
+    assert loops.daemon_sets == {"n1": ["DaemonSet shop/agent"]}
+
+
+@pytest.mark.parametrize(
+    "pods",
+    [
+        [pod(AGENT, ready=False, crashed=True, restarts=1)],
+        [pod(AGENT, ready=False), pod(AGENT, "n2", crashed=True, restarts=9)],
+    ],
+    ids=["one crash", "the crashed pod is stable"],
+)
+def test_failing_pod_is_not_always_a_crash_loop(pods):
+    assert crash_loops(health(*pods, workloads=[AGENT])) == excuses.OldCrashLoops()
 
 
 def test_excuses_come_from_the_journal():
