@@ -50,8 +50,8 @@ def test_up_with_other_settings_is_refused(real, daemon, other):
     [
         (("up", "--name", "Not a name"), "small letters, digits and hyphens"),
         (("up", "--name", "wrong", "--shape", "0+1"), "--shape 1+2"),
-        (("up", "--name", "wrong", "--version", "1.2.3"), "1.31.4, 1.32.3"),
-        (("up", "--name", "wrong", "--offer", "1.2.3"), "1.31.4, 1.32.3"),
+        (("up", "--name", "wrong", "--version", "1.2.3"), "choose one of 1.20.3, 1.21.2"),
+        (("up", "--name", "wrong", "--offer", "1.2.3"), "choose one of 1.20.3, 1.21.2"),
         (("kubeconfig", "--name", "wrong"), "python -m lab up --name wrong"),
         (("demo", "--context", "production"), "begins with kind- or minikube"),
         (("clean",), "python -m lab down --all"),
