@@ -15,7 +15,7 @@ from orchestrator.kube.model import IMAGE_ERRORS, START_ERRORS, Pod
 from orchestrator.maintenance.drain.rules.classification import classify_pods
 from orchestrator.maintenance.drain.rules.filters import PodAction
 from orchestrator.maintenance.drain.rules.params import DrainParams
-from orchestrator.maintenance.health.gates.excuses import HARMLESS_RESTARTS
+from orchestrator.maintenance.health.gates.excuses import has_crashed_repeatedly
 from orchestrator.messages.text import names
 
 _REQUEST_TIMEOUT_S = 30.0
@@ -33,8 +33,7 @@ def stuck_pods(reader: ClusterReader, node: str, drain: DrainParams, now: float)
 def _is_failing(pod: Pod) -> bool:
     """Whether a container crashes or cannot start. One that runs and is not Ready may be catching up with its peers."""
     is_guarded = pod.phase == "Running" and pod.deleting_since is None  # PDBs do not apply to the others
-    is_between_crashes = pod.crashed and pod.restarts > HARMLESS_RESTARTS
-    fails = pod.waiting_reason in _FAILURES or is_between_crashes
+    fails = pod.waiting_reason in _FAILURES or has_crashed_repeatedly(pod)  # between crashes, it is not waiting
     return is_guarded and pod.controller is not None and not pod.ready and fails
 
 

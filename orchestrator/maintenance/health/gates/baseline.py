@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Set as AbstractSet
 from typing import NamedTuple
 
 import msgspec
@@ -53,8 +54,7 @@ class Baseline(StepFacts, frozen=True, kw_only=True):
         ready_by_owner = {
             owner: ready for owner, ready in self.ready_by_owner.items() if self.workload_by_owner[owner] not in excused
         }
-        all_pdbs = self.ready_by_pdb or {}
-        ready_by_pdb = {pdb: ready for pdb, ready in all_pdbs.items() if excused.isdisjoint(self.workloads_by_pdb[pdb])}
+        ready_by_pdb = self._pdbs_not_covering(excused)
         excused_daemon_sets = [key for key in excused if key.startswith("DaemonSet ")]
         ignored = self.ignored_daemon_sets + excused_daemon_sets
         return replace(self, ready_by_owner=ready_by_owner, ready_by_pdb=ready_by_pdb, ignored_daemon_sets=ignored)
@@ -66,12 +66,13 @@ class Baseline(StepFacts, frozen=True, kw_only=True):
             for owner, ready in self.ready_by_owner.items()
         }
         # A PDB counts such pods too. The stable ones are still required, through their owners.
-        all_pdbs = self.ready_by_pdb or {}
-        ready_by_pdb = {
-            pdb: ready for pdb, ready in all_pdbs.items() if loops.ready.keys().isdisjoint(self.workloads_by_pdb[pdb])
-        }
+        ready_by_pdb = self._pdbs_not_covering(loops.ready.keys())
         ignored = self.ignored_daemon_sets + loops.daemon_sets.get(node, [])
         return replace(self, ready_by_owner=ready_by_owner, ready_by_pdb=ready_by_pdb, ignored_daemon_sets=ignored)
+
+    def _pdbs_not_covering(self, workloads: AbstractSet[str]) -> dict[str, int]:
+        all_pdbs = self.ready_by_pdb or {}
+        return {pdb: ready for pdb, ready in all_pdbs.items() if workloads.isdisjoint(self.workloads_by_pdb[pdb])}
 
 
 def raise_unless_temporary(err: OrchestratorError) -> None:

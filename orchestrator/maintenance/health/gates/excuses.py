@@ -45,6 +45,7 @@ class OldCrashLoops(StepFacts, frozen=True, kw_only=True):
     """A journal note with the workloads that have been in a crash loop since before the run. A recovery rewrites it.
 
     A node's baseline cannot detect them: the pod may be on another node, or so new that it has not crashed yet.
+    The run's baseline has the same facts, but it belongs to `verification`, which imports this package.
     """
 
     NAME: ClassVar[str] = "crash loops"
@@ -66,9 +67,14 @@ def accepted_in(history: History) -> tuple[str, ...]:
     return (recorded(history, ACCEPTED, AcceptedSubjects) or AcceptedSubjects()).subjects
 
 
+def has_crashed_repeatedly(pod: Pod) -> bool:
+    """Whether a pod has crashed more often than a reboot explains. It may have recovered since."""
+    return pod.crashed and pod.restarts > HARMLESS_RESTARTS
+
+
 def crash_looping(pods: Iterable[Pod], now: float) -> set[str]:
     """Return the UIDs of the pods that seem to be in a crash loop, judging by one look."""
-    suspects = (pod for pod in pods if pod.crashed and pod.restarts > HARMLESS_RESTARTS)
+    suspects = filter(has_crashed_repeatedly, pods)
     return {pod.uid for pod in suspects if now - (pod.ready_since or 0.0) < CRASH_LOOP_S}
 
 

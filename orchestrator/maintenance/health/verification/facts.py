@@ -12,7 +12,12 @@ from orchestrator.kube.indexes import by_namespace, having
 from orchestrator.kube.model import IMAGE_ERRORS, START_ERRORS, Node, OwnerRef, Pod, Workload
 from orchestrator.kube.workloads import of_daemon_set
 from orchestrator.maintenance.drain.rules.placement import ignores_cordon
-from orchestrator.maintenance.health.gates.excuses import HARMLESS_RESTARTS, rollout_fingerprints, workload_key
+from orchestrator.maintenance.health.gates.excuses import (
+    HARMLESS_RESTARTS,
+    has_crashed_repeatedly,
+    rollout_fingerprints,
+    workload_key,
+)
 
 #: Such a pod counts as healthy once it has run this long. Source: the kubelet's back-off is 10 s, 20 s, and so on.
 STABLE_S = 30.0
@@ -101,7 +106,7 @@ def _workload_health(
             why=_pod_problem(failing[0], restarting) if failing else failures.get(key, ""),
             unschedulable=not any(pod.node for pod in failing or workload_pods),
             crashed=any(pod.crashed for pod in workload_pods),
-            in_crash_loop=any(pod.crashed and pod.restarts > HARMLESS_RESTARTS for pod in failing),
+            in_crash_loop=any(map(has_crashed_repeatedly, failing)),
             ready_since=int(max((pod.ready_since or 0 for pod in workload_pods if pod.ready), default=0)),
             nodes=tuple(sorted({pod.node for pod in workload_pods if pod.node and of_daemon_set(pod)})),
             operator_api="" if key in desired else _operator_api(workload_pods[0]),
