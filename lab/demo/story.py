@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
 REFUSED, WORK_NEEDED = 20, 3
 _COLUMNS = 80
+_NOT_READY = "node.kubernetes.io/not-ready"
 _OFFER = (
     "To see a Kubernetes upgrade, run `make demo-upgrade`. It needs Docker, or root on Debian. Before it starts, it"
     " says what it will install and how long that takes."
@@ -111,11 +112,24 @@ class Story:
         self._kubectl("-n", NAMESPACE, "delete", *words)
 
     def _workers(self) -> list[str]:
-        found = json.loads(self._kubectl("get", "nodes", "-o", "json"))["items"]
-        workers = [n["metadata"]["name"] for n in found if not n["spec"].get("taints")]
+        """Return the schedulable nodes, once all nodes have started.
+
+        Source: kind 0.33, waitforready.go: `kind create cluster --wait` only waits for the control plane.
+        """
+        taints: dict[str, list[str]] = {}
+
+        def started() -> bool:
+            nonlocal taints
+            nodes = json.loads(self._kubectl("get", "nodes", "-o", "json"))["items"]
+            taints = {n["metadata"]["name"]: [taint["key"] for taint in n["spec"].get("taints", ())] for n in nodes}
+            return not any(_NOT_READY in keys for keys in taints.values())
+
+        describe = f"KUBECONFIG={self._place.kubeconfig} {shlex.join(self._place.kubectl)} describe nodes"
+        wait_for("all nodes to be Ready", started, timeout_s=180, remedy=describe)
+        workers = [name for name, keys in taints.items() if not keys]
         if len(workers) < 2:
             raise LabError(
-                f"{self._place.context} has {len(workers)} schedulable nodes, but the demo needs 2",
+                f"the demo needs 2 schedulable nodes, but {self._place.context} has {len(workers)}",
                 remedy="minikube start --nodes 3, or a kind configuration with two workers",
             )
         return sorted(workers)

@@ -1,6 +1,7 @@
-"""What the demos refuse before they start anything."""
+"""What the demos check before they deploy anything."""
 
 import io
+import json
 import re
 import sys
 from importlib.metadata import packages_distributions
@@ -10,6 +11,8 @@ from packaging.utils import canonicalize_name
 
 from lab import cli
 from lab.demo import consent
+from lab.demo.places import Place
+from lab.demo.story import Story
 from lab.errors import LabError
 from lab.installation import CHECKOUT
 from lab.processes import run
@@ -89,3 +92,29 @@ def test_yes_or_having_nothing_to_install_is_enough(keyboard, installs_packages,
     consent.confirm(keyboard, installs_packages=installs_packages)
 
     assert ("Continue?" in capsys.readouterr().out) == keyboard.isatty()
+
+
+def story_on(directory, *answers):
+    """Return a demo whose kubectl lists the next nodes at each call. An answer maps node names to taint keys."""
+    for number, nodes in enumerate(answers):
+        items = [
+            {"metadata": {"name": name}, "spec": {"taints": [{"key": key}]} if key else {}}
+            for name, key in nodes.items()
+        ]
+        (directory / f"{number}.json").write_text(json.dumps({"items": items}))
+    kubectl = ("sh", "-c", 'set -- "$0"/*.json; cat "$1" && rm "$1"', str(directory))
+    return Story(Place("kubeconfig", "kind-demo", kubectl, "image"))
+
+
+def test_the_demo_waits_for_a_worker_that_is_still_starting(tmp_path):
+    started = {"cp": "node-role.kubernetes.io/control-plane", "worker": "", "worker2": ""}
+    story = story_on(tmp_path, {**started, "worker2": "node.kubernetes.io/not-ready"}, started)
+
+    assert story._workers() == ["worker", "worker2"]
+
+
+def test_a_cluster_with_one_worker_is_refused_without_waiting(tmp_path):
+    story = story_on(tmp_path, {"cp": "node-role.kubernetes.io/control-plane", "worker": ""})
+
+    with pytest.raises(LabError, match="needs 2 schedulable nodes, but kind-demo has 1"):
+        story._workers()
