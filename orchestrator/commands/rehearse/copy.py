@@ -22,7 +22,7 @@ from orchestrator.kube.objects import ApiObjects
 from orchestrator.messages.text import elapsed
 
 _PAUSE_S = 2.0
-#: How long to wait for the control plane to restart with new flags, and for workloads to start.
+#: How long to wait for the control plane to restart with new flags, and for nodes and workloads to start.
 READY_S = 300.0
 
 
@@ -116,15 +116,16 @@ class ClusterCopy:
 
     def _is_ready_with_flags(self, node: str, component: str, flags: Mapping[str, str]) -> bool:
         pod = self._api.get_or_none(f"/api/v1/namespaces/kube-system/pods/{component}-{node}") or {}
-        conditions = pod.get("status", {}).get("conditions", [])
-        if not any(each["type"] == "Ready" and each["status"] == "True" for each in conditions):
-            return False
-        return all(
+        return _has_ready_condition(pod) and all(
             f"--{name}={value}" in pod["spec"]["containers"][0].get("command", []) for name, value in flags.items()
         )
 
     def copy_objects(self) -> None:
         """Give nodes their labels and taints, and create the PDBs and workloads."""
+        # Source: kind 0.33, waitforready.go: `--wait` covers only the control plane. A worker that is still starting
+        # would get no pods, and fail the preflight checks.
+        for name in self._plan.nodes:
+            self._wait_until(f"node {name}", partial(self._is_node_ready, name))
         for name, node in self._plan.nodes.items():
             spec = {"taints": node.taints, "unschedulable": node.cordoned}
             self._api.merge(f"/api/v1/nodes/{name}", {"metadata": {"labels": node.labels}, "spec": spec})
@@ -137,6 +138,9 @@ class ClusterCopy:
             namespace = each["metadata"]["namespace"]
             plural = f"{each['kind'].lower()}s"
             self._api.create_if_missing(f"/apis/{each['apiVersion']}/namespaces/{namespace}/{plural}", dict(each))
+
+    def _is_node_ready(self, name: str) -> bool:
+        return _has_ready_condition(self._api.get_or_none(f"/api/v1/nodes/{name}") or {})
 
     def wait_for_workloads(self) -> list[str]:
         """Wait until all workloads are ready. Return those that do not become ready on the copy."""
@@ -179,6 +183,11 @@ def _with_image(application: Mapping[str, Any], image: str) -> dict[str, Any]:
     spec = application["spec"]
     pod = {**spec["template"]["spec"], "containers": [{"name": "stand-in", "image": image}]}
     return {**application, "spec": {**spec, "template": {**spec["template"], "spec": pod}}}
+
+
+def _has_ready_condition(item: Mapping[str, Any]) -> bool:
+    conditions = item.get("status", {}).get("conditions", [])
+    return any(each["type"] == "Ready" and each["status"] == "True" for each in conditions)
 
 
 def _is_ready(item: Mapping[str, Any]) -> bool:
